@@ -1,4 +1,4 @@
-//! `swell busy`: puts switches off on one machine.
+//! `swell busy`: asks one machine to postpone its switches to new versions.
 
 use std::time::Duration;
 

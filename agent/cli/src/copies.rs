@@ -19,34 +19,39 @@ use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::Named;
 
+/// An encrypted copy of a component's state, and where it is kept.
 #[derive(Clone)]
 pub(crate) struct FoundCopy {
     pub(crate) copy: StateCopy,
-    /// None if it is in a backup.
+    /// The members that keep the copy. The list is empty for a copy in a backup.
     pub(crate) holders: Vec<NodeId>,
 }
 
-/// What some members keep.
+/// The result of asking some members which copies they keep.
 #[derive(Default)]
 pub(crate) struct Survey {
-    /// By owner, component and time.
+    /// The copies, sorted by owner, component and time.
     pub(crate) copies: Vec<FoundCopy>,
+    /// The members that did not answer.
     pub(crate) silent: Vec<NodeId>,
 }
 
 impl Survey {
+    /// Asks each of `members` for its copies.
     pub(crate) fn of(daemon: &Daemon, members: &[NodeId]) -> Self {
         let mut found = BTreeMap::new();
         let mut silent = Vec::new();
         for (member, answer) in daemon.call_each::<Vec<Signed>>(members, &Call::Copies) {
-            // An agent that is too old keeps none, but is there.
-            silent.extend(
-                answer
-                    .as_ref()
-                    .is_err_and(|error| error.kind() != io::ErrorKind::Unsupported)
-                    .then_some(member),
-            );
-            for copy in answer.into_iter().flatten().filter_map(StateCopy::open) {
+            let heads = match answer {
+                Ok(heads) => heads,
+                // An agent that is too old keeps none, but is there.
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => continue,
+                Err(_) => {
+                    silent.push(member);
+                    continue;
+                }
+            };
+            for copy in heads.into_iter().filter_map(StateCopy::open) {
                 let key = (copy.head.owner, copy.head.component.clone(), copy.head.unix_ms);
                 found.entry(key).or_insert(FoundCopy { copy, holders: Vec::new() }).holders.push(member);
             }
@@ -55,11 +60,11 @@ impl Survey {
     }
 }
 
-/// The newest of each owner's component. Of equals, the last.
-pub(crate) fn newest(mut all: Vec<FoundCopy>) -> Vec<FoundCopy> {
-    all.sort_by_key(|found| found.copy.head.unix_ms);
+/// Returns the newest copy for each owner and component. Of two with the same time, the later in `copies` wins.
+pub(crate) fn newest(mut copies: Vec<FoundCopy>) -> Vec<FoundCopy> {
+    copies.sort_by_key(|found| found.copy.head.unix_ms);
     let mut newest = BTreeMap::new();
-    for found in all {
+    for found in copies {
         newest.insert((found.copy.head.owner, found.copy.head.component.clone()), found);
     }
     newest.into_values().collect()
@@ -76,7 +81,7 @@ pub(crate) struct RecoveryArgs {
     recovery_key: Option<PathBuf>,
 }
 
-/// Read when it is first needed.
+/// The key that decrypts copies. Its file is read when it is first needed.
 pub(crate) struct RecoveryKey<'a> {
     path: PathBuf,
     context: &'a Context,
@@ -94,6 +99,7 @@ impl RecoveryArgs {
 }
 
 impl RecoveryKey<'_> {
+    /// Decrypts the secret with which a copy is encrypted.
     pub(crate) fn secret(&self, head: &Head) -> Result<[u8; 32], Problem> {
         let what = format!("cannot decrypt the state of {} on {}", head.component, owner_of(head));
         let todo = format!("name the key {} with --recovery-key", head.recovery_key.short());
@@ -106,16 +112,17 @@ impl RecoveryKey<'_> {
         })
     }
 
-    /// Only `node` can read the secret in it.
+    /// Returns the order for `node` to fetch a copy. Only `node` can read the secret in it.
     pub(crate) fn order(&self, found: &FoundCopy, node: &NodeId) -> Result<Order, Problem> {
-        let secret = seal(&self.secret(&found.copy.head)?, node);
-        let secret = secret.ok_or_else(|| {
-            Problem::bad_input(
-                "cannot send the state",
-                format!("{node} is not a valid key"),
-                "name another machine",
-            )
-        })?;
-        Ok(Order::FetchCopy { head: found.copy.signed.clone(), holders: found.holders.clone(), secret })
+        let secret = self.secret(&found.copy.head)?;
+        let Some(sealed) = seal(&secret, node) else {
+            let why = format!("{node} is not a valid key");
+            return Err(Problem::bad_input("cannot send the state", why, "name another machine"));
+        };
+        Ok(Order::FetchCopy {
+            head: found.copy.signed.clone(),
+            holders: found.holders.clone(),
+            secret: sealed,
+        })
     }
 }

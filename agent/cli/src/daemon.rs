@@ -1,4 +1,4 @@
-//! Wraps an agent's client in blocking calls.
+//! A command's connection to an agent: the asynchronous client of the control API, wrapped in blocking calls.
 
 use std::io;
 use std::path::Path;
@@ -39,7 +39,7 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    /// Does not connect until the first request.
+    /// Uses the agent at a local socket. It does not connect until the first request.
     pub fn at(socket: &Path) -> Result<Self, CliError> {
         Self::new(Client::new(socket))
     }
@@ -48,6 +48,7 @@ impl Daemon {
         Ok(Self { client, runtime: single_threaded("talk to the agent")? })
     }
 
+    /// Runs asynchronous work with the client, and blocks until it is done.
     pub fn run<T>(&self, work: impl AsyncFnOnce(&Client) -> T) -> T {
         self.runtime.block_on(work(&self.client))
     }
@@ -57,7 +58,7 @@ impl Daemon {
         self.runtime.block_on(self.client.call(node, call))
     }
 
-    /// The answers are in the order of `nodes`.
+    /// Calls several members at once. The answers are in the order of `nodes`.
     pub(crate) fn call_each<T: DeserializeOwned>(
         &self,
         nodes: &[NodeId],
@@ -71,25 +72,19 @@ impl Daemon {
         Ok(self.runtime.block_on(self.client.status())?)
     }
 
-    /// With what the other members report.
+    /// Returns the agent's status, together with the health reports of the other members.
     pub(crate) fn fleet_status(&self, screen: Screen) -> Result<AgentStatus, CliError> {
         let _spinner = spinner("asking the machines", screen);
         Ok(self.runtime.block_on(self.client.fleet_status())?)
     }
 
-    /// For building a release. An agent that has just started gets time to learn which agents a jury runs.
+    /// Returns the status for building a release. An agent that has just started gets time to learn which agent
+    /// versions a jury runs.
     pub(crate) fn settled_status(&self) -> Result<AgentStatus, CliError> {
-        let asked = Instant::now();
+        let began = Instant::now();
         loop {
             let status = self.status()?;
-            let members = &status.node.members;
-            let jury = Quorum::of(u32::try_from(members.len().min(JURY_MAX)).unwrap_or(u32::MAX));
-            let is_young = unix_seconds().abs_diff(status.started_unix_ms / 1000) < LINKING_TIME.as_secs();
-            let known = members.iter().filter(|member| member.agent.is_some()).count();
-            if !is_young
-                || known >= members.len().min(jury.quorum as usize)
-                || asked.elapsed() >= LINKING_TIME
-            {
+            if !is_still_linking(&status) || began.elapsed() >= LINKING_TIME {
                 return Ok(status);
             }
             std::thread::sleep(Duration::from_millis(100));
@@ -104,7 +99,7 @@ impl Daemon {
         self.runtime.block_on(request(&self.client)).map_err(Into::into)
     }
 
-    /// The policy chain and the newest census as the agent knows them, verified.
+    /// Fetches and verifies the policy chain and the newest census that the agent knows.
     pub fn bundle(&self) -> Result<FleetBundle, CliError> {
         let facts = self.runtime.block_on(self.client.trust())?;
         if facts.is_empty() {
@@ -151,17 +146,34 @@ impl Daemon {
         for fact in bundle.facts().into_iter().filter(is_new) {
             self.submit_fact(&fact)?;
         }
-        // It goes to the fleet with the next change that a later agent takes.
-        let is_old = || {
-            self.status().is_ok_and(|status| {
-                status.version.parse().is_ok_and(|runs: AgentVersion| runs < AgentVersion::DEPLOY)
-            })
-        };
-        if let Some((_, fact)) = bundle.inventory().filter(|(_, fact)| is_new(&fact.signed) && !is_old()) {
-            self.submit_fact(&fact.signed)?;
+        // An old agent cannot take the inventory. It then goes to the fleet with the next change that a later agent takes.
+        if let Some((_, inventory)) = bundle.inventory()
+            && is_new(&inventory.signed)
+            && !self.status().is_ok_and(|agent| is_older_than(&agent, AgentVersion::DEPLOY))
+        {
+            self.submit_fact(&inventory.signed)?;
         }
         Ok(())
     }
+}
+
+/// Returns whether the agent is older than `version`. An agent whose version cannot be parsed is not.
+pub(crate) fn is_older_than(agent: &AgentStatus, version: AgentVersion) -> bool {
+    agent.version.parse::<AgentVersion>().is_ok_and(|running| running < version)
+}
+
+/// Returns whether the agent has just started, and knows the versions of fewer members than make a quorum.
+fn is_still_linking(agent: &AgentStatus) -> bool {
+    let uptime_s = unix_seconds().abs_diff(agent.started_unix_ms / 1000);
+    if uptime_s >= LINKING_TIME.as_secs() {
+        return false;
+    }
+
+    let members = &agent.node.members;
+    let jurors = u32::try_from(members.len().min(JURY_MAX)).unwrap_or(u32::MAX);
+    let needed = members.len().min(Quorum::of(jurors).quorum as usize);
+    let known = members.iter().filter(|member| member.agent.is_some()).count();
+    known < needed
 }
 
 impl Recipient for Daemon {

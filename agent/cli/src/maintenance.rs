@@ -1,9 +1,9 @@
-//! `swell maintenance`: the routine jobs of one machine, and what runs out there.
+//! `swell maintenance`: lists and runs the routine jobs of one machine, and warns of resources that run out there.
 
 use std::fmt::Write;
 
 use clap::{Args, Subcommand};
-use groundswell_api::maintenance::{JobView, MaintenanceView, Outcome, Run, RunRequest};
+use groundswell_api::maintenance::{JobView, MaintenanceView, Outcome, RunRequest};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::progress::spinner;
@@ -46,37 +46,40 @@ pub struct RunArgs {
 
 pub(crate) fn run(verb: MaintenanceVerb, context: &Context) -> Result<CommandOutput, CliError> {
     match verb {
-        MaintenanceVerb::List(_) => {
-            let status = context.machine_daemon()?.status()?;
-            let text = render(&status.maintenance, status.now_unix_ms / 1_000, context.screen);
-            Ok(CommandOutput::new(text, &status.maintenance))
-        }
-        MaintenanceVerb::Run(RunArgs { name, if_due }) => {
-            let _spinner = spinner("running", context.screen);
-            let answer = context
-                .machine_daemon()?
-                .request(async |client| client.run_job(name.as_str(), RunRequest { if_due }).await)?;
-            let text = match &answer.run {
-                Some(run) => format!(
-                    "{name}: {} after {}: {}\n",
-                    run.outcome.as_str(),
-                    span(run.took_ms),
-                    literal(&run.what)
-                ),
-                None => format!("{name}: {}\n", literal(&answer.what)),
-            };
-            let is_good = answer.run.as_ref().is_none_or(|run| run.outcome == Outcome::Ok);
-            Ok(CommandOutput::new(text, &answer).with_success(is_good))
-        }
+        MaintenanceVerb::List(_) => list(context),
+        MaintenanceVerb::Run(args) => run_job(&args, context),
     }
+}
+
+fn list(context: &Context) -> Result<CommandOutput, CliError> {
+    let status = context.machine_daemon()?.status()?;
+    let text = render(&status.maintenance, status.now_unix_ms / 1_000, context.screen);
+    Ok(CommandOutput::new(text, &status.maintenance))
+}
+
+fn run_job(args: &RunArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let name = &args.name;
+    let request = RunRequest { if_due: args.if_due };
+    let _spinner = spinner("running", context.screen);
+    let daemon = context.machine_daemon()?;
+    let answer = daemon.request(async |client| client.run_job(name.as_str(), request).await)?;
+
+    let Some(run) = &answer.run else {
+        return Ok(CommandOutput::new(format!("{name}: {}\n", literal(&answer.what)), &answer));
+    };
+    let text =
+        format!("{name}: {} after {}: {}\n", run.outcome.as_str(), span(run.took_ms), literal(&run.what));
+    Ok(CommandOutput::new(text, &answer).with_success(run.outcome == Outcome::Ok))
 }
 
 fn render(view: &MaintenanceView, now: u64, screen: Screen) -> String {
     let rows: Vec<_> = view.jobs.iter().map(|job| row(job, now)).collect();
-    let mut text = match rows.is_empty() {
-        true => "no jobs: add a [[maintenance]] section to agent.toml, as with job = \"backup\", then `swell reload`\n".to_owned(),
-        false => table(screen, ["NAME", "JOB", "SCHEDULE", "LAST", "NEXT"], &rows),
+    let mut text = if rows.is_empty() {
+        "no jobs: add a [[maintenance]] section to agent.toml, as with job = \"backup\", then `swell reload`\n".to_owned()
+    } else {
+        table(screen, ["NAME", "JOB", "SCHEDULE", "LAST", "NEXT"], &rows)
     };
+
     text.push('\n');
     for job in &view.jobs {
         if let Some(run) = job.runs.first().filter(|run| run.outcome == Outcome::Ok) {
@@ -96,24 +99,29 @@ fn render(view: &MaintenanceView, now: u64, screen: Screen) -> String {
 }
 
 fn row(job: &JobView, now: u64) -> [String; 5] {
-    let last = |run: &Run| format!("{} {}", run.outcome.as_str(), when(run.began, now));
-    let next = match (job.running_since, &job.waits, job.next) {
-        (Some(since), ..) => format!("runs, begun {}", when(since, now)),
-        (_, Some(why), _) => format!("waits: {}", literal(why)),
-        (.., Some(slot)) if slot.at <= now => "now".to_owned(),
-        (.., Some(slot)) => when(slot.at, now) + if job.timer.is_some() { ", by timer" } else { "" },
-        (.., None) => "-".to_owned(),
+    let last_run = match job.runs.first() {
+        Some(run) => format!("{} {}", run.outcome.as_str(), when(run.began, now)),
+        None => "-".to_owned(),
     };
-    [
-        job.name.clone(),
-        job.job.clone(),
-        literal(&job.schedule),
-        job.runs.first().map_or_else(|| "-".to_owned(), last),
-        next,
-    ]
+    [job.name.clone(), job.job.clone(), literal(&job.schedule), last_run, describe_next_run(job, now)]
 }
 
-/// A line for each job whose last run did not succeed, and for each thing that runs out.
+fn describe_next_run(job: &JobView, now: u64) -> String {
+    if let Some(since) = job.running_since {
+        return format!("runs, begun {}", when(since, now));
+    }
+    if let Some(why) = &job.waits {
+        return format!("waits: {}", literal(why));
+    }
+    match job.next {
+        None => "-".to_owned(),
+        Some(slot) if slot.at <= now => "now".to_owned(),
+        Some(slot) if job.timer.is_some() => format!("{}, by timer", when(slot.at, now)),
+        Some(slot) => when(slot.at, now),
+    }
+}
+
+/// Returns a line for each job whose last run did not succeed, and for each resource that runs out.
 pub(crate) fn problems(view: &MaintenanceView, now: u64, screen: Screen) -> String {
     let mut text = String::new();
     for job in &view.jobs {
@@ -128,11 +136,8 @@ pub(crate) fn problems(view: &MaintenanceView, now: u64, screen: Screen) -> Stri
         }
     }
     for warning in &view.warnings {
-        let _ = writeln!(
-            text,
-            "warning {}",
-            screen.warn(&literal(&format!("{}: {}", warning.what, warning.todo)))
-        );
+        let line = literal(&format!("{}: {}", warning.what, warning.todo));
+        let _ = writeln!(text, "warning {}", screen.warn(&line));
     }
     text
 }

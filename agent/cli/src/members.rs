@@ -11,9 +11,11 @@ use groundswell_units::formatting::truncated_list;
 
 use crate::identity::parse_node;
 
-/// Shorter starts of ids could be names, like `db1`.
+/// The fewest digits that count as the prefix of an id. Shorter ones could be names, like `db1`.
 const PREFIX_MIN: usize = 6;
+const NAMES_SHOWN: usize = 8;
 
+/// A machine and its name, if one is known. It is displayed by that name, or else by its short id.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub(crate) struct Named {
     pub(crate) node: NodeId,
@@ -25,9 +27,19 @@ impl Named {
         Self { node, name: admitted.name(&node).map(str::to_owned) }
     }
 
-    /// `web-1 (1a2b3c4d)`, for the lists in which people look ids up.
+    /// Returns `web-1 (1a2b3c4d)`, for the lists in which people look ids up.
     pub(crate) fn with_id(&self) -> String {
-        self.name.as_ref().map_or_else(|| self.node.short(), |name| format!("{name} ({})", self.node.short()))
+        match &self.name {
+            Some(name) => format!("{name} ({})", self.node.short()),
+            None => self.node.short(),
+        }
+    }
+
+    fn has_name_or_id_prefix(&self, text: &str) -> bool {
+        let text = text.to_lowercase();
+        let has_name = self.name.as_ref().is_some_and(|name| name.to_lowercase() == text);
+        let has_prefix = text.len() >= PREFIX_MIN && self.node.to_string().starts_with(&text);
+        has_name || has_prefix
     }
 }
 
@@ -40,76 +52,88 @@ impl std::fmt::Display for Named {
     }
 }
 
-/// Long enough that nobody can make a key to match it, which the eight digits on other screens are not.
+/// Returns so much of an id that nobody can make a key to match it. The eight digits on other screens are too few.
 pub fn fingerprint(node: &NodeId) -> String {
     node.to_string()[..20].to_owned()
 }
 
-/// Whether it is likely to answer a call.
+/// Returns whether the member is likely to answer a call.
 pub(crate) fn is_heard(member: &MemberStatus, status: &Status) -> bool {
-    member.enrolment.node == status.node
-        || member.linked
-        || member.silent_ms.is_some_and(|silent| silent <= SILENT_AFTER_MS) && !member.enrolment.is_device()
+    if member.enrolment.node == status.node || member.linked {
+        return true;
+    }
+    let was_heard_lately = member.silent_ms.is_some_and(|silent| silent <= SILENT_AFTER_MS);
+    was_heard_lately && !member.enrolment.is_device()
 }
 
 pub(crate) fn members_of(status: &Status) -> Vec<NodeId> {
     status.members.iter().map(|member| member.enrolment.node).collect()
 }
 
-/// `text` is a name, an id or the start of one. `kind` says what `all` are, such as "member".
-pub(crate) fn find(text: &str, all: impl IntoIterator<Item = Named>, kind: &str) -> Result<Named, Problem> {
-    let all: Vec<Named> = all.into_iter().collect();
-    let whole = parse_node(text.trim()).ok();
-    let wanted = text.trim().to_lowercase();
-    let is_meant = |one: &&Named| match whole {
-        Some(node) => node == one.node,
-        None => {
-            one.name.as_ref().is_some_and(|name| name.to_lowercase() == wanted)
-                || wanted.len() >= PREFIX_MIN && one.node.to_string().starts_with(&wanted)
-        }
+/// Finds the machine that `text` means: a name, an id or the prefix of one. `kind` is what errors call a candidate,
+/// such as "member".
+pub(crate) fn find(
+    text: &str,
+    candidates: impl IntoIterator<Item = Named>,
+    kind: &str,
+) -> Result<Named, Problem> {
+    let candidates: Vec<Named> = candidates.into_iter().collect();
+    let matches: Vec<&Named> = match parse_node(text.trim()) {
+        Ok(node) => candidates.iter().filter(|machine| machine.node == node).collect(),
+        Err(_) => candidates.iter().filter(|machine| machine.has_name_or_id_prefix(text.trim())).collect(),
     };
-    match &all.iter().filter(is_meant).cloned().collect::<Vec<_>>()[..] {
-        [one] => Ok(one.clone()),
+
+    match matches[..] {
+        [machine] => Ok(machine.clone()),
         [] => {
-            let why =
-                if all.is_empty() { "there is none".to_owned() } else { format!("there are {}", list(&all)) };
-            Err(Problem::not_found(
-                format!("no {kind} is {text:?}"),
-                why,
-                "write its name, or at least six digits of its id",
-            ))
+            let why = if candidates.is_empty() {
+                "there is none".to_owned()
+            } else {
+                format!("there are {}", list(&candidates))
+            };
+            let todo = "write its name, or at least six digits of its id";
+            Err(Problem::not_found(format!("no {kind} is {text:?}"), why, todo))
         }
-        several => Err(Problem::usage(
-            format!("more than one {kind} is {text:?}"),
-            truncated_list(&several.iter().map(Named::with_id).collect::<Vec<_>>(), 8),
-            "write more digits of its id",
-        )),
+        _ => {
+            let what = format!("more than one {kind} is {text:?}");
+            let names: Vec<String> = matches.into_iter().map(Named::with_id).collect();
+            Err(Problem::usage(what, truncated_list(&names, NAMES_SHOWN), "write more digits of its id"))
+        }
     }
 }
 
 pub(crate) fn list(machines: &[Named]) -> String {
-    truncated_list(&machines.iter().map(ToString::to_string).collect::<Vec<_>>(), 8)
+    truncated_list(machines, NAMES_SHOWN)
 }
 
-/// A whole id stands for itself, and anything else for a member.
+/// Finds machines without asking an agent. A whole id stands for itself, and anything else for a member.
 pub(crate) fn find_nodes(
     texts: &[String],
     bundle: &FleetBundle,
     directory: &FleetDirectory,
 ) -> Result<Vec<NodeId>, Problem> {
-    let member = |text: &str| {
-        let enrolled = bundle.census().map(|census| census.enrolments()).unwrap_or_default();
-        let admitted = Admitted::read(directory)?.with_names_of(&enrolled);
-        let members = bundle
-            .census()
-            .into_iter()
-            .flat_map(|census| &census.members)
-            .map(|member| Named::of(member.node, &admitted));
-        find(text, members, "member").map(|found| found.node).map_err(|problem| {
+    texts.iter().map(|text| find_node(text, bundle, directory)).collect()
+}
+
+pub(crate) fn find_node(
+    text: &str,
+    bundle: &FleetBundle,
+    directory: &FleetDirectory,
+) -> Result<NodeId, Problem> {
+    if let Ok(node) = parse_node(text) {
+        return Ok(node);
+    }
+
+    let enrolments = bundle.census().map(|census| census.enrolments()).unwrap_or_default();
+    let names = Admitted::read(directory)?.with_names_of(&enrolments);
+    let members = bundle.census().into_iter().flat_map(|census| &census.members);
+    let candidates = members.map(|member| Named::of(member.node, &names));
+    match find(text, candidates, "member") {
+        Ok(machine) => Ok(machine.node),
+        Err(problem) => {
             let todo =
                 format!("{}; for a new machine, all that `swell identity` prints as its id", problem.todo);
-            Problem::usage(problem.what, problem.why, todo)
-        })
-    };
-    texts.iter().map(|text| parse_node(text).or_else(|_| member(text))).collect()
+            Err(Problem::usage(problem.what, problem.why, todo))
+        }
+    }
 }

@@ -41,14 +41,18 @@ fn parse_selected(text: &str) -> Result<(LabelKey, String), String> {
 }
 
 impl AudienceArgs {
+    /// Returns the options that select this audience.
     pub(crate) fn of(select: Select) -> Self {
-        let own = |(key, values): (String, Vec<String>)| {
-            values.into_iter().map(move |value| (LabelKey::Own(key.clone()), value))
-        };
-        let label = select.labels.into_iter().flat_map(own).collect();
+        let mut label = Vec::new();
+        for (key, values) in select.labels {
+            for value in values {
+                label.push((LabelKey::Own(key.clone()), value));
+            }
+        }
         Self { zone: select.zones, ring: select.rings, class: select.classes, label }
     }
 
+    /// Returns the audience that the options select.
     pub(crate) fn select(&self) -> Select {
         let mut select = Select {
             zones: self.zone.clone(),
@@ -57,20 +61,23 @@ impl AudienceArgs {
             ..Select::default()
         };
         for (key, value) in self.label.iter().cloned() {
-            match key {
+            let values = match key {
                 LabelKey::Zone => &mut select.zones,
                 LabelKey::Ring => &mut select.rings,
                 LabelKey::Class => &mut select.classes,
                 LabelKey::Own(key) => select.labels.entry(key).or_default(),
-            }
-            .push(value);
+            };
+            values.push(value);
         }
         select
     }
 }
 
 pub(crate) fn parse_note(text: &str) -> Result<String, String> {
-    is_note(text).then(|| text.to_owned()).ok_or_else(|| "a note is at most 256 bytes on one line".to_owned())
+    if !is_note(text) {
+        return Err("a note is at most 256 bytes on one line".to_owned());
+    }
+    Ok(text.to_owned())
 }
 
 pub(crate) fn parse_time(text: &str) -> Result<Duration, String> {
@@ -81,14 +88,23 @@ pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
     parse::size(text).ok_or_else(|| "write a size like 256MiB or 1.5GB".to_owned())
 }
 
-/// The value of `--expires` for a document that lasts whole days, at most `MOST`. A number alone counts days.
+/// Parses `--expires` for a document that lasts whole days, at most `MOST`. A number alone counts days.
 pub(crate) fn parse_days<const MOST: u32>(text: &str) -> Result<u32, String> {
-    let of_time = || {
-        let seconds = parse::duration(text)?.as_secs();
-        u32::try_from(seconds / DAY_S).ok().filter(|_| seconds % DAY_S == 0)
-    };
-    let days = text.parse().ok().or_else(of_time).filter(|days| (1..=MOST).contains(days));
-    days.ok_or_else(|| format!("write whole days, from 1d to {MOST}d"))
+    match whole_days(text) {
+        Some(days) if (1..=MOST).contains(&days) => Ok(days),
+        _ => Err(format!("write whole days, from 1d to {MOST}d")),
+    }
+}
+
+fn whole_days(text: &str) -> Option<u32> {
+    if let Ok(days) = text.parse() {
+        return Some(days);
+    }
+    let seconds = parse::duration(text)?.as_secs();
+    if seconds % DAY_S != 0 {
+        return None;
+    }
+    u32::try_from(seconds / DAY_S).ok()
 }
 
 #[cfg(test)]

@@ -1,4 +1,9 @@
-//! Finds the machines that an order is for, and signs it for each. Any agent then passes it on.
+//! Orders to a single machine, such as "restart this component": finds the machines and signs for each.
+//!
+//! The operator signs a permit, which holds the order and a challenge from the machine. Any agent then passes it on.
+//! Throughout this module, `what` is the headline of the error if a step fails.
+
+use std::io;
 
 use groundswell_api::calls::Call;
 use groundswell_api::calls::permit::{ExplainedPermit, Order, Permit};
@@ -6,7 +11,9 @@ use groundswell_api::messages::AgentStatus;
 use groundswell_explain::health::components::installations;
 use groundswell_explain::health::effects::Effects;
 use groundswell_explain::health::member;
+use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
@@ -25,97 +32,138 @@ use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::{Named, find, members_of};
 
+/// Finds the member that `text` means: a name, an id or the prefix of one.
 pub(crate) fn find_member(text: &str, status: &Status, context: &Context) -> Result<Named, CliError> {
-    let admitted = Admitted::read(&context.directory)?.with_names_in(status);
-    Ok(find(text, members_of(status).into_iter().map(|node| Named::of(node, &admitted)), "member")?)
+    let names = Admitted::read(&context.directory)?.with_names_in(status);
+    let members = members_of(status).into_iter().map(|node| Named::of(node, &names));
+    Ok(find(text, members, "member")?)
 }
 
-/// Whether `--machine` is `all`.
+/// Returns whether `--machine` is `all`.
 pub(crate) fn means_all(texts: &[String]) -> bool {
     texts.iter().any(|text| text.trim().eq_ignore_ascii_case("all"))
 }
 
-/// The machines of `--machine` that are in the audience. `all` stands for those that have the component, by name.
+/// Returns whether the fleet is so large that no agent knows all the machines that have a component.
+pub(crate) fn is_too_large_for_all(status: &Status) -> bool {
+    status.members.iter().filter(|member| !member.enrolment.is_device()).count() > JURY_MAX
+}
+
+/// Returns the machines of `--machine` that are in the audience. `all` stands for those that have the component.
 pub(crate) fn find_machines(
-    (texts, audience): (&[String], &Select),
+    texts: &[String],
+    audience: &Select,
     component: &ComponentName,
     agent: &AgentStatus,
     context: &Context,
 ) -> Result<Vec<Named>, CliError> {
-    let mut found: Vec<Named> = Vec::new();
-    if means_all(texts) {
-        let all = installations(agent, &[]);
-        let names = context.wording(&agent.node).names;
-        if all.iter().all(|one| one.component != component) {
-            return Err(no_such_component(component.as_str(), agent));
-        }
-        let own = all.iter().filter(|one| one.component == component && one.version.is_some());
-        found.extend(
-            own.filter(|one| !one.member.enrolment.is_device()).map(|one| Named::of(one.node(), &names)),
-        );
-        found.sort_by(|one, other| one.name.cmp(&other.name));
+    let mut machines = if means_all(texts) {
+        machines_with(component, agent, context)?
     } else {
-        for text in texts.iter().filter(|text| !text.trim().is_empty()) {
-            let machine = find_member(text, &agent.node, context)?;
-            found.extend((!found.contains(&machine)).then_some(machine));
+        named_machines(texts, &agent.node, context)?
+    };
+    machines.retain(|machine| {
+        member(&agent.node, &machine.node).is_some_and(|member| audience.selects(&member.enrolment))
+    });
+    if !machines.is_empty() {
+        return Ok(machines);
+    }
+
+    let why = if means_all(texts) {
+        format!("no machine of {} has {component}, devices apart", audiences::describe(audience))
+    } else {
+        format!("none of those that you named is among {}", audiences::describe(audience))
+    };
+    let todo = format!("`swell status {component}` lists them");
+    Err(CliError::new(Code::NotFound, "cannot find a machine", why, todo))
+}
+
+/// Returns the machines that have a version of the component, sorted by name. Devices are left out.
+fn machines_with(
+    component: &ComponentName,
+    agent: &AgentStatus,
+    context: &Context,
+) -> Result<Vec<Named>, CliError> {
+    let mut installed = installations(agent, &[]);
+    installed.retain(|installation| installation.component == component);
+    if installed.is_empty() {
+        return Err(no_such_component(component.as_str(), agent));
+    }
+
+    let names = context.wording(&agent.node).names;
+    let mut machines = Vec::new();
+    for installation in installed {
+        if installation.version.is_some() && !installation.member.enrolment.is_device() {
+            machines.push(Named::of(installation.node(), &names));
         }
     }
-    found.retain(|one| {
-        member(&agent.node, &one.node).is_some_and(|member| audience.selects(&member.enrolment))
-    });
-    if found.is_empty() {
-        let why = match means_all(texts) {
-            true => format!("no machine of {} has {component}, devices apart", audiences::describe(audience)),
-            false => format!("none of those that you named is among {}", audiences::describe(audience)),
-        };
-        return Err(CliError::new(
-            Code::NotFound,
-            "cannot find a machine",
-            why,
-            format!("`swell status {component}` lists them"),
-        ));
+    machines.sort_by(|left, right| left.name.cmp(&right.name));
+    Ok(machines)
+}
+
+/// Returns each machine once, in the order in which it was named.
+fn named_machines(texts: &[String], status: &Status, context: &Context) -> Result<Vec<Named>, CliError> {
+    let mut machines = Vec::new();
+    for text in texts.iter().filter(|text| !text.trim().is_empty()) {
+        let machine = find_member(text, status, context)?;
+        if !machines.contains(&machine) {
+            machines.push(machine);
+        }
     }
-    Ok(found)
+    Ok(machines)
 }
 
 pub(crate) fn no_such_component(name: &str, agent: &AgentStatus) -> CliError {
-    let all = installations(agent, &[]);
-    let names: Vec<&str> = all.iter().map(|one| one.component.as_str()).collect();
-    let mut machines = agent.node.members.iter().filter_map(|one| one.enrolment.description.name.as_deref());
-    let todo = match nearest(name, &names) {
-        _ if machines.any(|machine| machine == name) => format!("that is a machine: write --machine {name}"),
-        Some(near) => format!("did you mean {near}?"),
-        None => "`swell status` lists the components".to_owned(),
+    let installed = installations(agent, &[]);
+    let components: Vec<&str> =
+        installed.iter().map(|installation| installation.component.as_str()).collect();
+    let is_machine =
+        agent.node.members.iter().any(|member| member.enrolment.description.name.as_deref() == Some(name));
+
+    let todo = if is_machine {
+        format!("that is a machine: write --machine {name}")
+    } else if let Some(near) = nearest(name, &components) {
+        format!("did you mean {near}?")
+    } else {
+        "`swell status` lists the components".to_owned()
     };
     CliError::new(Code::NotFound, format!("cannot find {name}"), "no machine is known to have it", todo)
 }
 
-/// Says what will happen. On a terminal, downtime must be confirmed unless that is done (`yes`).
-pub(crate) fn announce(effects: &Effects, yes: bool, context: &Context) -> Result<(), CliError> {
-    let asks = effects.has_downtime && !yes && prompt::is_interactive();
-    if asks || !context.screen.json {
+/// Says what will happen.
+pub(crate) fn announce(effects: &Effects, context: &Context) {
+    if !context.screen.json {
         prompt::print_note(&effects.lines.join("\n"));
     }
-    Ok(if asks { prompt::confirm("Go on?", "nothing was done") } else { Ok(()) }?)
 }
 
-/// The key that signs a request for another machine's output: the one that was named, else an operator's.
+/// Says what will happen. On a terminal, downtime must be confirmed unless `--yes` was given.
+pub(crate) fn confirm_downtime(effects: &Effects, yes: bool, context: &Context) -> Result<(), CliError> {
+    if effects.has_downtime && !yes && prompt::is_interactive() {
+        prompt::print_note(&effects.lines.join("\n"));
+        prompt::confirm("Go on?", "nothing was done")?;
+    } else {
+        announce(effects, context);
+    }
+    Ok(())
+}
+
+/// Returns the key that signs a request for another machine's output: the one that was named, else an operator's.
 pub(crate) fn reader_key(daemon: &Daemon, context: &Context) -> Result<AnySigner, CliError> {
     let keys = context.keys(RoleName::Operator)?;
     let bundle = daemon.bundle()?;
-    let is_named = context.has_named_keys();
-    keys.into_iter()
-        .find(|key| is_named || bundle.newest_policy().roles.operator.keys.contains(&key.public()))
-        .ok_or_else(|| {
-            let why = format!(
-                "there is no operator key of the agent's fleet in {}",
-                context.directory.keys_path().display()
-            );
-            CliError::new(Code::NotFound, "cannot sign the request", why, "name your key with --key")
-        })
+    let operators = &bundle.newest_policy().roles.operator.keys;
+    let key = keys.into_iter().find(|key| context.has_named_keys() || operators.contains(&key.public()));
+    key.ok_or_else(|| {
+        let why = format!(
+            "there is no operator key of the agent's fleet in {}",
+            context.directory.keys_path().display()
+        );
+        CliError::new(Code::NotFound, "cannot sign the request", why, "name your key with --key")
+    })
 }
 
-/// `what` words a failure.
+/// Signs an order with exactly these keys, and returns the call that carries it.
 pub(crate) fn permit(
     daemon: &Daemon,
     machine: &Named,
@@ -127,7 +175,7 @@ pub(crate) fn permit(
     Ok(Call::Permitted { permit: Signed::new(&Permit { node: machine.node, challenge, order }, keys)? })
 }
 
-/// For an order that changes something, which takes as many keys as the operator role asks for.
+/// Signs an order that changes something, which takes as many keys as the operator role asks for.
 pub(crate) fn command(
     daemon: &Daemon,
     machine: &Named,
@@ -135,25 +183,27 @@ pub(crate) fn command(
     what: &str,
     context: &Context,
 ) -> Result<Call, CliError> {
-    explained_command(daemon, machine, (order, ""), what, &context.keys(RoleName::Operator)?)
+    explained_command(daemon, machine, order, "", what, &context.keys(RoleName::Operator)?)
 }
 
-/// Likewise, with a reason for the history.
+/// Signs like [`command`], and adds a reason for the history unless that is empty.
 pub(crate) fn explained_command(
     daemon: &Daemon,
     machine: &Named,
-    (order, reason): (Order, &str),
+    order: Order,
+    reason: &str,
     what: &str,
     keys: &[AnySigner],
 ) -> Result<Call, CliError> {
     check_agent(machine, &daemon.status()?.node, what)?;
     let signers = choose_signers(daemon.bundle()?.newest_policy(), RoleName::Operator, keys, what)?;
     let permit = Permit { node: machine.node, challenge: challenge(daemon, machine, what)?, order };
-    let permit = match reason {
-        "" => Signed::new(&permit, &signers),
-        reason => Signed::new(&ExplainedPermit { permit, reason: reason.to_owned() }, &signers),
+    let signed = if reason.is_empty() {
+        Signed::new(&permit, &signers)?
+    } else {
+        Signed::new(&ExplainedPermit { permit, reason: reason.to_owned() }, &signers)?
     };
-    Ok(Call::Permitted { permit: permit? })
+    Ok(Call::Permitted { permit: signed })
 }
 
 /// Refuses a machine whose agent is known to be too old for commands.
@@ -165,21 +215,24 @@ pub(crate) fn check_agent(machine: &Named, status: &Status, what: &str) -> Resul
 }
 
 fn challenge(daemon: &Daemon, machine: &Named, what: &str) -> Result<Digest, CliError> {
-    daemon.call(machine.node, Call::Challenge).map_err(|error| {
-        let error = CliError::of_call(what, &error);
-        CliError {
-            why: error.why.replace(&format!("node {}", machine.node.short()), &machine.to_string()),
-            ..error
-        }
-    })
+    let answer = daemon.call(machine.node, Call::Challenge);
+    answer.map_err(|error| call_error_with_name(what, &error, machine.node, &machine.to_string()))
 }
 
-/// Of a command that was signed rightly, so a refusal is the component's.
-pub(crate) fn failure(what: &str, error: &std::io::Error) -> CliError {
-    match CliError::of_call(what, error) {
-        error if error.code == Code::Refused => {
-            CliError { todo: "check the command against the definition".to_owned(), ..error }
-        }
-        error => error,
+/// Converts the error of a call to `node`, and calls the machine `name` in it.
+///
+/// Released agents send such an error only as a sentence that has the machine's id in it.
+pub(crate) fn call_error_with_name(what: &str, error: &io::Error, node: NodeId, name: &str) -> CliError {
+    let mut error = CliError::of_call(what, error);
+    error.why = error.why.replace(&format!("node {}", node.short()), name);
+    error
+}
+
+/// Converts the error of a command that was signed correctly, so that a refusal must be the component's.
+pub(crate) fn failure(what: &str, error: &io::Error) -> CliError {
+    let mut error = CliError::of_call(what, error);
+    if error.code == Code::Refused {
+        error.todo = "check the command against the definition".to_owned();
     }
+    error
 }

@@ -1,16 +1,16 @@
 //! Finds the operator's own fleet bundle, against which an agent's claims are verified before signing.
 
-use crate::context::Context;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::{FleetId, RoleName};
-
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::problem::Problem;
+
+use crate::context::Context;
 
 /// Selects how the agent's claims are verified.
 #[derive(Args, Clone, Debug, Default)]
@@ -23,6 +23,7 @@ pub(crate) struct LocalBundleArgs {
     trust_agent: bool,
 }
 
+/// A fleet bundle on the operator's machine.
 pub(crate) struct LocalBundle {
     pub(crate) path: PathBuf,
     pub(crate) bundle: FleetBundle,
@@ -35,8 +36,8 @@ impl LocalBundle {
 }
 
 impl LocalBundleArgs {
-    /// Reads the one in `--dir`, else the one next to `--key`, else the usual one. `None` if there is none, or with
-    /// `--trust-agent`.
+    /// Reads the bundle in `--dir`, else the one next to `--key`, else the usual one. Returns `None` if there is none,
+    /// or with `--trust-agent`.
     pub(crate) fn read(
         &self,
         keys: &[PublicKey],
@@ -46,46 +47,67 @@ impl LocalBundleArgs {
         if self.trust_agent {
             return Ok(None);
         }
-        if let Some(path) = &self.bundle {
-            let path = if path.is_dir() { FleetDirectory::at(path).bundle_path() } else { path.clone() };
-            return LocalBundle::read(path).map(Some);
+        if let Some(path) = self.path_from_options(context) {
+            return Ok(Some(LocalBundle::read(path)?));
         }
-        let key_files = context.named_key_files();
-        let path = context.directory.bundle_path();
-        let named = context.is_directory_named().then(|| path.clone());
-        let mut candidates = named.into_iter().chain(key_files.iter().flat_map(|key| bundle_paths_near(key)));
-        if let Some(path) = candidates.find(|path| path.exists()) {
-            return LocalBundle::read(path).map(Some);
-        }
-        if !path.exists() {
+
+        let default_path = context.directory.bundle_path();
+        if !default_path.exists() {
             return Ok(None);
         }
-        let own = LocalBundle::read(path)?;
+        let local = LocalBundle::read(default_path)?;
+
         // A key given by path may belong to a different fleet than the default bundle.
-        let operators = &own.bundle.newest_policy().role(RoleName::Operator).keys;
-        let is_other = agent_fleet != own.bundle.fleet() && !keys.iter().any(|key| operators.contains(key));
-        Ok((key_files.is_empty() || !is_other).then_some(own))
+        let operators = &local.bundle.newest_policy().role(RoleName::Operator).keys;
+        let is_other_fleet =
+            agent_fleet != local.bundle.fleet() && !keys.iter().any(|key| operators.contains(key));
+        if is_other_fleet && !context.named_key_files().is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(local))
     }
 
-    /// For another command of this program.
+    /// Returns the bundle that `--bundle`, `--dir` or `--key` leads to.
+    fn path_from_options(&self, context: &Context) -> Option<PathBuf> {
+        if let Some(path) = &self.bundle {
+            return Some(if path.is_dir() { FleetDirectory::at(path).bundle_path() } else { path.clone() });
+        }
+
+        let mut candidates = Vec::new();
+        if context.is_directory_named() {
+            candidates.push(context.directory.bundle_path());
+        }
+        candidates.extend(context.named_key_files().iter().flat_map(|key| bundle_paths_near(key)));
+        candidates.into_iter().find(|path| path.exists())
+    }
+
+    /// Returns these options as arguments for another command of this program.
     pub(crate) fn options(&self) -> Vec<String> {
-        let bundle = self.bundle.iter().map(|path| format!("--bundle={}", path.display()));
-        bundle.chain(self.trust_agent.then(|| "--trust-agent".to_owned())).collect()
+        let mut options = Vec::new();
+        if let Some(path) = &self.bundle {
+            options.push(format!("--bundle={}", path.display()));
+        }
+        if self.trust_agent {
+            options.push("--trust-agent".to_owned());
+        }
+        options
     }
 
     /// Warns that nothing was verified, unless `--trust-agent` was given.
     pub(crate) fn warn_unverified(&self, has_bundle: bool) {
-        let why = match has_bundle {
-            true => "since it is too old to show it: update it",
-            false => "since no fleet bundle is here: name your fleet directory with --dir",
-        };
-        if !self.trust_agent {
-            let _ = writeln!(io::stderr(), "note: the agent's word was taken for what was signed, {why}");
+        if self.trust_agent {
+            return;
         }
+        let why = if has_bundle {
+            "since it is too old to show it: update it"
+        } else {
+            "since no fleet bundle is here: name your fleet directory with --dir"
+        };
+        let _ = writeln!(io::stderr(), "note: the agent's word was taken for what was signed, {why}");
     }
 }
 
-/// Possible bundle paths for a key: one folder up, or the same folder.
+/// Returns where a key's bundle may be: one folder up, or in the same folder.
 fn bundle_paths_near(key: &Path) -> [PathBuf; 2] {
     let folder = match key.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,

@@ -1,6 +1,6 @@
 //! The option that says which key protects secrets, and the keys of encrypted releases.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::Args;
 use groundswell_release::encryption::source::{FileSource, KeySource, ProgramSource};
@@ -20,6 +20,7 @@ pub(crate) struct SecretsKeyArgs {
     secrets_key: Option<String>,
 }
 
+/// Opens a key as the operator wrote it: a file's path, or `command:PROGRAM`.
 pub(crate) fn open(written: &str, context: &Context) -> Result<Box<dyn KeySource>, Problem> {
     Ok(match written.strip_prefix("command:") {
         Some(command) => Box::new(ProgramSource::new(command)),
@@ -27,6 +28,7 @@ pub(crate) fn open(written: &str, context: &Context) -> Result<Box<dyn KeySource
     })
 }
 
+/// Generates a new key, and writes it to `path`.
 pub(crate) fn make(path: &Path) -> Result<(), Problem> {
     keys::write(path, &keys::generate()?)?;
     prompt::print_note(&format!("made the key {}: keep a copy, outside version control", path.display()));
@@ -34,18 +36,25 @@ pub(crate) fn make(path: &Path) -> Result<(), Problem> {
 }
 
 impl SecretsKeyArgs {
-    /// `None` if none is named, and the fleet directory has none.
+    /// Opens the key that the option or the variable names, else that of the fleet directory, if there is one.
     pub(crate) fn existing(&self, context: &Context) -> Result<Option<Box<dyn KeySource>>, Problem> {
-        let named =
-            self.secrets_key.clone().or_else(|| std::env::var(VARIABLE).ok().filter(|text| !text.is_empty()));
-        let usual = || {
-            Some(context.directory.secrets_key_path())
-                .filter(|path: &PathBuf| path.exists())
-                .map(|path| path.display().to_string())
-        };
-        named.or_else(usual).map(|written| open(&written, context)).transpose()
+        if let Some(named) = &self.secrets_key {
+            return open(named, context).map(Some);
+        }
+        if let Ok(named) = std::env::var(VARIABLE)
+            && !named.is_empty()
+        {
+            return open(&named, context).map(Some);
+        }
+
+        let path = context.directory.secrets_key_path();
+        if !path.exists() {
+            return Ok(None);
+        }
+        open(&path.display().to_string(), context).map(Some)
     }
 
+    /// Opens the key, and fails if there is none.
     pub(crate) fn needed(&self, context: &Context) -> Result<Box<dyn KeySource>, Problem> {
         self.existing(context)?.ok_or_else(|| {
             let why = format!("there is no {}", context.directory.secrets_key_path().display());
@@ -57,11 +66,12 @@ impl SecretsKeyArgs {
         })
     }
 
+    /// Opens the key, and first makes one in the fleet directory if there is none.
     pub(crate) fn existing_or_new(&self, context: &Context) -> Result<Box<dyn KeySource>, Problem> {
         if let Some(source) = self.existing(context)? {
             return Ok(source);
         }
-        // Not in a folder that only happens to have the name.
+        // No key must be made in a folder that only happens to have a fleet directory's name.
         context.directory.read_bundle()?;
         make(&context.directory.secrets_key_path())?;
         self.needed(context)

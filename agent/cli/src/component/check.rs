@@ -35,8 +35,9 @@ pub struct CheckArgs {
     component: Vec<ComponentName>,
 }
 
+/// What was found in one definition.
 #[derive(Serialize)]
-struct Checked {
+struct FileReport {
     file: String,
     mistakes: Vec<Diagnostic>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -48,92 +49,115 @@ struct Checked {
 }
 
 pub(super) fn run(args: &CheckArgs, screen: Screen) -> Result<ExitCode, CliError> {
-    let config = args.config.as_deref().map(Config::read).transpose().map_err(|error| {
-        CliError::new(Code::BadInput, "cannot use the configuration", error.to_string(), "correct it first")
-    })?;
-    let mut all: Vec<Checked> = args
-        .paths
-        .iter()
-        .enumerate()
-        .map(|(index, path)| read(path, args.component.get(index)))
-        .collect::<Result<_, _>>()?;
-    let more: Vec<_> = all
-        .iter()
-        .map(|one| [cycle(one, &all), config.as_ref().and_then(|config| refusal(one, config))])
-        .collect();
-    let mut text = String::new();
-    for (one, more) in all.iter_mut().zip(more) {
-        one.mistakes.extend(more.into_iter().flatten().map(|what| Diagnostic { line: None, what }));
-        for mistake in &one.mistakes {
-            let _ = writeln!(text, "{}: {mistake}", screen.bad(&one.file));
+    let config = args.config.as_deref().map(read_config).transpose()?;
+    let mut reports = Vec::new();
+    for (index, path) in args.paths.iter().enumerate() {
+        reports.push(check_file(path, args.component.get(index))?);
+    }
+
+    // A cycle shows only once all definitions are read.
+    let cycles: Vec<_> = reports.iter().map(|report| describe_cycle(report, &reports)).collect();
+    for (report, cycle) in reports.iter_mut().zip(cycles) {
+        if let Some(what) = cycle {
+            report.mistakes.push(Diagnostic { line: None, what });
         }
-        for warning in &one.warnings {
-            let _ = writeln!(text, "{}: warning: {warning}", one.file);
-        }
-        if let Some(definition) = one.definition.as_ref().filter(|_| one.mistakes.is_empty()) {
-            let _ = writeln!(text, "{} is valid: {}", screen.good(&one.file), describe(definition));
+        if let Some(config) = &config
+            && let Err(what) = check_against_config(report, config)
+        {
+            report.mistakes.push(Diagnostic { line: None, what });
         }
     }
-    let printed = screen.print(&CommandOutput::new(text, &all))?;
-    Ok(if all.iter().all(|one| one.mistakes.is_empty()) {
-        printed
-    } else {
-        ExitCode::from(Code::BadInput as u8)
+
+    let text: String = reports.iter().map(|report| render(report, screen)).collect();
+    let exit_code = screen.print(&CommandOutput::new(text, &reports))?;
+    if reports.iter().any(|report| !report.mistakes.is_empty()) {
+        return Ok(ExitCode::from(Code::BadInput as u8));
+    }
+    Ok(exit_code)
+}
+
+fn read_config(path: &Path) -> Result<Config, CliError> {
+    Config::read(path).map_err(|error| {
+        CliError::new(Code::BadInput, "cannot use the configuration", error.to_string(), "correct it first")
     })
 }
 
-fn read(path: &Path, name: Option<&ComponentName>) -> Result<Checked, CliError> {
-    let tree = path.is_dir().then_some(path);
-    let file = tree.map_or_else(|| path.to_owned(), |tree| tree.join(DEFINITION_FILE));
-    let parsed = Definition::parse_for(&read_text(&file)?, tree);
-    let named = if file.ends_with(DEFINITION_FILE) {
-        parent(&file).canonicalize().unwrap_or_default()
+/// Checks one definition by itself. `path` is its file, or the tree that holds it.
+fn check_file(path: &Path, name: Option<&ComponentName>) -> Result<FileReport, CliError> {
+    let (file, tree) =
+        if path.is_dir() { (path.join(DEFINITION_FILE), Some(path)) } else { (path.to_owned(), None) };
+    let (definition, mistakes) = match Definition::parse_for(&read_text(&file)?, tree) {
+        Ok(definition) => (Some(definition), Vec::new()),
+        Err(mistakes) => (None, mistakes),
+    };
+    Ok(FileReport {
+        file: file.display().to_string(),
+        mistakes,
+        warnings: definition.as_ref().map(Definition::warnings).unwrap_or_default(),
+        name: name.cloned().or_else(|| name_from_path(&file)),
+        definition,
+    })
+}
+
+/// Returns `web` for both `web/component.toml` and `web.toml`.
+fn name_from_path(file: &Path) -> Option<ComponentName> {
+    let path = if file.ends_with(DEFINITION_FILE) {
+        parent(file).canonicalize().ok()?
     } else {
         file.with_extension("")
     };
-    let name = name.cloned().or_else(|| ComponentName::new(named.file_name()?.to_str()?).ok());
-    Ok(Checked {
-        file: file.display().to_string(),
-        mistakes: parsed.clone().err().unwrap_or_default(),
-        warnings: parsed.as_ref().map(Definition::warnings).unwrap_or_default(),
-        name,
-        definition: parsed.ok(),
-    })
+    ComponentName::new(path.file_name()?.to_str()?).ok()
 }
 
-fn cycle(one: &Checked, all: &[Checked]) -> Option<String> {
-    let needs = |name: &ComponentName| {
-        all.iter()
-            .filter(|other| other.name.as_ref() == Some(name))
-            .flat_map(|other| &other.definition)
-            .flat_map(Definition::all_needs)
-            .collect()
+/// Describes the cycle that the component's needs form, if they do.
+fn describe_cycle(report: &FileReport, reports: &[FileReport]) -> Option<String> {
+    let needs_of = |name: &ComponentName| {
+        let named = reports.iter().filter(|other| other.name.as_ref() == Some(name));
+        let definitions = named.filter_map(|other| other.definition.as_ref());
+        definitions.flat_map(Definition::all_needs).collect()
     };
-    let cycle = find_cycle(one.name.as_ref()?, needs)?;
-    Some(format!(
-        "its needs form a cycle ({}): take one out",
-        cycle.iter().map(ComponentName::as_str).collect::<Vec<_>>().join(" needs ")
-    ))
+    let cycle = find_cycle(report.name.as_ref()?, needs_of)?;
+    let names: Vec<&str> = cycle.iter().map(ComponentName::as_str).collect();
+    Some(format!("its needs form a cycle ({}): take one out", names.join(" needs ")))
 }
 
-fn refusal(one: &Checked, config: &Config) -> Option<String> {
-    let named = config.components.iter().find(|component| one.name.as_ref() == Some(&component.name));
-    match named.or(config.components.first().filter(|_| config.components.len() == 1)) {
-        Some(component) => {
-            let definition = one.definition.as_ref()?;
-            let absent = definition
-                .all_needs()
-                .into_iter()
-                .find(|need| !need.optional && !config.component_names().contains(&need.component));
-            component
-                .check_allowed(definition)
-                .err()
-                .or(absent.map(|need| format!("it needs {}, which is not in agent.toml", need.component)))
+/// Fails with the reason why an agent with this configuration would refuse the definition.
+fn check_against_config(report: &FileReport, config: &Config) -> Result<(), String> {
+    let component = match &config.components[..] {
+        [only] => only,
+        components => components
+            .iter()
+            .find(|component| report.name.as_ref() == Some(&component.name))
+            .ok_or("agent.toml has no component of its name: name it with --component")?,
+    };
+    let Some(definition) = &report.definition else { return Ok(()) };
+
+    component.check_allowed(definition)?;
+    for need in definition.all_needs() {
+        if !need.optional && !config.component_names().contains(&need.component) {
+            return Err(format!("it needs {}, which is not in agent.toml", need.component));
         }
-        None => Some("agent.toml has no component of its name: name it with --component".to_owned()),
     }
+    Ok(())
 }
 
+fn render(report: &FileReport, screen: Screen) -> String {
+    let mut text = String::new();
+    for mistake in &report.mistakes {
+        let _ = writeln!(text, "{}: {mistake}", screen.bad(&report.file));
+    }
+    for warning in &report.warnings {
+        let _ = writeln!(text, "{}: warning: {warning}", report.file);
+    }
+    if report.mistakes.is_empty()
+        && let Some(definition) = &report.definition
+    {
+        let _ = writeln!(text, "{} is valid: {}", screen.good(&report.file), describe(definition));
+    }
+    text
+}
+
+/// Says how a valid definition switches versions, and how its program gets its port.
 fn describe(definition: &Definition) -> String {
     if let Some(trial) = definition.installs.describe_trial() {
         return trial.to_owned();
@@ -143,11 +167,17 @@ fn describe(definition: &Definition) -> String {
         SwitchMode::Overlap => "versions overlap",
         SwitchMode::InTurn => "the old version stops before the new one starts",
     };
-    match definition.ports.iter().find(|port| port.opened_by == OpenedBy::Agent) {
-        Some(_) if definition.container().is_some() => format!("{switch}; a proxy takes its ports"),
-        Some(_) if !definition.proxied.is_empty() => format!("{switch}; the program must listen on $PORT"),
-        Some(_) if definition.runs.has_proxy() => format!("{switch}; a proxy takes the port"),
-        Some(port) => format!("{switch}; the program must take its port `{}` from LISTEN_FDS", port.name),
-        None => switch.to_owned(),
+    let Some(port) = definition.ports.iter().find(|port| port.opened_by == OpenedBy::Agent) else {
+        return switch.to_owned();
+    };
+
+    if definition.container().is_some() {
+        format!("{switch}; a proxy takes its ports")
+    } else if !definition.proxied.is_empty() {
+        format!("{switch}; the program must listen on $PORT")
+    } else if definition.runs.has_proxy() {
+        format!("{switch}; a proxy takes the port")
+    } else {
+        format!("{switch}; the program must take its port `{}` from LISTEN_FDS", port.name)
     }
 }

@@ -53,50 +53,67 @@ pub struct CleanArgs {
 pub(super) fn run(args: CleanArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let CleanArgs { component, dry_run, versions, age, bytes, machine, reason } = args;
     let age_ms = age.map(|age| age.as_millis().try_into().unwrap_or(u64::MAX));
-    let what = CleanRequest { component, dry_run, versions, age_ms, bytes };
-    let report: CleanReport = if let Some(machine) = machine {
-        let daemon = context.daemon()?;
-        let keys = context.keys(RoleName::Operator)?;
-        let machine = orders::find_member(&machine, &daemon.status()?.node, context)?;
-        let order = Order::Clean { request: what };
-        let what = format!("cannot clean {machine}");
-        let call = orders::explained_command(&daemon, &machine, (order, &reason.reason), &what, &keys)?;
-        let _spinner = spinner("cleaning", context.screen);
-        daemon.call(machine.node, call).map_err(|error| CliError::of_call(&what, &error))?
-    } else {
-        let _spinner = spinner("cleaning", context.screen);
-        context.machine_daemon()?.request(async |client| client.clean(&what).await)?
+    let request = CleanRequest { component, dry_run, versions, age_ms, bytes };
+
+    let report = match machine {
+        Some(machine) => clean_member(&machine, request, &reason.reason, context)?,
+        None => clean_here(&request, context)?,
     };
     Ok(CommandOutput::new(render(&report, context.screen), &report).with_success(report.errors.is_empty()))
+}
+
+fn clean_here(request: &CleanRequest, context: &Context) -> Result<CleanReport, CliError> {
+    let _spinner = spinner("cleaning", context.screen);
+    context.machine_daemon()?.request(async |client| client.clean(request).await)
+}
+
+fn clean_member(
+    machine: &str,
+    request: CleanRequest,
+    reason: &str,
+    context: &Context,
+) -> Result<CleanReport, CliError> {
+    let daemon = context.daemon()?;
+    let keys = context.keys(RoleName::Operator)?;
+    let machine = orders::find_member(machine, &daemon.status()?.node, context)?;
+    let what = format!("cannot clean {machine}");
+    let call = orders::explained_command(&daemon, &machine, Order::Clean { request }, reason, &what, &keys)?;
+
+    let _spinner = spinner("cleaning", context.screen);
+    daemon.call(machine.node, call).map_err(|error| CliError::of_call(&what, &error))
 }
 
 fn render(report: &CleanReport, screen: Screen) -> String {
     let mut text = String::new();
     if !report.versions.is_empty() {
-        let rows: Vec<_> = report.versions.iter().map(|one| row(one, report.dry_run)).collect();
+        let rows: Vec<_> = report.versions.iter().map(|version| row(version, report.dry_run)).collect();
         text = table(screen, ["COMPONENT", "VERSION", "TREE", "SIZE", "", "WHY"], &rows);
     }
     for error in &report.errors {
         let _ = writeln!(text, "error   {}", screen.bad(error));
     }
-    let removed = report.versions.iter().filter(|one| one.removed).count() as u64;
+    let removed = report.versions.iter().filter(|version| version.removed).count() as u64;
     let versions = count(removed, "version");
     let freed = bytes(report.freed_bytes);
-    let _ = match (removed, report.dry_run) {
-        (0, _) => writeln!(text, "nothing to remove"),
-        (_, true) => writeln!(text, "would remove {versions} and free {freed}"),
-        (_, false) => writeln!(text, "removed {versions} and freed {freed}"),
-    };
+    if removed == 0 {
+        text.push_str("nothing to remove\n");
+    } else if report.dry_run {
+        let _ = writeln!(text, "would remove {versions} and free {freed}");
+    } else {
+        let _ = writeln!(text, "removed {versions} and freed {freed}");
+    }
     text
 }
 
-fn row(one: &CleanedVersion, dry_run: bool) -> [String; 6] {
-    let fate = match (one.removed, dry_run) {
-        (false, _) => "stays",
-        (true, true) => "would go",
-        (true, false) => "removed",
+fn row(cleaned: &CleanedVersion, dry_run: bool) -> [String; 6] {
+    let fate = if !cleaned.removed {
+        "stays"
+    } else if dry_run {
+        "would go"
+    } else {
+        "removed"
     };
-    let why = match one.reason {
+    let why = match cleaned.reason {
         Reason::Active => "the active one",
         Reason::Fallback => "the one to go back to",
         Reason::Rollout => "a rollout needs it",
@@ -106,6 +123,13 @@ fn row(one: &CleanedVersion, dry_run: bool) -> [String; 6] {
         Reason::TooLarge => "over the limit on bytes",
         Reason::Unconfirmed => "not confirmed here",
     };
-    let version = literal(one.version.as_deref().unwrap_or("-"));
-    [one.component.to_string(), version, one.tree.short(), bytes(one.bytes), fate.to_owned(), why.to_owned()]
+    let version = literal(cleaned.version.as_deref().unwrap_or("-"));
+    [
+        cleaned.component.to_string(),
+        version,
+        cleaned.tree.short(),
+        bytes(cleaned.bytes),
+        fate.to_owned(),
+        why.to_owned(),
+    ]
 }

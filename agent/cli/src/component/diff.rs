@@ -35,13 +35,14 @@ pub struct DiffArgs {
 
 pub(super) fn run(args: DiffArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let DiffArgs { component, from, to, path, stat } = args;
-    let which = DiffRequest { from, to, path: path.unwrap_or_default(), stat };
+    let request = DiffRequest { from, to, path: path.unwrap_or_default(), stat };
     let _spinner = spinner("comparing", context.screen);
-    let answer = context.machine_daemon()?.request(async |client| client.diff(&component, &which).await)?;
+    let answer = context.machine_daemon()?.request(async |client| client.diff(&component, &request).await)?;
     Ok(CommandOutput::new(render(&answer, context.screen), &answer))
 }
 
-fn render(VersionDiff { from, to, diff }: &VersionDiff, screen: Screen) -> String {
+fn render(comparison: &VersionDiff, screen: Screen) -> String {
+    let VersionDiff { from, to, diff } = comparison;
     let Diff { added, removed, changed, unchanged, changes } = diff;
     let old = literal(&from.name());
     let new = literal(&to.name());
@@ -50,6 +51,7 @@ fn render(VersionDiff { from, to, diff }: &VersionDiff, screen: Screen) -> Strin
         bytes(from.bytes),
         bytes(to.bytes)
     );
+
     if !changes.is_empty() {
         let rows: Vec<_> = changes.iter().map(row).collect();
         let _ = write!(text, "\n{}", table(screen, ["CHANGE", "PATH", "BEFORE", "AFTER", "NOTE"], &rows));
@@ -58,6 +60,7 @@ fn render(VersionDiff { from, to, diff }: &VersionDiff, screen: Screen) -> Strin
     if more > 0 {
         let _ = writeln!(text, "and {more} more: name a folder to see them");
     }
+
     for change in changes {
         let Some(lines) = &change.lines else { continue };
         let path = literal(&change.path);
@@ -82,12 +85,8 @@ fn row(change: &Change) -> [String; 5] {
         (_, None) => "removed",
         _ => "changed",
     };
-    let [old, new] = [&change.old, &change.new].map(|side| match side {
-        None => "-".to_owned(),
-        Some(Side::File { bytes: size, mode }) => format!("{mode:o} {}", bytes(*size)),
-        Some(Side::Folder { mode }) => format!("{mode:o} folder"),
-        Some(Side::Link { target }) => format!("link to {}", literal(target)),
-    });
+    let old = describe_side(change.old.as_ref());
+    let new = describe_side(change.new.as_ref());
     let note = change.omitted.map_or("", |why| match why {
         Omitted::Binary => "binary",
         Omitted::Private => "private, so not shown",
@@ -97,4 +96,13 @@ fn row(change: &Change) -> [String; 5] {
         Omitted::Limit => "name this path to see its lines",
     });
     [kind.to_owned(), literal(&change.path), old, new, note.to_owned()]
+}
+
+fn describe_side(side: Option<&Side>) -> String {
+    match side {
+        None => "-".to_owned(),
+        Some(Side::File { bytes: size, mode }) => format!("{mode:o} {}", bytes(*size)),
+        Some(Side::Folder { mode }) => format!("{mode:o} folder"),
+        Some(Side::Link { target }) => format!("link to {}", literal(target)),
+    }
 }

@@ -44,21 +44,21 @@ pub(super) fn run(args: &HistoryArgs, context: &Context) -> Result<CommandOutput
     Ok(CommandOutput::new(text, &history))
 }
 
-fn version_row(one: &VersionView) -> [String; 7] {
-    let place = match one.place {
+fn version_row(view: &VersionView) -> [String; 7] {
+    let place = match view.place {
         Place::Active => "active",
         Place::Fallback => "to go back to",
         Place::OnDisk => "on disk",
         Place::Gone => "gone",
     };
     [
-        literal(one.version.as_deref().unwrap_or("-")),
-        one.tree.short(),
+        literal(view.version.as_deref().unwrap_or("-")),
+        view.tree.short(),
         place.to_owned(),
-        bytes(one.bytes),
-        if one.confirmed { "yes" } else { "-" }.to_owned(),
-        one.ran_unix_ms.map_or("-".to_owned(), local_time),
-        one.snapshot.map_or("-".to_owned(), |id| id.to_string()),
+        bytes(view.bytes),
+        if view.confirmed { "yes" } else { "-" }.to_owned(),
+        view.ran_unix_ms.map_or("-".to_owned(), local_time),
+        view.snapshot.map_or("-".to_owned(), |id| id.to_string()),
     ]
 }
 

@@ -24,15 +24,15 @@ pub struct ListArgs {
 pub(crate) fn run(args: &ListArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let screen = context.screen;
     let list = context.machine_daemon()?.request(async |client| client.components().await)?;
-    let all = &list.components;
-    if all.is_empty() {
+    let components = &list.components;
+    if components.is_empty() {
         return Ok(CommandOutput::new("agent.toml names no components\n".to_owned(), &list));
     }
-    let rows: Vec<_> = all.iter().map(row).collect();
+    let rows: Vec<_> = components.iter().map(row).collect();
     let mut text = table(screen, ["COMPONENT", "STATE", "VERSION", "READY", "RESTARTS", "PORTS"], &rows);
-    text.extend(all.iter().map(|view| notes(view, screen)));
+    text.extend(components.iter().map(|view| notes(view, screen)));
     if args.instances {
-        let _ = write!(text, "\n{}", instances(all, screen));
+        let _ = write!(text, "\n{}", instance_table(components, screen));
     }
     Ok(CommandOutput::new(text, &list))
 }
@@ -47,39 +47,42 @@ fn row(view: &ComponentView) -> [String; 6] {
         ComponentState::Stopped => "stopped",
         ComponentState::Failed => "FAILED",
     };
-    let ready = view.instances.iter().filter(|one| one.state == InstanceState::Running).count();
-    let restarts: u64 = view.instances.iter().map(|one| u64::from(one.restarts)).sum();
-    let if_any = |text| if view.instances.is_empty() { "-".to_owned() } else { text };
+    let ready = view.instances.iter().filter(|instance| instance.state == InstanceState::Running).count();
+    let restarts: u64 = view.instances.iter().map(|instance| u64::from(instance.restarts)).sum();
+    let or_dash = |text| if view.instances.is_empty() { "-".to_owned() } else { text };
     [
         view.component.to_string(),
         state.to_owned(),
         literal(view.version.as_deref().unwrap_or("-")),
-        if_any(format!("{ready}/{}", view.instances.len())),
-        if_any(restarts.to_string()),
+        or_dash(format!("{ready}/{}", view.instances.len())),
+        or_dash(restarts.to_string()),
         ports(&view.ports),
     ]
 }
 
-fn instances(all: &[ComponentView], screen: Screen) -> String {
+fn instance_table(components: &[ComponentView], screen: Screen) -> String {
     let mut rows = Vec::new();
-    for (view, one) in all.iter().flat_map(|view| view.instances.iter().map(move |one| (view, one))) {
-        let state = match one.state {
-            InstanceState::Starting => "starting",
-            InstanceState::Running => "running",
-            InstanceState::Waiting => "waiting",
-            InstanceState::GaveUp => "given up",
-            InstanceState::Stopped => "stopped",
-        };
-        let name = view.component.to_string();
-        let pid = one.pid.map_or("-".to_owned(), |pid| pid.to_string());
-        rows.push([
-            name,
-            state.to_owned(),
-            literal(&one.version),
-            pid,
-            one.restarts.to_string(),
-            one.id.clone(),
-        ]);
+    for view in components {
+        rows.extend(view.instances.iter().map(|instance| {
+            [
+                view.component.to_string(),
+                describe_instance_state(instance.state).to_owned(),
+                literal(&instance.version),
+                instance.pid.map_or("-".to_owned(), |pid| pid.to_string()),
+                instance.restarts.to_string(),
+                instance.id.clone(),
+            ]
+        }));
     }
     table(screen, ["COMPONENT", "STATE", "VERSION", "PID", "RESTARTS", "INSTANCE"], &rows)
+}
+
+fn describe_instance_state(state: InstanceState) -> &'static str {
+    match state {
+        InstanceState::Starting => "starting",
+        InstanceState::Running => "running",
+        InstanceState::Waiting => "waiting",
+        InstanceState::GaveUp => "given up",
+        InstanceState::Stopped => "stopped",
+    }
 }

@@ -1,6 +1,7 @@
-//! `swell component`: define components, and steer them.
+//! `swell component`: lists the subcommands, and hands each to its module. Those about replicas are in
+//! [`crate::replicas`].
 
-pub(crate) mod acting;
+pub(crate) mod actions;
 mod check;
 mod clean;
 mod diff;
@@ -17,11 +18,12 @@ use groundswell_api::components::Action;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::CommandOutput;
 
-use self::acting::{Target, act};
+pub(crate) use self::actions as acting;
+use self::actions::{Target, act};
 use crate::context::Context;
 use crate::options::ReasonArgs;
 use crate::own_bundle::LocalBundleArgs;
-use crate::replicas::{GroupArgs, moving, recommend, scale};
+use crate::replicas::{GroupArgs, recommend, relocation, scale};
 
 /// Defines components, and steers them on this machine or another
 #[derive(Subcommand, Debug)]
@@ -47,7 +49,7 @@ It stays stopped across restarts of the agent and the machine. Its releases wait
     )]
     Restart(Target),
     Scale(ScaleArgs),
-    Move(moving::MoveArgs),
+    Move(relocation::MoveArgs),
     Recommend(recommend::RecommendArgs),
     Task(task::TaskArgs),
     Remove(crate::deploy::removal::RemoveArgs),
@@ -71,7 +73,7 @@ pub struct ScaleArgs {
     #[command(flatten)]
     group: GroupArgs,
     /// How many on one machine, within `instances` of its definition; or `auto`, to follow the load
-    #[arg(value_parser = scale_action, required_unless_present = "replicas")]
+    #[arg(value_parser = parse_instances, required_unless_present = "replicas")]
     #[arg(conflicts_with_all = ["zone", "ring", "class", "label", "detach"])]
     instances: Option<Action>,
     /// Another member, by name or id. That needs the operator's key
@@ -92,24 +94,27 @@ pub struct ScaleArgs {
     own: LocalBundleArgs,
 }
 
+/// Scales the replicas in the fleet with `--replicas`, and otherwise the instances on one machine.
 fn scale(args: ScaleArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    match args.replicas {
-        Some(number) => {
-            scale::run((&args.group, number), (&args.own, args.detach), &args.reason.reason, context)
-        }
-        None => {
-            let target = Target::new(args.group.component, args.machine, args.reason, args.yes);
-            act(&target, &args.instances.unwrap_or(Action::ScaleAuto), "scaling", context).map_err(|error| {
-                match error.code {
-                    Code::Unreachable => CliError {
-                        todo: format!("{}; --replicas sets the number of machines", error.todo),
-                        ..error
-                    },
-                    _ => error,
-                }
-            })
-        }
+    if let Some(number) = args.replicas {
+        let request = scale::Request {
+            group: &args.group,
+            number,
+            detach: args.detach,
+            reason: &args.reason.reason,
+            trust: &args.own,
+        };
+        return scale::run(&request, context);
     }
+
+    let target = Target::new(args.group.component, args.machine, args.reason, args.yes);
+    let action = args.instances.unwrap_or(Action::ScaleAuto);
+    act(&target, &action, "scaling", context).map_err(|mut error| {
+        if error.code == Code::Unreachable {
+            error.todo.push_str("; --replicas sets the number of machines");
+        }
+        error
+    })
 }
 
 pub(crate) fn run(verb: ComponentVerb, context: &Context) -> Result<ExitCode, CliError> {
@@ -122,7 +127,7 @@ pub(crate) fn run(verb: ComponentVerb, context: &Context) -> Result<ExitCode, Cl
         ComponentVerb::Stop(target) => act(&target, &Action::Stop, "stopping", context),
         ComponentVerb::Restart(target) => act(&target, &Action::Restart, "restarting", context),
         ComponentVerb::Scale(args) => scale(args, context),
-        ComponentVerb::Move(args) => moving::run(&args, context),
+        ComponentVerb::Move(args) => relocation::run(&args, context),
         ComponentVerb::Recommend(args) => recommend::run(&args, context),
         ComponentVerb::Task(args) => task::run(&args, context),
         ComponentVerb::Remove(args) => return crate::deploy::removal::run(&args, context),
@@ -134,7 +139,7 @@ pub(crate) fn run(verb: ComponentVerb, context: &Context) -> Result<ExitCode, Cl
     screen.print(&output?)
 }
 
-fn scale_action(text: &str) -> Result<Action, &'static str> {
+fn parse_instances(text: &str) -> Result<Action, &'static str> {
     if text.trim().eq_ignore_ascii_case("auto") {
         return Ok(Action::ScaleAuto);
     }

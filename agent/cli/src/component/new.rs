@@ -21,10 +21,11 @@ pub struct NewArgs {
 pub(super) fn run(args: &NewArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let text = template_for(&args.tree)?;
     let file = write_definition(&args.tree, &text)?;
-    let found = text.lines().find(|line| !line.is_empty() && !line.starts_with('#')).unwrap_or_default();
+    let first_setting =
+        text.lines().find(|line| !line.is_empty() && !line.starts_with('#')).unwrap_or_default();
     let next = screen.faint(&format!("next: edit it, then swell component check {}", args.tree.display()));
     Ok(CommandOutput::new(
-        format!("wrote   {}\nwith    {found}\n{next}\n", file.display()),
+        format!("wrote   {}\nwith    {first_setting}\n{next}\n", file.display()),
         &serde_json::json!({ "file": file.to_string_lossy(), "text": text }),
     ))
 }

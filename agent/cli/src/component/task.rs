@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use clap::Args;
+use groundswell_api::Client;
 use groundswell_api::calls::permit::Order;
-use groundswell_api::calls::{Caller, message};
+use groundswell_api::calls::{Call, Caller, message};
+use groundswell_api::output::OUTPUT_ELSEWHERE;
 use groundswell_explain::health::effects::of_task;
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
@@ -50,56 +53,72 @@ pub(super) fn run(args: &TaskArgs, context: &Context) -> Result<CommandOutput, C
     let status = daemon.status()?.node;
     let machine = match &args.machine {
         Some(text) => orders::find_member(text, &status, context)?,
-        None => args.choose(&status, context)?,
+        None => args.choose_machine(&status, context)?,
     };
     let what = format!("cannot run the task {} on {machine}", args.task);
-    let is_json = context.screen.json;
     let order = Order::Task { component: args.component.clone(), name: args.task.clone() };
-    let call = orders::explained_command(
-        &daemon,
-        &machine,
-        (order, &args.reason.reason),
-        &what,
-        &context.keys(RoleName::Operator)?,
-    )?;
-    orders::announce(
-        &of_task(&args.component, &args.task, &machine.node, &context.wording(&status)),
-        true,
-        context,
-    )?;
+    let keys = context.keys(RoleName::Operator)?;
+    let call = orders::explained_command(&daemon, &machine, order, &args.reason.reason, &what, &keys)?;
+    let effects = of_task(&args.component, &args.task, &machine.node, &context.wording(&status));
+    orders::announce(&effects, context);
+
     let mut output = Vec::new();
-    let ended = daemon.run(async |client| {
-        let mut answers = Caller::send(client, machine.node, message::encode(&call, &[])?).await?;
-        while let (Some(line), _) = message::read_answer::<Option<String>>(&mut answers).await? {
-            match is_json {
-                true => output.push(line),
-                // The task goes on if nobody reads.
-                false => drop(writeln!(io::stdout(), "{}", literal(&console::strip_ansi_codes(&line)))),
-            }
+    let on_line = |line: String| {
+        if context.screen.json {
+            output.push(line);
+        } else {
+            // The task goes on if nobody reads.
+            let _ = writeln!(io::stdout(), "{}", literal(&console::strip_ansi_codes(&line)));
         }
-        io::Result::Ok(())
-    });
-    let why = match ended {
-        Err(error) if error.kind() != io::ErrorKind::Other => return Err(orders::failure(&what, &error)),
-        ended => ended.err().map(|error| error.to_string()),
     };
-    why.iter()
-        .filter(|_| !is_json)
-        .for_each(|why| print_note(why.split("; its output").next().unwrap_or(why)));
+    let failure = match daemon.run(async |client| run_task(client, machine.node, &call, on_line).await) {
+        Ok(()) => None,
+        // This kind is a failure of the task itself, and any other is one of the call.
+        Err(error) if error.kind() == io::ErrorKind::Other => Some(error.to_string()),
+        Err(error) => return Err(orders::failure(&what, &error)),
+    };
+
+    if !context.screen.json
+        && let Some(why) = &failure
+    {
+        print_note(without_output_hint(why));
+    }
+    let succeeded = failure.is_none();
     let report =
-        serde_json::json!({ "machine": machine, "succeeded": why.is_none(), "why": why, "output": output });
-    Ok(CommandOutput::new(String::new(), &report).with_success(why.is_none()))
+        serde_json::json!({ "machine": machine, "succeeded": succeeded, "why": failure, "output": output });
+    Ok(CommandOutput::new(String::new(), &report).with_success(succeeded))
+}
+
+/// Sends the call, and hands each line of the task's output to `on_line` until the task ends.
+async fn run_task(
+    client: &Client,
+    node: NodeId,
+    call: &Call,
+    mut on_line: impl FnMut(String),
+) -> io::Result<()> {
+    let mut answers = Caller::send(client, node, message::encode(call, &[])?).await?;
+    while let (Some(line), _) = message::read_answer::<Option<String>>(&mut answers).await? {
+        on_line(line);
+    }
+    Ok(())
+}
+
+/// Removes the hint at where the output is, since it has just been shown. Agents send the failure and that hint as
+/// one string.
+fn without_output_hint(failure: &str) -> &str {
+    failure.split_once(OUTPUT_ELSEWHERE).map_or(failure, |(why, _)| why)
 }
 
 impl TaskArgs {
-    /// Never among several environments.
-    fn choose(&self, status: &Status, context: &Context) -> Result<Named, CliError> {
+    /// Chooses a machine that answers, preferring one that runs the component. It never guesses among environments.
+    fn choose_machine(&self, status: &Status, context: &Context) -> Result<Named, CliError> {
         let what = format!("cannot run the task {}", self.task);
         let select = self.audience.select();
         let releases = audiences::done(status, &self.component, &select);
         let mut members: Vec<_> =
             status.members.iter().filter(|member| select.selects(&member.enrolment)).collect();
         members.retain(|member| releases.iter().any(|release| release.select.selects(&member.enrolment)));
+
         let rings: BTreeSet<&str> = members.iter().map(|member| member.enrolment.ring.as_str()).collect();
         if rings.len() > 1 {
             let why = format!(
@@ -109,19 +128,18 @@ impl TaskArgs {
             );
             return Err(CliError::new(Code::Usage, what, why, "name one with --ring, or a --machine"));
         }
+
         members.retain(|member| is_heard(member, status));
+        let is_done = |rollout| releases.iter().any(|release| release.rollout == rollout);
         let chosen = members.iter().max_by_key(|member| {
-            let runs_it = member
-                .installed
-                .iter()
-                .any(|slot| releases.iter().any(|release| release.rollout == slot.rollout));
+            let runs_it = member.installed.iter().any(|slot| is_done(slot.rollout));
             (runs_it, member.enrolment.node == status.node, member.linked)
         });
-        chosen.map(|member| Named::of(member.enrolment.node, &context.wording(status).names)).ok_or_else(
-            || {
-                let why = format!("no machine that answers has a release of {} that is done", self.component);
-                CliError::new(Code::NotFound, what, why, "see `swell status`, or name a --machine")
-            },
-        )
+
+        let Some(member) = chosen else {
+            let why = format!("no machine that answers has a release of {} that is done", self.component);
+            return Err(CliError::new(Code::NotFound, what, why, "see `swell status`, or name a --machine"));
+        };
+        Ok(Named::of(member.enrolment.node, &context.wording(status).names))
     }
 }

@@ -43,49 +43,41 @@ EXAMPLES:
 }
 
 #[derive(Serialize)]
-struct Tested {
+struct TestResult {
     name: String,
     delivered: bool,
     problem: Option<String>,
 }
 
-const NONE: &str = "add a [[receiver]] to its agent.toml, and run `swell reload`";
+const HOW_TO_ADD: &str = "add a [[receiver]] to its agent.toml, and run `swell reload`";
 
 pub(crate) fn run(args: &NotificationsArgs, context: &Context) -> Result<CommandOutput, CliError> {
     match &args.verb {
         Some(Verb::Test { name }) => test(&context.machine_daemon()?, name.as_deref(), context.screen),
         Some(Verb::Silence(args)) => silence::run(args, context),
-        None => {
-            let agent = context.machine_daemon()?.status()?;
-            let text = render(&agent.receivers, agent.now_unix_ms / 1000, context.screen);
-            let is_well = agent.receivers.iter().all(|one| one.warning().is_none());
-            Ok(CommandOutput::new(text, &serde_json::json!({ "receivers": agent.receivers }))
-                .with_success(is_well))
-        }
+        None => list(context),
     }
+}
+
+fn list(context: &Context) -> Result<CommandOutput, CliError> {
+    let agent = context.machine_daemon()?.status()?;
+    let text = render(&agent.receivers, agent.now_unix_ms / 1000, context.screen);
+    let is_well = agent.receivers.iter().all(|receiver| receiver.warning().is_none());
+    Ok(CommandOutput::new(text, &serde_json::json!({ "receivers": agent.receivers })).with_success(is_well))
 }
 
 fn render(receivers: &[ReceiverView], now: u64, screen: Screen) -> String {
     if receivers.is_empty() {
-        return format!("this agent has no receivers: {NONE}\n");
+        return format!("this agent has no receivers: {HOW_TO_ADD}\n");
     }
-    let row = |one: &ReceiverView| {
-        let last = one.last_sent_unix_ms.map_or_else(|| "-".to_owned(), |ms| when(ms / 1000, now));
-        let [sent, others, dropped, waiting] =
-            [one.sent, one.sent_by_others, one.dropped, one.waiting].map(|count| count.to_string());
-        [one.name.clone(), one.kind.clone(), sent, last, others, dropped, waiting, one.rules.clone()]
-    };
+    let rows: Vec<_> = receivers.iter().map(|receiver| row(receiver, now)).collect();
     let heading = ["RECEIVER", "KIND", "SENT", "LAST", "BY OTHERS", "GIVEN UP", "WAITING", "GETS"];
-    let mut text = table(screen, heading, &receivers.iter().map(row).collect::<Vec<_>>());
-    for one in receivers.iter().filter(|one| one.waiting > 0 || one.refused.is_some()) {
-        let problem = one
-            .problem
-            .as_ref()
-            .or(one.refused.as_ref())
-            .map(|why| screen.bad(&literal(why)))
-            .unwrap_or_default();
-        let _ = writeln!(text, "\n{}  {problem}", screen.strong(&one.name));
-        for message in &one.messages {
+    let mut text = table(screen, heading, &rows);
+    for receiver in receivers.iter().filter(|receiver| receiver.waiting > 0 || receiver.refused.is_some()) {
+        let problem = receiver.problem.as_ref().or(receiver.refused.as_ref());
+        let problem = problem.map(|why| screen.bad(&literal(why))).unwrap_or_default();
+        let _ = writeln!(text, "\n{}  {problem}", screen.strong(&receiver.name));
+        for message in &receiver.messages {
             let time = when(message.unix_ms / 1000, now);
             let title = literal(&message.title);
             let _ = writeln!(text, "  {title} ({time}) waits for {}", message.why);
@@ -94,32 +86,54 @@ fn render(receivers: &[ReceiverView], now: u64, screen: Screen) -> String {
     text
 }
 
+fn row(receiver: &ReceiverView, now: u64) -> [String; 8] {
+    [
+        receiver.name.clone(),
+        receiver.kind.clone(),
+        receiver.sent.to_string(),
+        receiver.last_sent_unix_ms.map_or_else(|| "-".to_owned(), |ms| when(ms / 1000, now)),
+        receiver.sent_by_others.to_string(),
+        receiver.dropped.to_string(),
+        receiver.waiting.to_string(),
+        receiver.rules.clone(),
+    ]
+}
+
 fn test(daemon: &Daemon, name: Option<&str>, screen: Screen) -> Result<CommandOutput, CliError> {
-    let all: Vec<String> = daemon.status()?.receivers.into_iter().map(|one| one.name).collect();
-    let chosen: Vec<&String> =
-        all.iter().filter(|one| name.is_none_or(|name| name.trim().to_lowercase() == **one)).collect();
-    if chosen.is_empty() {
-        let why = if all.is_empty() {
-            "this agent has none".to_owned()
-        } else {
-            format!("this agent has {}", all.join(", "))
-        };
-        return Err(CliError::new(Code::NotFound, "no such receiver", why, NONE));
-    }
+    let names = choose_receivers(daemon, name)?;
     let progress = ProgressDisplay::new(screen);
     let mut text = String::new();
     let mut results = Vec::new();
-    for (done, name) in (0..).zip(&chosen) {
-        progress.step(name, done, chosen.len() as u64);
-        let problem =
-            daemon.run(async |client| client.test_receiver(name).await).err().map(|error| error.why);
-        let _ = writeln!(
-            text,
-            "{name}: {}",
-            problem.as_ref().map_or_else(|| screen.good("delivered"), |why| screen.bad(&literal(why)))
-        );
-        results.push(Tested { name: (*name).clone(), delivered: problem.is_none(), problem });
+    for (done, name) in names.iter().enumerate() {
+        progress.step(name, done as u64, names.len() as u64);
+        let sent = daemon.run(async |client| client.test_receiver(name).await);
+        let problem = sent.err().map(|error| error.why);
+        let verdict = match &problem {
+            Some(why) => screen.bad(&literal(why)),
+            None => screen.good("delivered"),
+        };
+        let _ = writeln!(text, "{name}: {verdict}");
+        results.push(TestResult { name: name.clone(), delivered: problem.is_none(), problem });
     }
-    let is_well = results.iter().all(|one| one.delivered);
+
+    let is_well = results.iter().all(|result| result.delivered);
     Ok(CommandOutput::new(text, &serde_json::json!({ "receivers": results })).with_success(is_well))
+}
+
+/// Returns the name of the wanted receiver, or those of all. Fails if there is none.
+fn choose_receivers(daemon: &Daemon, wanted: Option<&str>) -> Result<Vec<String>, CliError> {
+    let known: Vec<String> = daemon.status()?.receivers.into_iter().map(|receiver| receiver.name).collect();
+    let mut chosen = known.clone();
+    if let Some(wanted) = wanted {
+        chosen.retain(|name| *name == wanted.trim().to_lowercase());
+    }
+    if chosen.is_empty() {
+        let why = if known.is_empty() {
+            "this agent has none".to_owned()
+        } else {
+            format!("this agent has {}", known.join(", "))
+        };
+        return Err(CliError::new(Code::NotFound, "no such receiver", why, HOW_TO_ADD));
+    }
+    Ok(chosen)
 }

@@ -1,9 +1,11 @@
-//! `swell notifications silence`: keeps the whole fleet from telling of a trouble, for a time.
+//! `swell notifications silence`: keeps the whole fleet from sending notifications about a trouble, for a time.
 
 use std::time::Duration;
 
 use clap::Args;
+use groundswell_explain::Wording;
 use groundswell_explain::health::silences::{self, Silence};
+use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::directive::Demand;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_terminal::failure::{CliError, Code};
@@ -13,9 +15,9 @@ use crate::context::Context;
 use crate::options::{ReasonArgs, parse_time};
 use crate::orders::{find_member, means_all, no_such_component};
 use crate::own_bundle::LocalBundleArgs;
-use crate::replicas::direct;
+use crate::replicas::directive::DirectiveRequest;
 
-/// A silence that nobody remembers hides the next fault.
+/// How long a silence may last. One that nobody remembers hides the next fault.
 const LONGEST: Duration = Duration::from_secs(30 * 86_400);
 
 /// Sends nothing about a component's or a machine's trouble for a time
@@ -49,47 +51,61 @@ pub(super) struct SilenceArgs {
 }
 
 fn parse_length(text: &str) -> Result<Duration, String> {
-    let length = Some(parse_time(text)?).filter(|length| (Duration::from_secs(1)..=LONGEST).contains(length));
-    length.ok_or_else(|| "a silence lasts from 1s to 30d".to_owned())
+    let length = parse_time(text)?;
+    if !(Duration::from_secs(1)..=LONGEST).contains(&length) {
+        return Err("a silence lasts from 1s to 30d".to_owned());
+    }
+    Ok(length)
 }
 
 pub(super) fn run(args: &SilenceArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let daemon = context.daemon()?;
     let agent = daemon.status()?;
     let status = &agent.node;
-    let wording = context.wording(&agent.node);
-    let machine = args.machine.as_ref().filter(|text| !means_all(std::slice::from_ref(text)));
-    let node =
-        machine.map(|text| find_member(text, status, context)).transpose()?.map(|machine| machine.node);
+    let wording = context.wording(status);
+
+    let node = match &args.machine {
+        Some(text) if !means_all(std::slice::from_ref(text)) => {
+            Some(find_member(text, status, context)?.node)
+        }
+        _ => None,
+    };
     let component = args.component.as_ref();
     let until = wording.now + args.length.as_secs();
     let silence = Silence { component, node, until, reason: &args.reason.reason };
-    let all = silences::in_force(status, wording.now);
-    if args.lift && !all.iter().any(|one| (one.component, one.node) == (component, node)) {
-        let subjects: Vec<String> = all.iter().map(|one| one.subject(&wording)).collect();
-        let todo = if all.is_empty() {
-            "there is none".to_owned()
-        } else {
-            format!("name one of these: {}", subjects.join("; "))
-        };
-        return Err(CliError::new(
-            Code::NotFound,
-            "nothing was lifted",
-            format!("there is no silence of {}", silence.subject(&wording)),
-            todo,
-        ));
-    }
-    if let Some(name) =
-        component.filter(|name| !args.lift && status.rollouts.iter().all(|one| one.component != **name))
+    if args.lift {
+        check_in_force(&silence, status, &wording)?;
+    } else if let Some(name) = component
+        && !status.rollouts.iter().any(|rollout| rollout.component == *name)
     {
         return Err(no_such_component(name.as_str(), &agent));
     }
+
     let demand = Demand::Silence { component: component.cloned(), node, until };
-    let directive =
-        direct(&daemon, (demand, args.lift, silence.reason), &args.own, "nothing was changed", context)?;
-    let text = match args.lift {
-        true => format!("notifications about {} are sent again\n", silence.subject(&wording)),
-        false => format!("silenced {}\n", silence.describe(&wording)),
+    let request = DirectiveRequest { demand, is_lifted: args.lift, reason: silence.reason };
+    let directive = request.submit(&daemon, &args.own, "nothing was changed", context)?;
+
+    let text = if args.lift {
+        format!("notifications about {} are sent again\n", silence.subject(&wording))
+    } else {
+        format!("silenced {}\n", silence.describe(&wording))
     };
     Ok(CommandOutput::new(text, &directive))
+}
+
+/// Fails unless a silence of exactly this component and machine is there to be lifted.
+fn check_in_force(silence: &Silence<'_>, status: &Status, wording: &Wording) -> Result<(), CliError> {
+    let in_force = silences::in_force(status, wording.now);
+    if in_force.iter().any(|other| other.component == silence.component && other.node == silence.node) {
+        return Ok(());
+    }
+
+    let subjects: Vec<String> = in_force.iter().map(|other| other.subject(wording)).collect();
+    let why = format!("there is no silence of {}", silence.subject(wording));
+    let todo = if subjects.is_empty() {
+        "there is none".to_owned()
+    } else {
+        format!("name one of these: {}", subjects.join("; "))
+    };
+    Err(CliError::new(Code::NotFound, "nothing was lifted", why, todo))
 }

@@ -1,18 +1,24 @@
 //! `swell fleet drain`: moves a machine's replicas to others, and keeps new ones from it.
 
 use clap::Args;
+use groundswell_api::messages::AgentStatus;
 use groundswell_explain::health::effects::of_drain;
 use groundswell_explain::replicas::{describe_machines, drained, name};
+use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::Demand;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::CommandOutput;
-use groundswell_units::formatting::shell_word;
+use groundswell_units::formatting::{shell_word, truncated_list};
 
-use super::{direct, offers_of, wait_for};
+use super::directive::DirectiveRequest;
+use super::{has_replica_on, offers_of, wait_while};
 use crate::context::Context;
+use crate::daemon::Daemon;
+use crate::members::Named;
 use crate::options::parse_note;
-use crate::orders::{announce, find_member};
+use crate::orders::{confirm_downtime, find_member};
 use crate::own_bundle::LocalBundleArgs;
 
 /// Moves a machine's replicas elsewhere, and keeps new ones from it until that is lifted
@@ -45,76 +51,120 @@ pub struct DrainArgs {
 pub(crate) fn run(args: &DrainArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let daemon = context.daemon()?;
     let agent = daemon.status()?;
-    let before = &agent.node;
-    let machine = find_member(&args.machine, before, context)?;
-    let what = format!("{machine} was not {}", if args.lift { "opened" } else { "drained" });
-    if args.lift && drained(&before.placement).all(|(node, _)| node != machine.node) {
-        return Err(CliError::new(
-            Code::NotFound,
-            what,
-            "it is not drained",
-            "`swell status` shows those that are",
-        ));
-    }
-    if !args.lift {
-        announce(&of_drain(&agent, &machine.node, &context.wording(before)), args.yes, context)?;
-    }
-    let demand = Demand::Drain { node: machine.node };
-    let directive = direct(&daemon, (demand, args.lift, &args.reason), &args.own, &what, context)?;
+    let machine = find_member(&args.machine, &agent.node, context)?;
     if args.lift {
-        let text = format!("{machine} takes replicas again\n") + &context.next("fleet rebalance");
-        return Ok(CommandOutput::new(text, &directive));
+        lift(args, &machine, &agent.node, &daemon, context)
+    } else {
+        drain(args, &machine, &agent, &daemon, context)
     }
-    let is_there = |group: &GroupStatus| group.replicas.iter().any(|replica| replica.node == machine.node);
-    let (staying, moving): (Vec<_>, Vec<_>) = before
-        .placement
-        .groups
-        .iter()
-        .filter(|group| is_there(group))
-        .partition(|group| group.fixed.is_some());
-    let mut text = String::new();
-    if !args.detach {
-        // An exclusive replica ends before its replacement starts, and one on a silent machine is just forgotten.
-        let awaited = |group: &GroupStatus| {
-            let is_replaced = group.ready() >= usize::from(group.wanted);
-            group.fixed.is_none()
-                && (is_there(group) || !is_replaced && moving.iter().any(|one| one.id == group.id))
-        };
-        let unfinished = format!("not all replicas of {machine} are replaced");
-        let after = wait_for(&daemon, ("waiting for the replacements", &unfinished), context, awaited)?;
-        for group in after.placement.groups.iter().filter(|group| moving.iter().any(|one| one.id == group.id))
-        {
-            text += &format!(
-                "moved   {}, now on {}\n",
-                name(group),
-                describe_machines(group, &context.wording(&after))
-            );
+}
+
+impl DrainArgs {
+    fn request(&self, machine: &Named) -> DirectiveRequest<'_> {
+        DirectiveRequest {
+            demand: Demand::Drain { node: machine.node },
+            is_lifted: self.lift,
+            reason: &self.reason,
         }
     }
-    if !moving.is_empty() && offers_of(&daemon, &[machine.node]).is_empty() {
-        text += &context
-            .screen
-            .warn(&format!("{machine} does not answer, so its replicas may run until it is back\n"));
+}
+
+fn lift(
+    args: &DrainArgs,
+    machine: &Named,
+    status: &Status,
+    daemon: &Daemon,
+    context: &Context,
+) -> Result<CommandOutput, CliError> {
+    let what = format!("{machine} was not opened");
+    if !drained(&status.placement).any(|(node, _)| node == machine.node) {
+        let todo = "`swell status` shows those that are";
+        return Err(CliError::new(Code::NotFound, what, "it is not drained", todo));
     }
+
+    let directive = args.request(machine).submit(daemon, &args.own, &what, context)?;
+    let text = format!("{machine} takes replicas again\n") + &context.next("fleet rebalance");
+    Ok(CommandOutput::new(text, &directive))
+}
+
+fn drain(
+    args: &DrainArgs,
+    machine: &Named,
+    agent: &AgentStatus,
+    daemon: &Daemon,
+    context: &Context,
+) -> Result<CommandOutput, CliError> {
+    let before = &agent.node;
+    let effects = of_drain(agent, &machine.node, &context.wording(before));
+    confirm_downtime(&effects, args.yes, context)?;
+    let what = format!("{machine} was not drained");
+    let directive = args.request(machine).submit(daemon, &args.own, &what, context)?;
+
+    let groups = before.placement.groups.iter().filter(|group| has_replica_on(group, machine.node));
+    let (with_state, moving): (Vec<_>, Vec<_>) = groups.partition(|group| group.fixed.is_some());
+    let mut text = String::new();
+    if !args.detach {
+        text += &wait_for_replacements(machine, &moving, daemon, context)?;
+    }
+    if !moving.is_empty() && offers_of(daemon, &[machine.node]).is_empty() {
+        let warning = format!("{machine} does not answer, so its replicas may run until it is back\n");
+        text += &context.screen.warn(&warning);
+    }
+
     let word = shell_word(&args.machine);
-    for group in staying {
+    for group in with_state {
         let todo = format!("swell component move {} --from {word} --to MACHINE", group.component);
-        text += &context
-            .screen
-            .warn(&format!("stays   {}, since it has state: `{todo}` moves it\n", name(group)));
+        let warning = format!("stays   {}, since it has state: `{todo}` moves it\n", name(group));
+        text += &context.screen.warn(&warning);
     }
-    let installed = before.members.iter().filter(|member| member.enrolment.node == machine.node);
-    let runs = |rollout: &&groundswell_protocol::node::status::RolloutStatus| {
-        installed.clone().flat_map(|member| &member.installed).any(|one| one.rollout == rollout.rollout)
-            && before.placement.groups.iter().all(|group| group.component != rollout.component)
-    };
-    let others: Vec<_> = before.rollouts.iter().filter(runs).map(|rollout| &rollout.component).collect();
+    let others = components_without_replicas(machine, before);
     if !others.is_empty() {
-        text += &format!(
-            "stays   what has no replicas: {}\n",
-            groundswell_units::formatting::truncated_list(&others, 8)
-        );
+        text += &format!("stays   what has no replicas: {}\n", truncated_list(&others, 8));
     }
     text += &format!("{machine} takes no replicas until `swell fleet drain {word} --lift`\n");
     Ok(CommandOutput::new(text, &directive))
+}
+
+/// Waits until the `moving` groups have left the machine, and returns a line for each that says where it is now.
+fn wait_for_replacements(
+    machine: &Named,
+    moving: &[&GroupStatus],
+    daemon: &Daemon,
+    context: &Context,
+) -> Result<String, CliError> {
+    let is_moving = |group: &GroupStatus| moving.iter().any(|other| other.id == group.id);
+    let is_pending = |group: &GroupStatus| {
+        if group.fixed.is_some() {
+            return false;
+        }
+        // It is not enough that the replica is gone: an exclusive one ends before its replacement starts, and one on
+        // a silent machine is just forgotten.
+        let lacks_replacement = is_moving(group) && group.ready() < usize::from(group.wanted);
+        has_replica_on(group, machine.node) || lacks_replacement
+    };
+    let what = format!("not all replicas of {machine} are replaced");
+    let after = wait_while(daemon, "waiting for the replacements", &what, context, is_pending)?;
+
+    let wording = context.wording(&after);
+    let mut text = String::new();
+    for group in after.placement.groups.iter().filter(|group| is_moving(group)) {
+        text += &format!("moved   {}, now on {}\n", name(group), describe_machines(group, &wording));
+    }
+    Ok(text)
+}
+
+/// Returns the components on the machine that a drain does not move, since they have no replicas.
+fn components_without_replicas<'a>(machine: &Named, status: &'a Status) -> Vec<&'a ComponentName> {
+    let Some(member) = status.members.iter().find(|member| member.enrolment.node == machine.node) else {
+        return Vec::new();
+    };
+    let mut components = Vec::new();
+    for rollout in &status.rollouts {
+        let is_installed = member.installed.iter().any(|installed| installed.rollout == rollout.rollout);
+        let has_replicas = status.placement.groups.iter().any(|group| group.component == rollout.component);
+        if is_installed && !has_replicas {
+            components.push(&rollout.component);
+        }
+    }
+    components
 }

@@ -1,4 +1,7 @@
-//! Chooses the members of a release with replicas: the machines that have one, and the best for those that are missing.
+//! Chooses the machines that a new release with replicas goes to, while it is built.
+//!
+//! Machines that have a replica (holders) keep it if the release still fits there. For the replicas that are then
+//! missing, the other machines are asked what they can offer, and the best are added.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,23 +25,23 @@ use groundswell_units::formatting::count;
 
 use super::{informed_status, offers_of};
 use crate::agents::describe_members;
-
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::is_heard;
 
 const WHAT: &str = "its replicas cannot be placed";
 
+/// The release whose replicas are to be placed.
 pub(crate) struct Wanted<'a> {
     pub(crate) component: &'a ComponentName,
     pub(crate) audience: &'a Select,
     pub(crate) definition: Option<&'a Definition>,
     pub(crate) census: Option<&'a Census>,
-    /// Their agents are too old.
+    /// The machines whose agents are too old for the release.
     pub(crate) left_out: &'a [NodeId],
 }
 
-/// `None` for a release without replicas. `known` is a status that the caller has already.
+/// Returns where the replicas go, or `None` for a release without any. `known` is a status that the caller has already.
 pub(crate) fn choose(
     wanted: &Wanted<'_>,
     (daemon, known): (Option<&Daemon>, Option<&Status>),
@@ -56,127 +59,140 @@ pub(crate) fn choose(
         }
         return Ok(None);
     };
-    let daemon = daemon.ok_or_else(|| {
-        CliError::new(
-            Code::Usage,
-            WHAT,
-            "only the fleet knows where they are and fit",
-            "name an agent with --agent",
-        )
-    })?;
-    let old: Vec<NodeId> = Committee::SeatGrantors
-        .members(census)
-        .into_iter()
-        .filter(|node| wanted.left_out.contains(node))
-        .collect();
-    if !old.is_empty() {
-        let why = format!(
-            "{} must help to place them, with an agent that is too old",
-            describe_members(&old, &context.names())
-        );
-        return Err(CliError::new(Code::Refused, WHAT, why, "update the agents first"));
-    }
-    let status = informed_status(daemon, WHAT, context)?;
-    let mut survey = Survey::new(wanted, &rules, census, &status);
-    let mut offers = offers_of(daemon, &survey.machines_to_ask());
-    let mut members = survey.keeping(&mut offers);
-    let missing = survey.count().saturating_sub(members.len());
-    // A version that must stop before the next starts is covered by one more replica meanwhile.
-    let is_covered = definition.switch_mode() == SwitchMode::InTurn && !definition.ports.is_empty();
-    let more = match survey.own {
-        Some(_) if rules.is_exclusive && !rules.has_state && !members.is_empty() => 0,
-        _ if missing == 0 && is_covered && !rules.is_exclusive && !rules.has_state => 1,
-        _ => missing,
+    let Some(daemon) = daemon else {
+        let why = "only the fleet knows where they are and fit";
+        return Err(CliError::new(Code::Usage, WHAT, why, "name an agent with --agent"));
     };
-    if rules.has_state && survey.own.is_some() && more > 0 {
-        let others: Vec<NodeId> = offers.keys().filter(|node| !members.contains(node)).copied().collect();
-        let answers = daemon.call_each(&others, &Call::HasState { component: wanted.component.clone() });
-        survey
-            .with_old_state
-            .extend(answers.into_iter().filter_map(|(node, has)| matches!(has, Ok(true)).then_some(node)));
+    check_grantors(wanted, census, context)?;
+
+    let status = informed_status(daemon, WHAT, context)?;
+    let survey = Survey::new(wanted, &rules, census, &status);
+    place(survey, definition, daemon, warnings, context).map(Some)
+}
+
+/// Fails if a machine that grants seats to replicas is too old for the release.
+fn check_grantors(wanted: &Wanted<'_>, census: &Census, context: &Context) -> Result<(), CliError> {
+    let grantors = Committee::SeatGrantors.members(census);
+    let outdated: Vec<NodeId> = grantors.into_iter().filter(|node| wanted.left_out.contains(node)).collect();
+    if outdated.is_empty() {
+        return Ok(());
     }
-    let (added, obstacles) = survey.best(more, &members, &mut offers);
-    warnings.extend(added.iter().filter(|node| survey.with_old_state.contains(node)).map(|node| {
-        let machine = context.wording(&status).machines(&[*node]);
-        format!("{machine} has the state of an earlier replica, and the new one starts on that; no other machine fits")
-    }));
-    let why = describe_obstacles(&obstacles, &rules);
-    if members.is_empty() && added.is_empty() {
+    let machines = describe_members(&outdated, &context.names());
+    let why = format!("{machines} must help to place them, with an agent that is too old");
+    Err(CliError::new(Code::Refused, WHAT, why, "update the agents first"))
+}
+
+fn place(
+    mut survey: Survey<'_>,
+    definition: &Definition,
+    daemon: &Daemon,
+    warnings: &mut Vec<String>,
+    context: &Context,
+) -> Result<Placement, CliError> {
+    let mut offers = offers_of(daemon, &survey.machines_to_ask());
+    let kept = survey.machines_to_keep(&offers);
+    survey.free_dropped_holders(&kept, &mut offers);
+
+    let to_add = survey.number_to_add(kept.len(), definition);
+    if survey.rules.has_state && survey.current.is_some() && to_add > 0 {
+        let others: Vec<NodeId> = offers.keys().filter(|node| !kept.contains(node)).copied().collect();
+        survey.ask_for_old_state(&others, daemon);
+    }
+    let (added, obstacles) = survey.choose_best(to_add, &kept, &mut offers);
+    let why = describe_obstacles(&obstacles, survey.rules);
+    if kept.is_empty() && added.is_empty() {
         let todo =
             "change [placement] or [resources], or add machines; `swell fleet show` lists their labels";
         return Err(CliError::new(Code::Refused, WHAT, format!("no machine fits: {why}"), todo));
     }
-    if added.len() < missing.min(more) {
-        let placed = members.len() + added.len();
+
+    for node in added.iter().filter(|node| survey.with_old_state.contains(node)) {
+        let machine = context.wording(survey.status).machines(&[*node]);
         warnings.push(format!(
-            "only {placed} of {} find a place: {why}",
-            count(survey.count() as u64, "replica")
+            "{machine} has the state of an earlier replica, and the new one starts on that; no other machine fits"
         ));
     }
-    warnings.extend(survey.unknown_labels().chain(survey.surprises(&members)));
-    members.extend(&added);
-    let indexes = |nodes: &[NodeId]| nodes.iter().filter_map(|node| census.index_of(node)).collect();
-    let eligible = u32::try_from(survey.eligible.len()).unwrap_or(u32::MAX);
-    Ok(Some(Placement {
-        members: indexes(&members),
-        added: indexes(&added),
-        eligible,
-        replicas: rules.clone(),
-    }))
+    let placed = kept.len() + added.len();
+    if added.len() < to_add && placed < survey.target() {
+        let target = count(survey.target() as u64, "replica");
+        warnings.push(format!("only {placed} of {target} find a place: {why}"));
+    }
+    warnings.extend(survey.unknown_labels());
+    warnings.extend(survey.side_effects(&kept));
+
+    let index_of = |node| survey.census.index_of(node);
+    Ok(Placement {
+        members: kept.iter().chain(&added).filter_map(index_of).collect(),
+        added: added.iter().filter_map(index_of).collect(),
+        eligible: u32::try_from(survey.eligible.len()).unwrap_or(u32::MAX),
+        replicas: survey.rules.clone(),
+    })
 }
 
-/// What the status says of the audience.
+/// Returns the machines that have a replica of the group, and are not giving it up.
+fn holders_of(group: &GroupStatus) -> Vec<NodeId> {
+    if let Some(fixed) = &group.fixed {
+        return fixed.clone();
+    }
+    group.replicas.iter().filter(|replica| !replica.is_leaving).map(|replica| replica.node).collect()
+}
+
+/// What the census and the status say about the release's audience.
 struct Survey<'a> {
     wanted: &'a Wanted<'a>,
     rules: &'a Replicas,
     census: &'a Census,
     status: &'a Status,
     id: GroupId,
-    /// The replicas of this very audience.
-    own: Option<&'a GroupStatus>,
+    /// The present replicas of exactly this audience, if their first release is done.
+    current: Option<&'a GroupStatus>,
     /// The machines of the audience that have a replica, with its group.
     holders: BTreeMap<NodeId, &'a GroupStatus>,
-    /// In the order in which they are asked.
+    /// The machines whose labels fit, in the order in which they are asked.
     eligible: Vec<NodeId>,
+    /// How many machines each obstacle rules out by their labels.
     ineligible: BTreeMap<Obstacle, u32>,
-    /// They come last for a new replica, which would take itself for the one that left it there.
+    /// The machines with the state of an earlier replica. They come last for a new replica, which would take itself
+    /// for the one that left it there.
     with_old_state: BTreeSet<NodeId>,
 }
 
 impl<'a> Survey<'a> {
     fn new(wanted: &'a Wanted<'a>, rules: &'a Replicas, census: &'a Census, status: &'a Status) -> Self {
         let id = GroupId::of(wanted.component, wanted.audience);
+
         let mut eligible = Vec::new();
         let mut ineligible = BTreeMap::new();
-        let mut all = BTreeSet::new();
+        let mut in_audience = BTreeSet::new();
         let audience = census.members.iter().filter(|member| wanted.audience.includes(census, member));
         for member in audience.filter(|member| !wanted.left_out.contains(&member.node)) {
-            all.insert(member.node);
+            in_audience.insert(member.node);
             match check_labels(rules, census, member) {
                 Ok(()) => eligible.push(member.node),
                 Err(obstacle) => *ineligible.entry(obstacle).or_default() += 1,
             }
         }
         eligible.sort_by_key(|node| id.draw(node));
-        let groups = || status.placement.groups.iter().filter(|group| group.component == *wanted.component);
-        let of_group = |group: &'a GroupStatus| {
-            let staying = group.replicas.iter().filter(|one| !one.is_leaving).map(|one| one.node);
-            group
-                .fixed
-                .clone()
-                .unwrap_or_else(|| staying.collect())
-                .into_iter()
-                .map(move |node| (node, group))
-        };
-        let holders = groups().flat_map(of_group).filter(|(node, _)| all.contains(node)).collect();
-        let own = groups().find(|group| group.id == id && group.is_done);
+
+        let groups: Vec<_> =
+            status.placement.groups.iter().filter(|group| group.component == *wanted.component).collect();
+        let mut holders = BTreeMap::new();
+        for group in &groups {
+            for node in holders_of(group) {
+                if in_audience.contains(&node) {
+                    holders.insert(node, *group);
+                }
+            }
+        }
+        let current = groups.into_iter().find(|group| group.id == id && group.is_done);
+
         Self {
             wanted,
             rules,
             census,
             status,
             id,
-            own,
+            current,
             holders,
             eligible,
             ineligible,
@@ -184,57 +200,109 @@ impl<'a> Survey<'a> {
         }
     }
 
-    fn count(&self) -> usize {
-        let is_steered = |group: &&GroupStatus| group.scaled_to.is_some() || self.rules.autoscaling.is_some();
-        let now = self.own.filter(is_steered).map_or(0, |group| group.scaled_to.unwrap_or(group.wanted));
-        now.clamp(self.rules.min, self.rules.max).into()
+    /// Returns how many replicas there are to be. A number from an operator or from autoscaling carries over.
+    fn target(&self) -> usize {
+        let carried_over = match self.current {
+            Some(GroupStatus { scaled_to: Some(number), .. }) => *number,
+            Some(group) if self.rules.autoscaling.is_some() => group.wanted,
+            _ => 0,
+        };
+        carried_over.clamp(self.rules.min, self.rules.max).into()
     }
 
-    /// In a large fleet a sample, and the holders only if the release asks more of them.
+    /// Returns how many machines the release needs beside the `kept` ones.
+    fn number_to_add(&self, kept: usize, definition: &Definition) -> usize {
+        let missing = self.target().saturating_sub(kept);
+        if self.rules.has_state {
+            return missing;
+        }
+        if self.rules.is_exclusive {
+            let is_running = self.current.is_some() && kept > 0;
+            return if is_running { 0 } else { missing };
+        }
+        // A version that must stop before the next starts is covered by one more replica meanwhile.
+        let needs_cover = definition.switch_mode() == SwitchMode::InTurn && !definition.ports.is_empty();
+        if needs_cover { missing.max(1) } else { missing }
+    }
+
+    /// Returns the machines to ask for an offer: in a large fleet a sample, and holders only if the release asks more
+    /// of them.
     fn machines_to_ask(&self) -> Vec<NodeId> {
         let silent = self.status.members.iter().filter(|member| !is_heard(member, self.status));
         let silent: BTreeSet<NodeId> = silent.map(|member| member.enrolment.node).collect();
-        let heard = || self.eligible.iter().copied().filter(|node| !silent.contains(node));
-        let grows = |node: &NodeId| {
-            self.holders.get(node).is_some_and(|GroupStatus { rules, .. }| {
-                !rules.needs.covers(&self.rules.needs)
-                    || (&rules.beside, &rules.apart) != (&self.rules.beside, &self.rules.apart)
-            })
-        };
-        let sample = JURY_MAX + 2 * self.count().saturating_sub(self.holders.len());
-        let others = heard().filter(|node| !self.holders.contains_key(node)).take(sample);
-        others.chain(heard().filter(grows)).collect()
+        let heard = self.eligible.iter().copied().filter(|node| !silent.contains(node));
+        let (holders, mut machines): (Vec<_>, Vec<_>) =
+            heard.partition(|node| self.holders.contains_key(node));
+
+        machines.truncate(JURY_MAX + 2 * self.target().saturating_sub(self.holders.len()));
+        machines.extend(holders.into_iter().filter(|node| self.asks_more_than(&self.holders[node].rules)));
+        machines
     }
 
-    /// The machines that run it and can go on. Without replicas so far, the best of those that run it.
-    fn keeping(&self, offers: &mut BTreeMap<NodeId, Offer>) -> Vec<NodeId> {
+    fn asks_more_than(&self, old: &Replicas) -> bool {
+        !old.needs.covers(&self.rules.needs)
+            || old.beside != self.rules.beside
+            || old.apart != self.rules.apart
+    }
+
+    fn ask_for_old_state(&mut self, machines: &[NodeId], daemon: &Daemon) {
+        let call = Call::HasState { component: self.wanted.component.clone() };
+        for (node, has_state) in daemon.call_each(machines, &call) {
+            if matches!(has_state, Ok(true)) {
+                self.with_old_state.insert(node);
+            }
+        }
+    }
+
+    /// Returns the machines that run the component and can go on.
+    fn machines_to_keep(&self, offers: &BTreeMap<NodeId, Offer>) -> Vec<NodeId> {
         let component = self.wanted.component;
         let eligible = BTreeSet::from_iter(&self.eligible);
-        let fits = |(node, group): &(&NodeId, &&GroupStatus)| {
-            let has_room = offers.get(node).is_none_or(|offer| {
-                let mut offer = offer.clone();
-                offer.remove(component, &group.rules.needs);
-                offer.check(component, self.rules).is_ok()
-            });
+        let mut kept = Vec::new();
+        for (node, group) in &self.holders {
+            let has_room = offers.get(node).is_none_or(|offer| self.fits_in_place_of(group, offer));
             // State stays where it is, and its machine says what it lacks.
-            group.fixed.is_some() || has_room && eligible.contains(node)
-        };
-        let mut keeping: Vec<NodeId> = self.holders.iter().filter(fits).map(|(node, _)| *node).collect();
+            if group.fixed.is_some() || (has_room && eligible.contains(node)) {
+                kept.push(*node);
+            }
+        }
+
+        // If it has run without replicas so far, the best of those machines keep it.
         let mut running = offers.clone();
         running.retain(|node, offer| offer.runs.contains(component) && !self.holders.contains_key(node));
-        running.values_mut().for_each(|offer| offer.remove(component, &self.rules.needs));
-        keeping.extend(self.best(self.count().saturating_sub(keeping.len()), &keeping, &mut running).0);
-        if self.own.is_none() || self.rules.has_state {
-            keeping.truncate(self.count());
+        for offer in running.values_mut() {
+            offer.remove(component, &self.rules.needs);
         }
-        // The others then show what they lack, rather than that they have one.
-        for (node, group) in self.holders.iter().filter(|(node, _)| !keeping.contains(node)) {
-            offers.entry(*node).and_modify(|offer| offer.remove(component, &group.rules.needs));
+        let (best, _) = self.choose_best(self.target().saturating_sub(kept.len()), &kept, &mut running);
+        kept.extend(best);
+
+        if self.current.is_none() || self.rules.has_state {
+            kept.truncate(self.target());
         }
-        keeping
+        kept
     }
 
-    fn best(
+    /// Returns whether a new replica fits on a machine, once that of `old` is gone from it.
+    fn fits_in_place_of(&self, old: &GroupStatus, offer: &Offer) -> bool {
+        let mut offer = offer.clone();
+        offer.remove(self.wanted.component, &old.rules.needs);
+        offer.check(self.wanted.component, self.rules).is_ok()
+    }
+
+    /// Takes the replica out of the offers of holders that are not kept. They then show what they lack, rather than
+    /// that they have one.
+    fn free_dropped_holders(&self, kept: &[NodeId], offers: &mut BTreeMap<NodeId, Offer>) {
+        for (node, group) in &self.holders {
+            if !kept.contains(node)
+                && let Some(offer) = offers.get_mut(node)
+            {
+                offer.remove(self.wanted.component, &group.rules.needs);
+            }
+        }
+    }
+
+    /// Chooses up to `count` machines beside `members`, and counts what rules out the others.
+    fn choose_best(
         &self,
         count: usize,
         members: &[NodeId],
@@ -247,52 +315,60 @@ impl<'a> Survey<'a> {
             census: self.census,
             doubted: &self.with_old_state,
         };
+
         let is_asked = |node: &&NodeId| offers.contains_key(node) || self.eligible.len() <= JURY_MAX;
         let others = self.eligible.iter().filter(|node| !members.contains(node));
         let candidates: Vec<NodeId> = others.filter(is_asked).copied().collect();
         let (chosen, found) = choice.choose(count, members, &candidates, offers);
+
         let mut obstacles = self.ineligible.clone();
-        for (obstacle, machines) in
-            found.into_iter().chain([(Obstacle::HasOne, u32::try_from(members.len()).unwrap_or(0))])
-        {
+        for (obstacle, machines) in found {
             *obstacles.entry(obstacle).or_default() += machines;
         }
+        *obstacles.entry(Obstacle::HasOne).or_default() += u32::try_from(members.len()).unwrap_or(0);
         (chosen, obstacles.into_iter().filter(|(_, machines)| *machines > 0).collect())
     }
 
-    /// What follows from the release, and its list of machines does not show.
-    fn surprises(&self, members: &[NodeId]) -> Vec<String> {
+    /// Warns of what follows from the release, but does not show in its list of machines.
+    fn side_effects(&self, members: &[NodeId]) -> Vec<String> {
         let component = self.wanted.component;
-        let wanted = self.count();
-        let is_known = |name: &ComponentName| self.status.rollouts.iter().any(|one| one.component == *name);
-        let unknown = self.rules.apart.iter().filter(|name| !is_known(name));
-        let mut all: Vec<String> = unknown
-            .map(|name| format!("it is to be apart from {name}, which the fleet does not have"))
-            .collect();
+        let wanted = self.target();
+        let mut warnings = Vec::new();
+        for name in &self.rules.apart {
+            if !self.status.rollouts.iter().any(|rollout| rollout.component == *name) {
+                warnings.push(format!("it is to be apart from {name}, which the fleet does not have"));
+            }
+        }
+
         let runs_everywhere = self.status.placement.groups.iter().all(|group| group.component != *component)
             && !audiences::done(self.status, component, self.wanted.audience).is_empty();
         if runs_everywhere && !members.is_empty() {
-            all.push("once this release is done, it stops on all other machines".to_owned());
+            warnings.push("once this release is done, it stops on all other machines".to_owned());
         } else if self.holders.len() > wanted {
-            all.push(format!(
+            warnings.push(format!(
                 "once this release is done, {wanted} of its {} replicas stay",
                 self.holders.len()
             ));
         }
+
         if members.iter().any(|node| !self.eligible.contains(node)) {
-            all.push("a replica stays on a machine with the wrong label, since it has state: see `swell component move`".to_owned());
+            warnings.push("a replica stays on a machine with the wrong label, since it has state: see `swell component move`".to_owned());
         }
-        all
+        warnings
     }
 
-    /// A mistyped preference would go unnoticed.
-    fn unknown_labels(&self) -> impl Iterator<Item = String> {
-        self.rules.prefer.iter().filter_map(|choice| {
-            let only = Replicas { require: vec![choice.clone()], ..Replicas::default() };
-            let mut members = self.census.members.iter();
-            members
-                .all(|member| check_labels(&only, self.census, member) == Err(Obstacle::Label))
-                .then(|| format!("it prefers {}={}, which no machine has", choice.0, choice.1.join("|")))
-        })
+    /// Warns of preferred labels that no machine has, since a mistyped preference would go unnoticed.
+    fn unknown_labels(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (key, values) in &self.rules.prefer {
+            let as_requirement =
+                Replicas { require: vec![(key.clone(), values.clone())], ..Replicas::default() };
+            let lacks_label =
+                |member| check_labels(&as_requirement, self.census, member) == Err(Obstacle::Label);
+            if self.census.members.iter().all(lacks_label) {
+                warnings.push(format!("it prefers {key}={}, which no machine has", values.join("|")));
+            }
+        }
+        warnings
     }
 }

@@ -1,9 +1,11 @@
 //! `swell fleet rebalance`: moves replicas to machines that suit them clearly better, one after the other.
 
+use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use groundswell_api::calls::permit::Order;
+use groundswell_explain::Wording;
 use groundswell_explain::replicas::name;
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::identity::NodeId;
@@ -18,16 +20,17 @@ use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::count;
 use serde::Serialize;
 
-use super::{informed_status, offers_of, wait_for};
+use super::{groups_of, has_replica_on, informed_status, offers_of, wait_while};
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::is_heard;
 use crate::orders;
 
 const WHAT: &str = "the fleet was not rebalanced";
-/// In a machine's score. It is more than uptime and files at hand make up together, and one replica's weight.
+/// How much higher a machine's score must be for a move. It is more than uptime and files at hand make up together,
+/// and one replica's weight.
 const GAIN_MIN: i64 = 190;
-/// In a large fleet, beside a sample of the others.
+/// How many machines with replicas are asked in a large fleet, beside a sample of as many others.
 const HOLDERS_ASKED: usize = 4 * JURY_MAX;
 
 /// Moves replicas to machines that suit them better, as after adding machines
@@ -52,7 +55,7 @@ struct Move {
     component: ComponentName,
     group: GroupId,
     from: NodeId,
-    /// After a dry run, where it would probably go.
+    /// Where it went or, after a dry run, where it would probably go.
     to: Option<NodeId>,
 }
 
@@ -60,131 +63,155 @@ pub(crate) fn run(args: &RebalanceArgs, context: &Context) -> Result<CommandOutp
     let daemon = context.daemon()?;
     let status = informed_status(&daemon, WHAT, context)?;
     let bundle = daemon.bundle()?;
-    for component in &args.components {
-        let own = super::GroupArgs { component: component.clone(), audience: Default::default() };
-        if status.placement.groups.iter().all(|group| group.component != *component) {
-            own.find(&status, WHAT)?;
-        }
-    }
-    let is_meant =
-        |group: &&GroupStatus| args.components.is_empty() || args.components.contains(&group.component);
-    let is_movable =
-        |group: &&GroupStatus| group.fixed.is_none() && !group.rules.is_exclusive && group.is_done;
-    let (groups, busy): (Vec<_>, Vec<_>) = status
-        .placement
-        .groups
-        .iter()
-        .filter(is_meant)
-        .filter(is_movable)
-        .partition(|group| group.is_settled());
-    let mut offers = offers_of(&daemon, &machines_to_ask(&status, &groups));
-    let mut moves = bundle.census().map(|census| plan(census, &groups, &mut offers)).unwrap_or_default();
-    let wording = context.wording(&status);
-    let mut text = String::new();
-    for one in &mut moves {
-        if !args.dry_run {
-            one.to = carry_out(one, &daemon, context)?;
-        }
-        let to = one.to.map_or_else(|| "another machine".to_owned(), |to| wording.machine(&to));
-        let verb = if args.dry_run { "would move" } else { "moved" };
-        let line = format!("{verb} {} from {} to {to}\n", one.component, wording.machine(&one.from));
-        if !context.screen.json {
-            context.screen.print(&CommandOutput::new(line, &()))?;
-        }
-    }
-    text.extend(
-        busy.iter()
-            .map(|group| format!("{} stays as it is, since not all its replicas are ready\n", name(group))),
-    );
-    text += &match moves.len() {
-        0 => "no replica has a clearly better machine\n".to_owned(),
-        moved => format!(
-            "{}{}\n",
-            count(moved as u64, "move"),
-            if args.dry_run { ", none made in this dry run" } else { "" }
-        ),
+    let groups = movable_groups(&args.components, &status)?;
+    let (settled, busy): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.is_settled());
+
+    let offers = offers_of(&daemon, &machines_to_ask(&status, &settled));
+    let mut moves = match bundle.census() {
+        Some(census) => plan(census, &settled, offers),
+        None => Vec::new(),
     };
-    Ok(CommandOutput::new(text, &moves))
+
+    let wording = context.wording(&status);
+    for step in &mut moves {
+        if !args.dry_run {
+            step.to = carry_out(step, &daemon, context)?;
+        }
+        if !context.screen.json {
+            context.screen.print(&CommandOutput::new(describe_move(step, args, &wording), &()))?;
+        }
+    }
+    Ok(CommandOutput::new(summary(&moves, &busy, args), &moves))
+}
+
+/// Returns the groups that may move, of these components or else of all. Fails for a component without replicas.
+fn movable_groups<'a>(
+    components: &[ComponentName],
+    status: &'a Status,
+) -> Result<Vec<&'a GroupStatus>, CliError> {
+    for component in components {
+        groups_of(component, status, WHAT)?;
+    }
+    let groups = status.placement.groups.iter().filter(|group| {
+        let is_meant = components.is_empty() || components.contains(&group.component);
+        let is_movable = group.fixed.is_none() && !group.rules.is_exclusive && group.is_done;
+        is_meant && is_movable
+    });
+    Ok(groups.collect())
+}
+
+fn describe_move(step: &Move, args: &RebalanceArgs, wording: &Wording) -> String {
+    let verb = if args.dry_run { "would move" } else { "moved" };
+    let to = step.to.map_or_else(|| "another machine".to_owned(), |to| wording.machine(&to));
+    format!("{verb} {} from {} to {to}\n", step.component, wording.machine(&step.from))
+}
+
+fn summary(moves: &[Move], busy: &[&GroupStatus], args: &RebalanceArgs) -> String {
+    let mut text = String::new();
+    for group in busy {
+        text += &format!("{} stays as it is, since not all its replicas are ready\n", name(group));
+    }
+    if moves.is_empty() {
+        text += "no replica has a clearly better machine\n";
+    } else {
+        let remark = if args.dry_run { ", none made in this dry run" } else { "" };
+        text += &format!("{}{remark}\n", count(moves.len() as u64, "move"));
+    }
+    text
 }
 
 fn machines_to_ask(status: &Status, groups: &[&GroupStatus]) -> Vec<NodeId> {
     let holders: BTreeSet<NodeId> =
-        groups.iter().flat_map(|group| &group.replicas).map(|one| one.node).collect();
+        groups.iter().flat_map(|group| &group.replicas).map(|replica| replica.node).collect();
     let heard =
         status.members.iter().filter(|member| is_heard(member, status)).map(|member| member.enrolment.node);
     let others = heard.filter(|node| !holders.contains(node)).take(HOLDERS_ASKED);
     holders.iter().copied().take(HOLDERS_ASKED).chain(others).collect()
 }
 
+/// Compares two machines. Preferred labels and then an emptier zone always decide, and the score only by a margin.
 fn is_clearly_better(new: Merit, old: Merit) -> bool {
-    let classes = (new.1, new.2).cmp(&(old.1, old.2));
-    let gain = new.3 - old.3;
-    classes.is_gt() || classes.is_eq() && gain >= GAIN_MIN
+    let (_, new_labels, new_zone, new_score) = new;
+    let (_, old_labels, old_zone, old_score) = old;
+    match new_labels.cmp(&old_labels).then(new_zone.cmp(&old_zone)) {
+        Ordering::Greater => true,
+        Ordering::Equal => new_score - old_score >= GAIN_MIN,
+        Ordering::Less => false,
+    }
 }
 
-/// No replica moves twice.
-fn plan(census: &Census, groups: &[&GroupStatus], offers: &mut BTreeMap<NodeId, Offer>) -> Vec<Move> {
-    let mut moves = Vec::new();
-    let doubted = BTreeSet::new();
+/// Plans the moves of all groups. No replica moves twice.
+fn plan(census: &Census, groups: &[&GroupStatus], mut offers: BTreeMap<NodeId, Offer>) -> Vec<Move> {
     // These would keep replicas from machines that have just joined.
-    offers.values_mut().for_each(|offer| (offer.uptime_s, offer.staged) = (0, Vec::new()));
+    for offer in offers.values_mut() {
+        offer.uptime_s = 0;
+        offer.staged.clear();
+    }
+
+    let mut moves = Vec::new();
     for group in groups {
-        let component = &group.component;
-        let rules = &group.rules;
-        let choice = Choice { group: group.id, component, replicas: rules, census, doubted: &doubted };
-        let is_for = |node: &NodeId| {
-            census.member(node).is_some_and(|member| {
-                group.audience.includes(census, member)
-                    && !group.yields_to.iter().any(|all| all.includes(census, member))
-            })
-        };
-        let mut holders: BTreeSet<NodeId> = group.replicas.iter().map(|replica| replica.node).collect();
-        let mut order = Vec::from_iter(holders.clone());
-        order.sort_by_key(|node| std::cmp::Reverse(offers.get(node).map(|offer| offer.replicas)));
-        for from in order {
-            let Some(mut without) = offers.get(&from).cloned() else { continue };
-            without.remove(component, &rules.needs);
-            let zones = choice.zones(holders.iter().filter(|node| **node != from));
-            let others = offers.iter().filter(|(node, _)| is_for(node));
-            let best = others
-                .filter_map(|(node, offer)| Some((choice.merit(node, offer, &zones).ok()?, *node)))
-                .max();
-            let here = choice.merit(&from, &without, &zones);
-            let Some((_, to)) =
-                best.filter(|(merit, _)| here.is_ok_and(|here| is_clearly_better(*merit, here)))
-            else {
-                continue;
-            };
-            offers.insert(from, without);
-            offers.entry(to).and_modify(|offer| offer.add(component, rules));
-            holders.remove(&from);
-            holders.insert(to);
-            moves.push(Move { component: component.clone(), group: group.id, from, to: Some(to) });
-        }
+        moves.extend(plan_group(census, group, &mut offers));
     }
     moves
 }
 
-/// Returns the machine that the planner has chosen.
-fn carry_out(one: &Move, daemon: &Daemon, context: &Context) -> Result<Option<NodeId>, CliError> {
+/// Plans the moves of one group, and updates `offers` as if they were made.
+fn plan_group(census: &Census, group: &GroupStatus, offers: &mut BTreeMap<NodeId, Offer>) -> Vec<Move> {
+    let GroupStatus { component, rules, .. } = group;
+    let choice = Choice { group: group.id, component, replicas: rules, census, doubted: &BTreeSet::new() };
+    let mut holders: BTreeSet<NodeId> = group.replicas.iter().map(|replica| replica.node).collect();
+    let mut fullest_first = Vec::from_iter(holders.clone());
+    fullest_first.sort_by_key(|node| Reverse(offers.get(node).map(|offer| offer.replicas)));
+
+    let mut moves = Vec::new();
+    for from in fullest_first {
+        // Its own machine is rated like the others: as if the replica had yet to be placed.
+        let Some(mut vacated) = offers.get(&from).cloned() else { continue };
+        vacated.remove(component, &rules.needs);
+        let zones = choice.zones(holders.iter().filter(|node| **node != from));
+        let Ok(old_merit) = choice.merit(&from, &vacated, &zones) else { continue };
+
+        let candidates = offers.iter().filter(|(node, _)| is_in_audience(group, node, census));
+        let rated =
+            candidates.filter_map(|(node, offer)| Some((choice.merit(node, offer, &zones).ok()?, *node)));
+        let Some((new_merit, to)) = rated.max() else { continue };
+        if !is_clearly_better(new_merit, old_merit) {
+            continue;
+        }
+
+        offers.insert(from, vacated);
+        offers.entry(to).and_modify(|offer| offer.add(component, rules));
+        holders.remove(&from);
+        holders.insert(to);
+        moves.push(Move { component: component.clone(), group: group.id, from, to: Some(to) });
+    }
+    moves
+}
+
+fn is_in_audience(group: &GroupStatus, node: &NodeId, census: &Census) -> bool {
+    let Some(member) = census.member(node) else { return false };
+    let has_later_release = group.yields_to.iter().any(|later| later.includes(census, member));
+    group.audience.includes(census, member) && !has_later_release
+}
+
+/// Asks the machine to give up its replica, and waits for that. Returns the machine that the fleet's planner has chosen.
+fn carry_out(step: &Move, daemon: &Daemon, context: &Context) -> Result<Option<NodeId>, CliError> {
     let before = daemon.status()?.node;
-    let machine = orders::find_member(&one.from.to_string(), &before, context)?;
-    let what = format!("{} was not moved from {machine}", one.component);
-    let call = orders::command(
-        daemon,
-        &machine,
-        Order::Vacate { component: one.component.clone() },
-        &what,
-        context,
-    )?;
-    daemon.call::<()>(one.from, call).map_err(|error| orders::failure(&what, &error))?;
-    let awaited =
-        |group: &GroupStatus| group.id == one.group && group.replicas.iter().any(|own| own.node == one.from);
-    let after =
-        wait_for(daemon, (&format!("moving {} from {machine}", one.component), &what), context, awaited)?;
-    let holders = |status: &Status| -> BTreeSet<NodeId> {
-        let groups = status.placement.groups.iter().filter(|group| group.id == one.group);
-        groups.flat_map(|group| &group.replicas).map(|replica| replica.node).collect()
-    };
-    Ok(holders(&after).difference(&holders(&before)).next().copied())
+    let machine = orders::find_member(&step.from.to_string(), &before, context)?;
+    let what = format!("{} was not moved from {machine}", step.component);
+    let order = Order::Vacate { component: step.component.clone() };
+    let call = orders::command(daemon, &machine, order, &what, context)?;
+    daemon.call::<()>(step.from, call).map_err(|error| orders::failure(&what, &error))?;
+
+    let label = format!("moving {} from {machine}", step.component);
+    let is_pending = |group: &GroupStatus| group.id == step.group && has_replica_on(group, step.from);
+    let after = wait_while(daemon, &label, &what, context, is_pending)?;
+
+    let old_holders = holders_in(&before, step.group);
+    Ok(holders_in(&after, step.group).into_iter().find(|node| !old_holders.contains(node)))
+}
+
+fn holders_in(status: &Status, id: GroupId) -> BTreeSet<NodeId> {
+    let groups = status.placement.groups.iter().filter(|group| group.id == id);
+    groups.flat_map(|group| &group.replicas).map(|replica| replica.node).collect()
 }

@@ -2,9 +2,10 @@
 
 use clap::Args;
 use groundswell_explain::replicas::name;
+use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::placement::usage::{Forecast, Recommendation};
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::screen::{CommandOutput, table};
+use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_units::formatting::{roughly, thousandths};
 
 use super::{GroupArgs, informed_status};
@@ -28,55 +29,72 @@ pub struct RecommendArgs {
 pub(crate) fn run(args: &RecommendArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let status = informed_status(&context.daemon()?, WHAT, context)?;
     let group = args.group.find(&status, WHAT)?;
-    let found = group.recommendation.as_ref().ok_or_else(|| {
+    let Some(recommendation) = &group.recommendation else {
         let why = format!("no replica of {} has been measured yet", name(group));
-        CliError::new(Code::Waiting, WHAT, why, "ask again when they have run for two minutes")
-    })?;
-    let Recommendation { observed_s, cpu_milli, memory_mib, .. } = *found;
-    let needs = &group.rules.needs;
-    let cores = |milli: u64| thousandths(u32::try_from(milli).unwrap_or(u32::MAX));
-    let stated = |amount: u64, text: String| if amount == 0 { "none".to_owned() } else { text };
-    let mut text = format!(
-        "{}, from {} of measurements\n\nfor each replica, in [resources]:\n",
-        name(group),
-        roughly(observed_s)
-    );
-    text += &format!(
-        "  cpu = {}   # now {}\n",
-        cores(cpu_milli.max(10)),
-        stated(needs.cpu_milli, cores(needs.cpu_milli))
-    );
-    let memory = stated(needs.memory_bytes, format!("{} MiB", needs.memory_bytes >> 20));
-    text += &format!("  memory = \"{} MiB\"   # now {memory}\n\n", memory_mib.max(1));
-    let error = |permille: Option<u64>| {
-        permille.map_or("not known yet".to_owned(), |off| format!("{} %", off.div_ceil(10)))
+        return Err(CliError::new(Code::Waiting, WHAT, why, "ask again when they have run for two minutes"));
     };
-    let row = |what: &str, forecast: Option<Forecast>, show: &dyn Fn(u64) -> String| {
-        let Forecast { next_hour, next_day, hour_error_permille, day_error_permille } = forecast?;
-        Some([
-            what.to_owned(),
-            show(next_hour),
-            error(hour_error_permille),
-            show(next_day),
-            error(day_error_permille),
-        ])
+
+    let observed_s = recommendation.observed_s;
+    let mut text = format!("{}, from {} of measurements\n\n", name(group), roughly(observed_s));
+    text += &resources(recommendation, group);
+    text += &forecast_table(recommendation, context.screen);
+    if recommendation.replicas.is_none() {
+        text += "the number of replicas needs a target, like cpu = 0.5 in [replicas]\n";
+    }
+    if observed_s < DAY_S {
+        text += "it has not been seen for a whole day, so a daily peak may be missing\n";
+    }
+    Ok(CommandOutput::new(text, recommendation))
+}
+
+/// Returns the lines to write into the definition, each with what that says now.
+fn resources(recommendation: &Recommendation, group: &GroupStatus) -> String {
+    let cpu = match group.rules.needs.cpu_milli {
+        0 => "none".to_owned(),
+        milli => cores(milli),
     };
-    let rows = [
-        row("replicas", found.replicas, &|count| count.to_string()),
-        row("cores", found.total_cpu_milli, &cores),
-        row("memory", found.total_memory_mib, &|mib| format!("{mib} MiB")),
-    ];
-    let heads = ["PEAK OF ALL", "NEXT HOUR", "ERROR SO FAR", "NEXT DAY", "ERROR SO FAR"];
-    text += &table(context.screen, heads, &rows.into_iter().flatten().collect::<Vec<_>>());
-    text.extend(
-        found
-            .replicas
-            .is_none()
-            .then_some("the number of replicas needs a target, like cpu = 0.5 in [replicas]\n"),
-    );
-    text.extend(
-        (observed_s < DAY_S)
-            .then_some("it has not been seen for a whole day, so a daily peak may be missing\n"),
-    );
-    Ok(CommandOutput::new(text, found))
+    let memory = match group.rules.needs.memory_bytes {
+        0 => "none".to_owned(),
+        bytes => format!("{} MiB", bytes >> 20),
+    };
+
+    let mut text = "for each replica, in [resources]:\n".to_owned();
+    text += &format!("  cpu = {}   # now {cpu}\n", cores(recommendation.cpu_milli.max(10)));
+    text += &format!("  memory = \"{} MiB\"   # now {memory}\n\n", recommendation.memory_mib.max(1));
+    text
+}
+
+fn forecast_table(recommendation: &Recommendation, screen: Screen) -> String {
+    let mut rows = Vec::new();
+    if let Some(forecast) = recommendation.replicas {
+        rows.push(forecast_row("replicas", forecast, |count| count.to_string()));
+    }
+    if let Some(forecast) = recommendation.total_cpu_milli {
+        rows.push(forecast_row("cores", forecast, cores));
+    }
+    if let Some(forecast) = recommendation.total_memory_mib {
+        rows.push(forecast_row("memory", forecast, |mib| format!("{mib} MiB")));
+    }
+    table(screen, ["PEAK OF ALL", "NEXT HOUR", "ERROR SO FAR", "NEXT DAY", "ERROR SO FAR"], &rows)
+}
+
+fn forecast_row(label: &str, forecast: Forecast, format_amount: fn(u64) -> String) -> [String; 5] {
+    [
+        label.to_owned(),
+        format_amount(forecast.next_hour),
+        describe_error(forecast.hour_error_permille),
+        format_amount(forecast.next_day),
+        describe_error(forecast.day_error_permille),
+    ]
+}
+
+fn describe_error(permille: Option<u64>) -> String {
+    match permille {
+        Some(permille) => format!("{} %", permille.div_ceil(10)),
+        None => "not known yet".to_owned(),
+    }
+}
+
+fn cores(milli: u64) -> String {
+    thousandths(u32::try_from(milli).unwrap_or(u32::MAX))
 }

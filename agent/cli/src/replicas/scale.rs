@@ -1,19 +1,22 @@
 //! `swell component scale --replicas`: sets the number of replicas, within the release's bounds.
 
+use groundswell_explain::Wording;
 use groundswell_explain::health::effects::of_replicas;
 use groundswell_explain::replicas::{describe_machines, name};
+use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::Demand;
 use groundswell_protocol::trust::placement::Replicas;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::count;
 
-use super::{GroupArgs, direct, wait_for};
+use super::directive::DirectiveRequest;
+use super::{GroupArgs, wait_while};
 use crate::context::Context;
 use crate::orders::announce;
 use crate::own_bundle::LocalBundleArgs;
 
-/// `None` stands for `auto`.
+/// The value of `--replicas`, where `None` stands for `auto`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Number(Option<u16>);
 
@@ -21,69 +24,82 @@ pub(crate) fn parse_number(text: &str) -> Result<Number, &'static str> {
     if text.trim().eq_ignore_ascii_case("auto") {
         return Ok(Number(None));
     }
-    text.trim()
-        .parse()
-        .map(|number| Number(Some(number)))
-        .map_err(|_| "write a number of replicas, or `auto`")
+    let number = text.trim().parse().map_err(|_| "write a number of replicas, or `auto`")?;
+    Ok(Number(Some(number)))
 }
 
-pub(crate) fn run(
-    (args, Number(number)): (&GroupArgs, Number),
-    (own, detach): (&LocalBundleArgs, bool),
-    reason: &str,
-    context: &Context,
-) -> Result<CommandOutput, CliError> {
+/// The options of `swell component scale` that apply to replicas.
+pub(crate) struct Request<'a> {
+    pub(crate) group: &'a GroupArgs,
+    pub(crate) number: Number,
+    pub(crate) detach: bool,
+    pub(crate) reason: &'a str,
+    pub(crate) trust: &'a LocalBundleArgs,
+}
+
+pub(crate) fn run(request: &Request<'_>, context: &Context) -> Result<CommandOutput, CliError> {
+    let Number(number) = request.number;
     let daemon = context.daemon()?;
-    let what = format!("{} was not scaled", args.component);
-    let status = daemon.status()?.node;
-    let group = args.find(&status, &what)?;
-    let Replicas { min, max, has_state, .. } = group.rules;
-    if let Some(number) = number.filter(|number| !(min..=max).contains(number)) {
-        let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
-        let todo = match number {
-            0 => "use `swell component remove`".to_owned(),
-            _ if has_state => format!("write replicas = {number} in its definition, and deploy that"),
-            _ => format!(
-                "write replicas = {{ min = {}, max = {} }} in its definition, and deploy that",
-                min.min(number),
-                max.max(number)
-            ),
-        };
-        return Err(CliError::new(
-            Code::Refused,
-            what,
-            format!("its release allows {range}, not {number}"),
-            todo,
-        ));
+    let what = format!("{} was not scaled", request.group.component);
+    let before = daemon.status()?.node;
+    let group = request.group.find(&before, &what)?;
+    if let Some(number) = number {
+        check_bounds(number, &group.rules, &what)?;
     }
+
+    announce(&of_replicas(group, number), context);
+    // `auto` lifts the directive that has set a number.
     let demand =
         Demand::Scale { group: group.id, component: group.component.clone(), replicas: number.unwrap_or(0) };
-    announce(&of_replicas(group, number), true, context)?;
-    direct(&daemon, (demand, number.is_none(), reason), own, &what, context)?;
-    let awaited = |one: &groundswell_protocol::placement::status::GroupStatus| {
-        one.id == group.id && (one.scaled_to != number || !one.is_settled())
+    let directive = DirectiveRequest { demand, is_lifted: number.is_none(), reason: request.reason };
+    directive.submit(&daemon, request.trust, &what, context)?;
+
+    let after = if request.detach {
+        daemon.status()?.node
+    } else {
+        let is_pending =
+            |now: &GroupStatus| now.id == group.id && (now.scaled_to != number || !now.is_settled());
+        wait_while(&daemon, "waiting for the replicas", "not all replicas are ready", context, is_pending)?
     };
-    let status = match detach {
-        true => daemon.status()?.node,
-        false => {
-            wait_for(&daemon, ("waiting for the replicas", "not all replicas are ready"), context, awaited)?
-        }
+    let group = request.group.find(&after, &what)?;
+    Ok(CommandOutput::new(render(request, group, &context.wording(&after)), group))
+}
+
+/// Fails if the release does not allow this number of replicas.
+fn check_bounds(number: u16, rules: &Replicas, what: &str) -> Result<(), CliError> {
+    let Replicas { min, max, has_state, .. } = *rules;
+    if (min..=max).contains(&number) {
+        return Ok(());
+    }
+
+    let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
+    let todo = if number == 0 {
+        "use `swell component remove`".to_owned()
+    } else if has_state {
+        format!("write replicas = {number} in its definition, and deploy that")
+    } else {
+        format!(
+            "write replicas = {{ min = {}, max = {} }} in its definition, and deploy that",
+            min.min(number),
+            max.max(number)
+        )
     };
-    let group = args.find(&status, &what)?;
+    Err(CliError::new(Code::Refused, what, format!("its release allows {range}, not {number}"), todo))
+}
+
+fn render(request: &Request<'_>, group: &GroupStatus, wording: &Wording) -> String {
+    let Number(number) = request.number;
     let replicas = count(number.unwrap_or(group.wanted), "replica");
-    let mut text = match detach {
-        true => format!("{} is to have {replicas}\n", name(group)),
-        false => format!(
-            "{} has {replicas}, on {}\n",
-            name(group),
-            describe_machines(group, &context.wording(&status))
-        ),
+    let mut text = if request.detach {
+        format!("{} is to have {replicas}\n", name(group))
+    } else {
+        format!("{} has {replicas}, on {}\n", name(group), describe_machines(group, wording))
     };
     if number.is_some() && group.rules.autoscaling.is_some() {
         text += &format!(
             "it follows its load again after `swell component scale {} --replicas auto`\n",
-            args.component
+            group.component
         );
     }
-    Ok(CommandOutput::new(text, group))
+    text
 }

@@ -1,4 +1,7 @@
-//! Reads a component's output on several machines at once, through one agent.
+//! `swell logs --machine`: reads a component's output on several machines at once, through one agent.
+//!
+//! Each machine is read by a [`MachineReader`], which sends [`Event`]s to the one [`FleetReader`]. That waits until every
+//! machine has sent its past lines, prints those in the order of their times, and then prints new lines as they come.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,7 +14,7 @@ use futures::stream::FuturesUnordered;
 use groundswell_api::Client;
 use groundswell_api::calls::permit::{Order, Permit};
 use groundswell_api::calls::{Answers, Call, Caller, message};
-use groundswell_api::logs::{LogLine, LogRequest};
+use groundswell_api::logs::{LogLine, LogRequest, pattern};
 use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::identity::NodeId;
@@ -26,325 +29,443 @@ use groundswell_units::formatting::span;
 use tokio::sync::mpsc;
 use tokio::time::{interval, sleep, timeout};
 
-use super::merging::{self, Merger};
-use super::{LogsArgs, print_line, until_closed};
+use super::merger::Merger;
+use super::{LINES_SINCE, LogsArgs, MachineColumn, Output, note_old_agent, print_line, until_closed};
 use crate::context::Context;
 use crate::members::Named;
-use crate::orders::{find_machines, means_all, reader_key};
+use crate::orders::{call_error_with_name, find_machines, is_too_large_for_all, means_all, reader_key};
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(8);
-/// A machine may search for 20 s.
-const PAST_WITHIN: Duration = Duration::from_secs(40);
-const PRINT_EVERY: Duration = Duration::from_millis(100);
-/// While following: for machines that are back, or have got the component.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(5);
-
-enum News {
-    Lines(NodeId, Vec<LogLine>),
-    /// It has sent all past lines.
-    CaughtUp(NodeId),
-    Ended(NodeId, io::Result<()>),
-    Status(Box<Result<AgentStatus, CliError>>),
-}
-
-struct Source {
-    machine: Named,
-    clock_ahead_ms: i64,
-    /// Set while it is read.
-    reading: Option<AbortHandle>,
-    has_caught_up: bool,
-    /// On this machine's clock. What it repeats after a break is dropped.
-    last_unix_ms: Option<u64>,
-    resumes_after: Option<u64>,
-    error: Option<CliError>,
-}
-
-struct Reading<'a> {
-    args: &'a LogsArgs,
-    context: &'a Context,
-    client: &'a Client,
-    key: &'a AnySigner,
-    machines: Vec<String>,
-    began_unix_ms: u64,
-    sources: BTreeMap<NodeId, Source>,
-    news: mpsc::Sender<News>,
-    tasks: FuturesUnordered<LocalBoxFuture<'a, ()>>,
-    merger: Merger,
-    is_past_shown: bool,
-}
+const CHALLENGE_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long to wait for a batch of past lines. A machine may search for 20 s.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(40);
+const PRINT_INTERVAL: Duration = Duration::from_millis(100);
+/// How often `--follow` looks for machines that are back, or have got the component.
+const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) fn run(args: &LogsArgs, context: &Context) -> Result<ExitCode, CliError> {
     let daemon = context.daemon()?;
     let agent = daemon.fleet_status(context.screen)?;
     let key = reader_key(&daemon, context)?;
     let machines = if args.machine.is_empty() { vec!["all".to_owned()] } else { args.machine.clone() };
-    if means_all(&machines)
-        && agent.node.members.iter().filter(|one| !one.enrolment.is_device()).nth(JURY_MAX).is_some()
-    {
+    if means_all(&machines) && is_too_large_for_all(&agent.node) {
         print_note(
             "note: in a fleet this large, `all` is at most 64 machines: those in trouble, and some others",
         );
     }
+
     daemon.request(async |client| {
-        let (news, heard) = mpsc::channel(JURY_MAX);
-        let (sources, tasks, merger) = Default::default();
-        let began_unix_ms = unix_ms();
-        let mut reading = Reading {
+        let (sender, receiver) = mpsc::channel(JURY_MAX);
+        let mut reader = FleetReader {
             args,
             context,
             client,
             key: &key,
             machines,
-            began_unix_ms,
-            sources,
-            news,
-            tasks,
-            merger,
+            began_unix_ms: unix_ms(),
+            sources: BTreeMap::new(),
+            events: sender,
+            tasks: FuturesUnordered::new(),
+            merger: Merger::default(),
             is_past_shown: false,
         };
-        reading.begin(&agent)?;
-        until_closed(reading.show(heard)).await
+        reader.update_sources(&agent)?;
+        until_closed(reader.run(receiver)).await
     })
 }
 
-impl Reading<'_> {
-    /// Reads the machines that are meant and are not being read.
-    fn begin(&mut self, agent: &AgentStatus) -> Result<(), CliError> {
-        let wanted = (&self.machines[..], &self.args.audience.select());
-        let mut found = find_machines(wanted, &self.args.component, agent, self.context)?;
-        found.sort_by_key(|one| agent.health.report_of(&one.node).is_none());
-        if means_all(&self.machines) && !self.is_past_shown {
-            let earlier = self.earlier_holders(agent).filter(|one| !found.contains(one)).collect::<Vec<_>>();
-            found.extend(earlier);
+enum Event {
+    Lines(NodeId, Vec<LogLine>),
+    /// The machine has sent all its past lines.
+    CaughtUp(NodeId),
+    Ended(NodeId, io::Result<()>),
+    Status(Box<Result<AgentStatus, CliError>>),
+}
+
+/// Collects, merges and prints the lines of all machines.
+struct FleetReader<'a> {
+    args: &'a LogsArgs,
+    context: &'a Context,
+    client: &'a Client,
+    key: &'a AnySigner,
+    /// The values of `--machine`, or `all`.
+    machines: Vec<String>,
+    began_unix_ms: u64,
+    sources: BTreeMap<NodeId, Source>,
+    events: mpsc::Sender<Event>,
+    tasks: FuturesUnordered<LocalBoxFuture<'a, ()>>,
+    merger: Merger,
+    is_past_shown: bool,
+}
+
+impl FleetReader<'_> {
+    async fn run(&mut self, mut events: mpsc::Receiver<Event>) -> Result<ExitCode, CliError> {
+        let retries = self.args.follow && !self.is_single_machine();
+        if retries {
+            self.tasks.push(Box::pin(poll_status(self.client, self.events.clone())));
         }
-        for machine in found.into_iter().take(JURY_MAX) {
-            let node = machine.node;
-            let is_new = !self.sources.contains_key(&node);
-            let ahead_ms = agent.health.report_of(&node).map_or(0, |report| report.clock_ahead_ms);
-            let clock_ahead_ms = ahead_ms.saturating_add(own_lag_ms(agent));
-            if is_new && clock_ahead_ms != 0 {
-                print_note(&format!(
-                    "note: the clock of {machine} is {} off; its times are corrected",
-                    span(clock_ahead_ms.unsigned_abs())
-                ));
+
+        let mut ticks = interval(PRINT_INTERVAL);
+        loop {
+            tokio::select! {
+                Some(()) = self.tasks.next() => {}
+                Some(event) = events.recv() => self.handle(event)?,
+                _ = ticks.tick() => {}
             }
-            let source = self.sources.entry(node).or_insert(Source {
-                machine,
-                clock_ahead_ms,
-                reading: None,
-                has_caught_up: false,
-                last_unix_ms: None,
-                resumes_after: None,
-                error: None,
-            });
-            if agent.health.is_unanswered(&node) {
-                source.reading.take().iter().for_each(AbortHandle::abort);
-                self.fail(node, &io::Error::new(io::ErrorKind::NotConnected, "it does not answer"));
-            } else if source.reading.is_none()
-                && source.error.as_ref().is_none_or(|error| error.code != Code::Refused)
-            {
-                let mut request = self.args.request();
-                if self.is_past_shown {
-                    source.resumes_after = source.last_unix_ms.or(Some(self.began_unix_ms));
-                    let missed_s = unix_ms().saturating_sub(source.resumes_after.unwrap_or(0)) / 1000 + 2;
-                    request.lines = super::LINES_SINCE;
-                    request.since_s = missed_s.try_into().ok();
+
+            let has_ended = self.sources.values().all(|source| source.task.is_none());
+            let lines = if !self.is_past_shown {
+                let Some(past) = self.take_past() else { continue };
+                self.is_past_shown = true;
+                self.args.note_if_cut(past.len());
+                past
+            } else if has_ended {
+                self.merger.take_all()
+            } else {
+                self.merger.take_due(Instant::now())
+            };
+            if self.print(&lines)? == Output::Closed {
+                return Ok(ExitCode::SUCCESS);
+            }
+
+            let may_resume = retries && !self.sources.values().all(Source::has_refused);
+            if has_ended && !may_resume {
+                return self.exit_code();
+            }
+        }
+    }
+
+    fn handle(&mut self, event: Event) -> Result<(), CliError> {
+        match event {
+            Event::Lines(node, lines) => {
+                if let Some(source) = self.sources.get_mut(&node) {
+                    self.merger.add(node, source.accept(lines), Instant::now());
                 }
-                let client = self.client;
-                let key = self.key;
-                let component = &self.args.component;
-                let news = self.news.clone();
-                let (task, handle) = abortable(async move {
-                    let ended = read(client, key, node, (component, &request), &news).await;
-                    drop(news.send(News::Ended(node, ended)).await);
-                });
-                source.reading = Some(handle);
-                self.tasks.push(Box::pin(async move { _ = task.await }));
+            }
+            Event::CaughtUp(node) => {
+                if let Some(source) = self.sources.get_mut(&node) {
+                    source.mark_caught_up();
+                }
+            }
+            Event::Ended(node, result) => self.handle_end(node, result)?,
+            Event::Status(status) => {
+                let agent = (*status)?;
+                // Finding no machine is no error here: the component may be between two machines for a moment.
+                let _ = self.update_sources(&agent);
             }
         }
         Ok(())
     }
 
-    /// The machines that answer and may have had a replica, whose output they still keep.
-    fn earlier_holders(&self, agent: &AgentStatus) -> impl Iterator<Item = Named> {
-        let names = self.context.wording(&agent.node).names;
-        let audience = self.args.audience.select();
-        let groups = agent.node.placement.groups.iter().filter(|one| one.component == self.args.component);
-        let members = agent.node.members.iter().map(|member| &member.enrolment).filter(move |one| {
-            audience.selects(one)
-                && agent.health.report_of(&one.node).is_some()
-                && groups.clone().any(|group| group.audience.selects(one))
-        });
-        members.map(move |one| Named::of(one.node, &names))
+    fn handle_end(&mut self, node: NodeId, result: io::Result<()>) -> Result<(), CliError> {
+        if let Some(source) = self.sources.get_mut(&node) {
+            source.task = None;
+        }
+        let Err(error) = result else { return Ok(()) };
+        match error.downcast::<Problem>() {
+            Ok(signing_failure) => return Err(signing_failure.into()),
+            // It was only asked in case it once had a replica.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && means_all(&self.machines) => {}
+            Err(error) => self.record_failure(node, &error),
+        }
+        Ok(())
     }
 
-    fn fail(&mut self, node: NodeId, error: &io::Error) {
-        let is_alone = self.is_alone();
+    /// Starts to read the wanted machines that are not being read, and stops reading those that do not answer.
+    fn update_sources(&mut self, agent: &AgentStatus) -> Result<(), CliError> {
+        for machine in self.wanted_machines(agent)? {
+            let node = machine.node;
+            let source = self.sources.entry(node).or_insert_with(|| Source::new(machine, agent));
+            if agent.health.is_unanswered(&node) {
+                if let Some(task) = source.task.take() {
+                    task.abort();
+                }
+                self.record_failure(node, &io::Error::new(io::ErrorKind::NotConnected, "it does not answer"));
+            } else if source.task.is_none() && !source.has_refused() {
+                self.start_reading(node);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the machines to read. If they are too many, those with a health report are preferred.
+    fn wanted_machines(&self, agent: &AgentStatus) -> Result<Vec<Named>, CliError> {
+        let audience = self.args.audience.select();
+        let mut machines =
+            find_machines(&self.machines, &audience, &self.args.component, agent, self.context)?;
+        machines.sort_by_key(|machine| agent.health.report_of(&machine.node).is_none());
+
+        if means_all(&self.machines) && !self.is_past_shown {
+            for machine in self.earlier_holders(agent) {
+                if !machines.contains(&machine) {
+                    machines.push(machine);
+                }
+            }
+        }
+        machines.truncate(JURY_MAX);
+        Ok(machines)
+    }
+
+    /// Returns the machines that answer and may have had a replica, whose output they still keep.
+    fn earlier_holders(&self, agent: &AgentStatus) -> Vec<Named> {
+        let names = self.context.wording(&agent.node).names;
+        let audience = self.args.audience.select();
+        let groups = &agent.node.placement.groups;
+
+        let mut holders = Vec::new();
+        for member in &agent.node.members {
+            let machine = &member.enrolment;
+            let answers = agent.health.report_of(&machine.node).is_some();
+            let is_eligible = groups
+                .iter()
+                .any(|group| group.component == self.args.component && group.audience.selects(machine));
+            if answers && is_eligible && audience.selects(machine) {
+                holders.push(Named::of(machine.node, &names));
+            }
+        }
+        holders
+    }
+
+    fn start_reading(&mut self, node: NodeId) {
         let Some(source) = self.sources.get_mut(&node) else { return };
-        let mut error = CliError::of_call(format!("cannot read the output on {}", source.machine), error);
-        error.why = error.why.replace(&format!("node {}", node.short()), "it");
-        if source.error.is_none() && !is_alone {
+        let mut request = self.args.request();
+        if self.is_past_shown {
+            // Ask only for what was missed, with a margin. `Source::accept` drops what is repeated.
+            let resumes_after = source.last_unix_ms.unwrap_or(self.began_unix_ms);
+            let missed_s = unix_ms().saturating_sub(resumes_after) / 1000 + 2;
+            source.resumes_after = Some(resumes_after);
+            request.lines = LINES_SINCE;
+            request.since_s = missed_s.try_into().ok();
+        }
+
+        let reader = MachineReader {
+            client: self.client,
+            key: self.key,
+            node,
+            component: &self.args.component,
+            request,
+            events: self.events.clone(),
+        };
+        let (task, handle) = abortable(reader.run());
+        source.task = Some(handle);
+        self.tasks.push(Box::pin(async move {
+            let _ = task.await;
+        }));
+    }
+
+    fn record_failure(&mut self, node: NodeId, error: &io::Error) {
+        let is_single_machine = self.is_single_machine();
+        let Some(source) = self.sources.get_mut(&node) else { return };
+        let what = format!("cannot read the output on {}", source.machine);
+        let error = call_error_with_name(&what, error, node, "it");
+        if source.error.is_none() && !is_single_machine {
             print_note(&format!("note: {}: {}", error.what, error.why));
         }
         source.error = Some(error);
     }
 
-    /// One machine was named, whose failure is the command's.
-    fn is_alone(&self) -> bool {
+    /// Returns whether just one machine was named, whose failure is then the command's.
+    fn is_single_machine(&self) -> bool {
         self.machines.len() == 1 && !means_all(&self.machines)
     }
 
-    fn hear(&mut self, news: News) -> Result<(), CliError> {
-        match news {
-            News::Lines(node, mut lines) => {
-                let Some(source) = self.sources.get_mut(&node) else { return Ok(()) };
-                for time in lines.iter_mut().filter_map(|line| line.unix_ms.as_mut()) {
-                    *time = time.saturating_add_signed(source.clock_ahead_ms.saturating_neg());
-                }
-                lines.retain(|line| {
-                    source.resumes_after.is_none()
-                        || line.unix_ms.is_none()
-                        || line.unix_ms > source.resumes_after
-                });
-                source.last_unix_ms =
-                    lines.iter().map(|line| line.unix_ms).fold(source.last_unix_ms, Option::max);
-                self.merger.add(node, lines, Instant::now());
+    /// Takes the lines to show first, or returns `None` while a machine is still sending past lines.
+    fn take_past(&mut self) -> Option<Vec<(NodeId, LogLine)>> {
+        let follows = self.args.follow;
+        let limit = self.args.request().lines as usize;
+        let new_from_ms = follows.then_some(self.began_unix_ms);
+        let is_complete =
+            self.sources.values().all(|source| source.task.is_none() || (follows && source.has_caught_up));
+
+        if !is_complete {
+            self.merger.trim_if_large(limit, new_from_ms);
+            return None;
+        }
+        self.merger.trim(limit, new_from_ms);
+        Some(self.merger.take_all())
+    }
+
+    fn print(&self, lines: &[(NodeId, LogLine)]) -> Result<Output, CliError> {
+        let name_widths = self.sources.values().map(|source| source.machine.to_string().chars().count());
+        let width = name_widths.max().unwrap_or(0);
+        for (node, line) in lines {
+            let column =
+                self.sources.get(node).map(|source| MachineColumn { machine: &source.machine, width });
+            if print_line(line, column, self.context.screen)? == Output::Closed {
+                return Ok(Output::Closed);
             }
-            News::CaughtUp(node) => {
-                if let Some(source) = self.sources.get_mut(&node) {
-                    source.has_caught_up = true;
-                    source.resumes_after = None;
-                    if source.error.take().is_some() {
-                        print_note(&format!("note: {} answers again", source.machine));
-                    }
+        }
+        Ok(Output::Open)
+    }
+
+    /// Returns an error only if every machine has failed.
+    fn exit_code(&self) -> Result<ExitCode, CliError> {
+        let errors: Vec<&CliError> =
+            self.sources.values().filter_map(|source| source.error.as_ref()).collect();
+        match errors[..] {
+            [] => Ok(ExitCode::SUCCESS),
+            [first, ..] if errors.len() == self.sources.len() => Err(first.clone()),
+            _ => Ok(ExitCode::from(Code::Bad as u8)),
+        }
+    }
+}
+
+async fn poll_status(client: &Client, events: mpsc::Sender<Event>) {
+    loop {
+        sleep(STATUS_INTERVAL).await;
+        let status = client.fleet_status().await.map_err(CliError::from);
+        let _ = events.send(Event::Status(Box::new(status))).await;
+    }
+}
+
+/// How far one machine has been read. Times are on the clock of the machine that runs this command.
+struct Source {
+    machine: Named,
+    clock_ahead_ms: i64,
+    /// The task that reads the machine, while one does.
+    task: Option<AbortHandle>,
+    has_caught_up: bool,
+    /// The time of the newest line so far.
+    last_unix_ms: Option<u64>,
+    /// After a break, lines up to this time are repetitions.
+    resumes_after: Option<u64>,
+    error: Option<CliError>,
+}
+
+impl Source {
+    /// Works out how far the machine's clock is off, and prints a note if it is.
+    fn new(machine: Named, agent: &AgentStatus) -> Self {
+        let ahead_of_agent_ms =
+            agent.health.report_of(&machine.node).map_or(0, |report| report.clock_ahead_ms);
+        let clock_ahead_ms = ahead_of_agent_ms.saturating_add(agent_clock_ahead_ms(agent));
+        if clock_ahead_ms != 0 {
+            let offset = span(clock_ahead_ms.unsigned_abs());
+            print_note(&format!("note: the clock of {machine} is {offset} off; its times are corrected"));
+        }
+        Self {
+            machine,
+            clock_ahead_ms,
+            task: None,
+            has_caught_up: false,
+            last_unix_ms: None,
+            resumes_after: None,
+            error: None,
+        }
+    }
+
+    fn has_refused(&self) -> bool {
+        self.error.as_ref().is_some_and(|error| error.code == Code::Refused)
+    }
+
+    /// Corrects the times of the lines, and returns those that are no repetitions.
+    fn accept(&mut self, lines: Vec<LogLine>) -> Vec<LogLine> {
+        let mut accepted = Vec::new();
+        for mut line in lines {
+            if let Some(time) = &mut line.unix_ms {
+                *time = time.saturating_add_signed(self.clock_ahead_ms.saturating_neg());
+                if self.resumes_after.is_some_and(|seen_until| *time <= seen_until) {
+                    continue;
                 }
             }
-            News::Ended(node, ended) => {
-                self.sources.entry(node).and_modify(|source| source.reading = None);
-                match ended.map_err(io::Error::downcast::<Problem>) {
-                    Err(Ok(unsigned)) => return Err(unsigned.into()),
-                    // It was only asked in case it once had a replica.
-                    Err(Err(error))
-                        if error.kind() == io::ErrorKind::NotFound && means_all(&self.machines) => {}
-                    Err(Err(error)) => self.fail(node, &error),
-                    Ok(()) => {}
+            self.last_unix_ms = self.last_unix_ms.max(line.unix_ms);
+            accepted.push(line);
+        }
+        accepted
+    }
+
+    fn mark_caught_up(&mut self) {
+        self.has_caught_up = true;
+        self.resumes_after = None;
+        if self.error.take().is_some() {
+            print_note(&format!("note: {} answers again", self.machine));
+        }
+    }
+}
+
+/// Returns how far the agent's clock is ahead of this machine's, or 0 if a slow answer may explain the difference.
+fn agent_clock_ahead_ms(agent: &AgentStatus) -> i64 {
+    match i64::try_from(i128::from(agent.now_unix_ms) - i128::from(unix_ms())) {
+        Ok(ahead_ms) if ahead_ms.unsigned_abs() > 60_000 => ahead_ms,
+        _ => 0,
+    }
+}
+
+/// Requests the output of one machine, and passes it on as events.
+struct MachineReader<'a> {
+    client: &'a Client,
+    key: &'a AnySigner,
+    node: NodeId,
+    component: &'a ComponentName,
+    request: LogRequest,
+    events: mpsc::Sender<Event>,
+}
+
+impl MachineReader<'_> {
+    async fn run(self) {
+        let result = self.read().await;
+        let _ = self.events.send(Event::Ended(self.node, result)).await;
+    }
+
+    async fn read(&self) -> io::Result<()> {
+        let request = &self.request;
+        let search = Order::SearchLogs { component: self.component.clone(), request: request.clone() };
+        let mut answers = self.send(search).await?;
+        let mut batch = next_batch(&mut answers, SEARCH_TIMEOUT).await;
+
+        // An agent before 0.3.0 does not search, and does not say where the past ends.
+        let mut local_grep = None;
+        if batch.as_ref().is_err_and(is_unknown_permit) {
+            let order = Order::Logs {
+                component: self.component.clone(),
+                lines: request.lines,
+                follow: request.follow,
+            };
+            answers = self.send(order).await?;
+            batch = Ok(Some(Vec::new()));
+            local_grep = pattern(&request.grep).ok();
+            note_old_agent(request);
+        }
+
+        let mut time_limit = SEARCH_TIMEOUT;
+        while let Some(mut lines) = batch? {
+            // An empty batch marks the end of the past.
+            if lines.is_empty() {
+                if request.follow {
+                    time_limit = Duration::MAX;
                 }
+                let _ = self.events.send(Event::CaughtUp(self.node)).await;
             }
-            // The component may be between two machines for a moment.
-            News::Status(agent) => drop(self.begin(&(*agent)?)),
+            if let Some(pattern) = &local_grep {
+                lines.retain(|line| line.matches(pattern));
+            }
+            let _ = self.events.send(Event::Lines(self.node, lines)).await;
+            batch = next_batch(&mut answers, time_limit).await;
         }
         Ok(())
     }
 
-    async fn show(&mut self, mut heard: mpsc::Receiver<News>) -> Result<ExitCode, CliError> {
-        let follows = self.args.follow;
-        let most = self.args.request().lines as usize;
-        if follows && !self.is_alone() {
-            self.tasks.push(Box::pin(keep_looking(self.client, self.news.clone())));
-        }
-        let mut ticks = interval(PRINT_EVERY);
-        loop {
-            tokio::select! {
-                Some(()) = self.tasks.next() => {}
-                Some(news) = heard.recv() => self.hear(news)?,
-                _ = ticks.tick() => {}
-            }
-            let sources = || self.sources.values();
-            let has_ended = sources().all(|one| one.reading.is_none());
-            if !self.is_past_shown {
-                let is_complete = sources().all(|one| one.reading.is_none() || follows && one.has_caught_up);
-                self.merger.limit(most, follows.then_some(self.began_unix_ms), is_complete);
-                if !is_complete {
-                    continue;
-                }
-            }
-            let lines = self.merger.take((self.is_past_shown && !has_ended).then(Instant::now));
-            if !std::mem::replace(&mut self.is_past_shown, true) {
-                self.args.note_if_cut(lines.len());
-            }
-            let width = sources().map(|one| one.machine.to_string().chars().count()).max().unwrap_or(0);
-            for (node, line) in &lines {
-                if !print_line(
-                    line,
-                    self.sources.get(node).map(|one| (&one.machine, width)),
-                    self.context.screen,
-                )? {
-                    return Ok(ExitCode::SUCCESS);
-                }
-            }
-            let is_refused =
-                sources().all(|one| one.error.as_ref().is_some_and(|error| error.code == Code::Refused));
-            if has_ended && (!follows || self.is_alone() || is_refused) {
-                let errors: Vec<&CliError> = sources().filter_map(|one| one.error.as_ref()).collect();
-                return match errors[..] {
-                    [] => Ok(ExitCode::SUCCESS),
-                    [first, ..] if errors.len() == self.sources.len() => Err(first.clone()),
-                    _ => Ok(ExitCode::from(Code::Bad as u8)),
-                };
-            }
-        }
+    /// Signs and sends an order. If the signing fails, the error wraps a [`Problem`].
+    async fn send(&self, order: Order) -> io::Result<Answers> {
+        let node = self.node;
+        let call = self.client.call(node, Call::Challenge);
+        let challenge = timeout(CHALLENGE_TIMEOUT, call).await.map_err(|_| no_answer())??;
+        let permit =
+            Signed::new(&Permit { node, challenge, order }, &[self.key]).map_err(io::Error::other)?;
+        Caller::send(self.client, node, message::encode(&Call::Permitted { permit }, &[])?).await
     }
 }
 
-/// How far the agent's clock is ahead of this machine's, if by more than a slow answer explains.
-fn own_lag_ms(agent: &AgentStatus) -> i64 {
-    let ahead = i64::try_from(i128::from(agent.now_unix_ms) - i128::from(unix_ms()));
-    ahead.ok().filter(|ms| ms.unsigned_abs() > 60_000).unwrap_or(0)
+/// Returns the next lines, or `None` at the end.
+async fn next_batch(answers: &mut Answers, time_limit: Duration) -> io::Result<Option<Vec<LogLine>>> {
+    let answer = message::read_answer::<Option<Vec<LogLine>>>(answers);
+    let (batch, _) = timeout(time_limit, answer).await.map_err(|_| no_answer())??;
+    Ok(batch)
 }
 
-async fn keep_looking(client: &Client, news: mpsc::Sender<News>) {
-    loop {
-        sleep(LOOK_AGAIN_AFTER).await;
-        let status = client.fleet_status().await.map_err(CliError::from);
-        drop(news.send(News::Status(Box::new(status))).await);
-    }
-}
-
-async fn open(client: &Client, key: &AnySigner, node: NodeId, order: Order) -> io::Result<Answers> {
-    let challenge =
-        timeout(ANSWER_WITHIN, client.call(node, Call::Challenge)).await.map_err(|_| no_answer())??;
-    let permit = Signed::new(&Permit { node, challenge, order }, &[key]);
-    let permit = permit.map_err(io::Error::other)?;
-    Caller::send(client, node, message::encode(&Call::Permitted { permit }, &[])?).await
+/// Returns whether the machine could not read the permit. An agent before 0.3.0 says that only in words.
+fn is_unknown_permit(error: &io::Error) -> bool {
+    error.to_string().contains("permit is not valid")
 }
 
 fn no_answer() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "it does not answer")
-}
-
-async fn read(
-    client: &Client,
-    key: &AnySigner,
-    node: NodeId,
-    (component, request): (&ComponentName, &LogRequest),
-    news: &mpsc::Sender<News>,
-) -> io::Result<()> {
-    let next = async |answers: &mut Answers, limit| {
-        let batch = timeout(limit, message::read_answer::<Option<Vec<LogLine>>>(answers)).await;
-        io::Result::Ok(batch.map_err(|_| no_answer())??.0)
-    };
-    let search = Order::SearchLogs { component: component.clone(), request: request.clone() };
-    let mut answers = open(client, key, node, search).await?;
-    let mut batch = next(&mut answers, PAST_WITHIN).await;
-    let mut limit = PAST_WITHIN;
-    // An agent before 0.3.0 cannot read that permit, and does not say where the past ends.
-    let is_old = batch.as_ref().is_err_and(|error| error.to_string().contains("permit is not valid"));
-    if is_old {
-        let order =
-            Order::Logs { component: component.clone(), lines: request.lines, follow: request.follow };
-        answers = open(client, key, node, order).await?;
-        batch = Ok(Some(Vec::new()));
-        super::note_old_agent(request);
-    }
-    let is_wanted = merging::filter(request, is_old);
-    while let Some(mut lines) = batch? {
-        if lines.is_empty() {
-            limit = if request.follow { Duration::MAX } else { limit };
-            drop(news.send(News::CaughtUp(node)).await);
-        }
-        lines.retain(&is_wanted);
-        drop(news.send(News::Lines(node, lines)).await);
-        batch = next(&mut answers, limit).await;
-    }
-    Ok(())
 }

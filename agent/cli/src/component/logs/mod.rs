@@ -1,7 +1,9 @@
-//! `swell logs`: what a component's programs and hooks print.
+//! `swell logs`: shows what a component's programs and hooks print.
+//!
+//! This file reads the agent's own machine, and prints lines. [`fleet`] reads other machines.
 
 mod fleet;
-mod merging;
+mod merger;
 
 use std::io::{self, Write};
 use std::os::fd::AsFd;
@@ -22,6 +24,7 @@ use tokio::io::Interest;
 use tokio::net::unix::pipe;
 
 use crate::context::Context;
+use crate::daemon::is_older_than;
 use crate::members::Named;
 use crate::options::{AudienceArgs, parse_time};
 
@@ -72,7 +75,7 @@ impl LogsArgs {
         }
     }
 
-    /// `shown` past lines are all there is room for.
+    /// Prints a note if the default limit on lines has cut off a part of the time that `--since` asks for.
     fn note_if_cut(&self, shown: usize) {
         if self.since.is_some() && self.lines.is_none() && shown == LINES_SINCE as usize {
             print_note(&format!(
@@ -82,7 +85,7 @@ impl LogsArgs {
     }
 }
 
-/// Once, however many there are.
+/// Says what an old agent cannot do. The note is printed once, however many old agents there are.
 fn note_old_agent(request: &LogRequest) {
     static SAID: Once = Once::new();
     SAID.call_once(|| {
@@ -95,16 +98,19 @@ fn note_old_agent(request: &LogRequest) {
 }
 
 pub(crate) fn run(args: &LogsArgs, context: &Context) -> Result<ExitCode, CliError> {
-    let own =
-        (args.machine.is_empty() && args.audience.select().is_everybody()).then(|| context.machine_daemon());
-    let daemon = match own {
-        Some(Err(_)) if context.uses_remembered_agent() => return fleet::run(args, context),
-        Some(daemon) => daemon?,
-        None => return fleet::run(args, context),
+    if !args.machine.is_empty() || !args.audience.select().is_everybody() {
+        return fleet::run(args, context);
+    }
+    let daemon = match context.machine_daemon() {
+        Ok(daemon) => daemon,
+        // With a remembered agent, `--machine` defaults to `all`.
+        Err(_) if context.uses_remembered_agent() => return fleet::run(args, context),
+        Err(error) => return Err(error),
     };
-    daemon.request(async |client| until_closed(print(client, args, context.screen)).await)
+    daemon.request(async |client| until_closed(print_local(client, args, context.screen)).await)
 }
 
+/// Runs `printing` until it ends, or until nobody reads standard output any more.
 async fn until_closed(
     printing: impl Future<Output = Result<ExitCode, CliError>>,
 ) -> Result<ExitCode, CliError> {
@@ -114,45 +120,61 @@ async fn until_closed(
     }
 }
 
-/// Returns whether anybody still reads. `machine` comes with the width of its column.
-fn print_line(line: &LogLine, machine: Option<(&Named, usize)>, screen: Screen) -> Result<bool, CliError> {
-    match writeln!(io::stdout(), "{}", render(line, machine, screen)) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(CliError::new(
-            Code::Local,
-            "cannot print the output",
-            error.to_string(),
-            "check where the output goes",
-        )),
-        written => Ok(written.is_ok()),
+/// Whether anybody still reads standard output.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Output {
+    Open,
+    Closed,
+}
+
+/// The column that says which machine a line is from.
+#[derive(Clone, Copy)]
+struct MachineColumn<'a> {
+    machine: &'a Named,
+    width: usize,
+}
+
+fn print_line(line: &LogLine, column: Option<MachineColumn<'_>>, screen: Screen) -> Result<Output, CliError> {
+    match writeln!(io::stdout(), "{}", render(line, column, screen)) {
+        Ok(()) => Ok(Output::Open),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Output::Closed),
+        Err(error) => {
+            let todo = "check where the output goes";
+            Err(CliError::new(Code::Local, "cannot print the output", error.to_string(), todo))
+        }
     }
 }
 
-async fn print(client: &Client, args: &LogsArgs, screen: Screen) -> Result<ExitCode, CliError> {
+/// Prints the output on the agent's own machine.
+async fn print_local(client: &Client, args: &LogsArgs, screen: Screen) -> Result<ExitCode, CliError> {
     let request = args.request();
     let mut reader = client.logs(&args.component, &request).await.map_err(|error| {
-        let error = CliError::from(error);
-        let more =
-            if error.code == Code::NotFound { "; `--machine all` asks the other machines" } else { "" };
-        CliError { todo: error.todo + more, ..error }
+        let mut error = CliError::from(error);
+        if error.code == Code::NotFound {
+            error.todo.push_str("; `--machine all` asks the other machines");
+        }
+        error
     })?;
-    let is_old = (!request.grep.is_empty() || request.since_s.is_some())
-        && client
-            .status()
-            .await?
-            .version
-            .parse()
-            .is_ok_and(|version: AgentVersion| version < AgentVersion::DEPLOY);
-    if is_old {
+
+    // An agent before 0.3.0 does not search, so its lines are filtered here.
+    let is_search = !request.grep.is_empty() || request.since_s.is_some();
+    let mut local_grep = None;
+    if is_search && is_older_than(&client.status().await?, AgentVersion::DEPLOY) {
         note_old_agent(&request);
+        local_grep = pattern(&request.grep).ok();
     }
-    let is_wanted = merging::filter(&request, is_old);
+
     let mut shown = 0;
     while let Some(line) = reader.next().await? {
         shown += 1;
-        if is_wanted(&line) && !print_line(&line, None, screen)? {
+        if local_grep.as_ref().is_some_and(|pattern| !line.matches(pattern)) {
+            continue;
+        }
+        if print_line(&line, None, screen)? == Output::Closed {
             return Ok(ExitCode::SUCCESS);
         }
     }
+
     if args.follow {
         let todo = "run this again once it is back";
         return Err(CliError::new(
@@ -170,22 +192,25 @@ async fn print(client: &Client, args: &LogsArgs, screen: Screen) -> Result<ExitC
 async fn output_closed() -> io::Result<()> {
     // The checked call would make the output non-blocking.
     let output = pipe::Sender::from_owned_fd_unchecked(io::stdout().as_fd().try_clone_to_owned()?)?;
-    output.ready(Interest::ERROR).await.map(drop)
+    output.ready(Interest::ERROR).await?;
+    Ok(())
 }
 
-fn render(line: &LogLine, machine: Option<(&Named, usize)>, screen: Screen) -> String {
+fn render(line: &LogLine, column: Option<MachineColumn<'_>>, screen: Screen) -> String {
     if screen.json {
         let mut json = serde_json::json!(line);
-        if let Some((machine, _)) = machine {
+        if let Some(MachineColumn { machine, .. }) = column {
             json["machine"] = machine.to_string().into();
             json["node"] = serde_json::json!(machine.node);
         }
         return json.to_string();
     }
     let time = line.unix_ms.map(|time| local_time(time) + " ").unwrap_or_default();
-    let name = machine
-        .map(|(machine, width)| format!("{:width$} ", literal(&machine.to_string())))
-        .unwrap_or_default();
+    let name = match column {
+        Some(MachineColumn { machine, width }) => format!("{:width$} ", literal(&machine.to_string())),
+        None => String::new(),
+    };
+    let source = format!("{} |", literal(&line.source));
     let text = literal(&console::strip_ansi_codes(&line.text));
-    format!("{}{name}{} {text}", screen.faint(&time), screen.faint(&format!("{} |", literal(&line.source))))
+    format!("{}{name}{} {text}", screen.faint(&time), screen.faint(&source))
 }
