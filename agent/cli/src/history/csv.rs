@@ -1,16 +1,17 @@
-//! CSV that spreadsheets open as text.
+//! Writes CSV for spreadsheets, such that no cell is taken for a formula.
 
 use std::io::{self, Write};
 
-use groundswell_explain::describe::gates::utc;
 use groundswell_history::audit::Entry;
 
 use super::log::Log;
+use super::time::entry_time;
 
+/// A CSV file that is being written.
 pub(crate) struct Sheet<W: Write>(::csv::Writer<W>);
 
 impl<W: Write> Sheet<W> {
-    /// Without a byte order mark Excel would not read UTF-8.
+    /// Writes the headings, after a byte order mark without which Excel would not read UTF-8.
     pub(crate) fn new(mut out: W, headings: &[&str]) -> io::Result<Self> {
         out.write_all("\u{feff}".as_bytes())?;
         let mut sheet =
@@ -20,11 +21,10 @@ impl<W: Write> Sheet<W> {
     }
 
     pub(crate) fn row(&mut self, cells: &[impl AsRef<str>]) -> io::Result<()> {
-        self.0.write_record(cells.iter().map(|cell| as_text(cell.as_ref()))).map_err(|error| {
-            match error.into_kind() {
-                ::csv::ErrorKind::Io(error) => error,
-                other => io::Error::other(format!("{other:?}")),
-            }
+        let cells = cells.iter().map(|cell| as_text(cell.as_ref()));
+        self.0.write_record(cells).map_err(|error| match error.into_kind() {
+            ::csv::ErrorKind::Io(error) => error,
+            other => io::Error::other(format!("{other:?}")),
         })
     }
 
@@ -35,51 +35,60 @@ impl<W: Write> Sheet<W> {
 
 /// Puts an apostrophe before what would be a formula, also after a semicolon, where some countries' programs split.
 fn as_text(cell: &str) -> String {
-    let guard = |part: &str| match part.trim_start_matches([' ', '"']).starts_with(['=', '+', '-', '@']) {
-        true => format!("'{part}"),
-        false => part.to_owned(),
-    };
-    cell.replace(char::is_control, " ").split(';').map(guard).collect::<Vec<_>>().join(";")
+    let single_line = cell.replace(char::is_control, " ");
+    let parts: Vec<String> = single_line.split(';').map(escape_formula).collect();
+    parts.join(";")
 }
 
+fn escape_formula(text: &str) -> String {
+    let is_formula = text.trim_start_matches([' ', '"']).starts_with(['=', '+', '-', '@']);
+    if is_formula { format!("'{text}") } else { text.to_owned() }
+}
+
+/// Writes a sheet with a row for each wanted entry of the log.
 pub(crate) fn write_entries(
     log: &mut Log,
     is_wanted: impl Fn(&Entry) -> bool,
     out: impl Write,
 ) -> io::Result<()> {
-    let mut sheet = Sheet::new(
-        out,
-        &[
-            "entry",
-            "time_utc",
-            "kind",
-            "component",
-            "version",
-            "what",
-            "signed_by",
-            "rollout",
-            "machine",
-            "late",
-        ],
-    )?;
-    log.each(|entry, _| {
-        let signers: Vec<String> =
-            entry.signed_by.iter().map(|one| format!("{} ({})", one.key, one.role)).collect();
-        let cells = [
-            entry.number.to_string(),
-            utc(entry.unix_ms / 1000).replace(" UTC", ""),
-            entry.kind.as_str().to_owned(),
-            entry.component.as_ref().map(ToString::to_string).unwrap_or_default(),
-            entry.version.clone().unwrap_or_default(),
-            entry.what.clone(),
-            signers.join(", "),
-            entry.rollout.map(|id| id.to_string()).unwrap_or_default(),
-            entry.node.map(|node| node.to_string()).unwrap_or_default(),
-            entry.late.to_string(),
-        ];
-        if is_wanted(&entry) { sheet.row(&cells) } else { Ok(()) }
+    let headings = [
+        "entry",
+        "time_utc",
+        "kind",
+        "component",
+        "version",
+        "what",
+        "signed_by",
+        "rollout",
+        "machine",
+        "late",
+    ];
+
+    let mut sheet = Sheet::new(out, &headings)?;
+    log.try_for_each_entry(|entry, _| {
+        if is_wanted(&entry) {
+            sheet.row(&entry_row(&entry))?;
+        }
+        Ok(())
     })?;
     sheet.finish()
+}
+
+fn entry_row(entry: &Entry) -> [String; 10] {
+    let signers: Vec<String> =
+        entry.signed_by.iter().map(|signer| format!("{} ({})", signer.key, signer.role)).collect();
+    [
+        entry.number.to_string(),
+        entry_time(entry, ""),
+        entry.kind.as_str().to_owned(),
+        entry.component.as_ref().map(ToString::to_string).unwrap_or_default(),
+        entry.version.clone().unwrap_or_default(),
+        entry.what.clone(),
+        signers.join(", "),
+        entry.rollout.map(|id| id.to_string()).unwrap_or_default(),
+        entry.node.map(|node| node.to_string()).unwrap_or_default(),
+        entry.late.to_string(),
+    ]
 }
 
 #[cfg(test)]

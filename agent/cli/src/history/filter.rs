@@ -1,4 +1,4 @@
-//! Chooses entries by component and time.
+//! The options of `swell history` that choose entries by component, kind and time.
 
 use clap::Args;
 use groundswell_explain::describe::gates::utc;
@@ -28,81 +28,120 @@ pub(super) struct Filter {
     until: Option<Period>,
 }
 
-/// Its first and last second.
+/// A span of Unix seconds that includes both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Period(u64, u64);
+struct Period {
+    first: u64,
+    last: u64,
+}
+
+impl Period {
+    fn second(unix_s: u64) -> Self {
+        Self { first: unix_s, last: unix_s }
+    }
+}
 
 fn parse_kind(text: &str) -> Result<Kind, String> {
-    let kind =
-        serde_json::from_value(text.trim().to_lowercase().into()).ok().filter(|kind| *kind != Kind::Other);
-    kind.ok_or_else(|| "`swell history --json` shows each entry's kind".to_owned())
+    match serde_json::from_value(text.trim().to_lowercase().into()) {
+        Ok(Kind::Other) | Err(_) => Err("`swell history --json` shows each entry's kind".to_owned()),
+        Ok(kind) => Ok(kind),
+    }
 }
 
 fn parse_period(text: &str) -> Result<Period, String> {
     let text = text.trim().trim_end_matches(" UTC").trim_end_matches(" ago");
-    let seconds = |time: DateTime| u64::try_from(TimeZone::UTC.to_timestamp(time).ok()?.as_second()).ok();
-    let calendar = || {
-        let parts: Vec<i16> =
-            text.split(['-', '/', '.']).map(|part| part.parse().ok()).collect::<Option<_>>()?;
-        let part = |index: usize| parts.get(index).map_or(Some(1), |part| i8::try_from(*part).ok());
-        let first = Date::new(parts[0], part(1)?, part(2)?).ok()?;
-        let length = *[1.year(), 1.month(), 1.day()].get(parts.len() - 1)?;
-        Some(Period(seconds(first.into())?, seconds(first.checked_add(length).ok()?.into())? - 1))
+    if let Some(period) = parse_calendar_period(text) {
+        return Ok(period);
+    }
+    match parse_moment(text).or_else(|| parse_time_ago(text)) {
+        Some(unix_s) => Ok(Period::second(unix_s)),
+        None => Err("write it like 2027, 2027-01, 2027-01-31, '2027-01-31 14:00' or 30d".to_owned()),
+    }
+}
+
+/// Parses a whole year, month or day, such as `2027-01`.
+fn parse_calendar_period(text: &str) -> Option<Period> {
+    let parts: Vec<&str> = text.split(['-', '/', '.']).collect();
+    let (start, length) = match parts[..] {
+        [year] => (parse_date(year, "1", "1")?, 1.year()),
+        [year, month] => (parse_date(year, month, "1")?, 1.month()),
+        [year, month, day] => (parse_date(year, month, day)?, 1.day()),
+        _ => return None,
     };
-    let moment = || match text.parse::<Timestamp>() {
+    let end = start.checked_add(length).ok()?;
+    Some(Period { first: to_unix_s(start.into())?, last: to_unix_s(end.into())? - 1 })
+}
+
+fn parse_date(year: &str, month: &str, day: &str) -> Option<Date> {
+    Date::new(year.parse().ok()?, month.parse().ok()?, day.parse().ok()?).ok()
+}
+
+/// Parses a date with a time, which is in UTC unless it has an offset.
+fn parse_moment(text: &str) -> Option<u64> {
+    match text.parse::<Timestamp>() {
         Ok(time) => u64::try_from(time.as_second()).ok(),
-        Err(_) => seconds(text.parse().ok()?),
-    };
-    let ago = || {
-        let time = parse::duration(text).filter(|_| text.contains(char::is_alphabetic))?;
-        Some(unix_seconds().saturating_sub(time.as_secs()))
-    };
-    let period = calendar().or_else(|| moment().or_else(ago).map(|at| Period(at, at)));
-    period.ok_or_else(|| "write it like 2027, 2027-01, 2027-01-31, '2027-01-31 14:00' or 30d".to_owned())
+        Err(_) => to_unix_s(text.parse().ok()?),
+    }
+}
+
+/// Parses a duration such as `30d`, and returns the time so long ago.
+fn parse_time_ago(text: &str) -> Option<u64> {
+    let has_unit = text.contains(char::is_alphabetic);
+    if !has_unit {
+        return None;
+    }
+    Some(unix_seconds().saturating_sub(parse::duration(text)?.as_secs()))
+}
+
+fn to_unix_s(time: DateTime) -> Option<u64> {
+    let timestamp = TimeZone::UTC.to_timestamp(time).ok()?;
+    u64::try_from(timestamp.as_second()).ok()
 }
 
 impl Filter {
     pub(super) fn check(&self) -> Result<(), Problem> {
-        match self.since.zip(self.until) {
-            Some((since, until)) if since.0 > until.1 => {
-                Err(Problem::usage("no time is chosen", "--since is after --until", "swap them"))
-            }
-            _ => Ok(()),
+        if let Some(since) = self.since
+            && let Some(until) = self.until
+            && since.first > until.last
+        {
+            return Err(Problem::usage("no time is chosen", "--since is after --until", "swap them"));
         }
+        Ok(())
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.kind.is_none() && self.component.is_none() && self.since.is_none() && self.until.is_none()
     }
 
-    fn overlaps(&self, component: Option<&str>, Period(first, last): Period) -> bool {
-        self.component
-            .as_ref()
-            .is_none_or(|wanted| component.is_some_and(|name| name.eq_ignore_ascii_case(wanted.trim())))
-            && self.since.is_none_or(|since| since.0 <= last)
-            && self.until.is_none_or(|until| first <= until.1)
+    fn matches_component(&self, component: Option<&str>) -> bool {
+        let Some(wanted) = &self.component else { return true };
+        component.is_some_and(|name| name.eq_ignore_ascii_case(wanted.trim()))
     }
 
-    pub(super) fn takes(&self, entry: &Entry) -> bool {
-        let at = entry.unix_ms / 1000;
+    fn overlaps(&self, period: Period) -> bool {
+        self.since.is_none_or(|since| since.first <= period.last)
+            && self.until.is_none_or(|until| period.first <= until.last)
+    }
+
+    pub(super) fn matches(&self, entry: &Entry) -> bool {
         self.kind.is_none_or(|kind| kind == entry.kind)
-            && self.overlaps(entry.component.as_ref().map(ComponentName::as_str), Period(at, at))
+            && self.matches_component(entry.component.as_ref().map(ComponentName::as_str))
+            && self.overlaps(Period::second(entry.unix_ms / 1000))
     }
 
-    pub(super) fn takes_month(&self, figures: &Figures) -> bool {
-        parse_period(&figures.month).is_ok_and(|month| self.overlaps(Some(figures.component.as_str()), month))
+    pub(super) fn matches_month(&self, figures: &Figures) -> bool {
+        self.matches_component(Some(figures.component.as_str()))
+            && parse_period(&figures.month).is_ok_and(|month| self.overlaps(month))
     }
 
     pub(super) fn describe(&self) -> String {
-        let what = self
-            .component
-            .as_ref()
-            .map_or_else(|| "All components".to_owned(), |name| format!("The component {name}"));
-        let since = self.since.map_or_else(|| "the first entry".to_owned(), |since| utc(since.0));
-        format!(
-            "{what}, from {since} to {}",
-            self.until.map_or_else(|| "the last".to_owned(), |until| utc(until.1))
-        )
+        let what = match &self.component {
+            Some(name) => format!("The component {name}"),
+            None => "All components".to_owned(),
+        };
+        let since = self.since.map_or_else(|| "the first entry".to_owned(), |since| utc(since.first));
+        let until = self.until.map_or_else(|| "the last".to_owned(), |until| utc(until.last));
+        format!("{what}, from {since} to {until}")
     }
 }
 
@@ -114,12 +153,12 @@ mod tests {
     fn a_period_lasts_as_long_as_it_is_written() {
         let read = |text| {
             parse_period(text)
-                .map(|Period(first, last)| format!("{} to {}", utc(first), utc(last)).replace(" UTC", ""))
+                .map(|Period { first, last }| format!("{} to {}", utc(first), utc(last)).replace(" UTC", ""))
         };
         assert_eq!(read("2028").unwrap(), "2028-01-01 00:00:00 to 2028-12-31 23:59:59");
         assert_eq!(read("2028/2").unwrap(), "2028-02-01 00:00:00 to 2028-02-29 23:59:59");
         assert_eq!(read("2027-01-31T14:00+01:00"), read("2027-01-31 13:00"));
-        assert!(parse_period("30d").unwrap().0.abs_diff(unix_seconds() - 30 * 86_400) < 60);
+        assert!(parse_period("30d").unwrap().first.abs_diff(unix_seconds() - 30 * 86_400) < 60);
         assert!(["31.01.2027", "2027-13", "30", "", "soon"].into_iter().all(|text| read(text).is_err()));
     }
 }

@@ -17,31 +17,32 @@ use crate::daemon::Daemon;
 
 pub(crate) struct Log {
     file: File,
+    /// What errors call the log.
     name: PathBuf,
     screen: Screen,
     has_warned: bool,
 }
 
 impl Log {
-    /// Also takes an agent's data folder.
+    /// Opens a log's file, or the log in an agent's data folder.
     pub(crate) fn open(path: &Path, screen: Screen) -> Result<Self, Problem> {
         let name = if path.is_dir() { path.join(audit::FILE) } else { path.to_owned() };
         Ok(Self { file: open_regular(&name)?, name, screen, has_warned: false })
     }
 
+    /// Downloads the agent's log into a temporary file.
     pub(crate) fn fetch(daemon: &Daemon, screen: Screen) -> Result<Self, CliError> {
         let mut file =
             tempfile::tempfile().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
-        daemon.run(async |client| client.copy_audit_log(&mut file).await).map_err(|error| {
-            match error.kind {
-                ClientErrorKind::NotFound => CliError::new(
-                    Code::NotFound,
-                    "this agent keeps no such history",
-                    "it is too old",
-                    "update it, or see `swell rollout list --all`",
-                ),
-                _ => error.into(),
-            }
+        let copied = daemon.run(async |client| client.copy_audit_log(&mut file).await);
+        copied.map_err(|error| match error.kind {
+            ClientErrorKind::NotFound => CliError::new(
+                Code::NotFound,
+                "this agent keeps no such history",
+                "it is too old",
+                "update it, or see `swell rollout list --all`",
+            ),
+            _ => error.into(),
         })?;
         if let Some(warning) = daemon.status()?.history.warning() {
             let _ = writeln!(io::stderr(), "note: {warning}");
@@ -49,6 +50,7 @@ impl Log {
         Ok(Self { file, name: "the agent's history".into(), screen, has_warned: false })
     }
 
+    /// Explains an error in reading this log.
     pub(crate) fn unreadable(&self, error: &io::Error) -> Problem {
         match error.kind() {
             io::ErrorKind::InvalidData => {
@@ -60,49 +62,55 @@ impl Log {
         }
     }
 
-    /// From the start. `label` is for the progress bar.
-    pub(crate) fn lines(
+    /// Visits every line, from the start. `label` is for the progress bar.
+    pub(crate) fn try_for_each_line(
         &mut self,
         label: &str,
-        mut take: impl FnMut(&[u8]) -> io::Result<()>,
+        mut visit: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
         self.file.rewind()?;
         let progress = ProgressDisplay::new(self.screen);
         let bytes = self.file.metadata()?.len();
-        let mut from = BufReader::new(&self.file);
+        let mut reader = BufReader::new(&self.file);
         let mut text = Vec::new();
         let mut done = 0;
-        while line::next(&mut from, &mut text)? {
-            take(&text)?;
+        while line::next(&mut reader, &mut text)? {
+            visit(&text)?;
             done += text.len() as u64;
             progress.set_bytes(label, done, Some(bytes));
         }
         Ok(())
     }
 
-    /// Each entry without its document, and its line. Verifies nothing, and warns of lines that it skips.
-    pub(crate) fn each(&mut self, mut take: impl FnMut(Entry, &[u8]) -> io::Result<()>) -> io::Result<()> {
-        let mut has_entries = false;
-        let mut skipped = 0_u64;
-        let mut why = "";
-        let mut number = 0;
+    /// Visits each entry, without its document, and its line. Verifies nothing, and warns once of lines that it skips.
+    pub(crate) fn try_for_each_entry(
+        &mut self,
+        mut visit: impl FnMut(Entry, &[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut last_number = None;
+        let mut first_error = None;
         let mut has_gaps = false;
-        self.lines("reading", |text| match Line::read(text) {
+        self.try_for_each_line("reading", |text| match Line::read(text) {
             Ok(line) => {
-                has_entries = true;
-                has_gaps |= line.entry.number != std::mem::replace(&mut number, line.entry.number) + 1;
-                take(Entry { document: None, ..line.entry }, text)
+                has_gaps |= line.entry.number != last_number.unwrap_or(0) + 1;
+                last_number = Some(line.entry.number);
+                visit(Entry { document: None, ..line.entry }, text)
             }
-            Err(found) => {
-                skipped += 1;
-                why = if why.is_empty() { found } else { why };
+            Err(why) => {
+                first_error.get_or_insert(why);
                 Ok(())
             }
         })?;
-        if skipped > 0 && !has_entries {
+
+        // A file in which no line is an entry is not a damaged log, but something else.
+        if last_number.is_none()
+            && let Some(why) = first_error
+        {
             return Err(io::Error::new(io::ErrorKind::InvalidData, format!("line 1: {why}")));
         }
-        if (skipped > 0 || has_gaps) && !std::mem::replace(&mut self.has_warned, true) {
+        let is_damaged = first_error.is_some() || has_gaps;
+        if is_damaged && !self.has_warned {
+            self.has_warned = true;
             let _ = writeln!(
                 io::stderr(),
                 "note: entries are missing or damaged; `swell history verify` finds the first"
@@ -111,9 +119,9 @@ impl Log {
         Ok(())
     }
 
-    pub(crate) fn entries(&mut self, mut take: impl FnMut(Entry)) -> Result<(), Problem> {
-        let read = self.each(|entry, _| {
-            take(entry);
+    pub(crate) fn for_each_entry(&mut self, mut visit: impl FnMut(Entry)) -> Result<(), Problem> {
+        let read = self.try_for_each_entry(|entry, _| {
+            visit(entry);
             Ok(())
         });
         read.map_err(|error| self.unreadable(&error))

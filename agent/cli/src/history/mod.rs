@@ -3,6 +3,7 @@
 pub(crate) mod csv;
 mod filter;
 pub(crate) mod log;
+mod time;
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -10,17 +11,15 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use crate::context::Context;
-use crate::new_file::NewFile;
 use clap::{Args, Subcommand};
 use groundswell_explain::describe::describe_signers;
-use groundswell_explain::describe::gates::utc;
 use groundswell_history::audit::dora::{Dora, Figures};
 use groundswell_history::audit::verify::{Verification, Verifier};
 use groundswell_history::audit::{Entry, Kind};
 use groundswell_protocol::digest::Digest;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::{CommandOutput, literal, table};
@@ -30,6 +29,9 @@ use groundswell_web::page::report::Report;
 
 use self::filter::Filter;
 use self::log::Log;
+use self::time::entry_time;
+use crate::context::Context;
+use crate::new_file::NewFile;
 
 const SHOWN: usize = 50;
 
@@ -123,24 +125,39 @@ struct OutArgs {
 }
 
 impl OutArgs {
-    /// A file appears whole or not at all. A closed pipe is no error.
+    /// Returns the file to write, or `None` for standard output.
+    fn path(&self) -> Option<&Path> {
+        self.out.as_deref().filter(|path| *path != Path::new("-"))
+    }
+
+    /// Lets `fill` write the output. A file appears whole or not at all.
     fn write(&self, fill: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Result<(), Problem> {
-        let Some(path) = self.out.as_deref().filter(|path| *path != Path::new("-")) else {
-            let mut out = BufWriter::new(io::stdout().lock());
-            let failure = fill(&mut out)
-                .and_then(|()| out.flush())
-                .err()
-                .filter(|error| error.kind() != io::ErrorKind::BrokenPipe);
-            return failure
-                .map_or(Ok(()), |error| Err(Problem::writing(Path::new("standard output"), &error)));
-        };
+        let Some(path) = self.path() else { return write_to_stdout(fill) };
         let mut file = NewFile::begin(path, self.force, 0o644)?;
         fill(&mut file).map_err(|error| Problem::writing(path, &error))?;
         file.finish()
     }
 }
 
+/// Lets `fill` write to standard output. A closed pipe is no error.
+fn write_to_stdout(fill: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Result<(), Problem> {
+    let mut out = BufWriter::new(io::stdout().lock());
+    match fill(&mut out).and_then(|()| out.flush()) {
+        Ok(()) => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        Err(error) => Err(Problem::writing(Path::new("standard output"), &error)),
+    }
+}
+
+/// The fleet's bundle that a log is verified against.
+struct TrustedBundle {
+    bundle: FleetBundle,
+    /// Where the bundle is from, in words.
+    source: String,
+}
+
 impl HistoryArgs {
+    /// Returns the file to read, or `None` if an agent is to be asked.
     fn path(&self) -> Option<&Path> {
         match &self.verb {
             Some(Verb::Verify { path: Some(path), .. }) => Some(path),
@@ -155,42 +172,29 @@ impl HistoryArgs {
         }
     }
 
-    /// Also says where the bundle is from.
-    fn verify(
-        &self,
-        trust: &TrustArgs,
-        log: &mut Log,
-        context: &Context,
-    ) -> Result<(Verification, FleetBundle, String), CliError> {
-        let path = trust.bundle.clone().unwrap_or_else(|| context.directory.bundle_path());
-        let path = if path.is_dir() { FleetDirectory::at(&path).bundle_path() } else { path };
-        let (bundle, source) = match (trust.bundle.is_some() || context.has_directory(), self.path()) {
-            (true, _) => (FleetBundle::read(&path)?, path.display().to_string()),
-            (false, None) => (context.daemon()?.bundle()?, "the agent's own bundle".to_owned()),
-            (false, Some(_)) => {
-                let why = "there is no fleet/fleet.bundle here";
-                return Err(Problem::not_found(
-                    "cannot verify the history",
-                    why,
-                    "name the folder with the fleet's bundle with --dir",
-                )
-                .into());
-            }
-        };
-        let mut verifier = Verifier::new(bundle.clone(), trust.head);
-        let read = log.lines("verifying", |line| {
-            verifier.add(line);
-            Ok(())
-        });
-        read.map_err(|error| log.unreadable(&error))?;
-        Ok((verifier.finish(), bundle, source))
+    /// Reads the operator's own bundle. Without one, an agent's log is verified against that agent's bundle.
+    fn trusted_bundle(&self, trust: &TrustArgs, context: &Context) -> Result<TrustedBundle, CliError> {
+        if trust.bundle.is_some() || context.has_directory() {
+            let path = trust.bundle.clone().unwrap_or_else(|| context.directory.bundle_path());
+            let path = if path.is_dir() { FleetDirectory::at(&path).bundle_path() } else { path };
+            return Ok(TrustedBundle {
+                bundle: FleetBundle::read(&path)?,
+                source: path.display().to_string(),
+            });
+        }
+        if self.path().is_some() {
+            let why = "there is no fleet/fleet.bundle here";
+            let todo = "name the folder with the fleet's bundle with --dir";
+            return Err(Problem::not_found("cannot verify the history", why, todo).into());
+        }
+        Ok(TrustedBundle { bundle: context.daemon()?.bundle()?, source: "the agent's own bundle".to_owned() })
     }
 
-    /// A rollback can come months after its release, so all entries count.
-    fn dora(&self, log: &mut Log) -> Result<Vec<Figures>, Problem> {
+    /// Returns the figures of the chosen months. A rollback can come months after its release, so all entries count.
+    fn dora_figures(&self, log: &mut Log) -> Result<Vec<Figures>, Problem> {
         let mut dora = Dora::default();
-        log.entries(|entry| dora.add(&entry))?;
-        Ok(dora.finish().into_iter().filter(|figures| self.filter.takes_month(figures)).collect())
+        log.for_each_entry(|entry| dora.add(&entry))?;
+        Ok(dora.finish().into_iter().filter(|figures| self.filter.matches_month(figures)).collect())
     }
 }
 
@@ -199,100 +203,112 @@ pub(crate) fn run(args: &HistoryArgs, context: &Context) -> Result<ExitCode, Cli
     args.filter.check()?;
     match &args.verb {
         None => screen.print(&list(args, context)?),
-        Some(Verb::Verify { trust, .. }) => {
-            if !args.filter.is_empty() {
-                return Err(Problem::usage(
-                    "cannot verify a part",
-                    "a chain holds only whole",
-                    "leave out --component, --since and --until",
-                )
-                .into());
-            }
-            let (verification, _, source) = args.verify(trust, &mut args.log(context)?, context)?;
-            screen.print(
-                &CommandOutput::new(verdict(&verification, &source, context), &verification)
-                    .with_success(verification.ok),
-            )
-        }
+        Some(Verb::Verify { trust, .. }) => screen.print(&verify(args, trust, context)?),
         Some(Verb::Export { csv, .. }) if *csv == screen.json => {
             let todo = "--csv is for spreadsheets, --json for programs and for `swell history verify`";
             Err(Problem::usage("cannot export the history", "it needs either --csv or --json", todo).into())
         }
-        Some(Verb::Export { csv: true, out }) => {
-            let mut log = args.log(context)?;
-            out.write(|out| csv::write_entries(&mut log, |entry| args.filter.takes(entry), out))?;
-            Ok(ExitCode::SUCCESS)
-        }
-        Some(Verb::Export { csv: false, out }) => {
-            let mut log = args.log(context)?;
-            out.write(|out| match args.filter.is_empty() {
-                true => log.lines("exporting", |line| out.write_all(line)),
-                false => log
-                    .each(|entry, line| if args.filter.takes(&entry) { out.write_all(line) } else { Ok(()) }),
-            })?;
-            if !args.filter.is_empty() {
-                let _ = writeln!(io::stderr(), "note: only an export without filters can be verified");
-            }
-            Ok(ExitCode::SUCCESS)
-        }
+        Some(Verb::Export { csv: true, out }) => export_csv(args, out, context),
+        Some(Verb::Export { csv: false, out }) => export_json(args, out, context),
         Some(Verb::Report { trust, out }) => report(args, trust, out, context),
-        Some(Verb::Dora) => {
-            let figures = args.dora(&mut args.log(context)?)?;
-            let heading = Figures::HEADINGS.map(str::to_uppercase);
-            let text = match figures.is_empty() {
-                true => "no rollout has ended in this part of the history\n".to_owned(),
-                false => table(
-                    screen,
-                    heading.each_ref().map(String::as_str),
-                    &figures.iter().map(Figures::cells).collect::<Vec<_>>(),
-                ),
-            };
-            screen.print(&CommandOutput::new(text, &serde_json::json!({ "figures": figures })))
-        }
+        Some(Verb::Dora) => screen.print(&dora(args, context)?),
     }
 }
 
 fn list(args: &HistoryArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let mut latest = VecDeque::new();
-    let mut all = 0;
-    args.log(context)?.entries(|entry| {
-        if args.filter.takes(&entry) {
-            all += 1;
+    let mut total = 0;
+    args.log(context)?.for_each_entry(|entry| {
+        if args.filter.matches(&entry) {
+            total += 1;
             latest.push_back(entry);
-            latest.drain(..latest.len().saturating_sub(args.entries));
+            if latest.len() > args.entries {
+                latest.pop_front();
+            }
         }
     })?;
+
     let names = context.names();
-    let row = |one: &Entry| {
-        let signers = if one.signed_by.is_empty() {
-            String::new()
-        } else {
-            format!(" Signed by {}.", describe_signers(&one.signed_by))
-        };
-        let time = utc(one.unix_ms / 1000).replace(" UTC", if one.late { " or earlier" } else { "" });
-        [
-            one.number.to_string(),
-            time,
-            one.kind.as_str().to_owned(),
-            literal(&one.subject()),
-            literal(&names.add_names(&one.what)) + &signers,
-        ]
+    let rows: Vec<_> = latest.iter().map(|entry| entry_row(entry, &names)).collect();
+    let mut text = if total == 0 {
+        "there is no such entry; `swell history` without filters shows what there is\n".to_owned()
+    } else {
+        table(context.screen, ["ENTRY", "TIME (UTC)", "KIND", "RELEASE", "WHAT"], &rows)
     };
-    let mut text = table(
-        context.screen,
-        ["ENTRY", "TIME (UTC)", "KIND", "RELEASE", "WHAT"],
-        &latest.iter().map(row).collect::<Vec<_>>(),
-    );
-    if all == 0 {
-        text = "there is no such entry; `swell history` without filters shows what there is\n".to_owned();
-    } else if all > latest.len() {
-        let _ = writeln!(
-            text,
-            "{}",
-            context.screen.faint(&format!("and {} earlier: -n {all} shows them", all - latest.len()))
-        );
+    if total > latest.len() {
+        let hint = format!("and {} earlier: -n {total} shows them", total - latest.len());
+        let _ = writeln!(text, "{}", context.screen.faint(&hint));
     }
     Ok(CommandOutput::new(text, &serde_json::json!({ "entries": latest })))
+}
+
+fn entry_row(entry: &Entry, names: &Admitted) -> [String; 5] {
+    let time = entry_time(entry, if entry.late { " or earlier" } else { "" });
+    let mut what = literal(&names.add_names(&entry.what));
+    if !entry.signed_by.is_empty() {
+        let _ = write!(what, " Signed by {}.", describe_signers(&entry.signed_by));
+    }
+    [entry.number.to_string(), time, entry.kind.as_str().to_owned(), literal(&entry.subject()), what]
+}
+
+fn export_csv(args: &HistoryArgs, out: &OutArgs, context: &Context) -> Result<ExitCode, CliError> {
+    let mut log = args.log(context)?;
+    out.write(|writer| csv::write_entries(&mut log, |entry| args.filter.matches(entry), writer))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn export_json(args: &HistoryArgs, out: &OutArgs, context: &Context) -> Result<ExitCode, CliError> {
+    let mut log = args.log(context)?;
+    if args.filter.is_empty() {
+        out.write(|writer| log.try_for_each_line("exporting", |line| writer.write_all(line)))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    out.write(|writer| {
+        log.try_for_each_entry(|entry, line| {
+            if args.filter.matches(&entry) {
+                writer.write_all(line)?;
+            }
+            Ok(())
+        })
+    })?;
+    let _ = writeln!(io::stderr(), "note: only an export without filters can be verified");
+    Ok(ExitCode::SUCCESS)
+}
+
+fn dora(args: &HistoryArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let figures = args.dora_figures(&mut args.log(context)?)?;
+    let text = if figures.is_empty() {
+        "no rollout has ended in this part of the history\n".to_owned()
+    } else {
+        let headings = Figures::HEADINGS.map(str::to_uppercase);
+        let rows: Vec<_> = figures.iter().map(Figures::cells).collect();
+        table(context.screen, headings.each_ref().map(String::as_str), &rows)
+    };
+    Ok(CommandOutput::new(text, &serde_json::json!({ "figures": figures })))
+}
+
+fn verify(args: &HistoryArgs, trust: &TrustArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    if !args.filter.is_empty() {
+        let todo = "leave out --component, --since and --until";
+        return Err(Problem::usage("cannot verify a part", "a chain holds only whole", todo).into());
+    }
+
+    let mut log = args.log(context)?;
+    let TrustedBundle { bundle, source } = args.trusted_bundle(trust, context)?;
+    let verification = verify_log(&mut log, &bundle, trust.head)?;
+    let text = verdict(&verification, &source, context);
+    Ok(CommandOutput::new(text, &verification).with_success(verification.ok))
+}
+
+fn verify_log(log: &mut Log, bundle: &FleetBundle, head: Option<Digest>) -> Result<Verification, Problem> {
+    let mut verifier = Verifier::new(bundle.clone(), head);
+    let read = log.try_for_each_line("verifying", |line| {
+        verifier.add(line);
+        Ok(())
+    });
+    read.map_err(|error| log.unreadable(&error))?;
+    Ok(verifier.finish())
 }
 
 fn verdict(verification: &Verification, source: &str, context: &Context) -> String {
@@ -322,21 +338,21 @@ fn report(
 ) -> Result<ExitCode, CliError> {
     let screen = context.screen;
     if screen.json && out.out.is_none() {
-        return Err(Problem::usage(
-            "cannot write the report",
-            "it is HTML, and --json needs standard output",
-            "add --out FILE",
-        )
-        .into());
+        let why = "it is HTML, and --json needs standard output";
+        return Err(Problem::usage("cannot write the report", why, "add --out FILE").into());
     }
+
     let mut log = args.log(context)?;
+    let TrustedBundle { bundle, source } = args.trusted_bundle(trust, context)?;
+    let verification = verify_log(&mut log, &bundle, trust.head)?;
     let mut entries = Vec::new();
-    let (verification, bundle, source) = args.verify(trust, &mut log, context)?;
-    let is_wanted = |entry: &Entry| {
-        args.filter.takes(entry)
-            && !matches!(entry.kind, Kind::Wave | Kind::Vote | Kind::Service | Kind::Start)
-    };
-    log.entries(|entry| entries.extend(Some(entry).filter(is_wanted)))?;
+    log.for_each_entry(|entry| {
+        let is_routine = matches!(entry.kind, Kind::Wave | Kind::Vote | Kind::Service | Kind::Start);
+        if args.filter.matches(&entry) && !is_routine {
+            entries.push(entry);
+        }
+    })?;
+
     let report = Report {
         bundle: &bundle,
         bundle_source: &source,
@@ -344,11 +360,11 @@ fn report(
         names: &context.names(),
         scope: &args.filter.describe(),
         entries: &entries,
-        dora: &args.dora(&mut log)?,
+        dora: &args.dora_figures(&mut log)?,
         made_unix_s: unix_seconds(),
     };
     out.write(|out| out.write_all(report.html().as_bytes()))?;
-    if out.out.as_deref().is_some_and(|path| path != Path::new("-")) {
+    if out.path().is_some() {
         screen.print(&CommandOutput::new(verdict(&verification, &source, context), &verification))?;
     }
     Ok(if verification.ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })

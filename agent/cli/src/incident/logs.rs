@@ -14,13 +14,15 @@ use groundswell_explain::describe::gates::utc;
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{Status, VoteStatus};
-use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
 use groundswell_release::signed::Signed;
+use groundswell_terminal::failure::CliError;
 use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_terminal::screen::literal;
 
-use super::{Archive, IncidentArgs};
+use super::IncidentArgs;
+use super::archive::Archive;
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::{Named, find, members_of};
@@ -30,7 +32,8 @@ const AT_ONCE: usize = 8;
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 const LOG_BYTES_MAX: usize = 16 << 20;
 
-/// Those that were named, then the failed, those on trial and the healthy. If none has tried it, the agent's own.
+/// Returns the machines whose logs are wanted: those that were named, then those that have tried the release. If none
+/// has tried it, the agent's own machine stands in.
 pub(super) fn concerned(
     args: &IncidentArgs,
     votes: &[VoteStatus],
@@ -38,52 +41,63 @@ pub(super) fn concerned(
     wording: &Wording,
 ) -> Result<Vec<Named>, Problem> {
     let named = |node| Named::of(node, &wording.names);
+    let mut nodes = Vec::new();
+    for text in &args.machine {
+        let members = members_of(status).into_iter().map(named);
+        nodes.push(find(text, members, "member")?.node);
+    }
+
+    let mut tried = machines_that_tried(votes);
+    if tried.is_empty() {
+        tried.push(status.node);
+    }
+    nodes.extend(tried.into_iter().take(args.machines));
+
     let mut machines = Vec::new();
-    let urgency = |vote: &VoteStatus| match vote.state? {
-        VoteState::Failed(_) => Some((0, vote.rank, vote.node)),
-        VoteState::Trying => Some((1, vote.rank, vote.node)),
-        VoteState::Healthy => Some((2, vote.rank, vote.node)),
-        _ => None,
-    };
-    let mut tried: Vec<_> = votes.iter().filter_map(urgency).collect();
-    tried.sort_unstable();
-    tried.extend(tried.is_empty().then_some((0, 0, status.node)));
-    let asked =
-        args.machine.iter().map(|text| find(text, members_of(status).into_iter().map(named), "member"));
-    for machine in asked.chain(tried.into_iter().take(args.machines).map(|(.., node)| Ok(named(node)))) {
-        machines.extend(Some(machine?).filter(|machine| !machines.contains(machine)));
+    for machine in nodes.into_iter().map(named) {
+        if !machines.contains(&machine) {
+            machines.push(machine);
+        }
     }
     Ok(machines)
 }
 
+/// Returns the failed machines, then those on trial, then the healthy ones, each by rank.
+fn machines_that_tried(votes: &[VoteStatus]) -> Vec<NodeId> {
+    let priority = |vote: &VoteStatus| match vote.state? {
+        VoteState::Failed(_) => Some(0),
+        VoteState::Trying => Some(1),
+        VoteState::Healthy => Some(2),
+        _ => None,
+    };
+    let mut tried: Vec<&VoteStatus> = votes.iter().filter(|vote| priority(vote).is_some()).collect();
+    tried.sort_by_key(|vote| (priority(vote), vote.rank, vote.node));
+    tried.iter().map(|vote| vote.node).collect()
+}
+
+/// Sends `order` to each machine, and adds its log to the archive or notes why it is missing.
 pub(super) fn add(
     archive: &mut Archive,
-    args: &IncidentArgs,
-    daemon: &Daemon,
+    order: &Order,
     machines: &[Named],
-    (own, component): (NodeId, &ComponentName),
+    daemon: &Daemon,
+    agent_node: NodeId,
     context: &Context,
 ) -> io::Result<()> {
-    let order = || Order::RedactedLogs { component: component.clone(), lines: args.lines };
     // The agent's own machine needs no key.
-    let key = std::cell::LazyCell::new(|| reader_key(daemon, context));
-    if machines.iter().any(|machine| machine.node != own) {
-        std::cell::LazyCell::force(&key);
-    }
+    let needs_key = machines.iter().any(|machine| machine.node != agent_node);
+    let key = needs_key.then(|| reader_key(daemon, context));
     let fetch = async |client: &Client, node: NodeId| {
-        let call = if node == own {
-            Call::Direct { order: order() }
-        } else {
-            let key =
-                key.as_ref().map_err(|error| io::Error::other(format!("it needs a key from its `log_readers` ({}: {}); name one with --key, or the fleet directory with --dir", error.what, error.why)))?;
-            let permit =
-                Permit { node, challenge: client.call(node, Call::Challenge).await?, order: order() };
-            Call::Permitted {
-                permit: Signed::new(&permit, &[key]).map_err(|problem| io::Error::other(problem.why))?,
+        let call = match &key {
+            Some(key) if node != agent_node => {
+                let key = key.as_ref().map_err(missing_key)?;
+                sign(client, node, order.clone(), key).await?
             }
+            _ => Call::Direct { order: order.clone() },
         };
         tokio::time::timeout(TIME_LIMIT, read(client, node, &call)).await?
     };
+
     let progress = ProgressDisplay::new(context.screen);
     daemon.run(async |client| {
         let fetches = machines.iter().map(async |machine| (machine, fetch(client, machine.node).await));
@@ -91,21 +105,42 @@ pub(super) fn add(
         while let Some((done, (machine, log))) = fetched.next().await {
             progress.step("logs", done as u64 + 1, machines.len() as u64);
             match log {
-                Ok(log) => archive.add(&format!("logs/{}.log", file_name(machine)), log.as_bytes())?,
-                Err(error) => archive.missing.push(format!("the log of {machine}: {error}")),
+                Ok(log) => archive.add_log(&file_name(machine), &log)?,
+                Err(error) => archive.note_missing(format!("the log of {machine}: {error}")),
             }
         }
         Ok(())
     })
 }
 
-/// Machines name themselves, so the name is not trusted in a path.
-fn file_name(machine: &Named) -> String {
-    let name = machine.name.iter().flat_map(|name| name.chars().take(60).chain(['-']));
-    name.map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '-' }).collect::<String>()
-        + &machine.node.short()
+fn missing_key(error: &CliError) -> io::Error {
+    io::Error::other(format!(
+        "it needs a key from its `log_readers` ({}: {}); name one with --key, or the fleet directory with --dir",
+        error.what, error.why
+    ))
 }
 
+async fn sign(client: &Client, node: NodeId, order: Order, key: &AnySigner) -> io::Result<Call> {
+    let challenge = client.call(node, Call::Challenge).await?;
+    match Signed::new(&Permit { node, challenge, order }, &[key]) {
+        Ok(permit) => Ok(Call::Permitted { permit }),
+        Err(problem) => Err(io::Error::other(problem.why)),
+    }
+}
+
+/// Returns a name like `web-1-1a2b3c4d`. Machines name themselves, so their names are not trusted in a path.
+fn file_name(machine: &Named) -> String {
+    let id = machine.node.short();
+    let Some(name) = &machine.name else { return id };
+    let safe_name: String = name
+        .chars()
+        .take(60)
+        .map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '-' })
+        .collect();
+    format!("{safe_name}-{id}")
+}
+
+/// Reads one machine's log as text. Of a very long log only the end is kept.
 async fn read(client: &Client, node: NodeId, call: &Call) -> io::Result<String> {
     let mut answers = Caller::send(client, node, message::encode(call, &[])?).await?;
     let mut text = String::new();
