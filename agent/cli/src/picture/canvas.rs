@@ -12,11 +12,12 @@ pub struct Canvas {
 }
 
 impl Canvas {
-    /// `label` is the description for screen readers.
+    /// Starts an empty picture. `label` is its description for screen readers.
     pub fn new(label: &str) -> Self {
         Self { label: escaped(label), body: String::new(), y: MARGIN / 2 }
     }
 
+    /// Moves the cursor down.
     pub fn down(&mut self, by: u32) {
         self.y += by;
     }
@@ -61,7 +62,7 @@ impl Canvas {
         self.body.push_str("'/>\n");
     }
 
-    /// `title` becomes the tooltip.
+    /// Draws a circle. `title` becomes its tooltip.
     pub(crate) fn dot(&mut self, class: &str, (x, top): (f64, f64), radius: f64, title: &str) {
         let y = f64::from(self.y) + top;
         let title = escaped(title);
@@ -85,7 +86,7 @@ impl Canvas {
         );
     }
 
-    /// `title` becomes the tooltip, unless it is empty.
+    /// Draws a rectangle. `title` becomes its tooltip, unless it is empty.
     pub fn rectangle(&mut self, class: &str, bounds: Bounds, title: &str) {
         let Bounds { x, top, width, height } = bounds;
         let y = f64::from(self.y) + top;
@@ -121,7 +122,7 @@ impl Canvas {
     }
 }
 
-/// `x` is measured from the left edge, `top` from the cursor.
+/// The place of a rectangle. `x` is measured from the left edge, and `top` from the cursor.
 #[derive(Clone, Copy)]
 pub struct Bounds {
     pub x: f64,
@@ -135,7 +136,7 @@ pub fn bar_width(part: u64, whole: u64) -> f64 {
     f64::from(INNER) * ratio(part, whole)
 }
 
-/// A share, from 0 to 1.
+/// Returns `part / whole` as a share from 0 to 1.
 #[expect(clippy::cast_precision_loss, reason = "a picture has no use for 53 bits")]
 pub fn ratio(part: u64, whole: u64) -> f64 {
     (part as f64 / whole.max(1) as f64).min(1.0)
@@ -144,15 +145,17 @@ pub fn ratio(part: u64, whole: u64) -> f64 {
 /// Escapes text for XML. Characters that XML forbids become `?`.
 fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
-    for sign in text.chars() {
-        match sign {
+    for character in text.chars() {
+        match character {
             '&' => escaped.push_str("&amp;"),
             '<' => escaped.push_str("&lt;"),
             '>' => escaped.push_str("&gt;"),
             '\'' => escaped.push_str("&#39;"),
             '"' => escaped.push_str("&quot;"),
-            sign if sign.is_control() || matches!(sign, '\u{fffe}' | '\u{ffff}') => escaped.push('?'),
-            sign => escaped.push(sign),
+            character if character.is_control() || matches!(character, '\u{fffe}' | '\u{ffff}') => {
+                escaped.push('?');
+            }
+            character => escaped.push(character),
         }
     }
     escaped

@@ -3,10 +3,10 @@
 pub mod canvas;
 pub mod text;
 
-/// The height depends on the content.
+/// The width of every picture. The height depends on the content.
 pub const WIDTH: u32 = 960;
 pub const MARGIN: u32 = 32;
-/// Width between the margins.
+/// The width between the margins.
 pub const INNER: u32 = WIDTH - 2 * MARGIN;
 
 const STYLE: &str = "\

@@ -1,36 +1,52 @@
 //! Breaks text into lines, which SVG does not do. The viewer chooses the font, so widths are those of a wide one.
 
-/// In units of the font's size.
-fn width(text: &str) -> f64 {
-    let of = |letter| match letter {
+/// Returns the width of a letter in ems, which are units of the font's size.
+fn width(letter: char) -> f64 {
+    match letter {
         'i' | 'j' | 'l' | 'I' | ' ' | '.' | ',' | ':' | ';' | '\'' => 0.33,
         'f' | 'r' | 't' | '(' | ')' | '-' | '/' => 0.42,
         'm' | 'w' | 'M' | 'W' | '%' | '@' => 1.0,
         'a'..='z' | '0'..='9' | '_' | '"' | '{' | '}' => 0.64,
         '!'..='\u{52f}' => 0.84,
         _ => 1.25,
-    };
-    text.chars().map(of).sum()
+    }
 }
 
-/// At most `most` lines of `ems` times the font's size. Breaks at spaces if it can; what is left over becomes `…`.
-pub(crate) fn wrap(text: &str, ems: f64, most: usize) -> Vec<String> {
-    let mut lines = Vec::<String>::new();
+/// Breaks text into at most `lines_max` lines that are `ems` wide, at spaces if it can. What is left over becomes `…`.
+pub(crate) fn wrap(text: &str, ems: f64, lines_max: usize) -> Vec<String> {
+    let mut lines = Vec::new();
     let mut rest = text.trim();
-    while !rest.is_empty() && lines.len() < most {
-        let mut used = 0.0;
-        let beyond = rest.char_indices().find(|(at, letter)| {
-            used += width(letter.encode_utf8(&mut [0; 4]));
-            *at > 0 && used > ems - 1.0
-        });
-        let is_last = lines.len() + 1 == most;
-        let end = beyond.map_or(rest.len(), |(at, _)| {
-            rest[..at].rfind(' ').filter(|space| !is_last && *space > at / 2).unwrap_or(at)
-        });
-        lines.push(format!("{}{}", &rest[..end], if is_last && end < rest.len() { "…" } else { "" }));
+    while !rest.is_empty() && lines.len() < lines_max {
+        let Some(overflow) = first_overflow(rest, ems - 1.0) else {
+            lines.push(rest.to_owned());
+            break;
+        };
+        if lines.len() + 1 == lines_max {
+            lines.push(format!("{}…", &rest[..overflow]));
+            break;
+        }
+
+        // A space in the first half would leave too short a line.
+        let end = match rest[..overflow].rfind(' ') {
+            Some(space) if space > overflow / 2 => space,
+            _ => overflow,
+        };
+        lines.push(rest[..end].to_owned());
         rest = rest[end..].trim_start();
     }
     lines
+}
+
+/// Returns the offset of the first letter that does not fit into `ems`. One letter always fits.
+fn first_overflow(text: &str, ems: f64) -> Option<usize> {
+    let mut used = 0.0;
+    for (offset, letter) in text.char_indices() {
+        used += width(letter);
+        if offset > 0 && used > ems {
+            return Some(offset);
+        }
+    }
+    None
 }
 
 #[cfg(test)]

@@ -44,70 +44,73 @@ struct PinReport<'a> {
 pub(crate) fn run(args: &PinsArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let status = super::status_with_pins(&context.daemon()?)?;
     let mut pins = pins_in_force(&status);
-    pins.extend(status.pins.iter().filter(|one| args.all && !one.in_force));
-    let text = render(&pins, &status, &context.wording(&status), context.screen);
-    let blocked = blocked(&status);
-    let blocks = |one: &PinStatus| {
-        blocked.get(&one.pin.register).into_iter().flatten().map(|one| one.rollout).collect()
-    };
-    let report = |pin| PinReport { pin, blocks: blocks(pin) };
-    Ok(CommandOutput::new(text, &PinsReport { pins: pins.into_iter().map(report).collect() }))
+    if args.all {
+        pins.extend(status.pins.iter().filter(|entry| !entry.in_force));
+    }
+
+    let wording = context.wording(&status);
+    let blocked = blocked_by_register(&status);
+    let mut rows = Vec::new();
+    let mut reports = Vec::new();
+    for entry in &pins {
+        let rollouts = blocked.get(&entry.pin.register).map(Vec::as_slice).unwrap_or_default();
+        rows.push(row(entry, rollouts, &wording));
+        reports
+            .push(PinReport { pin: entry, blocks: rollouts.iter().map(|rollout| rollout.rollout).collect() });
+    }
+
+    let soon = wording.now + PIN_ENDS_SOON_S;
+    let ending_soon = pins.iter().filter(|entry| entry.in_force && entry.pin.until < soon).count();
+    Ok(CommandOutput::new(render(&rows, ending_soon, context.screen), &PinsReport { pins: reports }))
 }
 
-/// By register, the releases that each pin blocks, urgent ones first.
-fn blocked(status: &Status) -> BTreeMap<u16, Vec<&RolloutStatus>> {
+/// Returns the releases that each pin blocks, urgent ones first.
+fn blocked_by_register(status: &Status) -> BTreeMap<u16, Vec<&RolloutStatus>> {
     let mut rollouts: Vec<&RolloutStatus> = status.rollouts.iter().collect();
     rollouts.sort_by_key(|rollout| urgency(rollout).is_none());
     let mut blocked: BTreeMap<u16, Vec<&RolloutStatus>> = BTreeMap::new();
     for rollout in rollouts {
-        for one in pins_of(status, rollout) {
-            blocked.entry(one.pin.register).or_default().push(rollout);
+        for entry in pins_of(status, rollout) {
+            blocked.entry(entry.pin.register).or_default().push(rollout);
         }
     }
     blocked
 }
 
-fn render(pins: &[&PinStatus], status: &Status, wording: &Wording, screen: Screen) -> String {
-    if pins.is_empty() {
+fn render(rows: &[[String; 7]], ending_soon: usize, screen: Screen) -> String {
+    if rows.is_empty() {
         return "nothing is pinned\n".to_owned();
     }
-    let release = |rollout: &RolloutStatus| {
-        let urgency = urgency(rollout).map(|what| format!(" ({what})")).unwrap_or_default();
-        format!("{} {}{urgency}", rollout.component, rollout.version)
-    };
-    let blocked = blocked(status);
-    let row = |one: &&PinStatus| {
-        let pin = &one.pin;
-        let blocks: Vec<String> =
-            blocked.get(&pin.register).into_iter().flatten().copied().map(release).collect();
-        [
-            pin.component.as_ref().map_or_else(|| "(all)".to_owned(), ToString::to_string),
-            match &pin.machines {
-                Machines::One(node) => wording.machine(node),
-                Machines::Ring(ring) => format!("ring {ring}"),
-                Machines::All => "everywhere".to_owned(),
-            },
-            match &pin.keeps {
-                Keeps::Running => "as it is".to_owned(),
-                Keeps::AtMost { version, .. } => format!("at {version}"),
-                Keeps::Skip { version, .. } => format!("skips {version}"),
-            },
-            if pin.until == 0 { "lifted".to_owned() } else { wording.time(pin.until) },
-            if blocks.is_empty() { "-".to_owned() } else { truncated_list(&blocks, RELEASES_SHOWN) },
-            one.signed_by.iter().map(|signer| signer.key.short()).collect::<Vec<_>>().join(", "),
-            pin.reason.clone(),
-        ]
-    };
-    let rows: Vec<[String; 7]> = pins.iter().map(row).collect();
-    let text = table(screen, ["COMPONENT", "WHERE", "KEEPS", "UNTIL", "BLOCKS", "KEY", "REASON"], &rows);
-    match pins.iter().filter(|one| one.in_force && one.pin.until < wording.now + PIN_ENDS_SOON_S).count() {
-        0 => text,
-        soon => {
-            let warning = format!(
-                "warning: {} will end within a day; `swell pin` renews one",
-                count(soon as u64, "pin")
-            );
-            format!("{text}{}\n", screen.warn(&warning))
-        }
+    let text = table(screen, ["COMPONENT", "WHERE", "KEEPS", "UNTIL", "BLOCKS", "KEY", "REASON"], rows);
+    if ending_soon == 0 {
+        return text;
     }
+    let pins = count(ending_soon as u64, "pin");
+    let warning = format!("warning: {pins} will end within a day; `swell pin` renews one");
+    format!("{text}{}\n", screen.warn(&warning))
+}
+
+fn row(entry: &PinStatus, blocked: &[&RolloutStatus], wording: &Wording) -> [String; 7] {
+    let pin = &entry.pin;
+    let component = pin.component.as_ref().map_or_else(|| "(all)".to_owned(), ToString::to_string);
+    let machines = match &pin.machines {
+        Machines::One(node) => wording.machine(node),
+        Machines::Ring(ring) => format!("ring {ring}"),
+        Machines::All => "everywhere".to_owned(),
+    };
+    let keeps = match &pin.keeps {
+        Keeps::Running => "as it is".to_owned(),
+        Keeps::AtMost { version, .. } => format!("at {version}"),
+        Keeps::Skip { version, .. } => format!("skips {version}"),
+    };
+    let until = if pin.until == 0 { "lifted".to_owned() } else { wording.time(pin.until) };
+    let releases: Vec<String> = blocked.iter().copied().map(describe_release).collect();
+    let blocks = if releases.is_empty() { "-".to_owned() } else { truncated_list(&releases, RELEASES_SHOWN) };
+    let keys: Vec<String> = entry.signed_by.iter().map(|signer| signer.key.short()).collect();
+    [component, machines, keeps, until, blocks, keys.join(", "), pin.reason.clone()]
+}
+
+fn describe_release(rollout: &RolloutStatus) -> String {
+    let urgency = urgency(rollout).map(|what| format!(" ({what})")).unwrap_or_default();
+    format!("{} {}{urgency}", rollout.component, rollout.version)
 }

@@ -1,4 +1,7 @@
 //! `swell pin` and `swell unpin`: keep releases from machines until a date.
+//!
+//! A pin is a signed fact in one of the fleet's numbered registers. It is changed or lifted by signing another for the
+//! same register with a higher counter. [`scope`] and [`until`] read the options, and [`submit`] signs and sends.
 
 pub(crate) mod list;
 mod scope;
@@ -8,10 +11,12 @@ mod tests;
 mod until;
 mod warnings;
 
+use std::fmt::Write;
+
 use clap::Args;
 use groundswell_explain::describe::gates::{describe_machines, describe_pin, pins_in_force};
 use groundswell_explain::{Wording, unpin_command};
-use groundswell_protocol::node::status::{MemberStatus, Status};
+use groundswell_protocol::node::status::Status;
 use groundswell_protocol::trust::names::{ComponentName, is_note};
 use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
 use groundswell_protocol::version::AgentVersion;
@@ -20,12 +25,12 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::problem::Problem;
 use groundswell_release::rollback::{ArchivedRelease, Past, PastRelease};
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::screen::CommandOutput;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::truncated_list;
 use serde::Serialize;
 
 use crate::context::Context;
-use crate::daemon::Daemon;
+use crate::daemon::{Daemon, is_older_than};
 use crate::own_bundle::LocalBundleArgs;
 use scope::ScopeArgs;
 use submit::{PinSigner, of_same_scope};
@@ -82,10 +87,10 @@ pub struct UnpinArgs {
 
 fn parse_reason(text: &str) -> Result<String, String> {
     let text = text.trim();
-    match !text.is_empty() && is_note(text) {
-        true => Ok(text.to_owned()),
-        false => Err("a reason is 1 to 256 bytes on one line".to_owned()),
+    if text.is_empty() || !is_note(text) {
+        return Err("a reason is 1 to 256 bytes on one line".to_owned());
     }
+    Ok(text.to_owned())
 }
 
 #[derive(Serialize)]
@@ -102,9 +107,10 @@ struct UnpinReport {
     remaining: Vec<Pin>,
 }
 
+/// Returns the agent's status, or fails if the agent is too old to know pins.
 fn status_with_pins(daemon: &Daemon) -> Result<Status, CliError> {
     let status = daemon.status()?;
-    if status.version.parse().is_ok_and(|version: AgentVersion| version < AgentVersion::EXTENSIBLE) {
+    if is_older_than(&status, AgentVersion::EXTENSIBLE) {
         let why = format!("it has version {}, and pins need 0.2.0", status.version);
         return Err(CliError::new(
             Code::Refused,
@@ -116,6 +122,7 @@ fn status_with_pins(daemon: &Daemon) -> Result<Status, CliError> {
     Ok(status.node)
 }
 
+/// Returns a pin that has only its scope and its policy filled in.
 fn draft(machines: Machines, component: Option<ComponentName>, signer: &PinSigner) -> Pin {
     let policy = signer.bundle.newest_policy().version;
     Pin {
@@ -137,9 +144,12 @@ pub(crate) fn pin(args: &PinArgs, context: &Context) -> Result<CommandOutput, Cl
     let until = until::read(&args.until, &wording)?;
     let (machines, component) = args.scope.find(&status, &wording)?;
     let signer = PinSigner::new(&args.own, &daemon, &status, context)?;
+
     let mut wanted = Pin { reason: args.reason.clone(), until, ..draft(machines, component, &signer) };
     let mut releases = Vec::new();
-    if let (Some(component), Some(version)) = (&wanted.component, args.at.as_ref().or(args.skip.as_ref())) {
+    if let Some(component) = &wanted.component
+        && let Some(version) = args.at.as_ref().or(args.skip.as_ref())
+    {
         releases = releases_of(component, &daemon, &status, &signer.bundle)?;
         let manifest = &scope::find_release(version, component, &releases)?.manifest;
         let order = manifest.order;
@@ -147,6 +157,7 @@ pub(crate) fn pin(args: &PinArgs, context: &Context) -> Result<CommandOutput, Cl
         wanted.keeps =
             if args.at.is_some() { Keeps::AtMost { order, version } } else { Keeps::Skip { order, version } };
     }
+
     // `--replace` is for the pin that the operator could see, not for one that arrives meanwhile.
     let seen: Vec<Pin> = of_same_scope(&status, &wanted).cloned().collect();
     let pin = signer.submit(&daemon, |status| {
@@ -154,22 +165,31 @@ pub(crate) fn pin(args: &PinArgs, context: &Context) -> Result<CommandOutput, Cl
         submit::place(&wanted, replaces, status, &wording).map(Some)
     })?;
     let pin = pin.expect("BUG: a pin was placed");
-    let status = daemon.status()?;
-    let mut warnings = warnings::of(&pin, &status.node, &releases, &wording);
-    if status.node.pins.iter().any(|one| one.pin == pin && !one.in_force) {
-        warnings.push(format!(
-            "it has ended already: the agent's clock says {}",
-            wording.date(status.now_unix_ms / 1000)
-        ));
+
+    let agent = daemon.status()?;
+    let mut warnings = warnings::of(&pin, &agent.node, &releases, &wording);
+    if agent.node.pins.iter().any(|entry| entry.pin == pin && !entry.in_force) {
+        let agent_time = wording.date(agent.now_unix_ms / 1000);
+        warnings.push(format!("it has ended already: the agent's clock says {agent_time}"));
     }
+
     let replaced = seen.into_iter().find(|old| old.register == pin.register);
-    let mut text = format!("pinned: {}\n", wording.pin(&pin));
-    text.extend(replaced.iter().map(|old| format!("before: {}\n", wording.pin(old))));
-    text.extend(warnings.iter().map(|warning| context.screen.warn(&format!("warning: {warning}")) + "\n"));
-    Ok(CommandOutput::new(text, &PinReport { pin, replaced, warnings }))
+    let report = PinReport { pin, replaced, warnings };
+    Ok(CommandOutput::new(render_pinned(&report, &wording, context.screen), &report))
 }
 
-/// The component's releases whose signatures hold, the newest first.
+fn render_pinned(report: &PinReport, wording: &Wording, screen: Screen) -> String {
+    let mut text = format!("pinned: {}\n", wording.pin(&report.pin));
+    if let Some(old) = &report.replaced {
+        let _ = writeln!(text, "before: {}", wording.pin(old));
+    }
+    for warning in &report.warnings {
+        let _ = writeln!(text, "{}", screen.warn(&format!("warning: {warning}")));
+    }
+    text
+}
+
+/// Returns the component's releases whose signatures hold, the newest first.
 fn releases_of(
     component: &ComponentName,
     daemon: &Daemon,
@@ -180,11 +200,17 @@ fn releases_of(
         Err(error) if error.code == Code::NotFound => Vec::new(),
         archived => archived?,
     };
+
     // The archive is written in the background, and may lack what was just published.
-    for rollout in status.rollouts.iter().filter(|one| one.component == *component && one.ending.is_none()) {
+    for rollout in &status.rollouts {
+        if rollout.component != *component || rollout.ending.is_some() {
+            continue;
+        }
         let documents = daemon.request(async |client| client.release(rollout.rollout).await)?;
-        let signed = documents.first().map(codec::encode);
-        archived.extend(signed.map(|signed| ArchivedRelease { signed, completed: false, has_files: false }));
+        if let Some(manifest) = documents.first() {
+            let signed = codec::encode(manifest);
+            archived.push(ArchivedRelease { signed, completed: false, has_files: false });
+        }
     }
     Ok(Past::verify(component, &archived, bundle).releases)
 }
@@ -204,19 +230,25 @@ pub(crate) fn unpin(args: &UnpinArgs, context: &Context) -> Result<CommandOutput
         signer.submit(&daemon, |status| lift(old, scope.policy, status, &wording))?;
     }
     let remaining: Vec<Pin> = overlapping(&scope, &daemon.status()?.node).cloned().collect();
-    let mut text: String = lifted
-        .iter()
-        .map(|pin| format!("lifted: {}\n", describe_pin(pin, |node| wording.machine(node))))
-        .collect();
-    let still = |pin: &Pin| context.screen.warn(&format!("still pinned: {}", wording.pin(pin))) + "\n";
-    text.extend(remaining.iter().take(PINS_SHOWN).map(still));
-    if remaining.len() > PINS_SHOWN {
-        text.push_str(&format!("and {} more: `swell pins` shows them\n", remaining.len() - PINS_SHOWN));
-    }
-    Ok(CommandOutput::new(text, &UnpinReport { lifted, remaining }))
+    let report = UnpinReport { lifted, remaining };
+    Ok(CommandOutput::new(render_lifted(&report, &wording, context.screen), &report))
 }
 
-/// What lifts `old`; `None` if it has ended meanwhile.
+fn render_lifted(report: &UnpinReport, wording: &Wording, screen: Screen) -> String {
+    let mut text = String::new();
+    for pin in &report.lifted {
+        let _ = writeln!(text, "lifted: {}", describe_pin(pin, |node| wording.machine(node)));
+    }
+    for pin in report.remaining.iter().take(PINS_SHOWN) {
+        let _ = writeln!(text, "{}", screen.warn(&format!("still pinned: {}", wording.pin(pin))));
+    }
+    if report.remaining.len() > PINS_SHOWN {
+        let _ = writeln!(text, "and {} more: `swell pins` shows them", report.remaining.len() - PINS_SHOWN);
+    }
+    text
+}
+
+/// Returns the pin that lifts `old`, or `None` if that has ended meanwhile.
 fn lift(old: &Pin, policy: u32, status: &Status, wording: &Wording) -> Result<Option<Pin>, Problem> {
     match of_same_scope(status, old).find(|pin| pin.register == old.register) {
         None => Ok(None),
@@ -232,18 +264,21 @@ fn lift(old: &Pin, policy: u32, status: &Status, wording: &Wording) -> Result<Op
     }
 }
 
-/// The pins in force that share a machine and a component with `scope`.
+/// Returns the pins in force that share a machine and a component with `scope`.
 fn overlapping<'a>(scope: &Pin, status: &'a Status) -> impl Iterator<Item = &'a Pin> {
-    let is_among = |member: &MemberStatus, machines: &Machines| {
-        machines.include(&member.enrolment.node, &member.enrolment.ring)
-    };
-    let pins = pins_in_force(status).into_iter().map(|one| &one.pin);
-    pins.filter(move |pin| {
-        (pin.component.is_none() || scope.component.is_none() || pin.component == scope.component)
-            && status
-                .members
-                .iter()
-                .any(|member| is_among(member, &scope.machines) && is_among(member, &pin.machines))
+    let pins = pins_in_force(status).into_iter().map(|entry| &entry.pin);
+    pins.filter(move |pin| share_component(pin, scope) && share_machine(pin, scope, status))
+}
+
+fn share_component(left: &Pin, right: &Pin) -> bool {
+    left.component.is_none() || right.component.is_none() || left.component == right.component
+}
+
+fn share_machine(left: &Pin, right: &Pin, status: &Status) -> bool {
+    status.members.iter().any(|member| {
+        let node = &member.enrolment.node;
+        let ring = &member.enrolment.ring;
+        left.machines.include(node, ring) && right.machines.include(node, ring)
     })
 }
 
@@ -254,9 +289,10 @@ fn no_such_pin(scope: &Pin, status: &Status, wording: &Wording) -> Problem {
         describe_machines(&scope.machines, |node| wording.machine(node))
     );
     let near: Vec<String> = overlapping(scope, status).map(|pin| unpin_command(pin, wording)).collect();
-    let todo = match near.is_empty() {
-        true => "see the pins with `swell pins`".to_owned(),
-        false => format!("other pins apply there, which these lift: {}", truncated_list(&near, PINS_SHOWN)),
+    let todo = if near.is_empty() {
+        "see the pins with `swell pins`".to_owned()
+    } else {
+        format!("other pins apply there, which these lift: {}", truncated_list(&near, PINS_SHOWN))
     };
     Problem::not_found("cannot lift the pin", why, todo)
 }

@@ -13,10 +13,11 @@ use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_release::rollback::PastRelease;
 use groundswell_units::formatting::truncated_list;
 
+use super::submit::in_force;
 use crate::members::{self, Named, members_of};
 
 const NAMES_SHOWN: usize = 8;
-/// Shorter starts of a rollout's id could be versions.
+/// The fewest digits that count as the prefix of a rollout's id. Shorter ones could be versions.
 const ID_PREFIX_MIN: usize = 8;
 
 #[derive(Args, Debug)]
@@ -33,87 +34,134 @@ pub(super) struct ScopeArgs {
 }
 
 impl ScopeArgs {
-    /// What only a pin still names is found too, so that the pin can be lifted.
+    /// Returns the machines, and the component unless all are meant. What only a pin still names is found too, so that
+    /// the pin can be lifted.
     pub(super) fn find(
         &self,
         status: &Status,
         wording: &Wording,
     ) -> Result<(Machines, Option<ComponentName>), Problem> {
-        let pins = || status.pins.iter().filter(|one| one.in_force).map(|one| &one.pin);
-        let mut nodes: BTreeSet<NodeId> = members_of(status).into_iter().collect();
-        let mut rings: BTreeSet<&str> =
-            status.members.iter().map(|one| one.enrolment.ring.as_str()).collect();
-        for pin in pins() {
-            match &pin.machines {
-                Machines::One(node) => nodes.extend([*node]),
-                Machines::Ring(ring) => rings.extend([ring.as_str()]),
-                Machines::All => {}
-            }
-        }
-        let machines = match (&self.machine, &self.ring) {
-            (Some(machine), _) => Machines::One(find_machine(machine, &nodes, wording)?),
-            (None, Some(ring)) => Machines::Ring(find_name(ring, rings, "ring")?.to_owned()),
-            (None, None) => Machines::All,
+        let machines = if let Some(machine) = &self.machine {
+            Machines::One(find_machine(machine, &known_nodes(status), wording)?)
+        } else if let Some(ring) = &self.ring {
+            Machines::Ring(find_name(ring, known_rings(status), "ring")?.to_owned())
+        } else {
+            Machines::All
         };
+
         let Some(component) = &self.component else { return Ok((machines, None)) };
-        let components: BTreeSet<&ComponentName> = (status.components.iter().map(|one| &one.component))
-            .chain(status.rollouts.iter().map(|one| &one.component))
-            .chain(status.ended.iter().map(|one| &one.component))
-            .chain(pins().filter_map(|pin| pin.component.as_ref()))
-            .collect();
-        let name = find_name(component, components.iter().map(|one| one.as_str()), "component")?;
+        let components = known_components(status).into_iter().map(ComponentName::as_str);
+        let name = find_name(component, components, "component")?;
         Ok((machines, ComponentName::new(name).ok()))
     }
 }
 
-fn find_machine(text: &str, nodes: &BTreeSet<NodeId>, wording: &Wording) -> Result<NodeId, Problem> {
-    let all = nodes.iter().map(|node| Named::of(*node, &wording.names));
-    members::find(text, all, "member").map(|found| found.node).map_err(|mut problem| {
-        let names: Vec<&str> = nodes.iter().filter_map(|node| wording.names.name(node)).collect();
-        match nearest(text.trim(), &names) {
-            Some(near) if problem.kind == ProblemKind::NotFound => problem.todo = did_you_mean(near),
-            None if names.is_empty() => problem.todo.push_str("; names are in the fleet directory (--dir)"),
-            _ => {}
+fn known_nodes(status: &Status) -> BTreeSet<NodeId> {
+    let mut nodes = BTreeSet::from_iter(members_of(status));
+    for pin in in_force(status) {
+        if let Machines::One(node) = &pin.machines {
+            nodes.insert(*node);
         }
-        problem
-    })
+    }
+    nodes
 }
 
-/// Ignores case unless a name matches exactly.
-fn find_name<'a>(text: &str, all: impl IntoIterator<Item = &'a str>, kind: &str) -> Result<&'a str, Problem> {
+fn known_rings(status: &Status) -> BTreeSet<&str> {
+    let mut rings: BTreeSet<&str> =
+        status.members.iter().map(|member| member.enrolment.ring.as_str()).collect();
+    for pin in in_force(status) {
+        if let Machines::Ring(ring) = &pin.machines {
+            rings.insert(ring);
+        }
+    }
+    rings
+}
+
+fn known_components(status: &Status) -> BTreeSet<&ComponentName> {
+    let mut components = BTreeSet::new();
+    components.extend(status.components.iter().map(|local| &local.component));
+    components.extend(status.rollouts.iter().map(|rollout| &rollout.component));
+    components.extend(status.ended.iter().map(|ended| &ended.component));
+    components.extend(in_force(status).filter_map(|pin| pin.component.as_ref()));
+    components
+}
+
+fn find_machine(text: &str, nodes: &BTreeSet<NodeId>, wording: &Wording) -> Result<NodeId, Problem> {
+    let candidates = nodes.iter().map(|node| Named::of(*node, &wording.names));
+    let mut problem = match members::find(text, candidates, "member") {
+        Ok(machine) => return Ok(machine.node),
+        Err(problem) => problem,
+    };
+
+    let names: Vec<&str> = nodes.iter().filter_map(|node| wording.names.name(node)).collect();
+    if names.is_empty() {
+        problem.todo.push_str("; names are in the fleet directory (--dir)");
+    } else if problem.kind == ProblemKind::NotFound
+        && let Some(near) = nearest(text.trim(), &names)
+    {
+        problem.todo = did_you_mean(near);
+    }
+    Err(problem)
+}
+
+/// Finds `text` among `names`, ignoring case unless one matches exactly. `kind` is what errors call a name.
+fn find_name<'a>(
+    text: &str,
+    names: impl IntoIterator<Item = &'a str>,
+    kind: &str,
+) -> Result<&'a str, Problem> {
     let text = text.trim();
-    let all: Vec<&str> = all.into_iter().filter(|name| !name.is_empty()).collect();
-    let exact = all.iter().find(|name| **name == text);
-    exact.or_else(|| all.iter().find(|name| name.eq_ignore_ascii_case(text))).copied().ok_or_else(|| {
-        let names: Vec<String> = all.iter().map(ToString::to_string).collect();
-        let why = match names.is_empty() {
-            true => "this agent knows of none".to_owned(),
-            false => format!("this agent knows of {}", truncated_list(&names, NAMES_SHOWN)),
-        };
-        let todo =
-            nearest(text, &all).map_or_else(|| format!("name a {kind} that exists already"), did_you_mean);
-        Problem::not_found(format!("no {kind} is {text:?}"), why, todo)
-    })
+    let names: Vec<&str> = names.into_iter().filter(|name| !name.is_empty()).collect();
+    if let Some(name) = names.iter().find(|name| **name == text) {
+        return Ok(name);
+    }
+    if let Some(name) = names.iter().find(|name| name.eq_ignore_ascii_case(text)) {
+        return Ok(name);
+    }
+
+    let why = if names.is_empty() {
+        "this agent knows of none".to_owned()
+    } else {
+        format!("this agent knows of {}", truncated_list(&names, NAMES_SHOWN))
+    };
+    let todo = match nearest(text, &names) {
+        Some(near) => did_you_mean(near),
+        None => format!("name a {kind} that exists already"),
+    };
+    Err(Problem::not_found(format!("no {kind} is {text:?}"), why, todo))
 }
 
 fn did_you_mean(near: &str) -> String {
     format!("did you mean `{near}`?")
 }
 
-/// The newest release of this version, or the one whose rollout's id begins so. `releases` has the newest first.
+/// Finds the newest release of this version, or the one whose rollout's id begins so. `releases` has the newest first.
 pub(super) fn find_release<'a>(
     text: &str,
     component: &ComponentName,
     releases: &'a [PastRelease],
 ) -> Result<&'a PastRelease, Problem> {
-    let mut seen = BTreeSet::new();
-    let versions = releases.iter().map(|one| one.manifest.version.as_str()).filter(|one| seen.insert(*one));
-    let id = text.trim().to_ascii_lowercase();
-    let version = find_name(text, versions, &format!("published version of {component}"));
-    let is_meant = |one: &&PastRelease| match &version {
-        Ok(version) => one.manifest.version == *version,
-        Err(_) => id.len() >= ID_PREFIX_MIN && one.rollout.to_string().starts_with(&id),
-    };
-    let found = releases.iter().find(is_meant);
-    found.ok_or_else(|| version.expect_err("BUG: each version is that of a release"))
+    let mut versions = Vec::new();
+    for release in releases {
+        let version = release.manifest.version.as_str();
+        if !versions.contains(&version) {
+            versions.push(version);
+        }
+    }
+
+    match find_name(text, versions, &format!("published version of {component}")) {
+        Ok(version) => {
+            let newest = releases.iter().find(|release| release.manifest.version == version);
+            Ok(newest.expect("BUG: each version is that of a release"))
+        }
+        Err(problem) => find_by_id(text, releases).ok_or(problem),
+    }
+}
+
+fn find_by_id<'a>(text: &str, releases: &'a [PastRelease]) -> Option<&'a PastRelease> {
+    let prefix = text.trim().to_ascii_lowercase();
+    if prefix.len() < ID_PREFIX_MIN {
+        return None;
+    }
+    releases.iter().find(|release| release.rollout.to_string().starts_with(&prefix))
 }

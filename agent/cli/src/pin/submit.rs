@@ -19,7 +19,7 @@ use crate::daemon::Daemon;
 use crate::operator::{COUNTER_MAX, keys_and_documents};
 use crate::own_bundle::LocalBundleArgs;
 
-/// Time for a pin that another operator gave to another agent at the same moment to arrive here.
+/// How long to wait for a pin that another operator gave to another agent at the same moment to arrive here.
 const WATCH: Duration = Duration::from_secs(2);
 const WATCH_EVERY: Duration = Duration::from_millis(250);
 const TRIES_MAX: u32 = 4;
@@ -31,12 +31,12 @@ pub(super) struct PinSigner {
 
 impl PinSigner {
     pub(super) fn new(
-        own: &LocalBundleArgs,
+        trust: &LocalBundleArgs,
         daemon: &Daemon,
         status: &Status,
         context: &Context,
     ) -> Result<Self, CliError> {
-        let (keys, bundle) = keys_and_documents(own, daemon, status.fleet, context)?;
+        let (keys, bundle) = keys_and_documents(trust, daemon, status.fleet, context)?;
         Ok(Self { keys, bundle })
     }
 
@@ -50,6 +50,7 @@ impl PinSigner {
         let policy = self.bundle.newest_policy();
         let what = "cannot sign the pin";
         let signers = choose_signers(policy, RoleName::Operator, &self.keys, what)?;
+
         for _ in 0..TRIES_MAX {
             let before = daemon.status()?.node;
             let Some(pin) = decide(&before)? else { return Ok(None) };
@@ -59,32 +60,36 @@ impl PinSigner {
             }
             let fact =
                 keys::sign_statement(self.bundle.fleet(), Statement::Pin(pin.clone().into()), &signers)?;
+
             // A passphrase or a hardware token may have taken minutes.
-            if held(&daemon.status()?.node, pin.register) != held(&before, pin.register) {
+            if pin_in(&daemon.status()?.node, pin.register) != pin_in(&before, pin.register) {
                 continue;
             }
+
             if before.policy < policy.version {
                 daemon.submit_bundle(&self.bundle)?;
             }
             daemon.submit_fact(&fact.signed)?;
-            if stays(daemon, &pin)? {
+            if survives_race(daemon, &pin)? {
                 return Ok(Some(pin));
             }
         }
+
         let why = "other operators keep changing pins at the same time";
         Err(Problem::refused("the pin was not changed", why, "see `swell pins`, and try again").into())
     }
 }
 
-fn held(status: &Status, register: u16) -> Option<&Pin> {
-    status.pins.iter().map(|one| &one.pin).find(|pin| pin.register == register)
+fn pin_in(status: &Status, register: u16) -> Option<&Pin> {
+    status.pins.iter().map(|entry| &entry.pin).find(|pin| pin.register == register)
 }
 
-fn stays(daemon: &Daemon, pin: &Pin) -> Result<bool, CliError> {
+/// Watches the pin's register for a moment, and returns whether the pin is still in it.
+fn survives_race(daemon: &Daemon, pin: &Pin) -> Result<bool, CliError> {
     let began = Instant::now();
     loop {
         let status = daemon.status()?.node;
-        if held(&status, pin.register) != Some(pin) {
+        if pin_in(&status, pin.register) != Some(pin) {
             return Ok(false);
         }
         if began.elapsed() >= WATCH || status.members.len() <= 1 {
@@ -94,10 +99,13 @@ fn stays(daemon: &Daemon, pin: &Pin) -> Result<bool, CliError> {
     }
 }
 
-/// The pins in force for exactly the machines and component of `like`. Operators who race may leave several.
+/// Returns the pins in force for exactly the machines and component of `like`. Operators who race may leave several.
 pub(super) fn of_same_scope<'a>(status: &'a Status, like: &Pin) -> impl Iterator<Item = &'a Pin> {
-    let pins = status.pins.iter().filter(|one| one.in_force).map(|one| &one.pin);
-    pins.filter(|pin| pin.machines == like.machines && pin.component == like.component)
+    in_force(status).filter(|pin| pin.machines == like.machines && pin.component == like.component)
+}
+
+pub(super) fn in_force(status: &Status) -> impl Iterator<Item = &Pin> {
+    status.pins.iter().filter(|entry| entry.in_force).map(|entry| &entry.pin)
 }
 
 /// Finds a register for `wanted`. Without `replaces` it may renew a pin, but not undo any of it.
@@ -109,17 +117,21 @@ pub(super) fn place(
 ) -> Result<Pin, Problem> {
     let is_renewed =
         |old: &Pin| old.keeps == wanted.keeps && old.reason == wanted.reason && old.until <= wanted.until;
-    if let Some(old) = of_same_scope(status, wanted).find(|old| !replaces && !is_renewed(old)) {
+    if !replaces && let Some(old) = of_same_scope(status, wanted).find(|old| !is_renewed(old)) {
         return Err(Problem::refused(
             "there is a pin for these machines and this component already",
             wording.pin(old),
             "ask who set it (`swell pins`); --replace puts yours in its place",
         ));
     }
-    // The agent's clock counts too: this machine's may be ahead.
-    let live_until = status.pins.iter().filter(|one| one.in_force).map(|one| one.pin.until.saturating_sub(1));
-    let known: Vec<Pin> = status.pins.iter().map(|one| one.pin.clone()).collect();
-    wanted.clone().place(&known, live_until.fold(wording.now, u64::min)).ok_or_else(|| {
+
+    // This machine's clock may be ahead. A pin that is in force by the agent's clock must not count as ended.
+    let mut now = wording.now;
+    for pin in in_force(status) {
+        now = now.min(pin.until.saturating_sub(1));
+    }
+    let known: Vec<Pin> = status.pins.iter().map(|entry| entry.pin.clone()).collect();
+    wanted.clone().place(&known, now).ok_or_else(|| {
         let why = format!("{PINS_MAX} pins are in force, and a fleet holds no more");
         Problem::refused(
             "cannot add a pin",

@@ -7,10 +7,10 @@ use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 
-/// A pin that lasts longer is likelier a mistyped year, and would be forgotten.
+/// How long a pin may last. A longer one is likelier a mistyped year, and would be forgotten.
 const DAYS_MAX: u64 = 400;
 
-/// Unix seconds. A day alone means its end.
+/// Parses `--until` into Unix seconds. A day alone means its end.
 pub(super) fn read(text: &str, wording: &Wording) -> Result<u64, Problem> {
     let refuse = |why: String| {
         let todo =
@@ -19,7 +19,7 @@ pub(super) fn read(text: &str, wording: &Wording) -> Result<u64, Problem> {
     };
     let until = match read_seconds(text) {
         Some(seconds) => wording.now + u64::from(seconds),
-        None => moment(text.trim(), wording).map_err(refuse)?.as_second().try_into().unwrap_or(0),
+        None => parse_moment(text.trim(), wording).map_err(refuse)?.as_second().try_into().unwrap_or(0),
     };
     if until <= wording.now {
         return Err(refuse(format!("that is not in the future: it is {} now", wording.date(wording.now))));
@@ -30,17 +30,11 @@ pub(super) fn read(text: &str, wording: &Wording) -> Result<u64, Problem> {
     Ok(until)
 }
 
-fn moment(text: &str, wording: &Wording) -> Result<Timestamp, String> {
+fn parse_moment(text: &str, wording: &Wording) -> Result<Timestamp, String> {
     if let Ok(with_offset) = text.parse() {
         return Ok(with_offset);
     }
-    let is_name = |word: &str| word.starts_with(|letter: char| letter.is_ascii_alphabetic());
-    let (text, zone) = match text.rsplit_once(' ') {
-        Some((rest, name)) if is_name(name) && (rest.contains('-') || is_name(rest)) => {
-            (rest.trim(), TimeZone::get(name).map_err(|_| format!("there is no time zone {name:?}"))?)
-        }
-        _ => (text, wording.zone.clone()),
-    };
+    let (text, zone) = split_zone(text, &wording.zone)?;
     let unreadable = |_| "that is neither a duration nor a date".to_owned();
     let now = Timestamp::from_second(wording.now.try_into().unwrap_or(0)).map_err(unreadable)?;
     let today = now.to_zoned(zone.clone()).date();
@@ -52,6 +46,20 @@ fn moment(text: &str, wording: &Wording) -> Result<Timestamp, String> {
         time => DateTime::strptime("%F %H:%M", time).or_else(|_| time.parse()),
     };
     local.and_then(|local| zone.to_timestamp(local)).map_err(unreadable)
+}
+
+/// Splits the name of a time zone off the end of `text`, if there is one.
+fn split_zone<'a>(text: &'a str, default: &TimeZone) -> Result<(&'a str, TimeZone), String> {
+    let is_word = |text: &str| text.starts_with(|letter: char| letter.is_ascii_alphabetic());
+    // A zone follows only a date or a word like `today`. In `3 moons` there is none.
+    if let Some((day, name)) = text.rsplit_once(' ')
+        && is_word(name)
+        && (day.contains('-') || is_word(day))
+    {
+        let zone = TimeZone::get(name).map_err(|_| format!("there is no time zone {name:?}"))?;
+        return Ok((day.trim(), zone));
+    }
+    Ok((text, default.clone()))
 }
 
 #[cfg(test)]

@@ -13,37 +13,52 @@ use groundswell_protocol::trust::pin::{Keeps, Pin};
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::rollback::PastRelease;
 
-/// Rollouts that get warnings of their own.
+/// How many warnings about rollouts are shown.
 const ROLLOUTS_SHOWN: usize = 8;
 
-/// `releases` are those of the pin's component, if it names a version.
+/// Returns all warnings about a pin. `releases` are those of the pin's component, if it names a version.
 pub(super) fn of(pin: &Pin, status: &Status, releases: &[PastRelease], wording: &Wording) -> Vec<String> {
     let is_pinned =
         |member: &&MemberStatus| pin.machines.include(&member.enrolment.node, &member.enrolment.ring);
     let pinned: Vec<&MemberStatus> = status.members.iter().filter(is_pinned).collect();
+
     let mut warnings = already_running(pin, &pinned, status, releases, wording);
-    warnings.extend(rollouts(pin, &pinned, status, wording));
-    let named = |members: &mut dyn Iterator<Item = &MemberStatus>| {
-        let nodes: Vec<NodeId> = members.map(|member| member.enrolment.node).collect();
-        (!nodes.is_empty()).then(|| wording.machines(&nodes))
-    };
-    let is_old = |member: &&MemberStatus| member.agent.is_some_and(|agent| agent < AgentVersion::EXTENSIBLE);
-    if let Some(old) = named(&mut pinned.iter().copied().filter(is_old)) {
-        warnings.push(format!(
-            "agents before 0.2.0 know nothing of pins, so releases still reach {old}: update them"
-        ));
-    } else if let Some(old) = named(&mut status.members.iter().filter(is_old)) {
-        warnings.push(format!(
-            "agents before 0.2.0 know nothing of pins: as jurors, {old} take a pinned machine for a late one, and may stop a rollout that waits for it"
-        ));
-    }
-    let is_silent = |member: &&MemberStatus| is_silent(status, member, SILENT_AFTER_MS);
-    warnings.extend(named(&mut status.members.iter().filter(is_silent)).map(|silent| {
-        format!("this agent does not hear {silent}: the pin arrives there only later, and pins set there meanwhile may replace it")
-    }));
+    warnings.extend(blocked_rollouts(pin, &pinned, status, wording));
+    warnings.extend(old_agents(&pinned, status, wording));
+    warnings.extend(silent_members(status, wording));
     warnings
 }
 
+/// Warns of agents that are too old for pins.
+fn old_agents(pinned: &[&MemberStatus], status: &Status, wording: &Wording) -> Option<String> {
+    let is_old = |member: &&MemberStatus| member.agent.is_some_and(|agent| agent < AgentVersion::EXTENSIBLE);
+    if let Some(old) = list_members(pinned.iter().copied().filter(is_old), wording) {
+        return Some(format!(
+            "agents before 0.2.0 know nothing of pins, so releases still reach {old}: update them"
+        ));
+    }
+    let old = list_members(status.members.iter().filter(is_old), wording)?;
+    Some(format!(
+        "agents before 0.2.0 know nothing of pins: as jurors, {old} take a pinned machine for a late one, and may stop a rollout that waits for it"
+    ))
+}
+
+/// Warns of members that the pin does not reach now.
+fn silent_members(status: &Status, wording: &Wording) -> Option<String> {
+    let members = status.members.iter().filter(|member| is_silent(status, member, SILENT_AFTER_MS));
+    let silent = list_members(members, wording)?;
+    Some(format!(
+        "this agent does not hear {silent}: the pin arrives there only later, and pins set there meanwhile may replace it"
+    ))
+}
+
+/// Returns the names of the members, or `None` if there are no members.
+fn list_members<'a>(members: impl Iterator<Item = &'a MemberStatus>, wording: &Wording) -> Option<String> {
+    let nodes: Vec<NodeId> = members.map(|member| member.enrolment.node).collect();
+    if nodes.is_empty() { None } else { Some(wording.machines(&nodes)) }
+}
+
+/// Warns of releases that the pin blocks, but that pinned machines run already.
 fn already_running(
     pin: &Pin,
     pinned: &[&MemberStatus],
@@ -51,44 +66,56 @@ fn already_running(
     releases: &[PastRelease],
     wording: &Wording,
 ) -> Vec<String> {
-    // Trials have their own warning.
-    let is_live = |id: RolloutId| status.rollouts.iter().any(|one| one.rollout == id && one.ending.is_none());
-    let blocked: BTreeMap<RolloutId, &PastRelease> = releases
-        .iter()
-        .filter(|one| pin.blocks(&one.manifest.component, one.manifest.order) && !is_live(one.rollout))
-        .map(|one| (one.rollout, one))
-        .collect();
-    let mut running: BTreeMap<RolloutId, Vec<NodeId>> = BTreeMap::new();
-    for member in pinned {
-        // This node's own beacon may be a minute old.
-        let own = status.components.iter().filter_map(|one| Some(one.installed.active.as_ref()?.rollout));
-        let ids: Vec<RolloutId> = match member.enrolment.node == status.node {
-            true => own.collect(),
-            false => member.installed.iter().map(|one| one.rollout).collect(),
-        };
-        for id in ids.into_iter().filter(|id| blocked.contains_key(id)) {
-            running.entry(id).or_default().push(member.enrolment.node);
+    let mut blocked = BTreeMap::new();
+    for release in releases {
+        // Trials have their own warning.
+        let is_live = status
+            .rollouts
+            .iter()
+            .any(|rollout| rollout.rollout == release.rollout && rollout.ending.is_none());
+        if !is_live && pin.blocks(&release.manifest.component, release.manifest.order) {
+            blocked.insert(release.rollout, &release.manifest);
         }
     }
-    let warning = |(id, nodes): (RolloutId, Vec<NodeId>)| {
-        let component = &blocked[&id].manifest.component;
-        let version = &blocked[&id].manifest.version;
+
+    let mut running: BTreeMap<RolloutId, Vec<NodeId>> = BTreeMap::new();
+    for member in pinned {
+        for rollout in installed_rollouts(member, status) {
+            running.entry(rollout).or_default().push(member.enrolment.node);
+        }
+    }
+
+    let mut warnings = Vec::new();
+    for (rollout, manifest) in blocked {
+        let Some(nodes) = running.get(&rollout) else { continue };
+        let component = &manifest.component;
+        let version = &manifest.version;
         let back = match &pin.keeps {
             Keeps::AtMost { version, .. } => format!("swell rollback {component} {version}"),
             _ => format!("swell rollback {component}"),
         };
-        format!(
+        warnings.push(format!(
             "{component} {version} already runs on {}, and a pin never goes back: run `{back}` first, and pin when that is done",
-            wording.machines(&nodes)
-        )
-    };
-    running.into_iter().map(warning).collect()
+            wording.machines(nodes)
+        ));
+    }
+    warnings
 }
 
-fn rollouts(pin: &Pin, pinned: &[&MemberStatus], status: &Status, wording: &Wording) -> Vec<String> {
+fn installed_rollouts(member: &MemberStatus, status: &Status) -> Vec<RolloutId> {
+    if member.enrolment.node != status.node {
+        return member.installed.iter().map(|installed| installed.rollout).collect();
+    }
+    // This node's own beacon may be a minute old.
+    let active = status.components.iter().filter_map(|component| component.installed.active.as_ref());
+    active.map(|slot| slot.rollout).collect()
+}
+
+/// Warns of trials that have begun on pinned machines, and of urgent releases that the pin blocks.
+fn blocked_rollouts(pin: &Pin, pinned: &[&MemberStatus], status: &Status, wording: &Wording) -> Vec<String> {
     let pinned: BTreeSet<NodeId> = pinned.iter().map(|member| member.enrolment.node).collect();
     let mut warnings = Vec::new();
-    for rollout in status.rollouts.iter().filter(|one| pin.blocks(&one.component, one.order)) {
+    for rollout in status.rollouts.iter().filter(|rollout| pin.blocks(&rollout.component, rollout.order)) {
         let name = format!("{} {}", rollout.component, rollout.version);
         let (begun, others): (Vec<_>, Vec<_>) = rollout
             .votes
@@ -104,12 +131,15 @@ fn rollouts(pin: &Pin, pinned: &[&MemberStatus], status: &Status, wording: &Word
             ));
         }
         let is_wanted = matches!(rollout.ending, None | Some(Ending::Done)) && !others.is_empty();
-        if let Some(urgency) = urgency(rollout).filter(|_| is_wanted) {
+        if is_wanted && let Some(urgency) = urgency(rollout) {
             warnings.push(format!("it blocks the {urgency} {name}"));
         }
     }
+
     let more = warnings.len().saturating_sub(ROLLOUTS_SHOWN);
-    warnings.truncate(ROLLOUTS_SHOWN);
-    warnings.extend((more > 0).then(|| format!("and {more} more of this kind: see `swell rollout list`")));
+    if more > 0 {
+        warnings.truncate(ROLLOUTS_SHOWN);
+        warnings.push(format!("and {more} more of this kind: see `swell rollout list`"));
+    }
     warnings
 }

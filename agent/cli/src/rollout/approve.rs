@@ -4,20 +4,20 @@ use std::fmt::Write;
 
 use clap::Args;
 use groundswell_api::approval;
-use groundswell_api::command::CommandTarget;
 use groundswell_explain as explain;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::PublicKey;
-use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::count;
 use serde::Serialize;
 
-use super::command::{CommandArgs, check_live};
+use super::command::{CommandArgs, check_live, describe_subject};
 use super::past;
 use crate::context::Context;
+use crate::daemon::Daemon;
 use crate::operator;
 use crate::status::rollout_line;
 
@@ -60,59 +60,108 @@ struct ApproveReport {
 }
 
 pub(super) fn run(args: &ApproveArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let CommandArgs { which, reason, own: trust } = &args.order;
     let daemon = context.daemon()?;
     let status = daemon.status()?.node;
-    let rollout = which.find_for_command(&status, || past::records(context))?;
+    let rollout = args.order.which.find_for_command(&status, || past::records(context))?;
     check_live(rollout)?;
     let parts = approval::parts(&status, rollout)?;
-    let index = approval::choose_ring(rollout, &parts, args.ring.as_deref())?;
-    let ring = &rollout.gates.rings[index];
+    let ring_index = approval::choose_ring(rollout, &parts, args.ring.as_deref())?;
+    let ring = &rollout.gates.rings[ring_index];
+
     let wording = context.wording(&status);
-    let mut report = ApproveReport {
+    let evidence = explain::evidence(&parts, ring_index, &wording);
+    let remaining = explain::remaining(&status, &parts, ring_index, &wording);
+    let request = Request { status: &status, rollout, parts: &parts, ring_index };
+    let outcome = if args.dry_run {
+        request.preview(context)
+    } else {
+        request.submit(&args.order, &daemon, context)?
+    };
+
+    let verdict = if args.dry_run {
+        "would be approved"
+    } else if outcome.is_new {
+        "approved"
+    } else {
+        "was approved already"
+    };
+    let machines = count(ring.end - ring.first, "machine");
+    let mut text = outcome.heading;
+    text.extend(evidence.iter().map(|line| format!("evidence  {line}\n")));
+    let _ = writeln!(text, "ring {} ({machines}) {verdict}", context.screen.strong(&ring.plan.name));
+    text.extend(remaining.iter().map(|line| format!("still     {line}\n")));
+    if remaining.is_empty() && ring.first >= rollout.open {
+        text.push_str("nothing else stands before it\n");
+    }
+
+    let report = ApproveReport {
         rollout: rollout.rollout,
         rollouts: parts.iter().map(|part| part.rollout).collect(),
         ring: ring.plan.name.clone(),
-        instruction: approval::instruction(index),
-        signed_by: Vec::new(),
-        news: false,
-        evidence: explain::evidence(&parts, index, &wording),
-        remaining: explain::remaining(&status, &parts, index, &wording),
+        instruction: approval::instruction(ring_index),
+        signed_by: outcome.signed_by,
+        news: outcome.is_new,
+        evidence,
+        remaining,
     };
-    let line = |part: &RolloutStatus| rollout_line(part, context.screen) + "\n";
-    let (mut text, verdict) = if args.dry_run {
-        (parts.iter().copied().map(line).collect::<String>(), "would be approved")
-    } else {
-        let (keys, own) = operator::keys_and_bundle(trust, status.fleet, context)?;
-        let look_up = |part: &&RolloutStatus| daemon.subject(part, own.as_ref().map(|own| &own.bundle));
-        let subjects: Vec<CommandTarget> = parts.iter().map(look_up).collect::<Result<_, _>>()?;
-        // All are signed before any is sent, so that a missing key approves no part.
-        for fact in approval::sign(&subjects, index, reason, &keys)? {
-            report.news |= daemon.submit_fact(&fact)?;
+    Ok(CommandOutput::new(text, &report))
+}
+
+/// The approval of one ring for a rollout and the other parts of its bundle.
+struct Request<'a> {
+    status: &'a Status,
+    rollout: &'a RolloutStatus,
+    parts: &'a [&'a RolloutStatus],
+    ring_index: usize,
+}
+
+#[derive(Default)]
+struct Outcome {
+    /// The lines that name each part.
+    heading: String,
+    signed_by: Vec<PublicKey>,
+    is_new: bool,
+}
+
+impl Request<'_> {
+    fn preview(&self, context: &Context) -> Outcome {
+        let heading = self.parts.iter().map(|part| rollout_line(part, context.screen) + "\n").collect();
+        Outcome { heading, ..Outcome::default() }
+    }
+
+    /// Verifies each part, signs its approval, and hands that to the agent.
+    fn submit(&self, args: &CommandArgs, daemon: &Daemon, context: &Context) -> Result<Outcome, CliError> {
+        let (keys, local) = operator::keys_and_bundle(&args.own, self.status.fleet, context)?;
+        let mut subjects = Vec::new();
+        for part in self.parts {
+            subjects.push(daemon.subject(part, local.as_ref().map(|local| &local.bundle))?);
         }
-        let mut text = String::new();
-        for subject in &subjects {
-            text.push_str(&line(&subject.rollout));
-            if let (Some(vouched), Some(own)) = (&subject.vouched, &own) {
-                let _ = writeln!(text, "  {vouched}, verified against {}", own.path.display());
-                if subject.rollout.rollout == rollout.rollout {
-                    report.signed_by.clone_from(&vouched.signed_by);
-                }
-            }
+
+        // All are signed before any is sent, so that a missing key approves no part.
+        let mut has_new_fact = false;
+        for fact in approval::sign(&subjects, self.ring_index, &args.reason, &keys)? {
+            has_new_fact |= daemon.submit_fact(&fact)?;
         }
         if subjects.iter().any(|subject| subject.vouched.is_none()) {
-            trust.warn_unverified(own.is_some());
+            args.own.warn_unverified(local.is_some());
         }
-        report.news &=
-            parts.iter().any(|part| part.gates.rings.get(index).is_some_and(|ring| !ring.approved));
-        (text, if report.news { "approved" } else { "was approved already" })
-    };
-    text.extend(report.evidence.iter().map(|line| format!("evidence  {line}\n")));
-    let machines = count(ring.end - ring.first, "machine");
-    let _ = writeln!(text, "ring {} ({machines}) {verdict}", context.screen.strong(&report.ring));
-    text.extend(report.remaining.iter().map(|line| format!("still     {line}\n")));
-    if report.remaining.is_empty() && ring.first >= rollout.open {
-        text.push_str("nothing else stands before it\n");
+
+        let mut outcome = Outcome { is_new: has_new_fact && !self.was_approved(), ..Outcome::default() };
+        for subject in &subjects {
+            let _ =
+                writeln!(outcome.heading, "{}", describe_subject(subject, local.as_ref(), context.screen));
+            if subject.rollout.rollout == self.rollout.rollout
+                && local.is_some()
+                && let Some(vouched) = &subject.vouched
+            {
+                outcome.signed_by.clone_from(&vouched.signed_by);
+            }
+        }
+        Ok(outcome)
     }
-    Ok(CommandOutput::new(text, &report))
+
+    fn was_approved(&self) -> bool {
+        let mut rings = self.parts.iter().filter_map(|part| part.gates.rings.get(self.ring_index));
+        rings.all(|ring| ring.approved)
+    }
 }

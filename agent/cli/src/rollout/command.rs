@@ -5,6 +5,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use groundswell_api::command::CommandTarget;
 use groundswell_api::{command, promotion};
 use groundswell_explain::commands;
 use groundswell_explain::describe::describe_instruction;
@@ -15,7 +16,7 @@ use groundswell_protocol::trust::command::{Instruction, Waiver};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt;
-use groundswell_terminal::screen::CommandOutput;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::count;
 use serde::Serialize;
 
@@ -24,7 +25,7 @@ use super::past;
 use crate::context::Context;
 use crate::operator;
 use crate::options::parse_note;
-use crate::own_bundle::LocalBundleArgs;
+use crate::own_bundle::{LocalBundle, LocalBundleArgs};
 use crate::status::rollout_line;
 
 /// Jurors that have only just learnt of a release are given this long to be heard, before they count as absent.
@@ -120,32 +121,26 @@ fn parse_target(text: &str) -> Result<PromoteTarget, String> {
 }
 
 pub(super) fn pause(args: &PauseArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    send_command(&args.order, (true, false), context, |_, rollout| {
-        Ok((vec![command::pause(rollout)], commands::PAUSE.to_owned()))
-    })
+    send_command(Command::Pause, &args.order, context)
 }
 
 pub(super) fn resume(args: &ResumeArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    send_command(&args.order, (true, false), context, |_, rollout| {
-        Ok((vec![command::resume(rollout)], commands::RESUME.to_owned()))
-    })
+    send_command(Command::Resume, &args.order, context)
 }
 
 pub(super) fn promote(args: &PromoteArgs, context: &Context) -> Result<CommandOutput, CliError> {
     listen_for_jurors(&args.order.which, context)?;
-    send_command(&args.order, (args.yes, true), context, |status, rollout| {
-        let open = ranks_to_open(status, rollout, args.to)?;
-        Ok((promotion::instructions(status, rollout, open), commands::promote(status, rollout, open)))
-    })
+    send_command(Command::Promote(args), &args.order, context)
 }
 
-/// Returns those that are still absent then, if the others are no quorum.
+/// Gives absent jurors a moment to be heard. Returns those that are still absent then, if the others are no quorum.
 pub(crate) fn listen_for_jurors(which: &RolloutSelector, context: &Context) -> Result<Vec<NodeId>, CliError> {
     let daemon = context.daemon()?;
     let since = Instant::now();
     loop {
         let status = daemon.status()?.node;
-        let absent = promotion::absent_jurors(which.find_for_command(&status, || past::records(context))?);
+        let rollout = which.find_for_command(&status, || past::records(context))?;
+        let absent = promotion::absent_jurors(rollout);
         if absent.is_empty() || since.elapsed() >= LISTEN_TIME {
             return Ok(absent);
         }
@@ -154,27 +149,28 @@ pub(crate) fn listen_for_jurors(which: &RolloutSelector, context: &Context) -> R
 }
 
 pub(super) fn abort(args: &AbortArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    send_command(&args.order, (args.yes, false), context, |_, rollout| {
-        Ok((vec![Instruction::Stop], commands::abort(rollout)))
-    })
+    send_command(Command::Abort(args), &args.order, context)
 }
 
-/// For the command that has published it, and has seen it fail on every machine that tried.
+/// Aborts without asking, for the command that has published the release and seen it fail on every machine that tried.
 pub(crate) fn abort_failed(rollout: RolloutId, context: &Context) -> Result<(), CliError> {
     let order = CommandArgs {
         which: RolloutSelector::named(&rollout.0.to_string()),
         reason: "it runs on no machine".to_owned(),
         own: LocalBundleArgs::default(),
     };
-    abort(&AbortArgs { order, yes: true }, context).map(drop)
+    abort(&AbortArgs { order, yes: true }, context)?;
+    Ok(())
 }
 
 /// Asks first, and opens all machines without the jurors that are absent.
 pub(crate) fn promote_to_all(which: RolloutSelector, context: &Context) -> Result<(), CliError> {
     let order = CommandArgs { which, reason: String::new(), own: LocalBundleArgs::default() };
-    promote(&PromoteArgs { order, to: Some(PromoteTarget::All), yes: false }, context).map(drop)
+    promote(&PromoteArgs { order, to: Some(PromoteTarget::All), yes: false }, context)?;
+    Ok(())
 }
 
+/// Returns how many machines are open after the promotion. One more than all stands for "done".
 fn ranks_to_open(
     status: &Status,
     rollout: &RolloutStatus,
@@ -188,6 +184,7 @@ fn ranks_to_open(
             "see its waves with `swell rollout show`",
         )
     };
+
     let done = rollout.members.saturating_add(1);
     let open = match to {
         None => promotion::next_step(status, rollout)?,
@@ -198,8 +195,9 @@ fn ranks_to_open(
         }
         Some(PromoteTarget::Nodes(number)) => number,
     };
+
     let is_open =
-        open < rollout.open || open == rollout.open && promotion::waiver(status, rollout, open).is_none();
+        open < rollout.open || (open == rollout.open && promotion::waiver(status, rollout, open).is_none());
     if is_open && promotion::promoted_devices(rollout, open).is_none() {
         return Err(refuse(format!("{} are open already", count(rollout.open.min(rollout.members), "node"))));
     }
@@ -221,49 +219,89 @@ struct CommandReport {
     next: String,
 }
 
-/// `choose` returns the instructions, the one that was asked for last, and their effect. `confirmed` skips the prompt.
-/// Devices may need a promotion after the rollout is done.
+#[derive(Clone, Copy)]
+enum Command<'a> {
+    Pause,
+    Resume,
+    Promote(&'a PromoteArgs),
+    Abort(&'a AbortArgs),
+}
+
+impl Command<'_> {
+    fn needs_confirmation(self) -> bool {
+        match self {
+            Self::Pause | Self::Resume => false,
+            Self::Promote(args) => !args.yes,
+            Self::Abort(args) => !args.yes,
+        }
+    }
+
+    fn check_applies_to(self, rollout: &RolloutStatus) -> Result<(), CliError> {
+        // Devices may need a promotion after the rollout is done.
+        if matches!(self, Self::Promote(_)) && promotion::are_devices_held(rollout) {
+            return Ok(());
+        }
+        check_live(rollout)
+    }
+
+    /// Returns the instructions to sign, and their effect in words. The one that was asked for comes last.
+    fn plan(self, status: &Status, rollout: &RolloutStatus) -> Result<(Vec<Instruction>, String), CliError> {
+        Ok(match self {
+            Self::Pause => (vec![command::pause(rollout)], commands::PAUSE.to_owned()),
+            Self::Resume => (vec![command::resume(rollout)], commands::RESUME.to_owned()),
+            Self::Promote(args) => {
+                let open = ranks_to_open(status, rollout, args.to)?;
+                (promotion::instructions(status, rollout, open), commands::promote(status, rollout, open))
+            }
+            Self::Abort(_) => (vec![Instruction::Stop], commands::abort(rollout)),
+        })
+    }
+}
+
 fn send_command(
+    command: Command<'_>,
     args: &CommandArgs,
-    (confirmed, is_promotion): (bool, bool),
     context: &Context,
-    choose: impl FnOnce(&Status, &RolloutStatus) -> Result<(Vec<Instruction>, String), CliError>,
 ) -> Result<CommandOutput, CliError> {
     let daemon = context.daemon()?;
     let status = daemon.status()?.node;
     let claimed = args.which.find_for_command(&status, || past::records(context))?;
-    if !(is_promotion && promotion::are_devices_held(claimed)) {
-        check_live(claimed)?;
-    }
-    let (keys, own) = operator::keys_and_bundle(&args.own, status.fleet, context)?;
-    let subject = daemon.subject(claimed, own.as_ref().map(|own| &own.bundle))?;
+    command.check_applies_to(claimed)?;
+
+    // What is shown and signed goes by the verified rollout, not by the agent's claims.
+    let (keys, local) = operator::keys_and_bundle(&args.own, status.fleet, context)?;
+    let subject = daemon.subject(claimed, local.as_ref().map(|local| &local.bundle))?;
     let rollout = &subject.rollout;
-    let (instructions, next) = choose(&status, rollout)?;
+    let (instructions, next) = command.plan(&status, rollout)?;
     let instruction = *instructions.last().expect("BUG: every command has an instruction");
     let (policy, signers) = subject.signers(&keys)?;
-    let mut now = rollout_line(rollout, context.screen);
-    if let (Some(vouched), Some(own)) = (&subject.vouched, &own) {
-        now.push_str(&format!("\n  {vouched}, verified against {}", own.path.display()));
-    }
+
+    let heading = describe_subject(&subject, local.as_ref(), context.screen);
     let what = match instruction {
         Instruction::Promote(open) if open > rollout.members => "promote to done".to_owned(),
         _ => describe_instruction(instruction),
     };
-    if !confirmed {
+    if command.needs_confirmation() {
         let paused = if rollout.paused { " (it is paused)" } else { "" };
-        prompt::confirm(&format!("{now}\n{what}{paused}: {next}\nDo it?"), "nothing was signed")?;
+        prompt::confirm(&format!("{heading}\n{what}{paused}: {next}\nDo it?"), "nothing was signed")?;
     }
-    let facts = instructions.iter().map(|one| subject.sign(*one, &args.reason, policy, &signers));
+
+    // All are signed before any is sent.
+    let mut facts = Vec::new();
+    for instruction in &instructions {
+        facts.push(subject.sign(*instruction, &args.reason, policy, &signers)?);
+    }
     let mut is_new = false;
-    for fact in facts.collect::<Result<Vec<_>, _>>()? {
-        is_new |= daemon.submit_fact(&fact)?;
+    for fact in &facts {
+        is_new |= daemon.submit_fact(fact)?;
     }
     if subject.vouched.is_none() {
-        args.own.warn_unverified(own.is_some());
+        args.own.warn_unverified(local.is_some());
     }
+
     let verdict = if is_new { "accepted" } else { "known already" };
-    let text = format!("{now}\n{what} {verdict}: {next}\n");
-    let ordered = CommandReport {
+    let text = format!("{heading}\n{what} {verdict}: {next}\n");
+    let report = CommandReport {
         rollout: rollout.rollout,
         component: rollout.component.clone(),
         version: rollout.version.clone(),
@@ -274,9 +312,25 @@ fn send_command(
         news: is_new,
         next,
     };
-    Ok(CommandOutput::new(text, &ordered))
+    Ok(CommandOutput::new(text, &report))
 }
 
+/// Returns the rollout's line and, if it was verified, a second one that says against what.
+pub(super) fn describe_subject(
+    subject: &CommandTarget,
+    local: Option<&LocalBundle>,
+    screen: Screen,
+) -> String {
+    let mut text = rollout_line(&subject.rollout, screen);
+    if let Some(vouched) = &subject.vouched
+        && let Some(local) = local
+    {
+        text += &format!("\n  {vouched}, verified against {}", local.path.display());
+    }
+    text
+}
+
+/// Fails if the rollout has ended.
 pub(super) fn check_live(rollout: &RolloutStatus) -> Result<(), CliError> {
     if rollout.ending.is_none() {
         return Ok(());

@@ -1,13 +1,15 @@
 //! `swell rollout explain`: explains a rollout's state as this node sees it.
 
 use clap::Args;
+use groundswell_api::messages::AgentStatus;
+use groundswell_api::rollouts::RolloutRecord;
 use groundswell_explain as explain;
 use groundswell_explain::gates::Gates;
 use groundswell_explain::{explain_with, lacks_comparison, missing_lines};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::{LocalError, RequirementStatus, gates};
+use groundswell_protocol::node::status::{LocalError, RequirementStatus, RolloutStatus, gates};
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
@@ -43,29 +45,43 @@ struct ExplainReport {
     gates: gates::Gates,
 }
 
+/// The report on a past rollout, which uses the same JSON keys as that on a tracked one.
+#[derive(Serialize)]
+struct PastExplainReport<'a> {
+    #[serde(flatten)]
+    record: &'a RolloutRecord,
+    explanation: String,
+}
+
 pub(super) fn run(args: &ExplainArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let agent = context.daemon()?.status()?;
-    let status = agent.node;
-    let transfers = agent.transfers;
-    let rollout = match args.which.find(&status, || past::records(context))? {
-        RolloutMatch::Tracked(rollout) => rollout,
-        RolloutMatch::Past(record) => {
-            let explanation = explain::past::explain(&record, &context.names());
-            let text = format!("{explanation}\n");
-            let explained = past::PastExplainReport { record: &record, explanation };
-            return Ok(
-                CommandOutput::new(text, &explained).with_success(record.ending != Some(Ending::Stopped))
-            );
-        }
-    };
-    let wording = context.wording(&status);
-    let mut explanation = explain_with(&status, rollout, &wording);
-    if rollout.ending == Some(Ending::Stopped) && lacks_comparison(rollout) {
-        let record = past::record_of(context, rollout.rollout);
-        explanation.extend(record.as_ref().map(explain::past::found_worse));
+    Ok(match args.which.find(&agent.node, || past::records(context))? {
+        RolloutMatch::Tracked(rollout) => explain_tracked(rollout, &agent, context),
+        RolloutMatch::Past(record) => explain_past(&record, context),
+    })
+}
+
+fn explain_past(record: &RolloutRecord, context: &Context) -> CommandOutput {
+    let explanation = explain::past::explain(record, &context.names());
+    let text = format!("{explanation}\n");
+    let report = PastExplainReport { record, explanation };
+    CommandOutput::new(text, &report).with_success(record.ending != Some(Ending::Stopped))
+}
+
+fn explain_tracked(rollout: &RolloutStatus, agent: &AgentStatus, context: &Context) -> CommandOutput {
+    let status = &agent.node;
+    let wording = context.wording(status);
+    let is_stopped = rollout.ending == Some(Ending::Stopped);
+    let mut explanation = explain_with(status, rollout, &wording);
+    if is_stopped
+        && lacks_comparison(rollout)
+        && let Some(record) = past::record_of(context, rollout.rollout)
+    {
+        explanation += &explain::past::found_worse(&record);
     }
-    let of_rollout = transfers.iter().filter(|transfer| transfer.rollout == rollout.rollout);
-    let missing: Vec<String> = of_rollout.flat_map(missing_lines).collect();
+
+    let transfers = agent.transfers.iter().filter(|transfer| transfer.rollout == rollout.rollout);
+    let missing: Vec<String> = transfers.flat_map(missing_lines).collect();
     if !missing.is_empty() {
         explanation.push_str(&format!(
             "\nThis node cannot fetch it: {}.\nIf no machine has them any more, `swell release publish` it again.",
@@ -73,16 +89,15 @@ pub(super) fn run(args: &ExplainArgs, context: &Context) -> Result<CommandOutput
         ));
     }
     let text = format!("{explanation}\n");
-    let explained = ExplainReport {
+    let reason = Gates { status, rollout, wording: &wording }.reason();
+    let report = ExplainReport {
         rollout: rollout.rollout,
         hold: rollout.hold,
         explanation,
         local_error: rollout.local_error.clone(),
         requires: rollout.requires.clone(),
-        ends_at: Gates { status: &status, rollout, wording: &wording }
-            .reason()
-            .and_then(|reason| reason.ends_at),
+        ends_at: reason.and_then(|reason| reason.ends_at),
         gates: rollout.gates.clone(),
     };
-    Ok(CommandOutput::new(text, &explained).with_success(rollout.ending != Some(Ending::Stopped)))
+    CommandOutput::new(text, &report).with_success(!is_stopped)
 }

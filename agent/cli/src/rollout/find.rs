@@ -9,7 +9,7 @@ use groundswell_release::audiences::{describe, meant_by_component};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::truncated_list;
 
-/// Candidates named in an error.
+/// How many candidates an error names.
 const CANDIDATES_SHOWN: usize = 6;
 
 /// Selects a rollout.
@@ -28,7 +28,30 @@ pub(crate) enum RolloutMatch<'a> {
     Past(Box<RolloutRecord>),
 }
 
-/// Sort key across components, newest last. A live rollout without a start time counts as newest.
+impl RolloutMatch<'_> {
+    fn past(record: &RolloutRecord) -> Self {
+        Self::Past(Box::new(record.clone()))
+    }
+
+    /// Returns `3f2a91c0 (web 1.2.0)`, with the audience if that is not everybody.
+    fn label(&self) -> String {
+        match self {
+            Self::Tracked(RolloutStatus { rollout, component, version, select, .. })
+                if !select.is_everybody() =>
+            {
+                format!("{} ({component} {version}, for {})", rollout.0.short(), describe(select))
+            }
+            Self::Tracked(RolloutStatus { rollout, component, version, .. }) => {
+                format!("{} ({component} {version})", rollout.0.short())
+            }
+            Self::Past(record) => {
+                format!("{} ({} {})", record.rollout.0.short(), record.component, record.version)
+            }
+        }
+    }
+}
+
+/// Returns a sort key across components, newest last. A live rollout without a start time counts as newest.
 pub(super) fn recency_key(began_unix_ms: Option<u64>, is_live: bool, sequence: u64) -> (u64, u64) {
     (began_unix_ms.unwrap_or(if is_live { u64::MAX } else { 0 }), sequence)
 }
@@ -45,19 +68,18 @@ impl RolloutSelector {
         if same.iter().all(|record| record.component == same[0].component) {
             return Ok(());
         }
-        let found: Vec<_> =
-            same.into_iter().map(|record| RolloutMatch::Past(Box::new(record.clone()))).collect();
+        let found: Vec<_> = same.into_iter().map(RolloutMatch::past).collect();
         Err(ambiguous(&format!("{id:?} matches several rollouts"), &found))
     }
 
-    /// Also searches `history`, which must return the newest record first.
+    /// Finds a rollout to show. It also searches `history`, which must return the newest record first.
     pub(crate) fn find<'a>(
         &self,
         status: &'a Status,
         history: impl FnOnce() -> Result<Vec<RolloutRecord>, CliError>,
     ) -> Result<RolloutMatch<'a>, CliError> {
         match &self.id {
-            None => newest(&status.rollouts, history()?),
+            None => newest(&status.rollouts, &history()?),
             Some(id) => find_by_name(&status.rollouts, id.trim(), history),
         }
     }
@@ -69,26 +91,20 @@ impl RolloutSelector {
         status: &'a Status,
         history: impl FnOnce() -> Result<Vec<RolloutRecord>, CliError>,
     ) -> Result<&'a RolloutStatus, CliError> {
-        let Some(id) = &self.id else {
-            let candidates = live_or_all(&status.rollouts);
-            let first = candidates.first().ok_or_else(no_rollouts_error)?;
-            if candidates.iter().all(|rollout| rollout.component == first.component) {
-                return only_audience(&candidates);
-            }
-            let choices: Vec<RolloutMatch<'_>> = candidates.into_iter().map(RolloutMatch::Tracked).collect();
-            return Err(ambiguous("several components have rollouts", &choices));
-        };
-        let of_component: Vec<_> =
-            status.rollouts.iter().filter(|one| one.component.as_str() == id.trim()).collect();
+        let Some(id) = self.id.as_deref().map(str::trim) else { return only_component(&status.rollouts) };
+        let of_component = rollouts_of(&status.rollouts, id);
         if !of_component.is_empty() {
             return only_audience(&of_component);
         }
+
         // Commands change only live rollouts, so an ended one of the same version is not ambiguous.
-        let mut live = status.rollouts.iter().filter(|one| one.version == id.trim() && one.ending.is_none());
-        if let (Some(only), None) = (live.next(), live.next()) {
+        let live = status.rollouts.iter().filter(|rollout| rollout.ending.is_none());
+        let of_version: Vec<_> = live.filter(|rollout| rollout.version == id).collect();
+        if let [only] = of_version[..] {
             return Ok(only);
         }
-        match find_by_name(&status.rollouts, id.trim(), history)? {
+
+        match find_by_name(&status.rollouts, id, history)? {
             RolloutMatch::Tracked(rollout) => Ok(rollout),
             RolloutMatch::Past(record) => Err(ended_error(&record.component, &record.version)),
         }
@@ -113,71 +129,70 @@ fn no_rollouts_error() -> CliError {
     )
 }
 
-fn live_or_all(all: &[RolloutStatus]) -> Vec<&RolloutStatus> {
-    let live: Vec<&RolloutStatus> = all.iter().filter(|rollout| rollout.ending.is_none()).collect();
-    if live.is_empty() { all.iter().collect() } else { live }
+/// Returns the live rollouts, or all if none is live.
+fn live_or_all(tracked: &[RolloutStatus]) -> Vec<&RolloutStatus> {
+    let live: Vec<&RolloutStatus> = tracked.iter().filter(|rollout| rollout.ending.is_none()).collect();
+    if live.is_empty() { tracked.iter().collect() } else { live }
 }
 
-fn newest(all: &[RolloutStatus], records: Vec<RolloutRecord>) -> Result<RolloutMatch<'_>, CliError> {
+fn newest<'a>(tracked: &'a [RolloutStatus], records: &[RolloutRecord]) -> Result<RolloutMatch<'a>, CliError> {
     let newness = |rollout: &&RolloutStatus| {
         let record = records.iter().find(|record| record.rollout == rollout.rollout);
         let began = record.and_then(|record| record.began_unix_ms);
         recency_key(began, rollout.ending.is_none(), rollout.order.sequence)
     };
-    match live_or_all(all).into_iter().max_by_key(newness) {
+    match live_or_all(tracked).into_iter().max_by_key(newness) {
         Some(rollout) => Ok(RolloutMatch::Tracked(rollout)),
-        None => records
-            .into_iter()
-            .next()
-            .map(|record| RolloutMatch::Past(Box::new(record)))
-            .ok_or_else(no_rollouts_error),
+        None => records.first().map(RolloutMatch::past).ok_or_else(no_rollouts_error),
     }
 }
 
-/// An exact name wins over an id prefix, and a tracked rollout over a history record.
+/// Tries `id` as a component, as a version and as an id's prefix. An exact name wins over a prefix, and a tracked
+/// rollout over a history record.
 fn find_by_name<'a>(
-    all: &'a [RolloutStatus],
+    tracked: &'a [RolloutStatus],
     id: &str,
     history: impl FnOnce() -> Result<Vec<RolloutRecord>, CliError>,
 ) -> Result<RolloutMatch<'a>, CliError> {
-    let matching = |is_meant: &dyn Fn(&RolloutStatus) -> bool| -> Vec<&'a RolloutStatus> {
-        all.iter().filter(|rollout| is_meant(rollout)).collect()
-    };
-    let of_component = matching(&|rollout| rollout.component.as_str() == id);
+    let of_component = rollouts_of(tracked, id);
     if !of_component.is_empty() {
         return Ok(RolloutMatch::Tracked(highest(&meant_by_component(&of_component))));
     }
-    let mut found: Vec<RolloutMatch<'_>> =
-        matching(&|rollout| rollout.version == id).into_iter().map(RolloutMatch::Tracked).collect();
-    if found.is_empty() {
-        let mut records = history()?;
-        records.retain(|record| all.iter().all(|kept| kept.rollout != record.rollout));
-        let past = |record: &RolloutRecord| RolloutMatch::Past(Box::new(record.clone()));
-        if let Some(newest) = records.iter().find(|record| record.component.as_str() == id) {
-            return Ok(past(newest));
-        }
-        found.extend(records.iter().filter(|record| record.version == id).map(past));
-        if found.is_empty() {
-            found.extend(
-                matching(&|rollout| has_prefix(rollout.rollout, id)).into_iter().map(RolloutMatch::Tracked),
-            );
-            found.extend(records.iter().filter(|record| has_prefix(record.rollout, id)).map(past));
-        }
+    let of_version = tracked.iter().filter(|rollout| rollout.version == id);
+    if let Some(found) = at_most_one(id, of_version.map(RolloutMatch::Tracked))? {
+        return Ok(found);
     }
-    match found.len() {
-        0 => {
-            let all: Vec<RolloutMatch<'_>> = all.iter().map(RolloutMatch::Tracked).collect();
-            let there = if all.is_empty() { "none".to_owned() } else { list(&all) };
-            Err(CliError::new(
-                Code::NotFound,
-                format!("cannot find the rollout {id:?}"),
-                format!("no component, version or rollout here has that name; there are {there}"),
-                "see them all with `swell rollout list --all`",
-            ))
-        }
-        1 => Ok(found.remove(0)),
-        _ => Err(ambiguous(&format!("{id:?} matches several rollouts"), &found)),
+
+    let mut records = history()?;
+    records.retain(|record| tracked.iter().all(|rollout| rollout.rollout != record.rollout));
+    if let Some(newest) = records.iter().find(|record| record.component.as_str() == id) {
+        return Ok(RolloutMatch::past(newest));
     }
+    let of_version = records.iter().filter(|record| record.version == id);
+    if let Some(found) = at_most_one(id, of_version.map(RolloutMatch::past))? {
+        return Ok(found);
+    }
+
+    let tracked_ids = tracked.iter().filter(|rollout| has_prefix(rollout.rollout, id));
+    let past_ids = records.iter().filter(|record| has_prefix(record.rollout, id));
+    let by_prefix = tracked_ids.map(RolloutMatch::Tracked).chain(past_ids.map(RolloutMatch::past));
+    at_most_one(id, by_prefix)?.ok_or_else(|| not_found(id, tracked))
+}
+
+/// Returns the match if there is one, and fails if there are several.
+fn at_most_one<'a>(
+    id: &str,
+    matches: impl Iterator<Item = RolloutMatch<'a>>,
+) -> Result<Option<RolloutMatch<'a>>, CliError> {
+    let mut matches: Vec<_> = matches.collect();
+    if matches.len() > 1 {
+        return Err(ambiguous(&format!("{id:?} matches several rollouts"), &matches));
+    }
+    Ok(matches.pop())
+}
+
+fn rollouts_of<'a>(tracked: &'a [RolloutStatus], component: &str) -> Vec<&'a RolloutStatus> {
+    tracked.iter().filter(|rollout| rollout.component.as_str() == component).collect()
 }
 
 fn has_prefix(id: RolloutId, prefix: &str) -> bool {
@@ -188,21 +203,38 @@ fn highest<'a>(rollouts: &[&'a RolloutStatus]) -> &'a RolloutStatus {
     rollouts.iter().max_by_key(|rollout| rollout.order).expect("BUG: there is at least one")
 }
 
-/// The one that the component's name stands for. A guess among audiences could abort the wrong one.
-fn only_audience<'a>(of_component: &[&'a RolloutStatus]) -> Result<&'a RolloutStatus, CliError> {
-    match meant_by_component(of_component)[..] {
-        [only] => Ok(only),
-        ref all => Err(CliError::new(
-            Code::Usage,
-            "cannot tell which rollout is meant",
-            format!(
-                "{} has rollouts for several audiences: {}",
-                all[0].component,
-                list(&all.iter().copied().map(RolloutMatch::Tracked).collect::<Vec<_>>())
-            ),
-            "name one by its id, or by its version",
-        )),
+/// Returns the rollout that a command without an `ID` means, provided that all candidates are of one component.
+fn only_component(tracked: &[RolloutStatus]) -> Result<&RolloutStatus, CliError> {
+    let candidates = live_or_all(tracked);
+    let first = candidates.first().ok_or_else(no_rollouts_error)?;
+    if candidates.iter().all(|rollout| rollout.component == first.component) {
+        return only_audience(&candidates);
     }
+    let choices: Vec<_> = candidates.into_iter().map(RolloutMatch::Tracked).collect();
+    Err(ambiguous("several components have rollouts", &choices))
+}
+
+/// Returns the rollout that the component's name stands for. A guess among audiences could abort the wrong one.
+fn only_audience<'a>(of_component: &[&'a RolloutStatus]) -> Result<&'a RolloutStatus, CliError> {
+    let candidates = meant_by_component(of_component);
+    if let [only] = candidates[..] {
+        return Ok(only);
+    }
+    let choices: Vec<_> = candidates.iter().copied().map(RolloutMatch::Tracked).collect();
+    let why = format!("{} has rollouts for several audiences: {}", candidates[0].component, list(&choices));
+    let todo = "name one by its id, or by its version";
+    Err(CliError::new(Code::Usage, "cannot tell which rollout is meant", why, todo))
+}
+
+fn not_found(id: &str, tracked: &[RolloutStatus]) -> CliError {
+    let choices: Vec<_> = tracked.iter().map(RolloutMatch::Tracked).collect();
+    let known = if choices.is_empty() { "none".to_owned() } else { list(&choices) };
+    CliError::new(
+        Code::NotFound,
+        format!("cannot find the rollout {id:?}"),
+        format!("no component, version or rollout here has that name; there are {known}"),
+        "see them all with `swell rollout list --all`",
+    )
 }
 
 fn ambiguous(why: &str, candidates: &[RolloutMatch<'_>]) -> CliError {
@@ -215,19 +247,8 @@ fn ambiguous(why: &str, candidates: &[RolloutMatch<'_>]) -> CliError {
 }
 
 fn list(rollouts: &[RolloutMatch<'_>]) -> String {
-    let name = |rollout: &RolloutMatch<'_>| {
-        let (id, component, version) = match rollout {
-            RolloutMatch::Tracked(kept) => (kept.rollout, &kept.component, &kept.version),
-            RolloutMatch::Past(record) => (record.rollout, &record.component, &record.version),
-        };
-        match rollout {
-            RolloutMatch::Tracked(kept) if !kept.select.is_everybody() => {
-                format!("{} ({component} {version}, for {})", id.0.short(), describe(&kept.select))
-            }
-            _ => format!("{} ({component} {version})", id.0.short()),
-        }
-    };
-    truncated_list(&rollouts.iter().map(name).collect::<Vec<_>>(), CANDIDATES_SHOWN)
+    let labels: Vec<String> = rollouts.iter().map(RolloutMatch::label).collect();
+    truncated_list(&labels, CANDIDATES_SHOWN)
 }
 
 #[cfg(test)]

@@ -11,33 +11,23 @@ use groundswell_protocol::trust::plan::Rung;
 use groundswell_terminal::screen::{Screen, table};
 use groundswell_units::formatting::{count, thousandths};
 
-/// Lines with a label, as at the top of `show`.
+/// Returns a labelled line for each gate that applies, as at the top of `show`.
 pub(super) fn lines(status: &Status, rollout: &RolloutStatus, wording: &Wording, screen: Screen) -> String {
     let gates = Gates { status, rollout, wording };
-    let is_live = rollout.ending.is_none();
-    let budget = &rollout.gates.unavailable;
-    let limits = [(budget.zone, "of a zone"), (budget.fleet, "of the fleet")];
-    let limits: Vec<String> =
-        limits.iter().filter_map(|(size, of)| Some(format!("{} {of}", describe_size((*size)?)))).collect();
-    let mut lines = vec![
-        ("lane", gates.lane()),
-        ("bundle", gates.parts()),
-        (
-            "budget",
-            (!limits.is_empty()).then(|| format!("unavailable at once: at most {}", limits.join(", "))),
-        ),
-    ];
-    if is_live {
-        lines.extend([
-            ("start", rollout.gates.start.map(|start| wording.time(start))),
-            ("window", gates.schedule()),
-            ("expires", (rollout.gates.expires > 0).then(|| wording.time(rollout.gates.expires))),
-            ("clocks", wrong_clocks(status, wording).map(|text| screen.warn(&text))),
-        ]);
+    let mut lines =
+        vec![("lane", gates.lane()), ("bundle", gates.parts()), ("budget", describe_budget(rollout))];
+    if rollout.ending.is_none() {
+        lines.push(("start", rollout.gates.start.map(|start| wording.time(start))));
+        lines.push(("window", gates.schedule()));
+        if rollout.gates.expires > 0 {
+            lines.push(("expires", Some(wording.time(rollout.gates.expires))));
+        }
+        lines.push(("clocks", wrong_clocks(status, wording).map(|text| screen.warn(&text))));
     }
-    lines.extend(
-        gates.pins().iter().map(|line| ("pin", Some(screen.warn(line.trim_start_matches("Pinned: "))))),
-    );
+    for pin in gates.pins() {
+        lines.push(("pin", Some(screen.warn(pin.trim_start_matches("Pinned: ")))));
+    }
+
     let mut text = String::new();
     for (label, line) in lines {
         if let Some(line) = line {
@@ -47,6 +37,21 @@ pub(super) fn lines(status: &Status, rollout: &RolloutStatus, wording: &Wording,
     text
 }
 
+fn describe_budget(rollout: &RolloutStatus) -> Option<String> {
+    let budget = &rollout.gates.unavailable;
+    let mut limits = Vec::new();
+    if let Some(size) = budget.zone {
+        limits.push(format!("{} of a zone", describe_size(size)));
+    }
+    if let Some(size) = budget.fleet {
+        limits.push(format!("{} of the fleet", describe_size(size)));
+    }
+    if limits.is_empty() {
+        return None;
+    }
+    Some(format!("unavailable at once: at most {}", limits.join(", ")))
+}
+
 fn describe_size(size: Rung) -> String {
     match size {
         Rung::Nodes(nodes) => count(nodes, "machine"),
@@ -54,28 +59,33 @@ fn describe_size(size: Rung) -> String {
     }
 }
 
-/// Empty without rings.
+/// Returns the table of rings, or nothing for a rollout without rings.
 pub(super) fn table_of(rollout: &RolloutStatus, wording: &Wording, screen: Screen) -> String {
     if rollout.gates.rings.is_empty() {
         return String::new();
     }
-    let row = |ring: &RingStatus| {
-        let approval = match (ring.plan.approve, ring.approved) {
-            (false, _) => "-",
-            (true, true) => "given",
-            (true, false) => "not given",
-        };
-        let after: Vec<String> =
-            rings::soak(ring, wording).into_iter().chain(rings::check(ring, wording)).collect();
-        [
-            ring.plan.name.clone(),
-            if ring.first < ring.end { format!("{}-{}", ring.first, ring.end - 1) } else { "-".to_owned() },
-            describe_ring(ring).to_owned(),
-            approval.to_owned(),
-            rings::votes(rollout, ring),
-            after.join("; "),
-        ]
-    };
-    let rows: Vec<[String; 6]> = rollout.gates.rings.iter().map(row).collect();
+    let rows: Vec<_> = rollout.gates.rings.iter().map(|ring| ring_row(ring, rollout, wording)).collect();
     format!("\n{}", table(screen, ["RING", "RANKS", "STATE", "APPROVAL", "VOTES", "THEN"], &rows))
+}
+
+fn ring_row(ring: &RingStatus, rollout: &RolloutStatus, wording: &Wording) -> [String; 6] {
+    let ranks =
+        if ring.first < ring.end { format!("{}-{}", ring.first, ring.end - 1) } else { "-".to_owned() };
+    let approval = if !ring.plan.approve {
+        "-"
+    } else if ring.approved {
+        "given"
+    } else {
+        "not given"
+    };
+    let after: Vec<String> =
+        rings::soak(ring, wording).into_iter().chain(rings::check(ring, wording)).collect();
+    [
+        ring.plan.name.clone(),
+        ranks,
+        describe_ring(ring).to_owned(),
+        approval.to_owned(),
+        rings::votes(rollout, ring),
+        after.join("; "),
+    ]
 }

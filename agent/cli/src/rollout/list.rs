@@ -26,7 +26,7 @@ use super::past;
 use crate::context::Context;
 use crate::status::rollouts::{by_hold, marks_suffix, outlook, ring_suffix};
 
-/// Rows shown without `--all`. Live rollouts are always shown.
+/// How many rows are shown without `--all`. Live rollouts are always shown.
 const SHOWN: usize = 20;
 
 /// Lists rollouts, the newest first
@@ -78,32 +78,60 @@ fn rows(status: &Status, history: &[RolloutRecord]) -> Vec<RolloutRow> {
     let records: BTreeMap<RolloutId, &RolloutRecord> =
         history.iter().map(|record| (record.rollout, record)).collect();
     let tracked: BTreeSet<RolloutId> = status.rollouts.iter().map(|rollout| rollout.rollout).collect();
-    let began = |rollout: &RolloutId| records.get(rollout).and_then(|record| record.began_unix_ms);
     let wording = Wording::of(status);
-    let of_fleet = status.rollouts.iter().map(|rollout| RolloutRow {
+
+    let mut rows = Vec::new();
+    for rollout in &status.rollouts {
+        let began = records.get(&rollout.rollout).and_then(|record| record.began_unix_ms);
+        rows.push(tracked_row(rollout, began, status, &wording));
+    }
+    for record in history {
+        if !tracked.contains(&record.rollout) {
+            rows.push(record_row(record));
+        }
+    }
+    for ended in &status.ended {
+        if !tracked.contains(&ended.rollout) && !records.contains_key(&ended.rollout) {
+            rows.push(ending_row(ended));
+        }
+    }
+    rows.sort_by_key(|row| std::cmp::Reverse(recency_key(row.began, row.is_live, row.sequence)));
+    rows
+}
+
+fn tracked_row(
+    rollout: &RolloutStatus,
+    began: Option<u64>,
+    status: &Status,
+    wording: &Wording,
+) -> RolloutRow {
+    RolloutRow {
         rollout: rollout.rollout,
         release: format!("{} {}{}", rollout.component, rollout.version, marks_suffix(rollout)),
         state: describe_rollout_state(rollout),
         open: format!("{}/{}", machines_reached(rollout), rollout.members) + &ring_suffix(rollout),
-        why: why(status, rollout, &wording),
-        began: began(&rollout.rollout),
+        why: why(status, rollout, wording),
+        began,
         sequence: rollout.order.sequence,
         is_live: rollout.ending.is_none(),
-    });
-    let recorded =
-        history.iter().filter(|record| !tracked.contains(&record.rollout)).map(|record| RolloutRow {
-            rollout: record.rollout,
-            release: format!("{} {}{}", record.component, record.version, audiences::suffix(&record.select)),
-            state: record.ending.map_or("not known", describe_ending),
-            open: format!("{}/{}", record.open, record.members),
-            why: record.stopped_why.clone().unwrap_or_default(),
-            began: record.began_unix_ms,
-            sequence: record.order.sequence,
-            is_live: false,
-        });
-    let unrecorded =
-        |ended: &&EndedStatus| !tracked.contains(&ended.rollout) && !records.contains_key(&ended.rollout);
-    let left = status.ended.iter().filter(unrecorded).map(|ended| RolloutRow {
+    }
+}
+
+fn record_row(record: &RolloutRecord) -> RolloutRow {
+    RolloutRow {
+        rollout: record.rollout,
+        release: format!("{} {}{}", record.component, record.version, audiences::suffix(&record.select)),
+        state: record.ending.map_or("not known", describe_ending),
+        open: format!("{}/{}", record.open, record.members),
+        why: record.stopped_why.clone().unwrap_or_default(),
+        began: record.began_unix_ms,
+        sequence: record.order.sequence,
+        is_live: false,
+    }
+}
+
+fn ending_row(ended: &EndedStatus) -> RolloutRow {
+    RolloutRow {
         rollout: ended.rollout,
         release: format!("{} sequence {}", ended.component, ended.order.sequence),
         state: describe_ending(ended.ending),
@@ -112,12 +140,10 @@ fn rows(status: &Status, history: &[RolloutRecord]) -> Vec<RolloutRow> {
         began: None,
         sequence: ended.order.sequence,
         is_live: false,
-    });
-    let mut rows: Vec<RolloutRow> = of_fleet.chain(recorded).chain(left).collect();
-    rows.sort_by_key(|row| std::cmp::Reverse(recency_key(row.began, row.is_live, row.sequence)));
-    rows
+    }
 }
 
+/// Returns the column WHY: what the rollout waits for or why it stopped, and how many pins block it.
 fn why(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
     let why = match rollout.ending {
         None => {
@@ -128,34 +154,44 @@ fn why(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
         Some(_) => rollout.stopped_why.clone().unwrap_or_default(),
     };
     let number = pins_of(status, rollout).len() as u64;
-    let pins = count(number, "pin");
-    match (number == 0 || rollout.hold == Hold::Pinned, why.is_empty()) {
-        (true, _) => why,
-        (false, true) => format!("kept from machines by {pins}"),
-        (false, false) => format!("{why}; {pins}"),
+    if number == 0 || rollout.hold == Hold::Pinned {
+        return why;
     }
+    let pins = count(number, "pin");
+    if why.is_empty() { format!("kept from machines by {pins}") } else { format!("{why}; {pins}") }
 }
 
-/// With more live rollouts than fit a screen, the last lines say which of them matter.
+/// Returns last lines that say which rollouts matter, if more are live than fit a screen.
 fn summary(status: &Status) -> String {
     let live = || status.rollouts.iter().filter(|rollout| rollout.ending.is_none());
     if live().count() <= SHOWN {
         return String::new();
     }
     let mut text = format!("{} under way: {}\n", live().count(), by_hold(live()));
-    let names: Vec<String> =
-        live().filter(|one| needs_operator(one)).map(|one| one.component.to_string()).collect();
+    let names: Vec<String> = live()
+        .filter(|rollout| needs_operator(rollout))
+        .map(|rollout| rollout.component.to_string())
+        .collect();
     if !names.is_empty() {
         let _ = writeln!(text, "for an operator: {}", truncated_list(&names, SHOWN));
     }
     text
 }
 
-/// All that have not ended, since they may need an operator, and the newest others up to `most` rows.
+/// Returns all rows that have not ended, since they may need an operator, and the newest others up to `most` rows.
 fn shown(rows: &[RolloutRow], most: usize) -> Vec<&RolloutRow> {
     let live = rows.iter().filter(|row| row.is_live).count();
-    let mut spare_rows = live..most;
-    rows.iter().filter(|row| row.is_live || spare_rows.next().is_some()).collect()
+    let mut spare_rows = most.saturating_sub(live);
+    let mut shown = Vec::new();
+    for row in rows {
+        if row.is_live {
+            shown.push(row);
+        } else if spare_rows > 0 {
+            spare_rows -= 1;
+            shown.push(row);
+        }
+    }
+    shown
 }
 
 fn render(rows: &[RolloutRow], most: usize, screen: Screen, now: u64) -> String {

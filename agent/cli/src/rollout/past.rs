@@ -14,29 +14,22 @@ use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::Screen;
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::when;
-use serde::Serialize;
 
 use super::votes;
 use crate::context::Context;
 
-/// The agent's history, newest first.
+/// Fetches the agent's history, newest first.
 pub(super) fn records(context: &Context) -> Result<Vec<RolloutRecord>, CliError> {
     context.daemon()?.request(async |client| client.rollouts().await)
 }
 
-/// Uses the same JSON keys as a tracked rollout.
-#[derive(Serialize)]
-pub(super) struct PastExplainReport<'a> {
-    #[serde(flatten)]
-    pub(super) record: &'a RolloutRecord,
-    pub(super) explanation: String,
-}
-
+/// Returns the text of `swell rollout show` for a rollout of which only the record is left.
 pub(super) fn show(record: &RolloutRecord, names: &Admitted, screen: Screen) -> String {
     let RolloutRecord { component, version, order, open, members, .. } = record;
     let release = screen.strong(&format!("{component} {version}{}", audiences::suffix(&record.select)));
     let state = record.ending.map_or("not known", describe_ending);
     let mut text = format!("{release}  sequence {}  {state}  {open}/{members} open\n", order.sequence);
+
     let _ = writeln!(text, "rollout  {}", record.rollout);
     if !record.signed_by.is_empty() {
         let _ = writeln!(text, "signed   {}", describe_signers(&record.signed_by));
@@ -45,6 +38,7 @@ pub(super) fn show(record: &RolloutRecord, names: &Admitted, screen: Screen) -> 
         let _ = writeln!(text, "note     {}", record.note);
     }
     let _ = writeln!(text, "time     {}", times(record));
+
     if !record.lane.is_normal() {
         let _ = writeln!(text, "lane     {}", record.lane.as_str());
     }
@@ -57,6 +51,7 @@ pub(super) fn show(record: &RolloutRecord, names: &Admitted, screen: Screen) -> 
     }
     text.push_str(&approvals(record));
     text.extend(record.pins.iter().map(|pin| format!("pin      {pin}\n")));
+
     if let Some(why) = &record.stopped_why {
         let _ = writeln!(text, "why      {why}{}", stoppers(record, names));
     }
@@ -66,6 +61,7 @@ pub(super) fn show(record: &RolloutRecord, names: &Admitted, screen: Screen) -> 
             record.counts.iter().map(|(vote, count)| format!("{count} {vote}")).collect();
         let _ = writeln!(text, "votes    {}", counts.join(", ").replace('_', " "));
     }
+
     if !record.votes.is_empty() {
         text.push('\n');
         text.push_str(&votes::table_of(&record.votes, *open, names, screen));
@@ -73,7 +69,7 @@ pub(super) fn show(record: &RolloutRecord, names: &Admitted, screen: Screen) -> 
     text
 }
 
-/// A line for each approval.
+/// Returns a line for each approval.
 pub(super) fn approvals(record: &RolloutRecord) -> String {
     let line = |approval: &RingApproval| {
         let keys: Vec<String> = approval.keys.iter().map(PublicKey::short).collect();
@@ -84,7 +80,7 @@ pub(super) fn approvals(record: &RolloutRecord) -> String {
     record.approvals.iter().map(line).collect()
 }
 
-/// `None` also for an agent before 0.2.0, which has no records.
+/// Fetches one record. Returns `None` also for an agent before 0.2.0, which has no records.
 pub(super) fn record_of(context: &Context, rollout: RolloutId) -> Option<RolloutRecord> {
     records(context).ok()?.into_iter().find(|record| record.rollout == rollout)
 }

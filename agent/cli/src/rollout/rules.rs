@@ -8,22 +8,25 @@ pub(super) const NOT_COUNTED_HERE: &str =
     "Measurements go to the jurors alone: `swell rollout explain` names an agent to ask.";
 
 pub(super) fn table_of(summary: &Summary, screen: Screen) -> String {
-    let row = |one: &RuleSummary| {
-        let unit = one.rule.metric.unit();
+    let row = |measured: &RuleSummary| {
+        let unit = measured.rule.metric.unit();
         [
-            literal(&one.rule.to_string()),
-            one.rule.then.to_string(),
-            group(&one.canaries, unit),
-            group(&one.controls, unit),
-            if summary.is_counted_here { state(one) } else { "-".to_owned() },
+            literal(&measured.rule.to_string()),
+            measured.rule.then.to_string(),
+            group(&measured.canaries, unit),
+            group(&measured.controls, unit),
+            if summary.is_counted_here { state(measured) } else { "-".to_owned() },
         ]
     };
     let rows: Vec<_> = summary.rules.iter().map(row).collect();
-    let mut text = match rows.is_empty() {
-        true => String::new(),
-        false => table(screen, ["RULE", "THEN", "CANARIES", "CONTROLS", "STATE"], &rows),
-    };
-    text.extend(summary.budget.map(|budget| format!("{budget}\n")));
+
+    let mut text = String::new();
+    if !rows.is_empty() {
+        text += &table(screen, ["RULE", "THEN", "CANARIES", "CONTROLS", "STATE"], &rows);
+    }
+    if let Some(budget) = summary.budget {
+        text += &format!("{budget}\n");
+    }
     if !summary.is_counted_here {
         text.push_str(&format!("{}\n", screen.faint(NOT_COUNTED_HERE)));
     }

@@ -4,9 +4,8 @@ use std::fmt::Write;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use crate::context::Context;
-use crate::new_file::NewFile;
 use clap::Args;
+use groundswell_api::rollouts::RolloutRecord;
 use groundswell_explain::describe::gates::describe_wait;
 use groundswell_explain::describe::{describe_signers, describe_stage, describe_stop_reason};
 use groundswell_explain::past::stoppers;
@@ -21,6 +20,8 @@ use groundswell_units::formatting::{bytes, seconds};
 
 use super::find::{RolloutMatch, RolloutSelector};
 use super::{gates, past, picture, rules, votes};
+use crate::context::Context;
+use crate::new_file::NewFile;
 use crate::status::rollout_line;
 use crate::status::rollouts::outlook;
 
@@ -56,42 +57,49 @@ pub(super) fn run(args: &ShowArgs, context: &Context) -> Result<CommandOutput, C
         return Err(Problem::usage(NOT_DRAWN, why, "name a file for the picture").into());
     }
     let status = context.daemon()?.status()?.node;
-    let stopped = Some(Ending::Stopped);
-    Ok(match args.which.find(&status, || past::records(context))? {
-        RolloutMatch::Tracked(rollout) => {
-            let mut text = render(&status, rollout, &context.wording(&status), screen);
-            if rollout.ending == stopped
-                && let Some(record) = past::record_of(context, rollout.rollout)
-            {
-                let why = record.stopped_why.as_deref().unwrap_or_default();
-                let _ = writeln!(text, "\nstopped: {why}{}", stoppers(&record, &context.names()));
-                if lacks_comparison(rollout) {
-                    text.extend(record.found_worse.iter().map(|what| format!("measured: {what}\n")));
-                }
-            }
-            if rollout.gates.rings.iter().any(|ring| ring.approved)
-                && let Some(record) = past::record_of(context, rollout.rollout)
-            {
-                let _ = write!(text, "\n{}", past::approvals(&record));
-            }
-            if prints_picture {
-                text = draw(rollout, &context.names())?;
-            } else if let Some(path) = &args.svg {
-                save(&draw(rollout, &context.names())?, path, args.force)?;
-                let _ = writeln!(text, "\n{}", screen.faint(&format!("drawn in {}", path.display())));
-            }
-            CommandOutput::new(text, rollout).with_success(rollout.ending != stopped)
+    let rollout = match args.which.find(&status, || past::records(context))? {
+        RolloutMatch::Tracked(rollout) => rollout,
+        RolloutMatch::Past(record) => return show_past(args, &record, context),
+    };
+
+    let mut text = render(&status, rollout, &context.wording(&status), screen);
+    text += &recorded_details(rollout, context);
+    if prints_picture {
+        text = draw(rollout, &context.names())?;
+    } else if let Some(path) = &args.svg {
+        save(&draw(rollout, &context.names())?, path, args.force)?;
+        let _ = writeln!(text, "\n{}", screen.faint(&format!("drawn in {}", path.display())));
+    }
+    Ok(CommandOutput::new(text, rollout).with_success(rollout.ending != Some(Ending::Stopped)))
+}
+
+fn show_past(args: &ShowArgs, record: &RolloutRecord, context: &Context) -> Result<CommandOutput, CliError> {
+    if args.svg.is_some() {
+        let why = "the fleet no longer tracks it, and the agent's history keeps no measurements over time";
+        return Err(Problem::not_found(NOT_DRAWN, why, "see how it ended without --svg").into());
+    }
+    let text = past::show(record, &context.names(), context.screen);
+    Ok(CommandOutput::new(text, record).with_success(record.ending != Some(Ending::Stopped)))
+}
+
+/// Returns what the agent's history adds to the status: who stopped the rollout and why, and who approved its rings.
+fn recorded_details(rollout: &RolloutStatus, context: &Context) -> String {
+    let mut text = String::new();
+    if rollout.ending == Some(Ending::Stopped)
+        && let Some(record) = past::record_of(context, rollout.rollout)
+    {
+        let why = record.stopped_why.as_deref().unwrap_or_default();
+        let _ = writeln!(text, "\nstopped: {why}{}", stoppers(&record, &context.names()));
+        if lacks_comparison(rollout) {
+            text.extend(record.found_worse.iter().map(|what| format!("measured: {what}\n")));
         }
-        RolloutMatch::Past(_) if args.svg.is_some() => {
-            let why =
-                "the fleet no longer tracks it, and the agent's history keeps no measurements over time";
-            return Err(Problem::not_found(NOT_DRAWN, why, "see how it ended without --svg").into());
-        }
-        RolloutMatch::Past(record) => {
-            CommandOutput::new(past::show(&record, &context.names(), screen), &record)
-                .with_success(record.ending != stopped)
-        }
-    })
+    }
+    if rollout.gates.rings.iter().any(|ring| ring.approved)
+        && let Some(record) = past::record_of(context, rollout.rollout)
+    {
+        let _ = write!(text, "\n{}", past::approvals(&record));
+    }
+    text
 }
 
 fn draw(rollout: &RolloutStatus, names: &Admitted) -> Result<String, Problem> {
@@ -114,7 +122,22 @@ fn save(picture: &str, path: &Path, replaces: bool) -> Result<(), Problem> {
 
 fn render(status: &Status, rollout: &RolloutStatus, wording: &Wording, screen: Screen) -> String {
     let mut text = format!("{}{}\n", rollout_line(rollout, screen), outlook(status, rollout, wording));
-    let _ = writeln!(text, "rollout  {}", rollout.rollout);
+    text += &release_lines(rollout);
+    text += &gates::lines(status, rollout, wording, screen);
+    text += &local_lines(rollout, wording, screen);
+
+    text += &gates::table_of(rollout, wording, screen);
+    if let Some(summary) = &rollout.measured {
+        let _ = write!(text, "\n{}", rules::table_of(summary, screen));
+    }
+    let _ = write!(text, "\n{}", votes::table_of(&rollout.votes, rollout.open, &wording.names, screen));
+    let _ = write!(text, "\n{}", ballots(rollout, wording, screen));
+    text
+}
+
+/// Returns the lines about the release: its id, signers, note and plan.
+fn release_lines(rollout: &RolloutStatus) -> String {
+    let mut text = format!("rollout  {}\n", rollout.rollout);
     if !rollout.signed_by.is_empty() {
         let _ = writeln!(text, "signed   {}", describe_signers(&rollout.signed_by));
     }
@@ -130,7 +153,12 @@ fn render(status: &Status, rollout: &RolloutStatus, wording: &Wording, screen: S
         seconds(rollout.plan.trial_s),
         seconds(rollout.plan.bake_s)
     );
-    text.push_str(&gates::lines(status, rollout, wording, screen));
+    text
+}
+
+/// Returns the lines about the agent's own machine, as a member and as a juror.
+fn local_lines(rollout: &RolloutStatus, wording: &Wording, screen: Screen) -> String {
+    let mut text = String::new();
     let wait =
         rollout.gates.my_wait.as_ref().map(|wait| format!(", {}", describe_wait(wait))).unwrap_or_default();
     let rank = rollout.my_rank.map_or_else(|| "no rank".to_owned(), |rank| format!("rank {rank}"));
@@ -146,14 +174,6 @@ fn render(status: &Status, rollout: &RolloutStatus, wording: &Wording, screen: S
         rollout.term,
         rollout.allowed
     );
-    text.push_str(&gates::table_of(rollout, wording, screen));
-    if let Some(summary) = &rollout.measured {
-        let _ = write!(text, "\n{}", rules::table_of(summary, screen));
-    }
-    text.push('\n');
-    text.push_str(&votes::table_of(&rollout.votes, rollout.open, &wording.names, screen));
-    text.push('\n');
-    text.push_str(&ballots(rollout, wording, screen));
     text
 }
 

@@ -5,23 +5,16 @@ use groundswell_protocol::node::status::VoteStatus;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_terminal::screen::{Screen, table};
 
-/// Ranks below `open` are marked as open.
+/// Returns the table of votes, in which ranks below `open` are marked as open.
 pub(super) fn table_of(votes: &[VoteStatus], open: u32, names: &Admitted, screen: Screen) -> String {
-    let rows: Vec<[String; 5]> = votes
-        .iter()
-        .map(|vote| {
-            let open = if vote.rank < open { "open" } else { "" };
-            let state = vote.state.map_or("-", describe_vote);
-            let numbers = describe_health_numbers(&vote.numbers);
-            let why = [numbers, vote.note.clone()].into_iter().filter(|part| !part.is_empty());
-            [
-                vote.rank.to_string(),
-                names.describe(&vote.node),
-                open.to_owned(),
-                state.to_owned(),
-                why.collect::<Vec<_>>().join("; "),
-            ]
-        })
-        .collect();
+    let rows: Vec<_> = votes.iter().map(|vote| row(vote, open, names)).collect();
     table(screen, ["RANK", "NODE", "", "VOTE", "WHY"], &rows)
+}
+
+fn row(vote: &VoteStatus, open: u32, names: &Admitted) -> [String; 5] {
+    let mark = if vote.rank < open { "open" } else { "" };
+    let state = vote.state.map_or("-", describe_vote);
+    let mut why = vec![describe_health_numbers(&vote.numbers), vote.note.clone()];
+    why.retain(|part| !part.is_empty());
+    [vote.rank.to_string(), names.describe(&vote.node), mark.to_owned(), state.to_owned(), why.join("; ")]
 }

@@ -31,13 +31,9 @@ pub struct WaitArgs {
 pub(super) fn run(args: &WaitArgs, context: &Context) -> Result<ExitCode, CliError> {
     let daemon = context.daemon()?;
     let status = daemon.status()?.node;
+    let until = if args.to_the_end { Until::End } else { Until::Wait };
     let followed = match args.which.find(&status, || past::records(context))? {
-        RolloutMatch::Tracked(rollout) => follow(
-            daemon,
-            &[rollout.rollout],
-            if args.to_the_end { Until::End } else { Until::Wait },
-            context,
-        )?,
+        RolloutMatch::Tracked(rollout) => follow(daemon, &[rollout.rollout], until, context)?,
         RolloutMatch::Past(record) => Followed::of_record(&record),
     };
     followed.print(String::new(), &followed, context)

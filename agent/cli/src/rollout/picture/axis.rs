@@ -7,7 +7,7 @@ const TIME_STEPS_MAX: u64 = 8;
 const TIME_STEPS_S: [u64; 16] =
     [1, 2, 5, 10, 30, 60, 120, 300, 600, 1_800, 3_600, 7_200, 21_600, 43_200, 86_400, 604_800];
 
-/// Always includes zero, so that differences are seen in proportion.
+/// The vertical axis. It always includes zero, so that differences are seen in proportion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ValueAxis {
     low: i128,
@@ -16,34 +16,49 @@ pub(super) struct ValueAxis {
 }
 
 impl ValueAxis {
+    /// Returns an axis with a few round steps that covers all the values.
     pub(super) fn around(values: impl Iterator<Item = Value>, unit: Unit) -> Self {
-        let (low, high) =
-            values.map(i128::from).fold((0, 0), |(low, high), one| (one.min(low), one.max(high)));
-        let high = if high == low { 10_000 } else { high };
-        let steps: Vec<i128> = match unit {
-            Unit::Bytes => (0..48).map(|power| i128::from(ONE) << power).collect(),
-            _ => (0..20).flat_map(|power| [1, 2, 5].map(|digit| digit * 10_i128.pow(power))).collect(),
-        };
-        let step = steps.into_iter().find(|step| step * VALUE_STEPS_MAX >= high - low).unwrap_or(high - low);
+        let mut low = 0;
+        let mut high = 0;
+        for value in values.map(i128::from) {
+            low = value.min(low);
+            high = value.max(high);
+        }
+        if high == low {
+            high = 10_000;
+        }
+
+        let range = high - low;
+        let step =
+            round_steps(unit).into_iter().find(|step| step * VALUE_STEPS_MAX >= range).unwrap_or(range);
+        // Both ends are rounded outwards to a whole step.
         Self { low: low.div_euclid(step) * step, high: (high + step - 1).div_euclid(step) * step, step }
     }
 
     pub(super) fn marks(self) -> impl Iterator<Item = Value> {
-        let all = (0..=(self.high - self.low) / self.step).map(move |index| self.low + index * self.step);
-        all.filter_map(|mark| Value::try_from(mark).ok())
+        let marks = (0..=(self.high - self.low) / self.step).map(move |index| self.low + index * self.step);
+        marks.filter_map(|mark| Value::try_from(mark).ok())
     }
 
     pub(super) fn contains(self, value: Value) -> bool {
         (self.low..=self.high).contains(&i128::from(value))
     }
 
-    /// From 0 at the bottom to 1 at the top. What is beyond stays at the edge.
+    /// Returns the value's height, from 0 at the bottom to 1 at the top. What is beyond stays at the edge.
     pub(super) fn share(self, value: Value) -> f64 {
         ((i128::from(value) - self.low) as f64 / (self.high - self.low) as f64).clamp(0.0, 1.0)
     }
 }
 
-/// Round times within the range, in milliseconds, with their labels.
+/// Returns the steps that look round, smallest first: powers of two for bytes, and otherwise 1, 2, 5, 10 and so on.
+fn round_steps(unit: Unit) -> Vec<i128> {
+    match unit {
+        Unit::Bytes => (0..48).map(|power| i128::from(ONE) << power).collect(),
+        _ => (0..20).flat_map(|power| [1, 2, 5].map(|digit| digit * 10_i128.pow(power))).collect(),
+    }
+}
+
+/// Returns round times within the range, in milliseconds, with their labels.
 pub(super) fn time_marks(from_ms: u64, to_ms: u64) -> Vec<(u64, String)> {
     let least = to_ms.saturating_sub(from_ms).div_ceil(1_000 * TIME_STEPS_MAX);
     let step = TIME_STEPS_S.into_iter().find(|step| *step >= least).unwrap_or(least);

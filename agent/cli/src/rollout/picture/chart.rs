@@ -1,4 +1,6 @@
 //! One rule's chart: the medians over time on the left, each machine on the right, on one scale.
+//!
+//! Canaries are the machines with the release, and controls those without it. The trail is their medians over time.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +18,7 @@ use crate::picture::{MARGIN, WIDTH};
 const HEIGHT: u32 = 130;
 const LEFT: f64 = MARGIN as f64 + 64.0;
 const RIGHT: f64 = (WIDTH - MARGIN) as f64;
-/// Of each group's column of dots.
+/// The width of each group's column of dots.
 const COLUMN: f64 = 112.0;
 const TRAIL_RIGHT: f64 = RIGHT - 2.0 * COLUMN - 24.0;
 const WAVE_LABEL_WIDTH: f64 = 66.0;
@@ -25,32 +27,62 @@ const FAR: Value = 5;
 /// Dots whose values are within one such part of the scale stand side by side.
 const DOT_ROWS: Value = 22;
 
-fn medians(one: &RuleSummary) -> impl Iterator<Item = Value> {
-    let trail = one.trail.iter().flat_map(|point| [point.canaries, point.controls]);
-    trail.chain([one.canaries.value, one.controls.value]).flatten()
+fn medians(summary: &RuleSummary) -> impl Iterator<Item = Value> {
+    let trail = summary.trail.iter().flat_map(|point| [point.canaries, point.controls]);
+    trail.chain([summary.canaries.value, summary.controls.value]).flatten()
 }
 
-/// All that there is to draw.
-pub(super) fn values(one: &RuleSummary) -> impl Iterator<Item = Value> {
-    medians(one).chain(one.canaries.machines.iter().chain(&one.controls.machines).map(|(_, value)| *value))
+/// Returns every value that there is to draw.
+pub(super) fn values(summary: &RuleSummary) -> impl Iterator<Item = Value> {
+    medians(summary)
+        .chain(summary.canaries.machines.iter().chain(&summary.controls.machines).map(|(_, value)| *value))
 }
 
-/// The value that the canaries must not pass, given the controls'.
+/// Returns the value that the canaries must not pass, given that of the controls.
 fn bound(test: Test, controls: Option<Value>) -> Option<Value> {
     match test {
         Test::Above(limit) | Test::Below(limit) => Some(limit),
         Test::Compare { lower_is_worse, tolerance } => {
-            let one = i128::from(ONE);
-            let more = i128::from(ONE) + i128::from(tolerance.max(0));
-            let (times, by) = if lower_is_worse { (one, more) } else { (more, one) };
-            Value::try_from(i128::from(controls?) * times / by).ok()
+            let controls = i128::from(controls?);
+            let scale = i128::from(ONE);
+            let factor = scale + i128::from(tolerance.max(0));
+            let bound = if lower_is_worse { controls * scale / factor } else { controls * factor / scale };
+            Value::try_from(bound).ok()
         }
     }
 }
 
+/// Returns an axis that covers the values and their bounds, except those that are [`FAR`] off.
+fn value_axis(summary: &RuleSummary) -> ValueAxis {
+    let rule = &summary.rule;
+    let largest_median = medians(summary).map(Value::saturating_abs).max().unwrap_or(0);
+    // Without a median to go by, or with medians of zero, the limit gives the scale.
+    let reach = if largest_median > 0 {
+        largest_median.saturating_mul(FAR)
+    } else {
+        rule.limit().map_or(Value::MAX, Value::saturating_abs)
+    };
+
+    let controls = summary.trail.iter().map(|point| point.controls).chain([summary.controls.value]);
+    let bounds = controls.filter_map(|controls| bound(rule.test, controls));
+    let within_reach = values(summary).chain(bounds).filter(|value| value.saturating_abs() <= reach);
+    ValueAxis::around(within_reach, rule.metric.unit())
+}
+
+/// The column in which each machine of a group is a dot.
+struct Column {
+    middle: f64,
+    /// The CSS class, which is also the word for one such machine.
+    class: &'static str,
+    plural: &'static str,
+}
+
+const CONTROLS: Column = Column { middle: RIGHT - 1.5 * COLUMN, class: "control", plural: "controls" };
+const CANARIES: Column = Column { middle: RIGHT - 0.5 * COLUMN, class: "canary", plural: "canaries" };
+
 struct Chart<'a> {
     canvas: &'a mut Canvas,
-    one: &'a RuleSummary,
+    summary: &'a RuleSummary,
     unit: Unit,
     axis: ValueAxis,
     from_ms: u64,
@@ -59,31 +91,26 @@ struct Chart<'a> {
 
 pub(super) fn draw(
     canvas: &mut Canvas,
-    one: &RuleSummary,
+    summary: &RuleSummary,
     rollout: &RolloutStatus,
     now_ms: u64,
     names: &Admitted,
 ) {
-    let reach = medians(one).map(Value::saturating_abs).max().unwrap_or(0).saturating_mul(FAR);
-    let test = one.rule.test;
-    let unit = one.rule.metric.unit();
-    // Without a median to go by, or with medians of zero, the limit gives the scale.
-    let reach = if reach > 0 { reach } else { one.rule.limit().map_or(Value::MAX, Value::saturating_abs) };
-    let bounds = one.trail.iter().map(|point| point.controls).chain([one.controls.value]);
-    let all = values(one).chain(bounds.filter_map(|controls| bound(test, controls)));
-    let axis = ValueAxis::around(all.filter(|value| value.saturating_abs() <= reach), unit);
-    let from_ms = one.trail.first().map_or(0, |point| point.at_ms);
-    let last_ms = one.trail.last().map_or(now_ms, |point| point.at_ms);
+    let unit = summary.rule.metric.unit();
+    let axis = value_axis(summary);
+    let from_ms = summary.trail.first().map_or(0, |point| point.at_ms);
+    let last_ms = summary.trail.last().map_or(now_ms, |point| point.at_ms);
     let to_ms = last_ms.max(from_ms.saturating_add(1_000));
+
     canvas.down(16);
-    let mut chart = Chart { canvas, one, unit, axis, from_ms, to_ms };
+    let mut chart = Chart { canvas, summary, unit, axis, from_ms, to_ms };
     chart.grid();
     chart.waves();
     chart.limit();
     chart.series("control", |point| point.controls);
     chart.series("canary", |point| point.canaries);
-    chart.machines(RIGHT - 1.5 * COLUMN, ["control", "controls"], &one.controls, rollout, names);
-    chart.machines(RIGHT - 0.5 * COLUMN, ["canary", "canaries"], &one.canaries, rollout, names);
+    chart.machines(&CONTROLS, &summary.controls, rollout, names);
+    chart.machines(&CANARIES, &summary.canaries, rollout, names);
     canvas.down(HEIGHT + 22);
 }
 
@@ -96,7 +123,7 @@ impl Chart<'_> {
         f64::from(HEIGHT) * (1.0 - self.axis.share(value))
     }
 
-    /// Absurd values have many digits.
+    /// Formats a value, and cuts it short, since absurd values have many digits.
     fn label(&self, value: Value) -> String {
         wrap(&amount(value, self.unit), 8.0, 1).concat()
     }
@@ -109,9 +136,10 @@ impl Chart<'_> {
             self.canvas.line("line", &[(RIGHT - 2.0 * COLUMN, y), (RIGHT, y)]);
             self.canvas.text_at((LEFT - 8.0, y + 4.0), "small faint end", &label);
         }
-        if self.one.trail.is_empty() {
+        if self.summary.trail.is_empty() {
             let middle = (LEFT.midpoint(TRAIL_RIGHT), f64::from(HEIGHT) + 17.0);
-            return self.canvas.text_at(middle, "small faint middle", "no earlier values are known here");
+            self.canvas.text_at(middle, "small faint middle", "no earlier values are known here");
+            return;
         }
         for (at_ms, label) in time_marks(self.from_ms, self.to_ms) {
             let x = self.x(at_ms);
@@ -121,11 +149,14 @@ impl Chart<'_> {
         }
     }
 
+    /// Marks each time at which more machines were opened. A label that would overlap the one before is left out.
     fn waves(&mut self) {
         let mut open = 0;
         let mut free_from = f64::MIN;
-        for point in &self.one.trail {
-            if point.open <= std::mem::replace(&mut open, point.open) {
+        for point in &self.summary.trail {
+            let is_new_wave = point.open > open;
+            open = point.open;
+            if !is_new_wave {
                 continue;
             }
             let x = self.x(point.at_ms);
@@ -137,36 +168,46 @@ impl Chart<'_> {
         }
     }
 
+    /// Draws what the canaries must not pass: a fixed limit, or a tolerance that follows the controls.
     fn limit(&mut self) {
-        let test = self.one.rule.test;
-        let axis = self.axis;
-        let shown = move |controls| bound(test, controls).filter(|bound| axis.contains(*bound));
-        match (self.one.rule.limit(), shown(self.one.controls.value)) {
-            (Some(_), Some(limit)) => {
-                self.canvas.line("limit", &[(LEFT, self.y(limit)), (RIGHT, self.y(limit))]);
-            }
-            (Some(limit), None) => {
-                let note = format!("the limit, {}, is off the scale", self.label(limit));
-                self.canvas.text_at((RIGHT, -7.0), "small faint end", &note);
-            }
-            (None, now) => {
-                for run in self.runs(|point| shown(point.controls)) {
-                    self.canvas.line("limit", &run);
-                }
-                if let Some(y) = now.map(|bound| self.y(bound)) {
-                    self.canvas.line("limit", &[(RIGHT - COLUMN, y), (RIGHT, y)]);
-                }
-            }
+        match self.summary.rule.limit() {
+            Some(limit) => self.fixed_limit(limit),
+            None => self.tolerance(),
         }
     }
 
-    /// The stretches of the trail that have values. A gap stays a gap.
+    fn fixed_limit(&mut self, limit: Value) {
+        if let Some(bound) = self.visible_bound(self.summary.controls.value) {
+            let y = self.y(bound);
+            self.canvas.line("limit", &[(LEFT, y), (RIGHT, y)]);
+        } else {
+            let note = format!("the limit, {}, is off the scale", self.label(limit));
+            self.canvas.text_at((RIGHT, -7.0), "small faint end", &note);
+        }
+    }
+
+    fn tolerance(&mut self) {
+        for run in self.runs(|point| self.visible_bound(point.controls)) {
+            self.canvas.line("limit", &run);
+        }
+        if let Some(bound) = self.visible_bound(self.summary.controls.value) {
+            let y = self.y(bound);
+            self.canvas.line("limit", &[(RIGHT - COLUMN, y), (RIGHT, y)]);
+        }
+    }
+
+    fn visible_bound(&self, controls: Option<Value>) -> Option<Value> {
+        bound(self.summary.rule.test, controls).filter(|bound| self.axis.contains(*bound))
+    }
+
+    /// Returns the stretches of the trail that have values, as points. A gap stays a gap.
     fn runs(&self, value: impl Fn(&Point) -> Option<Value>) -> Vec<Vec<(f64, f64)>> {
         let place = |point: &Point| Some((self.x(point.at_ms), self.y(value(point)?)));
-        let runs = self.one.trail.split(|point| value(point).is_none()).filter(|run| !run.is_empty());
+        let runs = self.summary.trail.split(|point| value(point).is_none()).filter(|run| !run.is_empty());
         runs.map(|run| run.iter().filter_map(place).collect()).collect()
     }
 
+    /// Draws one group's medians over time. A lone point becomes a short dash.
     fn series(&mut self, class: &str, value: fn(&Point) -> Option<Value>) {
         for run in self.runs(value) {
             match run[..] {
@@ -176,23 +217,21 @@ impl Chart<'_> {
         }
     }
 
-    fn machines(
-        &mut self,
-        middle: f64,
-        [class, many]: [&str; 2],
-        group: &Group,
-        rollout: &RolloutStatus,
-        names: &Admitted,
-    ) {
+    /// Draws a group's median, a dot for each of its machines, and a caption.
+    fn machines(&mut self, column: &Column, group: &Group, rollout: &RolloutStatus, names: &Admitted) {
+        let Column { middle, class, .. } = *column;
+        // Machines with nearly the same value share a row, and are spread across it.
         let mut rows: BTreeMap<Value, Vec<(u32, Value)>> = BTreeMap::new();
         for (rank, value) in &group.machines {
             let row = (0..DOT_ROWS).find(|row| self.axis.share(*value) * DOT_ROWS as f64 <= (row + 1) as f64);
             rows.entry(row.unwrap_or(DOT_ROWS)).or_default().push((*rank, *value));
         }
+
         let radius = if group.machines.len() > 24 { 2.5 } else { 3.5 };
         if let Some(y) = group.value.map(|median| self.y(median)) {
             self.canvas.line("median", &[(middle - COLUMN * 0.45, y), (middle + COLUMN * 0.45, y)]);
         }
+
         for row in rows.values() {
             let gap = (COLUMN * 0.85 / row.len() as f64).min(radius * 2.0 + 2.0);
             for (index, (rank, value)) in row.iter().enumerate() {
@@ -203,9 +242,14 @@ impl Chart<'_> {
                 self.canvas.dot(class, (x, self.y(*value)), radius, &title);
             }
         }
+        self.caption(column, group);
+    }
+
+    fn caption(&mut self, column: &Column, group: &Group) {
+        let Column { middle, class, plural } = *column;
         let machines = group.machines.len();
         let y = f64::from(HEIGHT);
-        let label = format!("{machines} {}", if machines == 1 { class } else { many });
+        let label = format!("{machines} {}", if machines == 1 { class } else { plural });
         self.canvas.text_at((middle, y + 17.0), "small faint middle", &label);
         let far = group.machines.iter().filter(|(_, value)| !self.axis.contains(*value)).count();
         if far > 0 {

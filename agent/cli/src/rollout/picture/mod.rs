@@ -46,35 +46,40 @@ pub(super) fn draw(rollout: &RolloutStatus, summary: &Summary, names: &Admitted)
     let name = literal(&format!("{} {}", rollout.component, rollout.version));
     let mut canvas = Canvas::new(&format!("Machines with and without {name}"));
     heading(&mut canvas, &name, rollout, summary);
-    // The usual warnings would make the picture twice as long.
-    let is_quiet =
-        |one: &RuleSummary| one.rule.optional && one.rule.then == Action::Warn && rule_concern(one) == 0;
-    let (mut drawn, bare): (Vec<&RuleSummary>, Vec<&RuleSummary>) =
-        summary.rules.iter().partition(|one| !is_quiet(one) && chart::values(one).next().is_some());
-    drawn.sort_by_key(|one| std::cmp::Reverse(rule_concern(one)));
-    if !drawn.is_empty() {
+    let (mut charted, listed): (Vec<_>, Vec<_>) = summary.rules.iter().partition(|rule| deserves_chart(rule));
+    charted.sort_by_key(|rule| std::cmp::Reverse(rule_concern(rule)));
+
+    if !charted.is_empty() {
         legend(&mut canvas);
     }
-    for one in drawn {
+    for rule in charted {
         canvas.divide();
-        let class = if rule_concern(one) >= CONCERN_SERIOUS { "section alarm" } else { "section" };
-        paragraph(&mut canvas, class, HEADING, &title(one));
-        paragraph(&mut canvas, "", PROSE, &format!("{one}."));
-        chart::draw(&mut canvas, one, rollout, summary.now_ms, names);
+        let class = if rule_concern(rule) >= CONCERN_SERIOUS { "section alarm" } else { "section" };
+        paragraph(&mut canvas, class, HEADING, &title(rule));
+        paragraph(&mut canvas, "", PROSE, &format!("{rule}."));
+        chart::draw(&mut canvas, rule, rollout, summary.now_ms, names);
     }
-    if !bare.is_empty() {
+
+    if !listed.is_empty() {
         canvas.divide();
         paragraph(&mut canvas, "section", HEADING, "Other rules");
     }
-    for one in bare {
-        let state = if summary.is_counted_here { format!(" · {}", state(one)) } else { String::new() };
-        paragraph(&mut canvas, "faint", PROSE, &format!("{}{state}", title(one)));
+    for rule in listed {
+        let state = if summary.is_counted_here { format!(" · {}", state(rule)) } else { String::new() };
+        paragraph(&mut canvas, "faint", PROSE, &format!("{}{state}", title(rule)));
     }
     canvas.finish(STYLE)
 }
 
-fn title(one: &RuleSummary) -> String {
-    format!("{}: {}", one.rule.then, one.rule)
+fn deserves_chart(summary: &RuleSummary) -> bool {
+    // The usual warnings would make the picture twice as long.
+    let is_quiet = summary.rule.optional && summary.rule.then == Action::Warn && rule_concern(summary) == 0;
+    let has_values = chart::values(summary).next().is_some();
+    has_values && !is_quiet
+}
+
+fn title(summary: &RuleSummary) -> String {
+    format!("{}: {}", summary.rule.then, summary.rule)
 }
 
 fn heading(canvas: &mut Canvas, name: &str, rollout: &RolloutStatus, summary: &Summary) {

@@ -44,12 +44,12 @@ fn each_machine_is_a_dot_and_the_verdict_is_written() {
 #[test]
 fn rules_without_data_are_listed() {
     let mut summary = sample::summary(1, 2);
-    for one in &mut summary.rules {
+    for rule in &mut summary.rules {
         let nobody = Group { value: None, machines: Vec::new() };
-        one.canaries = nobody.clone();
-        one.controls = nobody;
-        one.trail = Vec::new();
-        one.comparison = None;
+        rule.canaries = nobody.clone();
+        rule.controls = nobody;
+        rule.trail = Vec::new();
+        rule.comparison = None;
     }
     summary.is_counted_here = false;
     let picture = drawn("empty", &summary);
