@@ -1,18 +1,19 @@
 //! `swell config`: checks, compares, shows, changes and publishes settings.
 
 use std::fmt::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use data_encoding::BASE64;
 use groundswell_protocol::trust::census::Labels;
 use groundswell_release::definition::read_text;
+use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_settings::check::Findings;
 use groundswell_settings::diff::{FileDiff, diff};
 use groundswell_settings::folder::{File, Folder};
 use groundswell_settings::overlay::{Machine, Overlay};
-use groundswell_settings::render::render;
+use groundswell_settings::render::{Rendered, render};
 use groundswell_settings::set;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::{CommandOutput, Screen, literal};
@@ -138,13 +139,14 @@ pub(crate) fn run(verb: ConfigVerb, context: &Context) -> Result<CommandOutput, 
 fn check(settings: &Settings, screen: Screen) -> CommandOutput {
     let findings = settings.check();
     let mut text = String::new();
-    for (word, all) in [
+    for (label, group) in [
         (screen.bad("mistake"), &findings.mistakes),
         (screen.warn("doubt  "), &findings.doubts),
         (screen.warn("warning"), &findings.warnings),
     ] {
-        text.extend(all.iter().map(|one| format!("{word} {}\n", literal(&one.to_string()))));
+        text.extend(group.iter().map(|finding| format!("{label} {}\n", literal(&finding.to_string()))));
     }
+
     let is_good = findings.mistakes.is_empty() && findings.doubts.is_empty();
     if is_good {
         let files = count(settings.folder.files().count() as u64, "file");
@@ -159,68 +161,91 @@ fn check(settings: &Settings, screen: Screen) -> CommandOutput {
     CommandOutput::new(text, &findings).with_success(is_good)
 }
 
-fn shown(value: Option<&Value>) -> String {
+/// Formats a value for one line, cut to 200 characters.
+fn describe_value(value: Option<&Value>) -> String {
     value.map_or_else(|| "not set".to_owned(), |value| literal(&format!("{:.200}", value.to_string())))
 }
 
 fn compare(args: &DiffArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let mut settings = args.folder.open(context)?;
-    let definition_in =
-        |path: &std::path::Path| match groundswell_release::directory::ReleaseDirectory::open(path) {
-            Ok(release) => release.manifest().definition.clone(),
-            Err(_) => read_text(&path.join(DEFINITION_FILE)).ok(),
-        };
-    let (name, mut old, definition) = match &args.from {
-        Some(path) => (path.display().to_string(), folder::read(path)?, definition_in(path)),
-        None => {
-            let component = settings.component()?;
-            let mut old = Folder::default();
-            let view =
-                settings.context.daemon()?.request(async |client| client.settings(&component).await)?;
-            for file in view.files {
-                let bytes = BASE64.decode(file.base64.as_bytes()).unwrap_or_default();
-                // The agent has read the same paths.
-                let _ = old.insert(File { origin: file.path, bytes, is_executable: file.executable });
-            }
-            (format!("{component} {}", view.version), old, view.definition)
-        }
+    let mut old = match &args.from {
+        Some(path) => Baseline::read(path)?,
+        None => Baseline::fetch(&settings)?,
     };
-    name_machines(&mut old, settings.fleet.as_ref(), &settings.context.directory);
-    for (folder, text) in [(&mut old, definition), (&mut settings.folder, definition_in(&settings.path))] {
-        let _ = folder.insert(File {
-            origin: DEFINITION_FILE.to_owned(),
-            bytes: text.unwrap_or_default().into_bytes(),
-            is_executable: false,
-        });
-    }
-    let files = diff(&old, &settings.folder);
-    let mut text = String::new();
-    for FileDiff { file, change, keys, lines } in &files {
-        let _ = writeln!(text, "{} {change}", context.screen.strong(&literal(file)));
-        for one in keys {
-            let _ = writeln!(
-                text,
-                "  {}: {} → {}",
-                literal(&one.key),
-                shown(one.before.as_ref()),
-                shown(one.after.as_ref())
-            );
-        }
-        text.extend(lines.lines().map(|line| format!("  {}\n", literal(line))));
-    }
-    let _ = writeln!(
-        text,
-        "{}",
-        context.screen.faint(&format!("{} changed since {name}", count(files.len() as u64, "file")))
-    );
-    Ok(CommandOutput::new(text, &json!({ "from": name, "files": files })))
+    name_machines(&mut old.folder, settings.fleet.as_ref(), &settings.context.directory);
+    insert_definition(&mut old.folder, old.definition);
+    insert_definition(&mut settings.folder, read_definition(&settings.path));
+
+    let files = diff(&old.folder, &settings.folder);
+    let mut text: String = files.iter().map(|file| render_diff(file, context.screen)).collect();
+    let summary = format!("{} changed since {}", count(files.len() as u64, "file"), old.name);
+    let _ = writeln!(text, "{}", context.screen.faint(&summary));
+    Ok(CommandOutput::new(text, &json!({ "from": old.name, "files": files })))
 }
 
-fn machine(settings: &Settings, text: &str) -> Result<Machine, CliError> {
+/// The settings that `swell config diff` compares the folder with.
+struct Baseline {
+    name: String,
+    folder: Folder,
+    definition: Option<String>,
+}
+
+impl Baseline {
+    /// Reads another folder, or a release.
+    fn read(path: &Path) -> Result<Self, CliError> {
+        Ok(Self {
+            name: path.display().to_string(),
+            folder: folder::read(path)?,
+            definition: read_definition(path),
+        })
+    }
+
+    /// Fetches the version that the agent runs.
+    fn fetch(settings: &Settings) -> Result<Self, CliError> {
+        let component = settings.component()?;
+        let view = settings.context.daemon()?.request(async |client| client.settings(&component).await)?;
+        let mut folder = Folder::default();
+        for file in view.files {
+            let bytes = BASE64.decode(file.base64.as_bytes()).unwrap_or_default();
+            // The agent has read the same paths, so none is refused here.
+            let _ = folder.insert(File { origin: file.path, bytes, is_executable: file.executable });
+        }
+        Ok(Self { name: format!("{component} {}", view.version), folder, definition: view.definition })
+    }
+}
+
+/// Returns the text of the definition in a release or a folder.
+fn read_definition(path: &Path) -> Option<String> {
+    match ReleaseDirectory::open(path) {
+        Ok(release) => release.manifest().definition.clone(),
+        Err(_) => read_text(&path.join(DEFINITION_FILE)).ok(),
+    }
+}
+
+/// Adds the definition to the folder's files, so that it is compared like the others.
+fn insert_definition(folder: &mut Folder, definition: Option<String>) {
+    let bytes = definition.unwrap_or_default().into_bytes();
+    let _ = folder.insert(File { origin: DEFINITION_FILE.to_owned(), bytes, is_executable: false });
+}
+
+fn render_diff(diff: &FileDiff, screen: Screen) -> String {
+    let mut text = format!("{} {}\n", screen.strong(&literal(&diff.file)), diff.change);
+    for change in &diff.keys {
+        let before = describe_value(change.before.as_ref());
+        let after = describe_value(change.after.as_ref());
+        let _ = writeln!(text, "  {}: {before} → {after}", literal(&change.key));
+    }
+    for line in diff.lines.lines() {
+        let _ = writeln!(text, "  {}", literal(line));
+    }
+    text
+}
+
+fn find_machine(settings: &Settings, text: &str) -> Result<Machine, CliError> {
     let node = settings.find_node(text)?;
     let census = settings.fleet.as_ref().and_then(|fleet| fleet.census());
-    let own = census.and_then(|census| census.enrolment(census.member(&node)?));
-    let own = own.ok_or_else(|| {
+    let enrolment = census.and_then(|census| census.enrolment(census.member(&node)?));
+    let enrolment = enrolment.ok_or_else(|| {
         CliError::new(
             Code::NotFound,
             format!("cannot show the files of {}", node.short()),
@@ -228,58 +253,83 @@ fn machine(settings: &Settings, text: &str) -> Result<Machine, CliError> {
             "see `swell fleet show`",
         )
     })?;
-    Ok(Machine { node: Some(node), labels: Labels { zone: own.zone, ring: own.ring, class: own.class } })
+    Ok(Machine {
+        node: Some(node),
+        labels: Labels { zone: enrolment.zone, ring: enrolment.ring, class: enrolment.class },
+    })
 }
 
 fn show(args: &ShowArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let mut settings = args.folder.open(context)?;
-    let machine = args.machine.as_deref().map(|text| machine(&settings, text)).transpose()?;
-    settings.folder.overlays.retain(|overlay, _| machine.is_some() || *overlay == Overlay::Base);
-    let machine = machine.unwrap_or_default();
-    let mut files = match render(&settings.folder, &machine, None) {
-        Ok(files) => files,
-        Err(mistakes) => {
-            refuse_findings(
-                &Findings { mistakes, ..Findings::default() },
-                "the files cannot be made",
-                false,
-            )?;
-            Default::default()
+    let machine = match &args.machine {
+        Some(text) => find_machine(&settings, text)?,
+        None => {
+            settings.folder.overlays.retain(|overlay, _| *overlay == Overlay::Base);
+            Machine::default()
         }
     };
+    let mut files = files_for(&machine, &settings.folder)?;
     if let Some(name) = &args.file {
-        let known = files.keys().cloned().collect::<Vec<_>>().join(", ");
-        files.retain(|other, _| other == name);
-        if files.is_empty() {
-            return Err(CliError::new(
-                Code::NotFound,
-                format!("cannot show {name}"),
-                format!("that machine gets {known}"),
-                "name one of them",
-            ));
-        }
+        keep_only(&mut files, name)?;
     }
+
     let layers = settings.folder.layers(&machine);
-    let mut text = String::new();
+    let mut sections = Vec::new();
     let mut reports = Vec::new();
     for (name, file) in &files {
-        let from: Vec<&str> = layers[name.as_str()].iter().map(|one| one.origin.as_str()).collect();
+        let origins: Vec<&str> = layers[name.as_str()].iter().map(|layer| layer.origin.as_str()).collect();
         let content = str::from_utf8(&file.bytes).ok();
+
+        let mut section = String::new();
         if args.file.is_none() {
-            let gap = if text.is_empty() { "" } else { "\n" };
-            let origins = if from == [name] {
-                String::new()
-            } else {
-                context.screen.faint(&literal(&format!(" from {}", from.join(", "))))
-            };
-            let _ =
-                writeln!(text, "{gap}{}{origins}", context.screen.strong(&format!("== {}", literal(name))));
+            section += &file_heading(name, &origins, context.screen);
         }
-        text += content.unwrap_or("(not text)");
-        text.extend((!text.ends_with('\n')).then_some('\n'));
-        reports.push(json!({ "file": name, "from": from, "text": content, "value": file.value, "secrets": file.secrets }));
+        section += content.unwrap_or("(not text)");
+        if !section.ends_with('\n') {
+            section.push('\n');
+        }
+        sections.push(section);
+        reports.push(json!({
+            "file": name,
+            "from": origins,
+            "text": content,
+            "value": file.value,
+            "secrets": file.secrets,
+        }));
     }
-    Ok(CommandOutput::new(text, &json!({ "node": machine.node, "labels": machine.labels, "files": reports })))
+
+    let report = json!({ "node": machine.node, "labels": machine.labels, "files": reports });
+    Ok(CommandOutput::new(sections.join("\n"), &report))
+}
+
+/// Returns the files as the machine gets them, without the values of secrets.
+fn files_for(machine: &Machine, folder: &Folder) -> Result<Rendered, CliError> {
+    match render(folder, machine, None) {
+        Ok(files) => Ok(files),
+        Err(mistakes) => {
+            let findings = Findings { mistakes, ..Findings::default() };
+            refuse_findings(&findings, "the files cannot be made", false)?;
+            Ok(Rendered::new())
+        }
+    }
+}
+
+fn keep_only(files: &mut Rendered, name: &str) -> Result<(), CliError> {
+    if !files.contains_key(name) {
+        let known: Vec<&str> = files.keys().map(String::as_str).collect();
+        let why = format!("that machine gets {}", known.join(", "));
+        return Err(CliError::new(Code::NotFound, format!("cannot show {name}"), why, "name one of them"));
+    }
+    files.retain(|other, _| other == name);
+    Ok(())
+}
+
+fn file_heading(name: &str, origins: &[&str], screen: Screen) -> String {
+    let mut heading = screen.strong(&format!("== {}", literal(name)));
+    if origins != [name] {
+        heading += &screen.faint(&literal(&format!(" from {}", origins.join(", "))));
+    }
+    heading + "\n"
 }
 
 fn change(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> {
@@ -295,27 +345,33 @@ fn change(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> 
             "`swell config show` has the files and their keys",
         )
     };
-    let name = args.file.as_deref().map(|name| name.trim_start_matches("./").to_owned());
-    let name = name.map_or_else(|| set::file_with(folder, key, args.new), Ok).map_err(refused)?;
-    if name.starts_with('/')
-        || name.starts_with("overlays/")
-        || name == DEFINITION_FILE
-        || name.split('/').any(|part| part == "..")
-    {
-        return Err(refused(
-            "--file is a file's name inside the folder; choose an overlay with --ring and the like"
-                .to_owned(),
-        ));
-    }
+
+    let name = file_to_change(args, folder, key).map_err(refused)?;
     let value = set::read_value(folder, &name, key, &args.value, args.new).map_err(refused)?;
     let change = set::set(folder, &overlay, &name, key, &value).map_err(refused)?;
+
     let line = format!(
         "{}: {key}: {} → {}",
         change.file.origin,
-        shown(change.before.as_ref()),
-        shown(Some(&change.after))
+        describe_value(change.before.as_ref()),
+        describe_value(Some(&change.after))
     );
     let lines = vec![line + &exceptions(&change.overriding, &settings.context)];
     let edit = Edit { files: vec![(overlay, name, change.file)], lines, may_undo: true };
     args.save.save(settings, &edit, context.screen)
+}
+
+/// Returns the file of `--file`, or else the one that has the key.
+fn file_to_change(args: &SetArgs, folder: &Folder, key: &str) -> Result<String, String> {
+    let name = match &args.file {
+        Some(name) => name.trim_start_matches("./").to_owned(),
+        None => set::file_with(folder, key, args.new)?,
+    };
+    let is_outside = name.starts_with('/') || name.split('/').any(|part| part == "..");
+    let is_reserved = name.starts_with("overlays/") || name == DEFINITION_FILE;
+    if is_outside || is_reserved {
+        let why = "--file is a file's name inside the folder; choose an overlay with --ring and the like";
+        return Err(why.to_owned());
+    }
+    Ok(name)
 }

@@ -1,20 +1,27 @@
 //! `swell flag`: lists the feature flags that an agent answers for, and changes them in a folder of settings.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+
 use clap::{Args, Subcommand};
-use groundswell_api::settings::FlagView;
+use groundswell_api::settings::{FlagList, FlagView};
 use groundswell_release::nearest::nearest;
 use groundswell_settings::flags::{USUAL_FILES, file_name};
+use groundswell_settings::folder::{File, Folder};
 use groundswell_settings::overlay::Overlay;
 use groundswell_settings::render::merged_value;
 use groundswell_settings::set::{overriding, set_path};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::{CommandOutput, literal, table};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
-use super::folder::{FolderArgs, OverlayArgs};
+use super::folder::{FolderArgs, OverlayArgs, Settings};
 use super::kill::{self, KillArgs};
 use super::publish::{Edit, SaveArgs, exceptions};
 use crate::context::Context;
+
+/// The share that is all users. Shares are in hundredths of a per cent.
+const ALL_USERS: u32 = 10_000;
 
 /// Lists, changes and kills feature flags
 #[derive(Subcommand, Debug)]
@@ -61,15 +68,15 @@ pub struct SetArgs {
     save: SaveArgs,
 }
 
-/// In hundredths of a per cent.
+/// Parses a percentage into hundredths of a per cent.
 fn parse_percent(text: &str) -> Result<u32, String> {
     let number = text.trim_end_matches(['%', ' ']).replace(',', ".");
-    let (whole, part) = number.split_once('.').unwrap_or((&number, ""));
-    let read = format!("{whole}{part:0<2}")
-        .parse()
-        .ok()
-        .filter(|share| part.len() <= 2 && *share <= 10_000 && !number.is_empty());
-    read.ok_or_else(|| "write a number from 0 to 100, with at most two decimals".to_owned())
+    let (whole, decimals) = number.split_once('.').unwrap_or((&number, ""));
+    let is_well_formed = !number.is_empty() && decimals.len() <= 2;
+    match format!("{whole}{decimals:0<2}").parse() {
+        Ok(share) if is_well_formed && share <= ALL_USERS => Ok(share),
+        _ => Err("write a number from 0 to 100, with at most two decimals".to_owned()),
+    }
 }
 
 pub(crate) fn run(verb: FlagVerb, context: &Context) -> Result<CommandOutput, CliError> {
@@ -82,149 +89,244 @@ pub(crate) fn run(verb: FlagVerb, context: &Context) -> Result<CommandOutput, Cl
 
 fn list(context: &Context) -> Result<CommandOutput, CliError> {
     let screen = context.screen;
-    let all = context.daemon()?.request(async |client| client.flags().await)?;
-    let row = |one: &FlagView| {
-        let state = match all.kills.iter().any(|kill| kill.flag == one.flag) {
-            true => "killed",
-            false if !one.enabled => "disabled",
-            false if one.has_targeting => "by rule",
-            false => "fixed",
-        };
-        let variants = one.variants.keys().cloned().collect::<Vec<_>>().join(" ");
-        let default = one.default_variant.clone().unwrap_or_else(|| "-".to_owned());
-        let from = format!("{} {}", one.component, one.version);
-        [one.flag.clone(), state.to_owned(), default, variants, from].map(|cell| literal(&cell))
+    let list = context.daemon()?.request(async |client| client.flags().await)?;
+    let rows: Vec<_> = list.flags.iter().map(|view| row(view, &list)).collect();
+    let mut text = if rows.is_empty() {
+        "this machine has no flags\n".to_owned()
+    } else {
+        table(screen, ["FLAG", "STATE", "DEFAULT", "VARIANTS", "FROM"], &rows)
     };
-    let mut text = match all.flags.iter().map(row).collect::<Vec<_>>() {
-        rows if rows.is_empty() => "this machine has no flags\n".to_owned(),
-        rows => table(screen, ["FLAG", "STATE", "DEFAULT", "VARIANTS", "FROM"], &rows),
-    };
-    for kill in &all.kills {
+
+    for kill in &list.kills {
         let reason = if kill.reason.is_empty() { String::new() } else { format!(" ({})", kill.reason) };
-        text += &(screen
-            .warn(&literal(&format!("{} is killed{reason}, until `swell flag kill {0} --lift`", kill.flag)))
-            + "\n");
+        let line = format!("{} is killed{reason}, until `swell flag kill {0} --lift`", kill.flag);
+        let _ = writeln!(text, "{}", screen.warn(&literal(&line)));
     }
-    let served = all.listen.map_or_else(
-        || {
+
+    let served = match list.listen {
+        Some(address) => &format!("OFREP at http://{address}"),
+        None => {
             "not served: none is released here, or 127.0.0.1:8016 is in use and agent.toml sets no `flags`"
-                .to_owned()
-        },
-        |at| format!("OFREP at http://{at}"),
-    );
-    Ok(CommandOutput::new(text + &screen.faint(&served) + "\n", &all))
+        }
+    };
+    let _ = writeln!(text, "{}", screen.faint(served));
+    Ok(CommandOutput::new(text, &list))
+}
+
+fn row(view: &FlagView, list: &FlagList) -> [String; 5] {
+    let is_killed = list.kills.iter().any(|kill| kill.flag == view.flag);
+    let state = if is_killed {
+        "killed"
+    } else if !view.enabled {
+        "disabled"
+    } else if view.has_targeting {
+        "by rule"
+    } else {
+        "fixed"
+    };
+    let variants = view.variants.keys().cloned().collect::<Vec<_>>().join(" ");
+    let default = view.default_variant.clone().unwrap_or_else(|| "-".to_owned());
+    let from = format!("{} {}", view.component, view.version);
+    [view.flag.clone(), state.to_owned(), default, variants, from].map(|cell| literal(&cell))
 }
 
 fn set(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let settings = args.folder.for_flags().lock(context)?;
-    let key = args.flag.as_str();
-    let refused = |why: String, todo: &str| {
-        CliError::new(Code::BadInput, format!("cannot set the flag {key}"), why, todo)
-    };
-    let by_hand = |why: String| refused(why, "edit its file, and run `swell config check`");
     let overlay = settings.overlay(&args.overlay)?.unwrap_or_default();
-    let mut folder = settings.folder.clone();
-    let name = file_name(&settings.definition, |name| folder.files().any(|(_, other, _)| other == name));
-    let name = name.unwrap_or_else(|| USUAL_FILES[0].to_owned());
-    let document = merged_value(&folder, &[Overlay::Base, overlay.clone()], &name)
-        .map_err(|mistake| by_hand(mistake.to_string()))?;
-    if document["flags"].is_array() {
-        return Err(by_hand("its flags are a list, and only a table can be changed".to_owned()));
+    let mut editor = FlagEditor::new(args, &settings, overlay);
+
+    let existing = editor.read_flag()?;
+    let flag = existing.clone().unwrap_or_else(new_flag);
+    let variant = find_variant(args, &flag)?;
+    let fields = fields_to_set(args, &flag, &variant, &editor.overlay)?;
+
+    if existing.is_none() {
+        editor.add_flag(flag)?;
     }
-    let mut flag = document["flags"][key].clone();
-    let mut changes = Vec::new();
-    if flag.is_null() {
-        let known: Vec<&str> = document["flags"]
-            .as_object()
-            .into_iter()
-            .flat_map(|all| all.keys().map(String::as_str))
-            .collect();
-        if !args.new {
-            let todo = nearest(key, &known).map_or_else(
-                || "--new adds it".to_owned(),
-                |near| format!("did you mean {near}? --new adds it"),
-            );
-            return Err(refused(format!("{name} has no such flag"), &todo));
+    for (field, value) in fields {
+        editor.set_field(field, value)?;
+    }
+    let edit = editor.finish(&variant, &settings.context);
+    args.save.save(settings, &edit, context.screen)
+}
+
+impl SetArgs {
+    fn refusal(&self, why: impl Into<String>, todo: &str) -> CliError {
+        CliError::new(Code::BadInput, format!("cannot set the flag {}", self.flag), why, todo)
+    }
+
+    fn needs_manual_edit(&self, why: impl Into<String>) -> CliError {
+        self.refusal(why, "edit its file, and run `swell config check`")
+    }
+}
+
+/// Returns the flag that `--new` adds, in flagd's format.
+fn new_flag() -> Value {
+    json!({ "state": "ENABLED", "variants": { "on": true, "off": false }, "defaultVariant": "off" })
+}
+
+fn keys_of(value: &Value) -> Vec<&str> {
+    match value.as_object() {
+        Some(object) => object.keys().map(String::as_str).collect(),
+        None => Vec::new(),
+    }
+}
+
+/// Finds the variant by its exact name, or else by its name in any case or by its value.
+fn find_variant(args: &SetArgs, flag: &Value) -> Result<String, CliError> {
+    let variants = &flag["variants"];
+    let names = keys_of(variants);
+    if names.contains(&args.variant.as_str()) {
+        return Ok(args.variant.clone());
+    }
+    for &name in &names {
+        let value = variants[name].to_string();
+        if name.eq_ignore_ascii_case(&args.variant) || value == args.variant {
+            return Ok(name.to_owned());
         }
-        flag =
-            json!({ "state": "ENABLED", "variants": { "on": true, "off": false }, "defaultVariant": "off" });
-        changes.push((Overlay::Base, vec!["flags", key], flag.clone()));
     }
-    let variants = flag["variants"].as_object().cloned().unwrap_or_default();
-    let is_meant = |(name, value): &(&String, &Value)| {
-        name.eq_ignore_ascii_case(&args.variant) || value.to_string() == args.variant
-    };
-    let variant = variants
-        .get_key_value(&args.variant)
-        .or_else(|| variants.iter().find(is_meant))
-        .map(|(name, _)| name.as_str());
-    let names = || variants.keys().cloned().collect::<Vec<_>>().join(", ");
-    let variant =
-        variant.ok_or_else(|| refused(format!("its variants are {}", names()), "name one of them"))?;
+    Err(args.refusal(format!("its variants are {}", names.join(", ")), "name one of them"))
+}
+
+/// Returns the fields of the flag that must change in `overlay`, with their new values.
+fn fields_to_set(
+    args: &SetArgs,
+    flag: &Value,
+    variant: &str,
+    overlay: &Overlay,
+) -> Result<Vec<(&'static str, Value)>, CliError> {
     let rule = flag["targeting"].as_object().filter(|rule| !rule.is_empty());
-    let is_share = |rule: &&serde_json::Map<_, _>| {
-        rule.get("fractional")
-            .and_then(Value::as_array)
-            .is_some_and(|all| all.len() == 2 && all[0].is_array())
-    };
-    if rule.is_some_and(|rule| !is_share(&rule)) && !args.drop_rule {
-        return Err(refused(
-            "it has a rule that was written by hand".to_owned(),
-            "edit that in its file, or add --drop-rule",
-        ));
+    if rule.is_some_and(|rule| !is_share_rule(rule)) && !args.drop_rule {
+        let todo = "edit that in its file, or add --drop-rule";
+        return Err(args.refusal("it has a rule that was written by hand", todo));
     }
-    let mut change = |field, value| changes.push((overlay.clone(), vec!["flags", key, field], value));
-    let whom = match args.percent {
-        Some(share) => {
-            let rest = flag["defaultVariant"].as_str().filter(|default| *default != variant);
-            let rest = rest.or_else(|| {
-                variants.keys().map(String::as_str).find(|other| variants.len() == 2 && *other != variant)
-            });
-            let rest = rest.ok_or_else(|| {
-                refused(
-                    format!("{variant} is its default, so the others would get it too"),
-                    "set another default first",
-                )
-            })?;
-            let unit = if share % 100 == 0 { 100 } else { 1 };
-            change(
-                "targeting",
-                json!({ "fractional": [[variant, share / unit], [rest, (10_000 - share) / unit]] }),
-            );
-            change("defaultVariant", rest.into());
-            format!("{} % of users", f64::from(share) / 100.0)
+
+    let mut fields = Vec::new();
+    if let Some(share) = args.percent {
+        let Some(rest) = variant_for_others(flag, variant) else {
+            let why = format!("{variant} is its default, so the others would get it too");
+            return Err(args.refusal(why, "set another default first"));
+        };
+        fields.push(("targeting", share_rule(variant, share, rest)));
+        fields.push(("defaultVariant", rest.into()));
+    } else {
+        // An overlay always gets an empty rule, against one that the base may get later.
+        if rule.is_some() || *overlay != Overlay::Base {
+            fields.push(("targeting", json!({})));
         }
-        None => {
-            // Also against a rule that the base gets later.
-            if rule.is_some() || overlay != Overlay::Base {
-                change("targeting", json!({}));
-            }
-            change("defaultVariant", variant.into());
-            "everybody".to_owned()
-        }
-    };
+        fields.push(("defaultVariant", variant.into()));
+    }
     if flag["state"] != "ENABLED" {
-        change("state", "ENABLED".into());
+        fields.push(("state", "ENABLED".into()));
     }
-    let mut files = std::collections::BTreeMap::new();
-    for (overlay, path, value) in changes {
-        let file = set_path(&folder, &overlay, &name, &path, &value.into()).map_err(by_hand)?.file;
-        folder.overlays.entry(overlay.clone()).or_default().insert(name.clone(), file.clone());
-        files.insert(overlay, file);
+    Ok(fields)
+}
+
+/// Returns what the users outside a share of `variant` get: the default, or else the other one of two variants.
+fn variant_for_others<'a>(flag: &'a Value, variant: &str) -> Option<&'a str> {
+    if let Some(default) = flag["defaultVariant"].as_str()
+        && default != variant
+    {
+        return Some(default);
     }
-    let files = files.into_iter().map(|(overlay, file)| (overlay, name.clone(), file)).collect();
-    let own = |field| overriding(&folder, &overlay, &name, &["flags", key, field]);
-    let others: std::collections::BTreeSet<String> =
-        ["targeting", "defaultVariant", "state"].into_iter().flat_map(own).collect();
-    let except = exceptions(&Vec::from_iter(others), &settings.context);
-    let place = if overlay == Overlay::Base { String::new() } else { format!(" in {overlay}") };
-    args.save.save(
-        settings,
-        &Edit {
-            files,
+    let names = keys_of(&flag["variants"]);
+    if names.len() != 2 {
+        return None;
+    }
+    names.into_iter().find(|name| *name != variant)
+}
+
+/// Returns the rule that gives `variant` to a share of users. Its weights are whole per cent where that is exact.
+fn share_rule(variant: &str, share: u32, rest: &str) -> Value {
+    let unit = if share.is_multiple_of(100) { 100 } else { 1 };
+    json!({ "fractional": [[variant, share / unit], [rest, (ALL_USERS - share) / unit]] })
+}
+
+/// Returns whether the rule has the form that [`share_rule`] writes.
+fn is_share_rule(rule: &Map<String, Value>) -> bool {
+    let buckets = rule.get("fractional").and_then(Value::as_array);
+    buckets.is_some_and(|buckets| buckets.len() == 2 && buckets[0].is_array())
+}
+
+/// Changes one flag in a copy of the folder, and collects the files to save.
+struct FlagEditor<'a> {
+    args: &'a SetArgs,
+    folder: Folder,
+    overlay: Overlay,
+    /// The name of the file that holds the flags.
+    name: String,
+    changed: BTreeMap<Overlay, File>,
+}
+
+impl<'a> FlagEditor<'a> {
+    fn new(args: &'a SetArgs, settings: &Settings, overlay: Overlay) -> Self {
+        let folder = settings.folder.clone();
+        let name = file_name(&settings.definition, |name| folder.files().any(|(_, other, _)| other == name));
+        let name = name.unwrap_or_else(|| USUAL_FILES[0].to_owned());
+        Self { args, folder, overlay, name, changed: BTreeMap::new() }
+    }
+
+    /// Returns the flag as the overlay's machines see it, or `None` if `--new` is to add it.
+    fn read_flag(&self) -> Result<Option<Value>, CliError> {
+        let args = self.args;
+        let document = merged_value(&self.folder, &[Overlay::Base, self.overlay.clone()], &self.name)
+            .map_err(|mistake| args.needs_manual_edit(mistake.to_string()))?;
+        let flags = &document["flags"];
+        if flags.is_array() {
+            return Err(args.needs_manual_edit("its flags are a list, and only a table can be changed"));
+        }
+
+        let flag = &flags[&args.flag];
+        if !flag.is_null() {
+            return Ok(Some(flag.clone()));
+        }
+        if args.new {
+            return Ok(None);
+        }
+        let todo = match nearest(&args.flag, &keys_of(flags)) {
+            Some(near) => format!("did you mean {near}? --new adds it"),
+            None => "--new adds it".to_owned(),
+        };
+        Err(args.refusal(format!("{} has no such flag", self.name), &todo))
+    }
+
+    fn add_flag(&mut self, flag: Value) -> Result<(), CliError> {
+        self.set(Overlay::Base, &["flags", &self.args.flag], flag)
+    }
+
+    fn set_field(&mut self, field: &str, value: Value) -> Result<(), CliError> {
+        self.set(self.overlay.clone(), &["flags", &self.args.flag, field], value)
+    }
+
+    fn set(&mut self, overlay: Overlay, path: &[&str], value: Value) -> Result<(), CliError> {
+        let change = set_path(&self.folder, &overlay, &self.name, path, &value.into())
+            .map_err(|why| self.args.needs_manual_edit(why))?;
+        let files = self.folder.overlays.entry(overlay.clone()).or_default();
+        files.insert(self.name.clone(), change.file.clone());
+        self.changed.insert(overlay, change.file);
+        Ok(())
+    }
+
+    /// Returns the changed files, and a line that says who gets `variant`.
+    fn finish(self, variant: &str, context: &Context) -> Edit {
+        let Self { args, folder, overlay, name, changed } = self;
+        let key = &args.flag;
+        let whom = match args.percent {
+            Some(share) => format!("{} % of users", f64::from(share) / 100.0),
+            None => "everybody".to_owned(),
+        };
+        let place = if overlay == Overlay::Base { String::new() } else { format!(" in {overlay}") };
+
+        let mut overriding_overlays = BTreeSet::new();
+        for field in ["targeting", "defaultVariant", "state"] {
+            overriding_overlays.extend(overriding(&folder, &overlay, &name, &["flags", key, field]));
+        }
+        let except = exceptions(&Vec::from_iter(overriding_overlays), context);
+
+        Edit {
+            files: changed.into_iter().map(|(overlay, file)| (overlay, name.clone(), file)).collect(),
             lines: vec![format!("flag {key}: {variant} for {whom}{place}{except}")],
             may_undo: true,
-        },
-        context.screen,
-    )
+        }
+    }
 }

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::{ComponentName, is_label};
 use groundswell_release::bundle::FleetBundle;
@@ -18,9 +19,9 @@ use groundswell_settings::overlay::Overlay;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt;
 
-use crate::context::Context;
-use crate::context::option;
-use crate::members::find_nodes;
+use super::publish::Published;
+use crate::context::{Context, option};
+use crate::members::find_node;
 use crate::release::build_args::parse_component;
 use crate::release::overlays::name_machines;
 
@@ -52,45 +53,52 @@ pub(crate) struct OverlayArgs {
 }
 
 fn parse_label(text: &str) -> Result<String, String> {
-    let is_usable = is_label(text) && !text.contains('/') && !text.starts_with('.');
-    is_usable
-        .then(|| text.to_owned())
-        .ok_or_else(|| "this cannot be the name of an overlay's folder".to_owned())
+    if !is_label(text) || text.contains('/') || text.starts_with('.') {
+        return Err("this cannot be the name of an overlay's folder".to_owned());
+    }
+    Ok(text.to_owned())
 }
 
+/// A folder of settings that has been read, with its definition and its fleet.
 pub(crate) struct Settings {
     pub(crate) path: PathBuf,
     pub(crate) folder: Folder,
     pub(super) definition: Definition,
-    /// With the fleet directory that goes with the folder.
+    /// The command's context, with the fleet directory that goes with the folder.
     pub(super) context: Context,
-    /// `None` without a fleet directory.
+    /// The fleet's documents, if there is a fleet directory.
     pub(super) fleet: Option<FleetBundle>,
     component: Option<ComponentName>,
-    /// Two commands on one folder take turns.
+    /// The lock that makes two commands on one folder take turns.
     _lock: Option<File>,
 }
 
+/// Returns whether the folder has a definition with `kind = "config"`.
 fn is_settings(path: &Path) -> bool {
-    read_text(&path.join(DEFINITION_FILE))
-        .ok()
-        .and_then(|text| text.parse::<toml::Table>().ok())
-        .is_some_and(|table| table.get("kind").and_then(toml::Value::as_str) == Some("config"))
+    let Ok(text) = read_text(&path.join(DEFINITION_FILE)) else { return false };
+    let Ok(table) = text.parse::<toml::Table>() else { return false };
+    table.get("kind").and_then(toml::Value::as_str) == Some("config")
 }
 
+/// Returns the folders of settings right inside `parent`, sorted. What cannot be read is left out.
+fn folders_in(parent: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = std::fs::read_dir(parent) else { return Vec::new() };
+    let mut paths: Vec<PathBuf> = entries.filter_map(Result::ok).map(|entry| entry.path()).collect();
+    paths.retain(|path| is_settings(path));
+    paths.sort();
+    paths
+}
+
+/// Returns the working directory if it holds settings, or else the only folder of settings in it.
 fn find_folder() -> Result<PathBuf, Problem> {
     if is_settings(Path::new(".")) {
         return Ok(".".into());
     }
-    let entries = std::fs::read_dir(".").into_iter().flatten().flatten();
-    let mut found: Vec<String> = entries
-        .filter_map(|entry| entry.file_name().into_string().ok())
-        .filter(|name| is_settings(Path::new(name)))
-        .collect();
-    found.sort();
+    let folders = folders_in(Path::new("."));
+    let found: Vec<&str> = folders.iter().filter_map(|path| path.file_name()?.to_str()).collect();
     let what = "cannot tell which settings are meant";
     match &found[..] {
-        [one] => Ok(one.into()),
+        [only] => Ok(only.into()),
         [] => Err(Problem::not_found(
             what,
             "no folder here has a component.toml with kind = \"config\"",
@@ -102,17 +110,19 @@ fn find_folder() -> Result<PathBuf, Problem> {
     }
 }
 
-/// A folder of settings, or a release of one.
+/// Reads a folder of settings, or a release of one.
 pub(crate) fn read(path: &Path) -> Result<Folder, Problem> {
     if !ReleaseDirectory::is_at(path) {
         return Folder::read_source(path);
     }
+
     let release = ReleaseDirectory::open(path)?;
     let mut folder = Folder::default();
     let tree = release.read_tree()?;
     let unusable = |why: String| {
         Problem::bad_input(format!("cannot read {}", path.display()), why, "name a folder of settings")
     };
+
     for entry in tree.entries().iter().filter(|entry| entry.path.as_str() != DEFINITION_FILE) {
         let origin = entry.path.as_str().to_owned();
         if origin == KEYS_FILE {
@@ -126,6 +136,7 @@ pub(crate) fn read(path: &Path) -> Result<Folder, Problem> {
     Ok(folder)
 }
 
+/// Locks the folder, waiting for another command if need be. A folder that cannot be locked is used without a lock.
 fn lock(path: &Path) -> Option<File> {
     let folder = File::open(path).ok()?;
     if matches!(folder.try_lock(), Err(std::fs::TryLockError::WouldBlock)) {
@@ -136,29 +147,34 @@ fn lock(path: &Path) -> Option<File> {
 }
 
 impl FolderArgs {
-    /// The folders of settings right inside `project`.
+    /// Returns the folders of settings right inside `project`.
     pub(crate) fn inside(project: &Path) -> Vec<Self> {
-        let entries = std::fs::read_dir(project).into_iter().flatten().flatten();
-        let mut paths: Vec<PathBuf> =
-            entries.map(|entry| entry.path()).filter(|path| is_settings(path)).collect();
-        paths.sort();
-        paths.iter().map(|path| Self::at(path, None)).collect()
+        folders_in(project).iter().map(|path| Self::at(path, None)).collect()
     }
 
     pub(crate) fn at(path: &Path, component: Option<ComponentName>) -> Self {
         Self { tree: Some(path.to_owned()), component }
     }
 
-    /// Of several folders, that with the name `flags` is meant.
+    /// Returns these options for `swell flag`, which among several folders means the one called `flags`.
     pub(super) fn for_flags(&self) -> Self {
-        let named =
-            Some(PathBuf::from("flags")).filter(|path| is_settings(path) && !is_settings(Path::new(".")));
-        Self { tree: self.tree.clone().or(named), ..self.clone() }
+        let flags = Path::new("flags");
+        if self.tree.is_none() && is_settings(flags) && !is_settings(Path::new(".")) {
+            return Self::at(flags, self.component.clone());
+        }
+        self.clone()
     }
 
-    /// For a command that changes the folder.
+    fn path(&self) -> Result<PathBuf, Problem> {
+        match &self.tree {
+            Some(path) => Ok(path.clone()),
+            None => find_folder(),
+        }
+    }
+
+    /// Locks and reads the folder, for a command that changes it.
     pub(crate) fn lock(&self, context: &Context) -> Result<Settings, CliError> {
-        let path = self.tree.clone().map_or_else(find_folder, Ok)?;
+        let path = self.path()?;
         if ReleaseDirectory::is_at(&path) {
             let what = format!("cannot change {}", path.display());
             return Err(CliError::new(
@@ -172,41 +188,35 @@ impl FolderArgs {
         Ok(Settings { _lock: lock, ..self.open_at(path, context)? })
     }
 
+    /// Reads the folder, which may also be a built release.
     pub(crate) fn open(&self, context: &Context) -> Result<Settings, CliError> {
-        self.open_at(self.tree.clone().map_or_else(find_folder, Ok)?, context)
+        self.open_at(self.path()?, context)
     }
 
     fn open_at(&self, path: PathBuf, context: &Context) -> Result<Settings, CliError> {
-        let (definition, released) =
-            match ReleaseDirectory::is_at(&path).then(|| ReleaseDirectory::open(&path)).transpose()? {
-                Some(release) => {
-                    let manifest = release.manifest();
-                    (
-                        manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok()),
-                        Some(manifest.component.clone()),
-                    )
-                }
-                None if path.is_dir() && !path.join(DEFINITION_FILE).exists() => (None, None),
-                None => (Some(DefinitionSource::read(&path.join(DEFINITION_FILE), &path)?.definition), None),
-            };
+        let mut component = self.component.clone();
+        let definition_path = path.join(DEFINITION_FILE);
+        let definition = if ReleaseDirectory::is_at(&path) {
+            let release = ReleaseDirectory::open(&path)?;
+            let manifest = release.manifest();
+            component.get_or_insert_with(|| manifest.component.clone());
+            manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok())
+        } else if path.is_dir() && !definition_path.exists() {
+            None
+        } else {
+            Some(DefinitionSource::read(&definition_path, &path)?.definition)
+        };
         let definition = definition.filter(Definition::is_settings).ok_or_else(|| {
             let what = format!("{} is no folder of settings", path.display());
             let why = "they have kind = \"config\" and no program";
             CliError::new(Code::BadInput, what, why, "write kind = \"config\" into its component.toml")
         })?;
+
         let context = context.beside(&path);
-        let fleet = context.has_directory().then(|| context.directory.read_bundle()).transpose()?;
+        let fleet = if context.has_directory() { Some(context.directory.read_bundle()?) } else { None };
         let mut folder = read(&path)?;
         name_machines(&mut folder, fleet.as_ref(), &context.directory);
-        Ok(Settings {
-            component: self.component.clone().or(released),
-            path,
-            folder,
-            definition,
-            context,
-            fleet,
-            _lock: None,
-        })
+        Ok(Settings { component, path, folder, definition, context, fleet, _lock: None })
     }
 }
 
@@ -215,54 +225,58 @@ impl Settings {
         self.path.join(PUBLISHED_FILE)
     }
 
-    /// The command that publishes this folder.
+    /// Returns the command that publishes this folder.
     pub(super) fn publish_command(&self) -> String {
         let is_found = find_folder().is_ok_and(|found| found == self.path);
         format!("config publish{}", if is_found { String::new() } else { option("--tree", &self.path) })
     }
 
+    /// Returns the component's name: from the options, the definition, the last publication, or else the folder.
     pub(crate) fn component(&self) -> Result<ComponentName, CliError> {
-        let published = || {
-            super::publish::Published::read(&self.published_path()).ok().flatten().map(|one| one.component)
-        };
-        let of_folder = || ComponentName::new(self.path.canonicalize().ok()?.file_name()?.to_str()?).ok();
-        self.component
-            .clone()
-            .or_else(|| self.definition.name.clone())
-            .or_else(published)
-            .or_else(of_folder)
-            .ok_or_else(|| {
-                CliError::new(
-                    Code::Usage,
-                    "cannot tell which component this is",
-                    "the folder's name is no component's",
-                    "add --component",
-                )
-            })
+        if let Some(name) = self.component.as_ref().or(self.definition.name.as_ref()) {
+            return Ok(name.clone());
+        }
+        if let Ok(Some(published)) = Published::read(&self.published_path()) {
+            return Ok(published.component);
+        }
+        self.name_of_folder().ok_or_else(|| {
+            let why = "the folder's name is no component's";
+            CliError::new(Code::Usage, "cannot tell which component this is", why, "add --component")
+        })
+    }
+
+    fn name_of_folder(&self) -> Option<ComponentName> {
+        let path = self.path.canonicalize().ok()?;
+        ComponentName::new(path.file_name()?.to_str()?).ok()
     }
 
     pub(super) fn check(&self) -> Findings {
         let census = self.fleet.as_ref().and_then(FleetBundle::census);
-        let all = Select::default();
-        check(&self.folder, &self.definition, census.map(|census| (census.as_ref(), &all)))
+        let everybody = Select::default();
+        check(&self.folder, &self.definition, census.map(|census| (census.as_ref(), &everybody)))
     }
 
-    pub(super) fn find_node(&self, text: &str) -> Result<groundswell_protocol::identity::NodeId, Problem> {
-        let fleet = self.fleet.clone().map_or_else(|| self.context.directory.read_bundle(), Ok)?;
-        Ok(find_nodes(&[text.to_owned()], &fleet, &self.context.directory)?[0])
+    pub(super) fn find_node(&self, text: &str) -> Result<NodeId, Problem> {
+        let directory = &self.context.directory;
+        match &self.fleet {
+            Some(fleet) => find_node(text, fleet, directory),
+            None => find_node(text, &directory.read_bundle()?, directory),
+        }
     }
 
-    /// `None` if the options name none.
+    /// Returns the overlay that the options name, if any. They exclude each other.
     pub(super) fn overlay(&self, args: &OverlayArgs) -> Result<Option<Overlay>, Problem> {
-        let OverlayArgs { ring, zone, class, machine } = args.clone();
-        let machine = machine
-            .map(|text| self.find_node(&text))
-            .transpose()?
-            .map(|node| Overlay::Machine(node.to_string()));
-        Ok(ring
-            .map(Overlay::Environment)
-            .or(zone.map(Overlay::Zone))
-            .or(class.map(Overlay::Class))
-            .or(machine))
+        let overlay = if let Some(ring) = &args.ring {
+            Overlay::Environment(ring.clone())
+        } else if let Some(zone) = &args.zone {
+            Overlay::Zone(zone.clone())
+        } else if let Some(class) = &args.class {
+            Overlay::Class(class.clone())
+        } else if let Some(machine) = &args.machine {
+            Overlay::Machine(self.find_node(machine)?.to_string())
+        } else {
+            return Ok(None);
+        };
+        Ok(Some(overlay))
     }
 }

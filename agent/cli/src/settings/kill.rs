@@ -3,16 +3,17 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use groundswell_api::messages::AgentStatus;
 use groundswell_api::settings::FlagList;
 use groundswell_protocol::bounds::KILLS_MAX;
 use groundswell_protocol::facts::Statement;
 use groundswell_protocol::trust::kill::Kill;
-use groundswell_protocol::trust::policy::RoleName;
-use groundswell_release::keys::sign_statement;
+use groundswell_protocol::trust::policy::{FleetId, RoleName};
+use groundswell_release::keys::{AnySigner, sign_statement};
 use groundswell_release::nearest::nearest;
 use groundswell_release::signers::choose_signers;
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::screen::{CommandOutput, literal};
+use groundswell_terminal::screen::{CommandOutput, Screen, literal};
 
 use crate::context::Context;
 use crate::daemon::Daemon;
@@ -20,7 +21,7 @@ use crate::operator::{COUNTER_MAX, keys_and_documents};
 use crate::options::parse_note;
 use crate::own_bundle::LocalBundleArgs;
 
-/// Time for an order that another operator gave to another agent at the same moment to arrive here.
+/// How long to wait for an order that another operator gave to another agent at the same moment to arrive here.
 const WATCH: Duration = Duration::from_secs(1);
 const WATCH_EVERY: Duration = Duration::from_millis(100);
 const TRIES_MAX: u32 = 4;
@@ -54,112 +55,138 @@ pub struct KillArgs {
     own: LocalBundleArgs,
 }
 
-/// What the flag will answer. A typing error must not look like a kill.
-fn answer(args: &KillArgs, all: &FlagList, what: &str) -> Result<String, CliError> {
-    let missing = |why: String, names: Vec<&str>, written: &str| {
-        let near = nearest(written, &names).map(|near| format!("did you mean {near}? ")).unwrap_or_default();
-        Err(CliError::new(
-            Code::NotFound,
-            what,
-            why,
-            format!("{near}`swell flag list` shows them; --force goes on anyway"),
-        ))
-    };
-    let flag = all.flags.iter().find(|one| one.flag == args.flag);
-    match (flag, &args.variant) {
-        _ if args.lift && all.kills.iter().all(|kill| kill.flag != args.flag) && !args.force => missing(
-            "it is not killed".to_owned(),
-            all.kills.iter().map(|kill| kill.flag.as_str()).collect(),
-            &args.flag,
-        ),
-        _ if args.lift => Ok("by its own rules again".to_owned()),
-        (None, _) if !args.force => missing(
-            "this agent has no such flag".to_owned(),
-            all.flags.iter().map(|one| one.flag.as_str()).collect(),
-            &args.flag,
-        ),
-        (Some(flag), Some(variant)) if !flag.variants.contains_key(variant) && !args.force => missing(
-            format!("it has no variant {variant}"),
-            flag.variants.keys().map(String::as_str).collect(),
-            variant,
-        ),
-        (_, Some(variant)) => Ok(variant.clone()),
-        (Some(flag), None) if flag.variants.values().all(|value| *value != false) => {
-            Ok("no value, so each caller uses its own default".to_owned())
-        }
-        _ => Ok("false".to_owned()),
-    }
-}
-
-fn known(daemon: &Daemon) -> Result<Vec<Kill>, CliError> {
-    Ok(daemon.status()?.node.kills.into_iter().map(|one| one.kill).collect())
-}
-
 pub(super) fn run(args: &KillArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let daemon = context.daemon()?;
-    let what = format!(
-        "the flag {} was not {}",
-        args.flag,
-        if args.lift { "released from its kill" } else { "killed" }
-    );
-    let refused = |why: String| CliError::new(Code::Refused, &what, why, "see `swell flag list`");
-    let status = daemon.status()?;
-    let answer = answer(args, &daemon.request(async |client| client.flags().await)?, &what)?;
-    let (keys, bundle) = keys_and_documents(&args.own, &daemon, status.node.fleet, context)?;
+    let verb = if args.lift { "released from its kill" } else { "killed" };
+    let what = format!("the flag {} was not {verb}", args.flag);
+    let agent = daemon.status()?;
+    let flags = daemon.request(async |client| client.flags().await)?;
+    if !args.force {
+        check_names(args, &flags, &what)?;
+    }
+
+    let (keys, bundle) = keys_and_documents(&args.own, &daemon, agent.node.fleet, context)?;
     let policy = bundle.newest_policy();
     let signers = choose_signers(policy, RoleName::Operator, &keys, &what)?;
-    if status.node.policy < policy.version {
+    if agent.node.policy < policy.version {
         daemon.submit_bundle(&bundle)?;
     }
-    let KillArgs { flag, variant, reason, lift, .. } = args;
+
     let wanted = Kill {
         register: 0,
         policy: policy.version,
         counter: 0,
-        flag: flag.clone(),
-        variant: variant.clone(),
-        reason: reason.clone(),
-        is_lifted: *lift,
+        flag: args.flag.clone(),
+        variant: args.variant.clone(),
+        reason: args.reason.clone(),
+        is_lifted: args.lift,
     };
+    let kill = submit(&wanted, bundle.fleet(), &signers, &daemon, &what)?;
+    Ok(CommandOutput::new(render(args, &flags, &agent, context.screen), &kill))
+}
+
+/// Fails for a flag or variant that the agent does not know, since a typing error must not look like a kill.
+fn check_names(args: &KillArgs, list: &FlagList, what: &str) -> Result<(), CliError> {
+    if args.lift {
+        let killed: Vec<&str> = list.kills.iter().map(|kill| kill.flag.as_str()).collect();
+        if !killed.contains(&args.flag.as_str()) {
+            return Err(unknown_name(what, "it is not killed", &args.flag, &killed));
+        }
+        return Ok(());
+    }
+
+    let Some(flag) = list.flags.iter().find(|view| view.flag == args.flag) else {
+        let flags: Vec<&str> = list.flags.iter().map(|view| view.flag.as_str()).collect();
+        return Err(unknown_name(what, "this agent has no such flag", &args.flag, &flags));
+    };
+    if let Some(variant) = &args.variant
+        && !flag.variants.contains_key(variant)
+    {
+        let variants: Vec<&str> = flag.variants.keys().map(String::as_str).collect();
+        return Err(unknown_name(what, &format!("it has no variant {variant}"), variant, &variants));
+    }
+    Ok(())
+}
+
+fn unknown_name(what: &str, why: &str, written: &str, known: &[&str]) -> CliError {
+    let near = nearest(written, known).map(|near| format!("did you mean {near}? ")).unwrap_or_default();
+    let todo = format!("{near}`swell flag list` shows them; --force goes on anyway");
+    CliError::new(Code::NotFound, what, why, todo)
+}
+
+/// Finds a register for the kill, signs and submits it. Tries again if the flag is then not as it was wanted.
+fn submit(
+    wanted: &Kill,
+    fleet: FleetId,
+    signers: &[&AnySigner],
+    daemon: &Daemon,
+    what: &str,
+) -> Result<Kill, CliError> {
+    let refused = |why: String| CliError::new(Code::Refused, what, why, "see `swell flag list`");
     for _ in 0..TRIES_MAX {
-        let kill = wanted
-            .clone()
-            .place(&known(&daemon)?)
-            .ok_or_else(|| refused(format!("{KILLS_MAX} flags are killed already")))?;
+        let Some(kill) = wanted.clone().place(&known_kills(daemon)?) else {
+            return Err(refused(format!("{KILLS_MAX} flags are killed already")));
+        };
         if kill.counter > COUNTER_MAX {
-            return Err(refused(format!(
-                "the agent reports {} changes of it, which is implausible",
-                kill.counter
-            )));
+            let why = format!("the agent reports {} changes of it, which is implausible", kill.counter);
+            return Err(refused(why));
         }
-        daemon.submit_fact(
-            &sign_statement(bundle.fleet(), Statement::Kill(kill.clone().into()), &signers)?.signed,
-        )?;
-        let began = Instant::now();
-        let mut now = known(&daemon)?;
-        while now.contains(&kill) && began.elapsed() < WATCH {
-            std::thread::sleep(WATCH_EVERY);
-            now = known(&daemon)?;
+        let fact = sign_statement(fleet, Statement::Kill(kill.clone().into()), signers)?;
+        daemon.submit_fact(&fact.signed)?;
+
+        let kills = watch(&kill, daemon)?;
+        let in_force = kills.iter().find(|other| other.flag == wanted.flag && !other.is_lifted);
+        if let Some(other) = in_force
+            && other.register == kill.register
+            && *other != kill
+        {
+            let why =
+                format!("somebody else killed it at the same moment, and that holds: {:?}", other.reason);
+            return Err(refused(why));
         }
-        match now.iter().find(|other| other.flag == *flag && !other.is_lifted) {
-            Some(other) if other.register == kill.register && *other != kill => {
-                return Err(refused(format!(
-                    "somebody else killed it at the same moment, and that holds: {:?}",
-                    other.reason
-                )));
-            }
-            in_force if in_force.is_some() != *lift => {
-                let mut text =
-                    format!("{} answers {}\n", context.screen.strong(&literal(flag)), literal(&answer));
-                if status.counters.links == 0 && status.node.members.len() > 1 {
-                    text += &context.screen.warn(
-                        "warning: this agent has no links, so other machines learn it only when it has\n",
-                    );
-                }
-                return Ok(CommandOutput::new(text, &kill));
-            }
-            _ => {}
+        let has_worked = if wanted.is_lifted { in_force.is_none() } else { in_force.is_some() };
+        if has_worked {
+            return Ok(kill);
         }
     }
     Err(refused("other operators keep changing kills at the same time".to_owned()))
+}
+
+/// Returns the agent's kills after [`WATCH`], or as soon as `kill` has been replaced.
+fn watch(kill: &Kill, daemon: &Daemon) -> Result<Vec<Kill>, CliError> {
+    let began = Instant::now();
+    loop {
+        let kills = known_kills(daemon)?;
+        if !kills.contains(kill) || began.elapsed() >= WATCH {
+            return Ok(kills);
+        }
+        std::thread::sleep(WATCH_EVERY);
+    }
+}
+
+fn known_kills(daemon: &Daemon) -> Result<Vec<Kill>, CliError> {
+    Ok(daemon.status()?.node.kills.into_iter().map(|entry| entry.kill).collect())
+}
+
+fn render(args: &KillArgs, list: &FlagList, agent: &AgentStatus, screen: Screen) -> String {
+    let answer = describe_answer(args, list);
+    let mut text = format!("{} answers {}\n", screen.strong(&literal(&args.flag)), literal(answer));
+    if agent.counters.links == 0 && agent.node.members.len() > 1 {
+        text +=
+            &screen.warn("warning: this agent has no links, so other machines learn it only when it has\n");
+    }
+    text
+}
+
+/// Says what the flag answers from now on.
+fn describe_answer<'a>(args: &'a KillArgs, list: &FlagList) -> &'a str {
+    if args.lift {
+        return "by its own rules again";
+    }
+    if let Some(variant) = &args.variant {
+        return variant;
+    }
+    let flag = list.flags.iter().find(|view| view.flag == args.flag);
+    let lacks_false = flag.is_some_and(|flag| flag.variants.values().all(|value| *value != false));
+    if lacks_false { "no value, so each caller uses its own default" } else { "false" }
 }

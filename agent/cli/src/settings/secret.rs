@@ -1,8 +1,6 @@
 //! `swell secret`: sets, rotates and lists the secrets in a folder of settings.
 
-use std::io::{IsTerminal, Read};
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::Path;
 
 use clap::{Args, Subcommand};
 use groundswell_release::definition::is_secret_name;
@@ -10,10 +8,9 @@ use groundswell_release::disk::write_atomic;
 use groundswell_release::encryption::source::{FileSource, KeySource};
 use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
-use groundswell_release::text;
 use groundswell_settings::folder::File;
 use groundswell_settings::overlay::Overlay;
-use groundswell_settings::secrets::{self, About, Stored, VALUE_BYTES_MAX};
+use groundswell_settings::secrets::{self, About, Stored};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use groundswell_terminal::{clock, prompt};
@@ -23,6 +20,7 @@ use serde_json::json;
 
 use super::folder::{FolderArgs, OverlayArgs, Settings};
 use super::publish::{Edit, SaveArgs};
+use super::secret_value::ValueArgs;
 use crate::context::Context;
 use crate::options::parse_time;
 use crate::secrets_key::{self, SecretsKeyArgs};
@@ -34,20 +32,6 @@ pub enum SecretVerb {
     Rotate(Box<RotateArgs>),
     List(ListArgs),
     Rekey(RekeyArgs),
-}
-
-#[derive(Args, Debug)]
-#[group(multiple = false)]
-struct ValueArgs {
-    /// Make a random value of 48 hexadecimal digits
-    #[arg(long)]
-    generate: bool,
-    /// Read the value from this file; `-` is standard input
-    #[arg(long, value_name = "FILE")]
-    file: Option<PathBuf>,
-    /// Take what this shell command prints; it gets the secret's name in $SWELL_SECRET
-    #[arg(long, value_name = "COMMAND")]
-    from_command: Option<String>,
 }
 
 /// Encrypts a value into the folder
@@ -133,12 +117,13 @@ pub struct RekeyArgs {
 }
 
 fn parse_name(text: &str) -> Result<String, String> {
-    is_secret_name(text)
-        .then(|| text.to_owned())
-        .ok_or_else(|| "a name has letters, digits and _-. and does not end in .previous".to_owned())
+    if !is_secret_name(text) {
+        return Err("a name has letters, digits and _-. and does not end in .previous".to_owned());
+    }
+    Ok(text.to_owned())
 }
 
-/// In seconds; 0 for never.
+/// Parses an interval into seconds, where 0 stands for never.
 fn parse_interval(text: &str) -> Result<u64, String> {
     if text.eq_ignore_ascii_case("never") { Ok(0) } else { parse_time(text).map(|time| time.as_secs()) }
 }
@@ -152,78 +137,18 @@ pub(crate) fn run(verb: SecretVerb, context: &Context) -> Result<CommandOutput, 
     }
 }
 
-fn read_limited(from: impl Read) -> std::io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    from.take(VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map(|_| bytes)
+/// The file that holds a secret for one overlay.
+struct Secret<'a> {
+    overlay: &'a Overlay,
+    name: &'a str,
+    file: &'a File,
 }
 
-fn output_of(command: &str, name: &str) -> std::io::Result<Vec<u8>> {
-    let mut child =
-        Command::new("sh").args(["-c", command]).env("SWELL_SECRET", name).stdout(Stdio::piped()).spawn()?;
-    let bytes = child.stdout.take().map(read_limited).transpose()?.unwrap_or_default();
-    match child.wait()? {
-        status if status.success() || bytes.len() > VALUE_BYTES_MAX => Ok(bytes),
-        status => Err(std::io::Error::other(format!("its command failed ({status})"))),
-    }
-}
-
-/// Without what `echo` and editors add to one line.
-fn trimmed(bytes: Vec<u8>) -> Vec<u8> {
-    let has_mark =
-        [&[0xEF, 0xBB, 0xBF][..], &[0xFF, 0xFE], &[0xFE, 0xFF]].iter().any(|mark| bytes.starts_with(mark));
-    let text =
-        if has_mark { text::decode(bytes.clone()).ok() } else { String::from_utf8(bytes.clone()).ok() };
-    let Some(text) =
-        text.filter(|text| !text.contains(|letter: char| letter.is_control() && !"\r\n\t".contains(letter)))
-    else {
-        return bytes;
-    };
-    let line = text.trim_end_matches(['\r', '\n']);
-    if line.contains('\n') { text.into_bytes() } else { line.into() }
-}
-
-impl ValueArgs {
-    fn is_given(&self) -> bool {
-        self.generate || self.file.is_some() || self.from_command.is_some()
-    }
-
-    fn read(&self, name: &str, is_raw: bool) -> Result<Vec<u8>, Problem> {
-        let what = format!("cannot set the secret {name}");
-        let unread =
-            |error: std::io::Error| Problem::bad_input(&what, error.to_string(), "nothing was changed");
-        let bytes = match (self.file.as_deref().filter(|path| *path != Path::new("-")), &self.from_command) {
-            _ if self.generate => secrets::generate()?.into_bytes(),
-            (Some(path), _) => std::fs::File::open(path)
-                .and_then(read_limited)
-                .map_err(|error| Problem::reading(path, &error))?,
-            (_, Some(command)) => output_of(command, name).map_err(unread)?,
-            _ if std::io::stdin().is_terminal() => {
-                prompt::secret(&format!("Value of {name}: "))?.into_bytes()
-            }
-            _ => read_limited(std::io::stdin()).map_err(unread)?,
-        };
-        if bytes.len() > VALUE_BYTES_MAX {
-            return Err(Problem::bad_input(
-                what,
-                "a secret has at most 1 MiB",
-                "release large files with `swell release build --encrypt`",
-            ));
-        }
-        let bytes = if is_raw { bytes } else { trimmed(bytes) };
-        if bytes.is_empty() {
-            return Err(Problem::bad_input(
-                what,
-                "its value is empty",
-                "give one on standard input, or use --file or --generate",
-            ));
-        }
-        Ok(bytes)
-    }
-}
-
-/// Each with its overlay and its name.
-fn all_secrets(settings: &Settings) -> impl Iterator<Item = (&Overlay, &str, &File)> {
-    settings.folder.files().filter_map(|(overlay, path, file)| Some((overlay, secrets::name_of(path)?, file)))
+fn all_secrets(settings: &Settings) -> impl Iterator<Item = Secret<'_>> {
+    settings.folder.files().filter_map(|(overlay, path, file)| {
+        let name = secrets::name_of(path)?;
+        Some(Secret { overlay, name, file })
+    })
 }
 
 fn unreadable(mistake: groundswell_settings::Mistake) -> CliError {
@@ -235,26 +160,28 @@ fn unreadable(mistake: groundswell_settings::Mistake) -> CliError {
     )
 }
 
-/// Who lacks the key can still encrypt for it.
+/// Returns the key to encrypt new values for: the operator's, else that of the folder's secrets, else a new one.
 fn source_for_writing(settings: &Settings, save: &SaveArgs) -> Result<Box<dyn KeySource>, CliError> {
-    let named = &save.how.secrets_key;
-    let used =
-        all_secrets(settings).find_map(|(.., file)| Stored::read(file).ok()).map(|stored| stored.key.by);
-    Ok(match (named.existing(&settings.context)?, used) {
-        (Some(source), used) => {
-            if used.is_some_and(|used| used != source.id()) {
-                prompt::print_note(
-                    "warning: other secrets here have another key, and a release needs one for all: see `swell secret rekey`",
-                );
-            }
-            source
+    let key_args = &save.how.secrets_key;
+    let any_secret = all_secrets(settings).find_map(|secret| Stored::read(secret.file).ok());
+    let Some(key_in_use) = any_secret.map(|stored| stored.key.by) else {
+        return Ok(key_args.existing_or_new(&settings.context)?);
+    };
+
+    if let Some(source) = key_args.existing(&settings.context)? {
+        if source.id() != key_in_use {
+            prompt::print_note(
+                "warning: other secrets here have another key, and a release needs one for all: see `swell secret rekey`",
+            );
         }
-        (None, Some(used)) => match used.parse() {
-            Ok(public) => Box::new(FileSource::of_public(public)),
-            Err(_) => named.needed(&settings.context)?,
-        },
-        (None, None) => named.existing_or_new(&settings.context)?,
-    })
+        return Ok(source);
+    }
+
+    // Somebody who lacks the key can still encrypt for its public half.
+    match key_in_use.parse() {
+        Ok(public) => Ok(Box::new(FileSource::of_public(public))),
+        Err(_) => Ok(key_args.needed(&settings.context)?),
+    }
 }
 
 impl Edit {
@@ -272,6 +199,7 @@ impl Edit {
     }
 }
 
+/// Returns the description of a value that is set now.
 fn about(rotate_every_s: Option<u64>, is_generated: bool) -> Result<About, Problem> {
     Ok(About {
         id: secrets::generate()?,
@@ -290,106 +218,121 @@ fn set(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> {
     }
     let settings = args.folder.lock(context)?;
     let overlay = settings.overlay(&args.overlay)?.unwrap_or_default();
-    let value = args.value.read(&args.name, args.raw)?;
-    let old = all_secrets(&settings).find(|(of, name, _)| **of == overlay && *name == args.name);
-    let every =
-        args.rotate_every.or_else(|| secrets::about(old?.2).ok()?.rotate_every_s).filter(|every| *every > 0);
-    let stored = Stored::new(
-        value,
-        about(every, args.value.generate)?,
-        source_for_writing(&settings, &args.save)?.as_ref(),
-    )?;
+    let value =
+        if args.raw { args.value.read_raw(&args.name)? } else { args.value.read_trimmed(&args.name)? };
+    let interval_s = args.rotate_every.or_else(|| previous_interval(&settings, &overlay, &args.name));
+    let about = about(interval_s.filter(|seconds| *seconds > 0), args.value.generate)?;
+    let source = source_for_writing(&settings, &args.save)?;
+    let stored = Stored::new(value, about, source.as_ref())?;
+
     let mut edit = Edit { files: Vec::new(), lines: Vec::new(), may_undo: true };
     edit.add_secret(&settings, &overlay, &args.name, &stored);
     args.save.save(settings, &edit, context.screen)
 }
 
+/// Returns how often the secret has been due for rotation so far, in seconds.
+fn previous_interval(settings: &Settings, overlay: &Overlay, name: &str) -> Option<u64> {
+    let old = all_secrets(settings).find(|secret| secret.overlay == overlay && secret.name == name)?;
+    secrets::about(old.file).ok()?.rotate_every_s
+}
+
 fn rotate(args: &RotateArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let settings = args.folder.lock(context)?;
-    let only = settings.overlay(&args.overlay)?;
-    let all: Vec<_> = all_secrets(&settings)
-        .filter(|(overlay, ..)| only.as_ref().is_none_or(|only| only == *overlay))
-        .collect();
-    let names: Vec<&str> = all.iter().map(|(_, name, _)| *name).collect();
-    if let Some(name) = args.names.iter().find(|name| !names.contains(&name.as_str())) {
-        let todo = nearest(name, &names)
-            .map_or_else(|| "see `swell secret list`".to_owned(), |near| format!("did you mean {near}?"));
-        return Err(CliError::new(
-            Code::NotFound,
-            format!("cannot rotate {name}"),
-            "there is no such secret here",
-            todo,
-        ));
-    }
-    let mut chosen = Vec::new();
-    let mut by_hand = Vec::new();
-    for (overlay, name, file) in all
-        .into_iter()
-        .filter(|(_, name, _)| args.names.is_empty() || args.names.iter().any(|one| one == name))
-    {
-        let old = secrets::about(file).map_err(unreadable)?;
-        if !args.due || old.due_unix_s().is_some_and(|due| due <= unix_seconds()) {
-            if old.is_generated || args.value.is_given() {
-                chosen.push((overlay, name, old));
-            } else {
-                by_hand.push(name);
-            }
-        }
-    }
-    if args.value.file.is_some() && chosen.len() > 1 {
-        return Err(CliError::new(
-            Code::Usage,
-            "nothing was rotated",
-            "one file would become the value of several secrets",
-            "name one secret, and its overlay",
-        ));
-    }
-    let needs_value =
-        format!("{} was not generated here, so its new value must be given", by_hand.join(", "));
-    if !by_hand.is_empty() && (chosen.is_empty() || !args.due) {
-        return Err(CliError::new(
-            Code::Usage,
-            "nothing was rotated",
-            needs_value,
-            "add --file, --from-command or --generate",
-        ));
-    }
+    let chosen = choose_for_rotation(args, named_secrets(args, &settings)?)?;
     if chosen.is_empty() {
-        return Ok(CommandOutput::new(
-            "no secret is due\n".to_owned(),
-            &json!({ "changes": [], "warnings": [], "published": null }),
-        ));
+        let report = json!({ "changes": [], "warnings": [], "published": null });
+        return Ok(CommandOutput::new("no secret is due\n".to_owned(), &report));
     }
-    if !by_hand.is_empty() {
-        prompt::print_note(&format!("warning: {needs_value}"));
-    }
+
     let source = source_for_writing(&settings, &args.save)?;
+    let generates = args.value.generate || !args.value.is_given();
     let mut edit = Edit { files: Vec::new(), lines: Vec::new(), may_undo: true };
-    for (overlay, name, old) in chosen {
-        let generates = args.value.generate || !args.value.is_given();
-        let value =
-            if generates { secrets::generate()?.into_bytes() } else { args.value.read(name, false)? };
-        edit.add_secret(
-            &settings,
-            overlay,
-            name,
-            &Stored::new(value, about(old.rotate_every_s, generates)?, source.as_ref())?,
-        );
+    for (secret, old) in chosen {
+        let value = if generates {
+            secrets::generate()?.into_bytes()
+        } else {
+            args.value.read_trimmed(secret.name)?
+        };
+        let stored = Stored::new(value, about(old.rotate_every_s, generates)?, source.as_ref())?;
+        edit.add_secret(&settings, secret.overlay, secret.name, &stored);
     }
     args.save.save(settings, &edit, context.screen)
+}
+
+/// Returns the secrets with the names and in the overlay that were given. Fails for a name that none has.
+fn named_secrets<'a>(args: &RotateArgs, settings: &'a Settings) -> Result<Vec<Secret<'a>>, CliError> {
+    let mut found: Vec<_> = all_secrets(settings).collect();
+    if let Some(overlay) = settings.overlay(&args.overlay)? {
+        found.retain(|secret| *secret.overlay == overlay);
+    }
+
+    let known: Vec<&str> = found.iter().map(|secret| secret.name).collect();
+    if let Some(name) = args.names.iter().find(|name| !known.contains(&name.as_str())) {
+        let what = format!("cannot rotate {name}");
+        let todo = match nearest(name, &known) {
+            Some(near) => format!("did you mean {near}?"),
+            None => "see `swell secret list`".to_owned(),
+        };
+        return Err(CliError::new(Code::NotFound, what, "there is no such secret here", todo));
+    }
+
+    if !args.names.is_empty() {
+        found.retain(|secret| args.names.iter().any(|name| name == secret.name));
+    }
+    Ok(found)
+}
+
+/// Returns the secrets to rotate now, each with the description of its old value.
+///
+/// A secret that was not generated needs a value from the operator. Lacking that is an error, but with `--due` only a
+/// warning as long as other secrets can be rotated.
+fn choose_for_rotation<'a>(
+    args: &RotateArgs,
+    candidates: Vec<Secret<'a>>,
+) -> Result<Vec<(Secret<'a>, About)>, CliError> {
+    let mut chosen = Vec::new();
+    let mut without_value = Vec::new();
+    for secret in candidates {
+        let old = secrets::about(secret.file).map_err(unreadable)?;
+        let is_due = old.due_unix_s().is_some_and(|due| due <= unix_seconds());
+        if args.due && !is_due {
+            continue;
+        }
+        if old.is_generated || args.value.is_given() {
+            chosen.push((secret, old));
+        } else {
+            without_value.push(secret.name);
+        }
+    }
+
+    let what = "nothing was rotated";
+    if args.value.file.is_some() && chosen.len() > 1 {
+        let why = "one file would become the value of several secrets";
+        return Err(CliError::new(Code::Usage, what, why, "name one secret, and its overlay"));
+    }
+    if !without_value.is_empty() {
+        let why =
+            format!("{} was not generated here, so its new value must be given", without_value.join(", "));
+        if chosen.is_empty() || !args.due {
+            return Err(CliError::new(Code::Usage, what, why, "add --file, --from-command or --generate"));
+        }
+        prompt::print_note(&format!("warning: {why}"));
+    }
+    Ok(chosen)
 }
 
 fn list(settings: &Settings, screen: Screen) -> Result<CommandOutput, CliError> {
     let now = unix_seconds();
     let mut rows = Vec::new();
     let mut reports = Vec::new();
-    for (overlay, name, file) in all_secrets(settings) {
+    for Secret { overlay, name, file } in all_secrets(settings) {
         let about = secrets::about(file).map_err(unreadable)?;
         let key = Stored::read(file).ok().map(|stored| stored.key.by);
-        let due = about.due_unix_s().map_or_else(
-            || "never".to_owned(),
-            |due| if due <= now { "now".to_owned() } else { when(due, now) },
-        );
+        let due = match about.due_unix_s() {
+            None => "never".to_owned(),
+            Some(due) if due <= now => "now".to_owned(),
+            Some(due) => when(due, now),
+        };
         let set = clock::local_time(about.set_unix_s.saturating_mul(1000));
         rows.push([
             name.to_owned(),
@@ -399,8 +342,16 @@ fn list(settings: &Settings, screen: Screen) -> Result<CommandOutput, CliError> 
             due,
             format!("{:.8}", key.as_deref().unwrap_or("sealed")),
         ]);
-        reports.push(json!({ "name": name, "for": overlay.to_string(), "file": file.origin, "key": key, "due_unix_s": about.due_unix_s(), "about": about }));
+        reports.push(json!({
+            "name": name,
+            "for": overlay.to_string(),
+            "file": file.origin,
+            "key": key,
+            "due_unix_s": about.due_unix_s(),
+            "about": about,
+        }));
     }
+
     rows.sort();
     let text = if rows.is_empty() {
         "no secrets\n".to_owned()
@@ -417,22 +368,34 @@ fn rekey(args: &RekeyArgs, context: &Context) -> Result<CommandOutput, CliError>
         secrets_key::make(Path::new(&args.to))?;
     }
     let new = secrets_key::open(&args.to, context)?;
+
     let mut files = Vec::new();
-    for (.., file) in all_secrets(&settings) {
-        let stored = Stored::read(file).map_err(unreadable)?;
-        // An earlier run may have been cut off.
-        let value = stored
-            .value(&file.origin, old.as_ref())
-            .or_else(|problem| stored.value(&file.origin, new.as_ref()).map_err(|_| problem))?;
-        let anew = Stored::new(value, stored.about, new.as_ref())?;
-        anew.value(&file.origin, new.as_ref())?;
-        files.push((settings.path.join(&file.origin), anew.to_bytes()));
+    for Secret { file, .. } in all_secrets(&settings) {
+        let stored = encrypt_again(file, old.as_ref(), new.as_ref())?;
+        files.push((settings.path.join(&file.origin), stored.to_bytes()));
     }
-    files.iter().try_for_each(|(path, bytes)| write_atomic(path, bytes, 0o644))?;
+    // No file is written until all secrets are encrypted.
+    for (path, bytes) in &files {
+        write_atomic(path, bytes, 0o644)?;
+    }
+
     let text = format!(
         "encrypted {} for {}\nnext: name it with --secrets-key or $SWELL_SECRETS_KEY from now on\n",
         count(files.len() as u64, "secret"),
         args.to
     );
     Ok(CommandOutput::new(text, &json!({ "secrets": files.len(), "key": new.id() })))
+}
+
+/// Encrypts a secret for the new key, and checks that this key can decrypt it.
+fn encrypt_again(file: &File, old: &dyn KeySource, new: &dyn KeySource) -> Result<Stored, CliError> {
+    let stored = Stored::read(file).map_err(unreadable)?;
+    let value = match stored.value(&file.origin, old) {
+        Ok(value) => value,
+        // An earlier run may have been cut off after this secret.
+        Err(problem) => stored.value(&file.origin, new).map_err(|_| problem)?,
+    };
+    let encrypted = Stored::new(value, stored.about, new)?;
+    encrypted.value(&file.origin, new)?;
+    Ok(encrypted)
 }

@@ -42,7 +42,7 @@ pub struct FetchArgs {
 }
 
 #[derive(Serialize)]
-struct Listed<'a> {
+struct ListedCopy<'a> {
     #[serde(flatten)]
     head: &'a Head,
     holders: &'a [NodeId],
@@ -56,25 +56,13 @@ fn survey(daemon: &Daemon, screen: Screen) -> Result<Survey, CliError> {
 pub(super) fn list(daemon: &Daemon, names: &Admitted, screen: Screen) -> Result<CommandOutput, CliError> {
     let Survey { copies, silent } = survey(daemon, screen)?;
     let listed: Vec<_> =
-        copies.iter().map(|found| Listed { head: &found.copy.head, holders: &found.holders }).collect();
-    let row = |Listed { head, holders }: &Listed<'_>| {
-        let holders = holders.iter().map(|node| names.describe(node)).collect::<Vec<_>>().join(", ");
-        [
-            owner_of(head).to_string(),
-            format!("{} {}", head.component, head.version),
-            head.unix_ms.to_string(),
-            when(head.unix_ms / 1_000, unix_seconds()),
-            bytes(head.bytes),
-            holders,
-        ]
-    };
-    let mut text = match listed.is_empty() {
-        true => "no member keeps a copy\n".to_owned(),
-        false => table(
-            screen,
-            ["MACHINE", "STATE OF", "COPY", "MADE", "SIZE", "KEPT ON"],
-            &listed.iter().map(row).collect::<Vec<_>>(),
-        ),
+        copies.iter().map(|found| ListedCopy { head: &found.copy.head, holders: &found.holders }).collect();
+    let rows: Vec<_> = copies.iter().map(|found| row(found, names)).collect();
+
+    let mut text = if rows.is_empty() {
+        "no member keeps a copy\n".to_owned()
+    } else {
+        table(screen, ["MACHINE", "STATE OF", "COPY", "MADE", "SIZE", "KEPT ON"], &rows)
     };
     if !silent.is_empty() {
         text += &screen.warn(&format!("{} did not answer\n", describe_members(&silent, names)));
@@ -82,19 +70,36 @@ pub(super) fn list(daemon: &Daemon, names: &Admitted, screen: Screen) -> Result<
     Ok(CommandOutput::new(text, &json!({ "copies": listed, "silent": silent })))
 }
 
+fn row(found: &FoundCopy, names: &Admitted) -> [String; 6] {
+    let head = &found.copy.head;
+    let holders: Vec<String> = found.holders.iter().map(|node| names.describe(node)).collect();
+    [
+        owner_of(head).to_string(),
+        format!("{} {}", head.component, head.version),
+        head.unix_ms.to_string(),
+        when(head.unix_ms / 1_000, unix_seconds()),
+        bytes(head.bytes),
+        holders.join(", "),
+    ]
+}
+
+/// Finds a machine among the owners of `copies`, which are sorted by owner.
+fn find_owner(text: &str, copies: &[FoundCopy]) -> Result<NodeId, Problem> {
+    let mut owners: Vec<_> = copies.iter().map(|found| owner_of(&found.copy.head)).collect();
+    owners.dedup_by_key(|owner| owner.node);
+    Ok(find(text, owners, "machine with copies")?.node)
+}
+
 pub(super) fn fetch(args: &FetchArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let daemon = context.machine_daemon()?;
     let component = &args.target.component;
-    let own = daemon.status()?.node.node;
+    let agent_node = daemon.status()?.node.node;
     let copies = survey(&daemon, context.screen)?.copies;
-    let mut owners: Vec<_> = copies.iter().map(|found| owner_of(&found.copy.head)).collect();
-    owners.dedup_by_key(|owner| owner.node);
-    let owner = args
-        .machine
-        .as_ref()
-        .map(|text| find(text, owners, "machine with copies"))
-        .transpose()?
-        .map_or(own, |owner| owner.node);
+    let owner = match &args.machine {
+        Some(text) => find_owner(text, &copies)?,
+        None => agent_node,
+    };
+
     let is_wanted = |FoundCopy { copy, .. }: &&FoundCopy| {
         copy.head.owner == owner
             && copy.head.component == *component
@@ -104,10 +109,10 @@ pub(super) fn fetch(args: &FetchArgs, context: &Context) -> Result<CommandOutput
     let found = copies.iter().rfind(is_wanted).ok_or_else(|| {
         Problem::not_found(&what, "no member that answers keeps such a copy", "see `swell snapshot copies`")
     })?;
-    let order = args.recovery.key(context).order(found, &own)?;
+    let order = args.recovery.key(context).order(found, &agent_node)?;
     let _spinner = spinner("fetching", context.screen);
     let id: u64 =
-        daemon.call(own, Call::Direct { order }).map_err(|error| CliError::of_call(what, &error))?;
+        daemon.call(agent_node, Call::Direct { order }).map_err(|error| CliError::of_call(what, &error))?;
     Ok(CommandOutput::new(
         format!("fetched as snapshot {id}; to use it: swell snapshot restore {component} {id}\n"),
         &json!({ "snapshot": id }),

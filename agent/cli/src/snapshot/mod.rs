@@ -1,4 +1,4 @@
-//! `swell snapshot`: a component's state as it was.
+//! `swell snapshot`: lists, makes, verifies, restores and removes the snapshots of a component's state on one machine.
 
 mod copies;
 
@@ -89,7 +89,7 @@ pub struct Target {
 }
 
 #[derive(Serialize)]
-struct Listed {
+struct ListedSnapshot {
     component: ComponentName,
     #[serde(flatten)]
     view: SnapshotView,
@@ -103,9 +103,9 @@ pub(crate) fn run(verb: SnapshotVerb, context: &Context) -> Result<CommandOutput
         SnapshotVerb::Copies => copies::list(&context.daemon()?, &context.names(), context.screen),
         SnapshotVerb::Fetch(args) => copies::fetch(&args, context),
         SnapshotVerb::Create(target) => act(&target, &Action::Snapshot, "making a snapshot", context),
-        SnapshotVerb::Verify { target, id } => verify(&target, id, context),
+        SnapshotVerb::Verify { target, id } => verify(&target.component, id, context),
         SnapshotVerb::Restore { target, id, yes } => restore(&target, id, yes, context),
-        SnapshotVerb::Remove { target, id, force } => remove(&target, id, force, context),
+        SnapshotVerb::Remove { target, id, force } => remove(&target.component, id, force, context),
     }
 }
 
@@ -115,26 +115,31 @@ fn list(
     names: &Admitted,
     screen: Screen,
 ) -> Result<CommandOutput, CliError> {
-    if let Some(named) = &component {
-        find(daemon, named, None)?;
-    }
+    let components = match component {
+        Some(component) => {
+            // This fails for a component that the agent does not know.
+            snapshots_of(daemon, &component)?;
+            vec![component]
+        }
+        None => components(daemon)?,
+    };
     let mut listed = Vec::new();
-    for component in component.map_or_else(|| components(daemon), |one| Ok(vec![one]))? {
+    for component in components {
         let views = daemon.request(async |client| client.snapshots(&component).await)?;
-        listed.extend(views.into_iter().map(|view| Listed { component: component.clone(), view }));
+        listed.extend(views.into_iter().map(|view| ListedSnapshot { component: component.clone(), view }));
     }
-    let heading = ["COMPONENT", "ID", "VERSION", "MADE", "SIZE", "ADDED", "REASON"];
-    let text = match listed.is_empty() {
-        true => "no snapshots; a component with [state] gets one at every switch\n".to_owned(),
-        false => table(screen, heading, &listed.iter().map(|one| row(one, names)).collect::<Vec<_>>()),
+
+    let text = if listed.is_empty() {
+        "no snapshots; a component with [state] gets one at every switch\n".to_owned()
+    } else {
+        let rows: Vec<_> = listed.iter().map(|snapshot| row(snapshot, names)).collect();
+        table(screen, ["COMPONENT", "ID", "VERSION", "MADE", "SIZE", "ADDED", "REASON"], &rows)
     };
     Ok(CommandOutput::new(text, &json!({ "snapshots": listed })))
 }
 
-fn row(
-    Listed { component, view: SnapshotView { snapshot, pinned } }: &Listed,
-    names: &Admitted,
-) -> [String; 7] {
+fn row(listed: &ListedSnapshot, names: &Admitted) -> [String; 7] {
+    let SnapshotView { snapshot, pinned } = &listed.view;
     let reason = match snapshot.reason {
         Reason::Switch => "switch",
         Reason::BeforeRestore => "before a restore",
@@ -145,7 +150,7 @@ fn row(
         }
     };
     [
-        component.to_string(),
+        listed.component.to_string(),
         snapshot.id.to_string(),
         snapshot.version.clone(),
         if snapshot.unix_ms == 0 {
@@ -159,21 +164,22 @@ fn row(
     ]
 }
 
-fn verify(
-    Target { component }: &Target,
-    id: Option<u64>,
-    context: &Context,
-) -> Result<CommandOutput, CliError> {
+fn verify(component: &ComponentName, id: Option<u64>, context: &Context) -> Result<CommandOutput, CliError> {
     let daemon = context.machine_daemon()?;
+    let views = match id {
+        Some(id) => vec![find(&daemon, component, id)?],
+        None => snapshots_of(&daemon, component)?,
+    };
+
     let mut text = String::new();
     let mut verdicts = Vec::new();
-    for id in find(&daemon, component, id)?.iter().map(|view| view.snapshot.id) {
+    for id in views.iter().map(|view| view.snapshot.id) {
         let _spinner = spinner(&format!("verifying snapshot {id}"), context.screen);
         let verdict = daemon.request(async |client| client.verify_snapshot(component, id).await)?;
-        text += &verdict
-            .damage
-            .as_ref()
-            .map_or_else(|| format!("snapshot {id} is intact"), |why| context.screen.bad(why));
+        match &verdict.damage {
+            Some(why) => text += &context.screen.bad(why),
+            None => text += &format!("snapshot {id} is intact"),
+        }
         text.push('\n');
         verdicts.push(verdict);
     }
@@ -186,7 +192,7 @@ fn verify(
 
 fn restore(target: &Target, id: u64, yes: bool, context: &Context) -> Result<CommandOutput, CliError> {
     let component = &target.component;
-    let snapshot = find(&context.machine_daemon()?, component, Some(id))?.remove(0).snapshot;
+    let snapshot = find(&context.machine_daemon()?, component, id)?.snapshot;
     if !yes {
         let question = format!(
             "Stop {component}, snapshot its state, and replace that with the state of version {} from {}?",
@@ -199,13 +205,13 @@ fn restore(target: &Target, id: u64, yes: bool, context: &Context) -> Result<Com
 }
 
 fn remove(
-    Target { component }: &Target,
+    component: &ComponentName,
     id: u64,
     force: bool,
     context: &Context,
 ) -> Result<CommandOutput, CliError> {
     let daemon = context.machine_daemon()?;
-    find(&daemon, component, Some(id))?;
+    find(&daemon, component, id)?;
     let _spinner = spinner("removing", context.screen);
     daemon.request(async |client| client.remove_snapshot(component, id, force).await)?;
     Ok(CommandOutput::new(format!("removed snapshot {id} of {component}\n"), &json!({ "removed": id })))
@@ -219,25 +225,25 @@ fn act(target: &Target, action: &Action, label: &str, context: &Context) -> Resu
 }
 
 fn components(daemon: &Daemon) -> Result<Vec<ComponentName>, CliError> {
-    Ok(daemon.status()?.node.components.into_iter().map(|one| one.component).collect())
+    Ok(daemon.status()?.node.components.into_iter().map(|status| status.component).collect())
 }
 
-/// Exactly the snapshot `id`, or without one, all. A component that is no longer configured may still have some.
-fn find(daemon: &Daemon, component: &ComponentName, id: Option<u64>) -> Result<Vec<SnapshotView>, CliError> {
-    let all = daemon.request(async |client| client.snapshots(component).await)?;
-    if all.is_empty() {
+/// Returns a component's snapshots. One that is no longer configured may still have some, and is an error if not.
+fn snapshots_of(daemon: &Daemon, component: &ComponentName) -> Result<Vec<SnapshotView>, CliError> {
+    let views = daemon.request(async |client| client.snapshots(component).await)?;
+    if views.is_empty() {
         check_configured(component, &components(daemon)?)?;
     }
-    let Some(id) = id else { return Ok(all) };
-    let found = all.into_iter().find(|view| view.snapshot.id == id).ok_or_else(|| {
+    Ok(views)
+}
+
+fn find(daemon: &Daemon, component: &ComponentName, id: u64) -> Result<SnapshotView, CliError> {
+    let views = snapshots_of(daemon, component)?;
+    views.into_iter().find(|view| view.snapshot.id == id).ok_or_else(|| {
+        let what = format!("{component} has no snapshot {id}");
         let todo = format!("see those that exist with `swell snapshot list {component}`");
-        Problem::not_found(
-            format!("{component} has no snapshot {id}"),
-            "it was never made, or was removed",
-            todo,
-        )
-    })?;
-    Ok(vec![found])
+        Problem::not_found(what, "it was never made, or was removed", todo).into()
+    })
 }
 
 fn check_configured(component: &ComponentName, configured: &[ComponentName]) -> Result<(), Problem> {
