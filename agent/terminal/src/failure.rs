@@ -4,7 +4,7 @@ use std::fmt;
 
 use groundswell_api::client::{ClientError, ClientErrorKind};
 use groundswell_release::problem::{Problem, ProblemKind};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The exit codes, as `swell help` documents them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,22 +32,29 @@ pub struct CliError {
     /// What was attempted.
     pub what: String,
     pub why: String,
-    /// Hint for the user.
+    /// What the user can do about it.
     pub todo: String,
     pub code: Code,
 }
 
-#[derive(Serialize)]
-struct FailureJson<'a> {
-    error: FailureView<'a>,
+/// An error as `--json` prints it.
+#[derive(Serialize, Deserialize)]
+struct ErrorLine {
+    error: ErrorFields,
 }
 
-#[derive(Serialize)]
-struct FailureView<'a> {
-    what: &'a str,
-    why: &'a str,
-    todo: &'a str,
+#[derive(Serialize, Deserialize)]
+struct ErrorFields {
+    what: String,
+    why: String,
+    todo: String,
     code: u8,
+}
+
+/// Returns the message, without its hint, if `line` is an error that `swell --json` has printed.
+pub fn message_from_json(line: &str) -> Option<String> {
+    let ErrorLine { error } = serde_json::from_str(line).ok()?;
+    Some(format!("{}: {}", error.what, error.why))
 }
 
 impl CliError {
@@ -55,7 +62,7 @@ impl CliError {
         Self { what: what.into(), why: why.into(), todo: todo.into(), code }
     }
 
-    /// A call to a member has failed.
+    /// Makes the error for a failed call to a member, with the exit code and hint that fit its kind.
     pub fn of_call(what: impl Into<String>, error: &std::io::Error) -> Self {
         use std::io::ErrorKind as Kind;
         let (code, todo) = match error.kind() {
@@ -73,10 +80,10 @@ impl CliError {
         Self::new(code, what, error.to_string(), todo)
     }
 
-    pub fn to_json(&self) -> String {
-        let Self { what, why, todo, code } = self;
-        let error = FailureView { what, why, todo, code: *code as u8 };
-        serde_json::to_string(&FailureJson { error }).expect("BUG: text must serialise to JSON")
+    pub(crate) fn to_json(&self) -> String {
+        let Self { what, why, todo, code } = self.clone();
+        let error = ErrorFields { what, why, todo, code: code as u8 };
+        serde_json::to_string(&ErrorLine { error }).expect("BUG: text must serialise to JSON")
     }
 }
 
@@ -112,5 +119,17 @@ impl From<ClientError> for CliError {
             ClientErrorKind::Disk => Code::Local,
         };
         Self { what: error.what, why: error.why, todo: error.todo, code }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_error_is_read_back_from_json() {
+        let error = CliError::new(Code::Local, "cannot start", "the disk is full", "make room");
+        assert_eq!(message_from_json(&error.to_json()).unwrap(), "cannot start: the disk is full");
+        assert_eq!(message_from_json(r#"{"level":"warn","error":"timeout"}"#), None);
     }
 }

@@ -7,11 +7,13 @@ use groundswell_protocol::trust::census::{Enrolment, Labels};
 use groundswell_protocol::trust::inventory::is_label_key;
 use groundswell_protocol::trust::names::is_label;
 
+/// The key of a label. Every machine has a zone, a ring and a class.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LabelKey {
     Zone,
     Ring,
     Class,
+    /// A key of the operator's choice, such as `team`.
     Own(String),
 }
 
@@ -33,19 +35,24 @@ impl FromStr for LabelKey {
     }
 }
 
+/// Checks the value of a label, and trims it.
 pub fn parse_label(text: &str) -> Result<String, String> {
-    Some(text.trim().to_owned())
-        .filter(|label| is_label(label))
-        .ok_or_else(|| "it must be 1 to 64 bytes without spaces".to_owned())
+    let label = text.trim();
+    if !is_label(label) {
+        return Err("it must be 1 to 64 bytes without spaces".to_owned());
+    }
+    Ok(label.to_owned())
 }
 
-/// `gpu=a100,team=shop`.
+/// Formats a machine's labels besides zone, ring and class, like `gpu=a100,team=shop`.
 pub fn own_labels(machine: &Enrolment) -> String {
-    let all: Vec<String> =
+    let pairs: Vec<String> =
         machine.description.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-    all.join(",")
+    pairs.join(",")
 }
 
+/// The value of `--labels`: which labels to set, and which to remove.
+///
 /// An empty value takes an own label off, and leaves zone, ring and class as they are.
 #[derive(Clone, Debug, Default)]
 pub struct LabelChanges(BTreeMap<LabelKey, Option<String>>);
@@ -54,19 +61,23 @@ impl FromStr for LabelChanges {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let change = |pair: &str| {
-            let (key, value) = pair.split_once('=').ok_or("write labels like zone=rack-7,ring=production")?;
-            Ok((key.parse()?, (!value.is_empty()).then(|| parse_label(value)).transpose()?))
-        };
         let text = text.replace(" = ", "=");
-        text.split([',', ';']).flat_map(str::split_whitespace).map(change).collect::<Result<_, _>>().map(Self)
+        let mut changes = BTreeMap::new();
+        for pair in text.split([',', ';']).flat_map(str::split_whitespace) {
+            let (key, value) = pair.split_once('=').ok_or("write labels like zone=rack-7,ring=production")?;
+            let key = key.parse()?;
+            let value = if value.is_empty() { None } else { Some(parse_label(value)?) };
+            changes.insert(key, value);
+        }
+        Ok(Self(changes))
     }
 }
 
 impl LabelChanges {
-    /// For what a machine asks for itself.
+    /// Parses the labels that a machine asks for itself, which can only be zone, ring and class.
     pub fn parse_without_own(text: &str) -> Result<Self, String> {
         let changes: Self = text.parse()?;
+        // Own keys sort last.
         match changes.0.last_key_value() {
             Some((LabelKey::Own(key), Some(value))) => Err(format!(
                 "a machine can ask only for zone, ring and class; give it others with `swell fleet admit MACHINE --labels {key}={value}`"
@@ -75,28 +86,32 @@ impl LabelChanges {
         }
     }
 
-    pub fn apply(&self, Labels { zone, ring, class }: &mut Labels) {
-        self.apply_to_census([zone, ring, class]);
+    /// Applies the changes to zone, ring and class.
+    pub fn apply(&self, labels: &mut Labels) {
+        self.update(&LabelKey::Zone, &mut labels.zone);
+        self.update(&LabelKey::Ring, &mut labels.ring);
+        self.update(&LabelKey::Class, &mut labels.class);
     }
 
-    fn apply_to_census(&self, labels: [&mut String; 3]) {
-        for (label, key) in labels.into_iter().zip([LabelKey::Zone, LabelKey::Ring, LabelKey::Class]) {
-            if let Some(Some(change)) = self.0.get(&key) {
-                label.clone_from(change);
+    /// Applies all changes, also those to own labels.
+    pub fn apply_to_member(&self, member: &mut Enrolment) {
+        self.update(&LabelKey::Zone, &mut member.zone);
+        self.update(&LabelKey::Ring, &mut member.ring);
+        self.update(&LabelKey::Class, &mut member.class);
+
+        for (key, value) in &self.0 {
+            let LabelKey::Own(key) = key else { continue };
+            if let Some(value) = value {
+                member.description.labels.insert(key.clone(), value.clone());
+            } else {
+                member.description.labels.remove(key);
             }
         }
     }
 
-    pub fn apply_to_member(&self, Enrolment { zone, ring, class, description, .. }: &mut Enrolment) {
-        self.apply_to_census([zone, ring, class]);
-        for (key, change) in &self.0 {
-            match (key, change) {
-                (LabelKey::Own(key), Some(value)) => {
-                    drop(description.labels.insert(key.clone(), value.clone()));
-                }
-                (LabelKey::Own(key), None) => drop(description.labels.remove(key)),
-                _ => {}
-            }
+    fn update(&self, key: &LabelKey, label: &mut String) {
+        if let Some(Some(value)) = self.0.get(key) {
+            label.clone_from(value);
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::screen::Screen;
 /// Work shorter than this shows nothing.
 const SHOW_AFTER: Duration = Duration::from_secs(1);
 
-const BYTES_OF: &str = "{msg} [{bar:24}] {bytes}/{total_bytes} {left}";
+const BYTES_OF_TOTAL: &str = "{msg} [{bar:24}] {bytes}/{total_bytes} {left}";
 const BYTES: &str = "{msg} {spinner} {bytes}";
 const STEPS: &str = "[{bar:24}] {pos}/{len} {msg} {elapsed}";
 
@@ -46,8 +46,9 @@ impl ProgressDisplay {
         progress
     }
 
+    /// Shows progress in bytes: as a bar if the total is known, and else as a spinner.
     pub fn set_bytes(&self, label: &str, done: u64, total: Option<u64>) {
-        self.show(label, done, total, if total.is_some() { BYTES_OF } else { BYTES });
+        self.show(label, done, total, if total.is_some() { BYTES_OF_TOTAL } else { BYTES });
     }
 
     /// Caps the time estimate of the next task at its timeout, `left`.
@@ -62,7 +63,9 @@ impl ProgressDisplay {
 
     /// Prints a permanent line above the bar, ignoring write errors.
     pub fn print_line(&self, line: &str) {
-        self.state.borrow().bar.suspend(|| drop(writeln!(io::stderr(), "{line}")));
+        self.state.borrow().bar.suspend(|| {
+            let _ = writeln!(io::stderr(), "{line}");
+        });
     }
 
     fn show(&self, label: &str, done: u64, total: Option<u64>, template: &str) {
@@ -74,6 +77,8 @@ impl ProgressDisplay {
         if !state.visible && state.began.elapsed() < SHOW_AFTER {
             return;
         }
+
+        // Each new label is a new task, and gets a new bar.
         if !state.visible || state.label != label {
             state.visible = true;
             label.clone_into(&mut state.label);
@@ -92,14 +97,15 @@ impl Drop for ProgressDisplay {
     }
 }
 
-/// Shows that the agent is at work, until this is dropped.
+/// Shows a spinner until the result is dropped. Returns `None` where no progress is shown.
 pub fn spinner(label: &str, screen: Screen) -> Option<ProgressBar> {
-    screen.shows_progress().then(|| {
-        let bar = ProgressBar::new_spinner().with_style(style("{msg} {spinner} {elapsed}", None));
-        let bar = bar.with_message(label.to_owned()).with_finish(ProgressFinish::AndClear);
-        bar.enable_steady_tick(Duration::from_millis(100));
-        bar
-    })
+    if !screen.shows_progress() {
+        return None;
+    }
+    let bar = ProgressBar::new_spinner().with_style(style("{msg} {spinner} {elapsed}", None));
+    let bar = bar.with_message(label.to_owned()).with_finish(ProgressFinish::AndClear);
+    bar.enable_steady_tick(Duration::from_millis(100));
+    Some(bar)
 }
 
 fn style(template: &str, deadline: Option<Instant>) -> ProgressStyle {
@@ -112,7 +118,7 @@ fn style(template: &str, deadline: Option<Instant>) -> ProgressStyle {
         })
 }
 
-/// An estimate of zero means that there is none yet.
+/// Formats the time that is left. An estimate of zero means that there is none yet.
 fn time_left(estimate: Duration, bound: Option<Duration>) -> String {
     match bound {
         Some(bound) if estimate.is_zero() || estimate > bound => format!("at most {}s", bound.as_secs()),

@@ -7,9 +7,10 @@ use groundswell_release::problem::Problem;
 
 use crate::screen::sanitise;
 
-/// Attempts at typing the same passphrase twice.
+/// How often the user may try to type the same passphrase twice.
 const TRIES_MAX: u32 = 3;
 
+/// Returns whether there is a terminal to ask questions on.
 pub fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
@@ -21,15 +22,19 @@ pub fn print_note(text: &str) {
 
 fn show(question: &str) -> io::Result<()> {
     let mut out = io::stderr().lock();
-    write!(out, "{}", sanitise(question)).and_then(|()| out.flush())
+    write!(out, "{}", sanitise(question))?;
+    out.flush()
 }
 
-/// Reads a trimmed line. `None` at end of input (Ctrl-D).
+/// Asks a question and returns the trimmed answer, or `None` at the end of input (Ctrl-D).
 pub fn line(question: &str) -> Result<Option<String>, Problem> {
     let mut answer = String::new();
     let read = show(question).and_then(|()| io::stdin().lock().read_line(&mut answer));
     let bytes = read.map_err(|error| prompt_error(&error))?;
-    Ok((bytes > 0).then(|| answer.trim().to_owned()))
+    if bytes == 0 {
+        return Ok(None);
+    }
+    Ok(Some(answer.trim().to_owned()))
 }
 
 /// Fails with `otherwise` unless the answer is yes.
@@ -49,7 +54,7 @@ pub fn secret(question: &str) -> Result<String, Problem> {
     show(question).and_then(|()| Term::stderr().read_secure_line()).map_err(|error| prompt_error(&error))
 }
 
-/// Asks for a new passphrase twice. `None` if it is empty.
+/// Asks for a new passphrase twice. Returns `None` if it is empty.
 pub fn new_passphrase(question: &str) -> Result<Option<String>, Problem> {
     for _ in 0..TRIES_MAX {
         let passphrase = secret(question)?;

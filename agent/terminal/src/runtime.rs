@@ -4,12 +4,12 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::failure::{CliError, Code};
 
-/// For a command that does several things at once. `what` completes the error message "cannot ...".
+/// Starts a runtime for a command that does several things at once. `what` completes the error message "cannot ...".
 pub fn runtime(what: &str) -> Result<Runtime, CliError> {
     build(Builder::new_multi_thread(), what)
 }
 
-/// For a command whose requests are sequential.
+/// Starts a runtime for a command whose requests are sequential.
 pub fn single_threaded(what: &str) -> Result<Runtime, CliError> {
     build(Builder::new_current_thread(), what)
 }

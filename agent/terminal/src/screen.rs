@@ -13,7 +13,7 @@ use crate::failure::{CliError, Code};
 /// The only escape codes allowed in output.
 const COLOURS: [&str; 6] = ["\u{1b}[0m", "\u{1b}[1m", "\u{1b}[2m", "\u{1b}[31m", "\u{1b}[32m", "\u{1b}[33m"];
 
-/// Output settings.
+/// How a command prints: as text or JSON, with or without colour.
 #[derive(Clone, Copy, Debug)]
 pub struct Screen {
     pub json: bool,
@@ -37,7 +37,7 @@ impl Screen {
     }
 
     /// Whether progress may be shown on standard error.
-    pub fn shows_progress(self) -> bool {
+    pub(crate) fn shows_progress(self) -> bool {
         !self.json && io::stderr().is_terminal()
     }
 
@@ -45,7 +45,7 @@ impl Screen {
         if self.colour { format!("\u{1b}[{code}m{text}\u{1b}[0m") } else { text.to_owned() }
     }
 
-    /// Names and headings.
+    /// Makes text bold, for names and headings.
     pub fn strong(self, text: &str) -> String {
         self.wrap("1", text)
     }
@@ -73,20 +73,22 @@ impl Screen {
         ExitCode::from(error.code as u8)
     }
 
-    /// A closed pipe is not an error.
+    /// Prints a result to standard output, and returns its exit code. A closed pipe is not an error.
     pub fn print(self, answer: &CommandOutput) -> Result<ExitCode, CliError> {
         let text = if self.json { format!("{:#}\n", answer.json) } else { sanitise(&answer.human) };
         let mut out = io::stdout().lock();
-        match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
-            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(CliError::new(
+        let written = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+        if let Err(error) = written
+            && error.kind() != io::ErrorKind::BrokenPipe
+        {
+            return Err(CliError::new(
                 Code::Local,
                 "cannot print the output",
                 error.to_string(),
                 "check where the output goes; the command itself has completed",
-            )),
-            _ if answer.success => Ok(ExitCode::SUCCESS),
-            _ => Ok(ExitCode::from(Code::Bad as u8)),
+            ));
         }
+        Ok(if answer.success { ExitCode::SUCCESS } else { ExitCode::from(Code::Bad as u8) })
     }
 }
 
@@ -105,28 +107,34 @@ impl CommandOutput {
 
 /// Makes untrusted text safe for a terminal. Replaces control and bidirectional characters, except newlines and our own
 /// colour codes.
-pub fn sanitise(text: &str) -> String {
+pub(crate) fn sanitise(text: &str) -> String {
     let mut clean = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(letter) = rest.chars().next() {
-        let colour = COLOURS.iter().find(|code| rest.starts_with(**code));
-        let length = colour.map_or(letter.len_utf8(), |code| code.len());
-        match letter {
-            _ if colour.is_some() => clean.push_str(&rest[..length]),
-            '\n' => clean.push('\n'),
-            '\t' => clean.push(' '),
-            '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
-                clean.push('\u{fffd}');
-            }
-            letter if letter.is_control() => clean.push('\u{fffd}'),
-            letter => clean.push(letter),
+        if let Some(colour) = COLOURS.iter().find(|code| rest.starts_with(**code)) {
+            clean.push_str(colour);
+            rest = &rest[colour.len()..];
+        } else {
+            clean.push(printable(letter));
+            rest = &rest[letter.len_utf8()..];
         }
-        rest = &rest[length..];
     }
     clean
 }
 
-/// Like [`sanitise`], for text that must neither change colours nor begin a new line. Tabs become four spaces.
+fn printable(letter: char) -> char {
+    let changes_direction =
+        matches!(letter, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    match letter {
+        '\n' => '\n',
+        '\t' => ' ',
+        _ if changes_direction || letter.is_control() => char::REPLACEMENT_CHARACTER,
+        _ => letter,
+    }
+}
+
+/// Makes untrusted text safe for a terminal, so that it can neither change colours nor begin a new line. Tabs become four
+/// spaces.
 pub fn literal(text: &str) -> String {
     sanitise(&text.replace(['\u{1b}', '\n'], "\u{fffd}").replace('\t', "    "))
 }
@@ -135,31 +143,35 @@ fn display_width(text: &str) -> usize {
     Span::raw(text).width()
 }
 
-/// Rows under a heading, in columns as wide as their content. Cells hold no escape codes.
+/// Lays out rows under a heading, in columns as wide as their content. Cells must hold no escape codes.
 pub fn table<const COLUMNS: usize>(
     screen: Screen,
     heading: [&str; COLUMNS],
     rows: &[[String; COLUMNS]],
 ) -> String {
-    let width = |column: usize| {
-        let cells = rows.iter().map(|row| display_width(&row[column]));
-        cells.chain([display_width(heading[column])]).max().unwrap_or(0)
-    };
-    let widths: [usize; COLUMNS] = std::array::from_fn(width);
-    let line = |cells: [&str; COLUMNS]| {
-        let mut line = String::new();
-        for (cell, width) in cells.into_iter().zip(widths) {
-            let padding = width.saturating_sub(display_width(cell)) + 2;
-            let _ = write!(line, "{cell}{:padding$}", "");
-        }
-        line.trim_end().to_owned()
-    };
-    let mut text = format!("{}\n", screen.faint(&line(heading)));
+    let mut widths = heading.map(display_width);
     for row in rows {
-        text.push_str(&line(std::array::from_fn(|column| row[column].as_str())));
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = display_width(cell).max(*width);
+        }
+    }
+
+    let mut text = format!("{}\n", screen.faint(&table_line(&heading, &widths)));
+    for row in rows {
+        text.push_str(&table_line(row, &widths));
         text.push('\n');
     }
     text
+}
+
+fn table_line(cells: &[impl AsRef<str>], widths: &[usize]) -> String {
+    let mut line = String::new();
+    for (cell, width) in cells.iter().zip(widths) {
+        let cell = cell.as_ref();
+        let padding = width.saturating_sub(display_width(cell)) + 2;
+        let _ = write!(line, "{cell}{:padding$}", "");
+    }
+    line.trim_end().to_owned()
 }
 
 #[cfg(test)]
