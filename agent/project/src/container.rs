@@ -3,15 +3,17 @@
 use std::path::{Path, PathBuf};
 
 use groundswell_release::build::PlatformTree;
-use groundswell_release::definition::{Build, Completes, ImageSource, Source, is_dockerfile};
+use groundswell_release::definition::{Completes, Container, ImageSource, Source, is_dockerfile};
+use groundswell_release::image::Defaults;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_terminal::failure::{CliError, Code};
 use toml_edit::DocumentMut;
 
-use super::image::{Fetched, Images, Wanted, defaults};
-use super::{Made, NewTree, Project, UNBUILT, files};
+use super::image::{Fetched, ImageBuild, Images, Wanted, defaults};
+use super::{ANY_PLATFORM, Made, NewTree, Project, UNBUILT, files};
 
+/// Fetches or builds the image of the component `name`, and writes a tree for each platform.
 pub(super) fn make(
     project: &Project,
     name: &str,
@@ -24,66 +26,18 @@ pub(super) fn make(
     let (Some(source), Some(container)) = (definition.image(), definition.container()) else {
         return Ok(Made::default());
     };
-    let (output, _in_use) = images.scratch_folder()?;
-    let build = |platform: &str| project.run_command(output.path(), platform, images.tools);
-    let has_command = definition.build.as_ref().is_some_and(|build| build.command.is_some());
-    let mut image = match source {
-        ImageSource::Named(tag) if has_command && !is_dockerfile(tag) => {
-            images.built((None, tag), wanted, build)?
-        }
-        ImageSource::Named(file) if is_dockerfile(file) => {
-            build("")?;
-            images.of_dockerfile((folder, file), name, wanted)?
-        }
-        ImageSource::Named(name) => images.named(name, wanted, false)?,
-        ImageSource::Archive(file) => {
-            build(wanted.known.first().map_or("", String::as_str))?;
-            let made = Some(output.path().join(file)).filter(|made| made.exists());
-            images.of_archive(&made.unwrap_or_else(|| folder.join(file)), wanted)?
-        }
-    };
+    let mut image = get_image(project, source, name, wanted, images)?;
+    let mut warnings = std::mem::take(&mut image.warnings);
+
     let mut text: DocumentMut = project.text.parse().map_err(|error| {
         CliError::new(Code::BadInput, UNBUILT, format!("{error}"), "correct the definition")
     })?;
-    let of_image = image.config().defaults.clone();
-    let mut warnings = std::mem::take(&mut image.warnings);
     text["image"] = image.name.as_str().into();
-    if container.completes == Completes::Never {
-        warnings.extend(defaults::add_ports(
-            &mut text,
-            &of_image,
-            container.option_values("--network").next().is_none(),
-        ));
-        if let Some((check, command)) =
-            of_image.healthcheck.as_ref().and_then(|check| Some((check, defaults::command_of(check)?)))
-        {
-            defaults::add_probes(&mut text, check, &command, true);
-        }
-    }
-    defaults::add_volumes(&mut text, &of_image);
-    let mounted = container.volumes.iter().filter_map(|volume| {
-        if let Source::Files(path) = &volume.source { Some(path.clone()) } else { None }
-    });
-    let mounted: Vec<PathBuf> = mounted.collect();
-    if let Some(path) =
-        mounted.iter().find(|path| files::is_env_file(path) || folder.join(path).symlink_metadata().is_err())
-    {
-        let (why, todo) = match files::is_env_file(path) {
-            true => (
-                "which every machine could read",
-                "hand it over with `swell secret set`, and mount it like \"secret:NAME:/app/.env\"",
-            ),
-            false => ("which is not there", "correct it; for state, write a name without ./"),
-        };
-        return Err(CliError::new(
-            Code::BadInput,
-            UNBUILT,
-            format!("`volumes` names ./{}, {why}", path.display()),
-            todo,
-        ));
-    }
+    warnings.extend(add_image_defaults(&mut text, container, &image.config().defaults));
+
+    let mounted = mounted_files(container, folder)?;
     let fill = |tree: &Path| {
-        files::copy(folder, &Build { files: Some(mounted.clone()), ..Build::default() }, tree)?;
+        files::copy_paths(folder, mounted.clone(), tree)?;
         files::make_mount_points(&container.volumes, tree)
     };
     let trees = write_trees((&image, images), &text.to_string(), folder, new_tree, &fill)?;
@@ -91,7 +45,88 @@ pub(super) fn make(
     Ok(Made { set_aside: vec!["fleet".into()], warnings, trees, image: Some(image) })
 }
 
-/// One for each of the image's builds. `fill` adds the files that it mounts.
+/// Gets the image into the cache, and runs the build's `command` where that is called for.
+fn get_image(
+    project: &Project,
+    source: &ImageSource,
+    name: &str,
+    wanted: &Wanted,
+    images: &Images<'_>,
+) -> Result<Fetched, CliError> {
+    let (output, _in_use) = images.scratch_folder()?;
+    let build = |platform: &str| project.run_command(output.path(), platform, images.tools);
+    match source {
+        ImageSource::Named(file) if is_dockerfile(file) => {
+            build(ANY_PLATFORM)?;
+            images.build_dockerfile(&project.folder, file, name, wanted)
+        }
+        ImageSource::Named(tag) if project.build_command().is_some() => {
+            images.build(None, tag, wanted, build)
+        }
+        ImageSource::Named(reference) => images.fetch(reference, wanted),
+        ImageSource::Archive(file) => {
+            build(wanted.known.first().map_or(ANY_PLATFORM, String::as_str))?;
+            let built = output.path().join(file);
+            let archive = if built.exists() { built } else { project.folder.join(file) };
+            images.load_archive(&archive, wanted)
+        }
+    }
+}
+
+/// Adds the image's ports, health check and volumes where the definition is silent. Returns a warning, if there is one.
+fn add_image_defaults(
+    definition: &mut DocumentMut,
+    container: &Container,
+    image: &Defaults,
+) -> Option<String> {
+    let mut warning = None;
+    if container.completes == Completes::Never {
+        let has_own_network = container.option_values("--network").next().is_none();
+        if has_own_network {
+            warning = defaults::add_ports(definition, image);
+        } else {
+            // With this table, even an empty one, the ports that the image exposes stay closed.
+            defaults::section(definition, "ports");
+        }
+        if let Some(check) = &image.healthcheck
+            && let Some(command) = defaults::command_of(check)
+        {
+            defaults::add_ready_probe(definition, check, &command);
+            defaults::add_live_probe(definition, check, &command);
+        }
+    }
+    defaults::add_volumes(definition, image);
+    warning
+}
+
+/// Returns the paths of the project that the container mounts. Fails if one is missing, or is a `.env` file.
+fn mounted_files(container: &Container, folder: &Path) -> Result<Vec<PathBuf>, CliError> {
+    let mut mounted = Vec::new();
+    for volume in &container.volumes {
+        let Source::Files(path) = &volume.source else { continue };
+        let refusal = |why: &str, todo: &str| {
+            CliError::new(
+                Code::BadInput,
+                UNBUILT,
+                format!("`volumes` names ./{}, {why}", path.display()),
+                todo,
+            )
+        };
+        if files::is_env_file(path) {
+            return Err(refusal(
+                "which every machine could read",
+                "hand it over with `swell secret set`, and mount it like \"secret:NAME:/app/.env\"",
+            ));
+        }
+        if folder.join(path).symlink_metadata().is_err() {
+            return Err(refusal("which is not there", "correct it; for state, write a name without ./"));
+        }
+        mounted.push(path.clone());
+    }
+    Ok(mounted)
+}
+
+/// Writes a tree for each of the image's builds. `fill` adds the files that the container mounts.
 pub fn write_trees(
     (image, images): (&Fetched, &Images<'_>),
     definition: &str,
@@ -99,14 +134,15 @@ pub fn write_trees(
     new_tree: NewTree<'_>,
     fill: &dyn Fn(&Path) -> Result<(), Problem>,
 ) -> Result<Vec<PlatformTree>, Problem> {
-    let write = |(platform, config): &(String, _)| {
+    let mut trees = Vec::new();
+    for ImageBuild { platform, config } in &image.builds {
         let path = new_tree(platform);
         std::fs::create_dir(&path).map_err(|error| Problem::writing(&path, &error))?;
         fill(&path)?;
-        files::write(&path.join(DEFINITION_FILE), definition.as_bytes(), false)?;
+        files::write(&path.join(DEFINITION_FILE), definition.as_bytes())?;
         images.cache.put_into(config, &path)?;
-        files::open_to_all(&path, project).map_err(|error| Problem::writing(&path, &error))?;
-        Ok(PlatformTree { platform: platform.clone(), path })
-    };
-    image.builds.iter().map(write).collect()
+        files::normalise_modes(&path, project).map_err(|error| Problem::writing(&path, &error))?;
+        trees.push(PlatformTree { platform: platform.clone(), path });
+    }
+    Ok(trees)
 }

@@ -1,4 +1,28 @@
-//! A project's folder, and how the files of a release are made of it: see `[build]` in its definition.
+//! Makes the files of a release from a project's folder, on the operator's machine.
+//!
+//! The result is a *tree* for each platform: a folder with a definition and all that the machines need. `swell deploy` then
+//! signs and publishes those. There are three kinds of project:
+//!
+//! - **A program.** [`Project::open`] reads its `component.toml`. [`Project::make`] follows the `[build]` table there: it runs
+//!   the `command`, copies the files, and installs Python or Node packages for the fleet's machines.
+//! - **A container.** The same two calls pull or build its image, and put the layers into the tree.
+//! - **A Compose project.** [`compose::Compose`] turns each service into the definition of such a container.
+//!
+//! # Modules
+//! | module | contents |
+//! |---|---|
+//! | `files` | which of a project's files travel, and with which modes |
+//! | `python`, `requirements` | installs Python packages; reads which are needed |
+//! | `node` | installs Node packages |
+//! | [`container`] | the tree of a container: its image, and the files that it mounts |
+//! | [`image`] | pulls, builds and caches images |
+//! | [`compose`] | translates a Compose file |
+//! | [`recognition`] | guesses a first definition, for `swell init` |
+//! | [`git`] | a project's version |
+//! | [`tools`] | runs a build's programs, and shows their output |
+//!
+//! # What is deliberately absent
+//! Nothing here contacts an agent or signs anything. The caller says what the machines are, in [`Targets`].
 
 pub mod compose;
 pub mod container;
@@ -25,20 +49,26 @@ use groundswell_terminal::screen::Screen;
 use self::image::{Fetched, Images, Wanted};
 use self::tools::Tools;
 
+/// How this crate's errors begin.
 const UNBUILT: &str = "nothing was deployed";
+/// The platform of a tree that is for all machines.
+const ANY_PLATFORM: &str = "";
 
+/// A folder with a definition.
 pub struct Project {
     pub folder: PathBuf,
     pub definition: Definition,
+    /// The definition as it is written.
     text: String,
 }
 
+/// The result of building a project.
 #[derive(Default)]
 pub struct Made {
     /// What is in the folder and no part of the program, such as the fleet directory.
     pub set_aside: Vec<PathBuf>,
     pub warnings: Vec<String>,
-    /// One for all machines, or one for each platform.
+    /// There is one tree for all machines, or one for each platform.
     pub trees: Vec<PlatformTree>,
     pub image: Option<Fetched>,
 }
@@ -46,15 +76,36 @@ pub struct Made {
 /// The machines that a project is built for.
 #[derive(Default)]
 pub struct Targets {
-    /// Each once.
+    /// The kinds of machine, each once.
     pub machines: Vec<Platform>,
     pub platforms: Wanted,
+}
+
+impl Targets {
+    fn has_machine(&self, platform: &str) -> bool {
+        self.machines.iter().any(|machine| machine.name() == platform)
+    }
+
+    /// Returns the kinds of machine that get a platform's tree. If there are none yet, they are taken to be like the
+    /// others, but for the processor.
+    fn machines_of(&self, platform: &str) -> Vec<Platform> {
+        let mut machines = self.machines.clone();
+        if self.has_machine(platform) {
+            machines.retain(|machine| machine.name() == platform);
+        } else {
+            for machine in &mut machines {
+                machine.processor = processor_of(platform).to_owned();
+            }
+        }
+        machines
+    }
 }
 
 /// Gives a new folder for the files of a platform.
 pub type NewTree<'a> = &'a dyn Fn(&str) -> PathBuf;
 
 impl Project {
+    /// Reads the project's definition: the file `definition`, or else `component.toml` in `folder`.
     pub fn open(folder: &Path, definition: Option<&Path>) -> Result<Self, CliError> {
         let file = definition.map_or_else(|| folder.join(DEFINITION_FILE), Path::to_owned);
         if definition.is_none() && !file.exists() {
@@ -68,14 +119,7 @@ impl Project {
             ));
         }
         let text = read_text(&file)?;
-        // A probe may mean a port that only the image names.
-        let with_port = |mistakes| match Definition::parse_in(&format!("{text}\n[ports]\nhttp = 80"), folder)
-        {
-            Ok(read) if read.container().is_some() => Ok(Definition { ports: Vec::new(), ..read }),
-            _ => Err(mistakes),
-        };
-        let definition = Definition::parse_in(&text, folder).or_else(with_port).map_err(|mistakes| {
-            let why = mistakes.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+        let definition = parse_definition(&text, folder).map_err(|why| {
             CliError::new(Code::BadInput, format!("cannot use {}", file.display()), why, "correct it")
         })?;
         let folder = folder.canonicalize().map_err(|error| Problem::reading(folder, &error))?;
@@ -89,6 +133,7 @@ impl Project {
             || build.is_some_and(|build| build.command.is_some() || build.dependencies.is_some())
     }
 
+    /// Builds the project as the component `name`.
     pub fn make(
         &self,
         name: &str,
@@ -102,87 +147,104 @@ impl Project {
         if self.definition.container().is_some() {
             return container::make(self, name, &targets.platforms, new_tree, &Images::new(&tools, screen)?);
         }
-        let has_command = self.definition.build.as_ref().is_some_and(|build| build.command.is_some());
-        // Packages are chosen by what a machine says of itself.
-        let can_build =
-            |name: &&String| has_command || targets.machines.iter().any(|one| one.name() == **name);
-        let names: Vec<&String> = targets.platforms.known.iter().filter(can_build).collect();
-        let mut all = Made::default();
-        for name in names.iter().map(|name| name.as_str()).chain(names.is_empty().then_some("")) {
-            let mut machines: Vec<Platform> =
-                targets.machines.iter().filter(|one| one.name() == name).cloned().collect();
-            if machines.is_empty() {
-                machines.extend(
-                    targets
-                        .machines
-                        .iter()
-                        .map(|other| Platform { processor: processor_of(name).to_owned(), ..other.clone() }),
-                );
-            }
-            let path = new_tree(name);
-            let made = self.make_one((&path, name), &machines, &tools)?;
-            all.warnings.extend(made.warnings);
-            all.set_aside = made.set_aside;
-            all.trees.push(PlatformTree {
-                platform: if names.len() > 1 { name.to_owned() } else { String::new() },
-                path,
-            });
+
+        // Without a `command`, only platforms that a machine has can be built: packages go by what it says of itself.
+        let mut platforms: Vec<&str> = targets.platforms.known.iter().map(String::as_str).collect();
+        if self.build_command().is_none() {
+            platforms.retain(|platform| targets.has_machine(platform));
         }
-        Ok(all)
+        if platforms.is_empty() {
+            platforms.push(ANY_PLATFORM);
+        }
+
+        let mut made = Made::default();
+        for &platform in &platforms {
+            let path = new_tree(platform);
+            self.fill_tree(&path, platform, &targets.machines_of(platform), &tools, &mut made)?;
+            let platform = if platforms.len() > 1 { platform } else { ANY_PLATFORM };
+            made.trees.push(PlatformTree { platform: platform.to_owned(), path });
+        }
+        Ok(made)
+    }
+
+    fn build_command(&self) -> Option<&str> {
+        self.definition.build.as_ref()?.command.as_deref()
     }
 
     /// Runs the build's `command`, if it has one.
     fn run_command(&self, tree: &Path, platform: &str, tools: &Tools) -> Result<(), CliError> {
-        let Some(line) = self.definition.build.as_ref().and_then(|build| build.command.as_ref()) else {
+        let Some(line) = self.build_command() else {
             return Ok(());
         };
         let mut command = Tools::command("sh", &self.folder);
         command.args(["-ec", line]).env("SWELL_OUTPUT", tree).env("GOOS", "linux");
-        if !platform.is_empty() {
+        if platform != ANY_PLATFORM {
             let (family, variant) = platform.split_once("/v").unwrap_or((platform, ""));
             command
                 .env("SWELL_PLATFORM", platform)
                 .env("DOCKER_DEFAULT_PLATFORM", format!("linux/{platform}"));
-            command.env("GOARCH", family).envs((!variant.is_empty()).then_some(("GOARM", variant)));
+            command.env("GOARCH", family);
+            if !variant.is_empty() {
+                command.env("GOARM", variant);
+            }
         }
         tools.run("building", &mut command, "correct the project, or `command` in [build]")
     }
 
-    /// Fills the new folder `tree`. `platforms` are the kinds of machine that get it.
-    fn make_one(
+    /// Fills the new folder `tree` for `machines`, and records in `made` the warnings and what was set aside.
+    fn fill_tree(
         &self,
-        (tree, platform): (&Path, &str),
-        platforms: &[Platform],
+        tree: &Path,
+        platform: &str,
+        machines: &[Platform],
         tools: &Tools,
-    ) -> Result<Made, CliError> {
-        let none = Build::default();
-        let build = self.definition.build.as_ref().unwrap_or(&none);
-        let mut made = Made::default();
+        made: &mut Made,
+    ) -> Result<(), CliError> {
+        let defaults = Build::default();
+        let build = self.definition.build.as_ref().unwrap_or(&defaults);
         std::fs::create_dir(tree).map_err(|error| Problem::writing(tree, &error))?;
         self.run_command(tree, platform, tools)?;
+
         made.set_aside = files::copy(&self.folder, build, tree)?;
-        made.warnings.extend(made.set_aside.iter().filter(|path| files::is_env_file(path)).map(|path| {
-            format!(
+        for path in made.set_aside.iter().filter(|path| files::is_env_file(path)) {
+            made.warnings.push(format!(
                 "{} stays here, since every machine could read it: use [environment], or `swell secret set`",
                 path.display()
-            )
-        }));
+            ));
+        }
+
         match build.dependencies {
             Some(Dependencies::Python) => {
-                made.warnings.extend(python::install(&self.folder, &build.add, platforms, tree, tools)?);
+                made.warnings.extend(python::install(&self.folder, &build.add, machines, tree, tools)?);
             }
             Some(Dependencies::Node) => {
-                made.warnings.extend(node::install(&build.add, platforms, tree, tools)?);
+                made.warnings.extend(node::install(&build.add, machines, tree, tools)?);
             }
             None => {}
         }
-        files::write(&tree.join(DEFINITION_FILE), self.text.as_bytes(), false)?;
-        files::open_to_all(tree, &self.folder).map_err(|error| Problem::writing(tree, &error))?;
-        Ok(made)
+
+        files::write(&tree.join(DEFINITION_FILE), self.text.as_bytes())?;
+        files::normalise_modes(tree, &self.folder).map_err(|error| Problem::writing(tree, &error))?;
+        Ok(())
     }
 }
 
-/// As `uname -m` says it.
+/// Parses a project's definition, or says what is wrong with it.
+fn parse_definition(text: &str, folder: &Path) -> Result<Definition, String> {
+    let mistakes = match Definition::parse_in(text, folder) {
+        Ok(definition) => return Ok(definition),
+        Err(mistakes) => mistakes,
+    };
+    // A probe may mean a port that only the image names, so a container is tried again with a stand-in.
+    if let Ok(with_port) = Definition::parse_in(&format!("{text}\n[ports]\nhttp = 80"), folder)
+        && with_port.container().is_some()
+    {
+        return Ok(Definition { ports: Vec::new(), ..with_port });
+    }
+    Err(mistakes.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))
+}
+
+/// Returns a platform's processor as `uname -m` says it.
 fn processor_of(platform: &str) -> &str {
     match platform {
         "amd64" => "x86_64",

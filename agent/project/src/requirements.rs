@@ -7,11 +7,11 @@ use std::path::Path;
 use groundswell_terminal::failure::{CliError, Code};
 use toml::{Table, Value};
 
-use super::recognition::{read, read_toml};
+use super::files::{read_or_empty, read_toml};
 use super::tools::Tools;
 use super::{UNBUILT, files};
 
-/// As arguments of pip.
+/// Returns the project's packages as arguments of pip. Files that those name may be written into `scratch`.
 pub(super) fn requirements(project: &Path, scratch: &Path, tools: &Tools) -> Result<Vec<OsString>, CliError> {
     let has = |name: &str| project.join(name).is_file();
     let file = scratch.join("requirements.txt");
@@ -25,16 +25,22 @@ pub(super) fn requirements(project: &Path, scratch: &Path, tools: &Tools) -> Res
         tools.run("reading uv.lock", &mut uv, "see whether `uv export` works")?;
         return Ok(vec!["-r".into(), file.into()]);
     }
-    let Listed { wanted, locked } = listed(project).map_err(|(name, export)| {
+
+    let Listed { wanted, locked } = listed(project).map_err(|NeedsExport { name, export }| {
         let why = format!("{name} has no lock file, or names packages by their place");
         let todo = format!("lock it, or write command = \"{export} > requirements.txt\" in [build]");
         CliError::new(Code::BadInput, UNBUILT, why, todo)
     })?;
-    files::write(&file, locked.join("\n").as_bytes(), false)?;
-    let constraints = (!wanted.is_empty()).then(|| ["-c".into(), file.into()]);
-    Ok(wanted.into_iter().map(OsString::from).chain(constraints.into_iter().flatten()).collect())
+    files::write(&file, locked.join("\n").as_bytes())?;
+    let mut arguments: Vec<OsString> = wanted.into_iter().map(OsString::from).collect();
+    if !arguments.is_empty() {
+        // As constraints, the locked versions add no package.
+        arguments.extend(["-c".into(), file.into()]);
+    }
+    Ok(arguments)
 }
 
+/// The packages of a project, as pip writes requirements.
 #[derive(Debug, PartialEq)]
 struct Listed {
     wanted: Vec<String>,
@@ -42,22 +48,34 @@ struct Listed {
     locked: Vec<String>,
 }
 
-/// Fails with a file, and the command that translates it.
-fn listed(project: &Path) -> Result<Listed, (&'static str, &'static str)> {
+/// A list of packages that only its own tool can translate.
+struct NeedsExport {
+    /// The name of the file.
+    name: &'static str,
+    /// The command that translates it.
+    export: &'static str,
+}
+
+/// Reads the packages from a `Pipfile` or a `pyproject.toml`, and their lock files.
+fn listed(project: &Path) -> Result<Listed, NeedsExport> {
     if project.join("Pipfile").is_file() {
-        let wanted = of_pipfile(&read(project, "Pipfile.lock")).ok_or(("Pipfile", "pipenv requirements"))?;
+        let wanted = pipfile_requirements(&read_or_empty(project, "Pipfile.lock"))
+            .ok_or(NeedsExport { name: "Pipfile", export: "pipenv requirements" })?;
         return Ok(Listed { wanted, locked: Vec::new() });
     }
+
     let table = read_toml(project, "pyproject.toml");
     let locks = ["poetry.lock", "pdm.lock"].map(|name| read_toml(project, name));
-    let locked: Vec<String> = locks.iter().flat_map(of_lock).collect();
+    let locked: Vec<String> = locks.iter().flat_map(locked_versions).collect();
     let standard = table.get("project").and_then(|project| project.get("dependencies")?.as_array());
     let poetry = table.get("tool").and_then(|tool| tool.get("poetry")?.get("dependencies")?.as_table());
     let wanted = match (standard, poetry) {
-        (None, Some(poetry)) => of_poetry(poetry)
-            .filter(|all| all.is_empty() || !locked.is_empty())
-            .ok_or(("pyproject.toml", "poetry export"))?,
-        _ => standard.into_iter().flatten().filter_map(|one| Some(one.as_str()?.to_owned())).collect(),
+        (Some(standard), _) => standard.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
+        (None, Some(poetry)) => match poetry_requirements(poetry) {
+            Some(wanted) if wanted.is_empty() || !locked.is_empty() => wanted,
+            _ => return Err(NeedsExport { name: "pyproject.toml", export: "poetry export" }),
+        },
+        (None, None) => Vec::new(),
     };
     Ok(Listed { wanted, locked })
 }
@@ -67,49 +85,60 @@ fn with_extras<'a>(name: &str, extras: impl Iterator<Item = &'a str>) -> String 
     if extras.is_empty() { name.to_owned() } else { format!("{name}[{}]", extras.join(",")) }
 }
 
-fn of_pipfile(lock: &str) -> Option<Vec<String>> {
+/// Reads a `Pipfile.lock`. Returns `None` if it is invalid, or has a package without a version.
+fn pipfile_requirements(lock: &str) -> Option<Vec<String>> {
     let lock: serde_json::Value = serde_json::from_str(lock).ok()?;
-    let line = |(name, one): (&String, &serde_json::Value)| {
-        let extras = one["extras"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_str);
-        let markers = one["markers"].as_str().map(|markers| format!("; {markers}")).unwrap_or_default();
-        Some(with_extras(name, extras) + one["version"].as_str()? + &markers)
-    };
-    lock["default"].as_object()?.iter().map(line).collect()
+    let mut requirements = Vec::new();
+    for (name, package) in lock["default"].as_object()? {
+        let version = package["version"].as_str()?;
+        let extras = package["extras"].as_array().into_iter().flatten().filter_map(serde_json::Value::as_str);
+        let markers = package["markers"].as_str().map(|markers| format!("; {markers}")).unwrap_or_default();
+        requirements.push(with_extras(name, extras) + version + &markers);
+    }
+    Some(requirements)
 }
 
-/// Without versions, since Poetry has its own way to write them.
-fn of_poetry(dependencies: &Table) -> Option<Vec<String>> {
-    let line = |(name, one): (&String, &Value)| {
+/// Reads Poetry's dependencies without their versions, which it has its own way to write. Returns `None` if a package
+/// does not come from an index.
+fn poetry_requirements(dependencies: &Table) -> Option<Vec<String>> {
+    let mut requirements = Vec::new();
+    for (name, package) in dependencies {
+        let is_optional = package.get("optional") == Some(&true.into());
+        if name == "python" || is_optional {
+            continue;
+        }
+        if ["git", "path", "url"].iter().any(|place| package.get(place).is_some()) {
+            return None;
+        }
         let extras =
-            one.get("extras").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
-        let markers = one.get("markers").and_then(Value::as_str).map(|markers| format!("; {markers}"));
-        let is_indexed = ["git", "path", "url"].iter().all(|place| one.get(place).is_none());
-        is_indexed.then(|| with_extras(name, extras) + &markers.unwrap_or_default())
-    };
-    let is_needed =
-        |(name, one): &(&String, &Value)| *name != "python" && one.get("optional") != Some(&true.into());
-    dependencies.iter().filter(is_needed).map(line).collect()
+            package.get("extras").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+        let markers = package.get("markers").and_then(Value::as_str).map(|markers| format!("; {markers}"));
+        requirements.push(with_extras(name, extras) + &markers.unwrap_or_default());
+    }
+    Some(requirements)
 }
 
-/// A package that has a version for each Python gets their range.
-fn of_lock(lock: &Table) -> Vec<String> {
-    let mut all = BTreeMap::<&str, Vec<&str>>::new();
-    for one in lock.get("package").and_then(Value::as_array).into_iter().flatten() {
-        if let [Some(name), Some(version)] = ["name", "version"].map(|key| one.get(key)?.as_str()) {
-            all.entry(name).or_default().push(version);
+/// Returns a constraint for each package in a lock file of Poetry or PDM.
+fn locked_versions(lock: &Table) -> Vec<String> {
+    let mut versions_by_name = BTreeMap::<&str, Vec<&str>>::new();
+    for package in lock.get("package").and_then(Value::as_array).into_iter().flatten() {
+        if let [Some(name), Some(version)] = ["name", "version"].map(|key| package.get(key)?.as_str()) {
+            versions_by_name.entry(name).or_default().push(version);
         }
     }
+    versions_by_name.into_iter().map(|(name, versions)| constraint(name, versions)).collect()
+}
+
+/// Pins a package to its version. One that has a version for each Python gets their range.
+fn constraint(name: &str, mut versions: Vec<&str>) -> String {
     let numbers =
         |version: &&str| version.split('.').map(|part| part.parse().unwrap_or(0)).collect::<Vec<u64>>();
-    let line = |(name, mut versions): (&str, Vec<&str>)| {
-        versions.sort_by_key(numbers);
-        versions.dedup();
-        match versions[..] {
-            [first, .., last] => format!("{name}>={first},<={last}"),
-            _ => format!("{name}=={}", versions[0]),
-        }
-    };
-    all.into_iter().map(line).collect()
+    versions.sort_by_key(numbers);
+    versions.dedup();
+    match versions[..] {
+        [first, .., last] => format!("{name}>={first},<={last}"),
+        _ => format!("{name}=={}", versions[0]),
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use groundswell_terminal::failure::{CliError, Code};
@@ -15,10 +16,18 @@ use groundswell_terminal::screen::{Screen, literal};
 use super::UNBUILT;
 
 const LINES_KEPT: usize = 40;
-/// Where there is no spinner, as in CI.
+/// When a step's label is printed, where there is no spinner, as in CI.
 const ANNOUNCE_AFTER: Duration = Duration::from_secs(2);
+/// How long a program runs before its output is shown.
 const QUIET_FOR: Duration = Duration::from_secs(20);
 
+/// How a program has ended.
+struct Outcome {
+    status: ExitStatus,
+    last_lines: VecDeque<String>,
+}
+
+/// Runs the programs of a build.
 pub struct Tools {
     screen: Screen,
     /// The label that was printed last.
@@ -30,7 +39,7 @@ impl Tools {
         Self { screen, announced: RefCell::default() }
     }
 
-    /// A build runs other people's code, which is not told where the keys are.
+    /// Prepares a command in `folder`. A build runs other people's code, which is not told where the keys are.
     pub(super) fn command(program: &str, folder: &Path) -> Command {
         let mut command = Command::new(program);
         command.current_dir(folder).stdin(Stdio::null());
@@ -40,12 +49,16 @@ impl Tools {
         command
     }
 
+    /// Runs a step of the build, such as "building". If it fails, the error has its last lines, and `todo` as the hint.
     pub(super) fn run(&self, label: &str, command: &mut Command, todo: &str) -> Result<(), CliError> {
         let failed = |why: String| CliError::new(Code::BadInput, UNBUILT, why, todo);
         let program = command.get_program().display().to_string();
         match self.watch(label, command) {
-            Ok(None) => Ok(()),
-            Ok(Some(why)) => Err(failed(format!("{label} failed {why}"))),
+            Ok(outcome) if outcome.status.success() => Ok(()),
+            Ok(Outcome { status, last_lines }) => {
+                let output: String = last_lines.iter().flat_map(|line| ["\n  | ", line]).collect();
+                Err(failed(format!("{label} failed ({status}){output}")))
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(CliError::new(
                 Code::NotFound,
                 UNBUILT,
@@ -56,46 +69,59 @@ impl Tools {
         }
     }
 
-    /// Returns how it failed, if it did.
-    fn watch(&self, label: &str, command: &mut Command) -> io::Result<Option<String>> {
+    /// Runs a program to its end, and shows that it is at work.
+    fn watch(&self, label: &str, command: &mut Command) -> io::Result<Outcome> {
         let progress = spinner(label, self.screen);
         let began = Instant::now();
         let (output, input) = io::pipe()?;
         let mut child = command.stdout(input.try_clone()?).stderr(input).spawn()?;
         // The command holds the pipe open until these are replaced.
         command.stdout(Stdio::null()).stderr(Stdio::null());
-        let (sender, lines) = std::sync::mpsc::sync_channel(LINES_KEPT);
-        std::thread::spawn(move || {
-            BufReader::new(output).split(b'\n').map_while(Result::ok).try_for_each(|line| sender.send(line))
-        });
-        let mut last = VecDeque::new();
+        let lines = read_lines_in_thread(output);
+
+        let mut last_lines = VecDeque::new();
         let announces = progress.is_none() && !self.screen.json;
         let status = loop {
-            if announces
-                && began.elapsed() >= ANNOUNCE_AFTER
-                && self.announced.replace(label.to_owned()) != label
-            {
-                print_note(label);
+            if announces && began.elapsed() >= ANNOUNCE_AFTER {
+                self.announce(label);
             }
             match lines.recv_timeout(Duration::from_millis(200)) {
                 Ok(line) => {
                     let line = literal(console::strip_ansi_codes(&String::from_utf8_lossy(&line)).trim_end());
                     if began.elapsed() >= QUIET_FOR && !self.screen.json {
-                        progress.as_ref().map_or_else(|| print_note(&line), |bar| bar.println(&line));
+                        match &progress {
+                            Some(spinner) => spinner.println(&line),
+                            None => print_note(&line),
+                        }
                     }
-                    last.drain(..last.len().saturating_sub(LINES_KEPT));
-                    last.push_back(line);
+                    last_lines.drain(..last_lines.len().saturating_sub(LINES_KEPT));
+                    last_lines.push_back(line);
                 }
-                Err(std::sync::mpsc::RecvTimeoutError::Disconnected) => break child.wait()?,
+                Err(RecvTimeoutError::Disconnected) => break child.wait()?,
                 // A build may leave a daemon behind, which keeps the pipe.
-                Err(_) => {
+                Err(RecvTimeoutError::Timeout) => {
                     if let Some(status) = child.try_wait()? {
                         break status;
                     }
                 }
             }
         };
-        let output: String = last.iter().flat_map(|line| ["\n  | ", line]).collect();
-        Ok((!status.success()).then(|| format!("({status}){output}")))
+        Ok(Outcome { status, last_lines })
     }
+
+    /// Prints `label`, unless it was the last to be printed.
+    fn announce(&self, label: &str) {
+        let previous = self.announced.replace(label.to_owned());
+        if previous != label {
+            print_note(label);
+        }
+    }
+}
+
+fn read_lines_in_thread(output: io::PipeReader) -> Receiver<Vec<u8>> {
+    let (sender, lines) = mpsc::sync_channel(LINES_KEPT);
+    std::thread::spawn(move || {
+        BufReader::new(output).split(b'\n').map_while(Result::ok).try_for_each(|line| sender.send(line))
+    });
+    lines
 }

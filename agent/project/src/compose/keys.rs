@@ -6,26 +6,38 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-/// Each with the path of its key.
-pub(super) type Remarks = RefCell<BTreeSet<(Vec<String>, String)>>;
+/// A refusal or a warning about one key.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Remark {
+    /// The keys that lead to it, from the top of the file.
+    pub(super) path: Vec<String>,
+    pub(super) why: String,
+}
 
+pub(super) type Remarks = RefCell<BTreeSet<Remark>>;
+
+/// What was found wrong with a project. It is collected, so that the user sees all of it at once.
 #[derive(Default)]
 pub(super) struct Findings {
+    /// These stop the deployment.
     pub(super) refusals: Remarks,
+    /// These become warnings.
     pub(super) notes: Remarks,
 }
 
+/// A table that is being read. Reading a key removes it, and those that are left on drop are refused.
 pub(super) struct Keys<'a> {
-    left: Map<String, Value>,
+    unread: Map<String, Value>,
     path: Vec<String>,
     findings: &'a Findings,
 }
 
+/// Returns a string without its quotes, and any other value as JSON.
 pub(super) fn text_of(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-fn why_not(key: &str) -> &'static str {
+fn why_unsupported(key: &str) -> &'static str {
     match key {
         "ipv4_address" | "ipv6_address" | "link_local_ips" | "mac_address" | "ipam" => {
             "two versions run at once, so a container has no fixed address; use its service's name"
@@ -42,29 +54,29 @@ fn why_not(key: &str) -> &'static str {
 
 impl<'a> Keys<'a> {
     pub(super) fn new(table: &Value, path: &[&str], findings: &'a Findings) -> Self {
-        let left = table.as_object().cloned().unwrap_or_default();
-        Self { left, path: path.iter().map(|&key| key.to_owned()).collect(), findings }
+        let unread = table.as_object().cloned().unwrap_or_default();
+        Self { unread, path: path.iter().map(|&key| key.to_owned()).collect(), findings }
     }
 
     fn inner(&self, table: &Value, keys: &[&str]) -> Self {
-        Self::new(
-            table,
-            &self.path.iter().map(String::as_str).chain(keys.iter().copied()).collect::<Vec<_>>(),
-            self.findings,
-        )
+        let mut path: Vec<&str> = self.path.iter().map(String::as_str).collect();
+        path.extend(keys);
+        Self::new(table, &path, self.findings)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.left.is_empty()
+        self.unread.is_empty()
     }
 
     pub(super) fn take(&mut self, key: &str) -> Option<Value> {
-        self.left.remove(key).filter(|value| !value.is_null())
+        self.unread.remove(key).filter(|value| !value.is_null())
     }
 
-    /// For those that have had their effect in Compose, or that have none there either.
+    /// Accepts keys that have had their effect in Compose, or that have none there either.
     pub(super) fn skip(&mut self, keys: &[&str]) {
-        keys.iter().for_each(|key| drop(self.take(key)));
+        for key in keys {
+            self.take(key);
+        }
     }
 
     pub(super) fn text(&mut self, key: &str) -> Option<String> {
@@ -77,24 +89,28 @@ impl<'a> Keys<'a> {
 
     pub(super) fn number<T: std::str::FromStr>(&mut self, key: &str) -> Option<T> {
         let number = self.text(key)?.parse().ok();
-        number.is_none().then(|| self.refuse(key, "this number cannot be used"));
+        if number.is_none() {
+            self.refuse(key, "this number cannot be used");
+        }
         number
     }
 
     pub(super) fn time(&mut self, key: &str) -> Option<Duration> {
         let time = self.text(key)?.parse::<jiff::SignedDuration>().ok().and_then(|time| time.try_into().ok());
-        time.is_none().then(|| self.refuse(key, "write a time like 1m30s"));
+        if time.is_none() {
+            self.refuse(key, "write a time like 1m30s");
+        }
         time
     }
 
-    /// One text counts as a list, and a table as one of `KEY=VALUE`.
+    /// Takes a list. A single text counts as a list, and a table as one of `KEY=VALUE`.
     pub(super) fn list(&mut self, key: &str) -> Option<Vec<String>> {
         Some(match self.take(key)? {
-            Value::Array(all) => all.iter().map(text_of).collect(),
-            Value::Object(all) => {
-                all.iter().map(|(key, value)| format!("{key}={}", text_of(value))).collect()
+            Value::Array(items) => items.iter().map(text_of).collect(),
+            Value::Object(items) => {
+                items.iter().map(|(key, value)| format!("{key}={}", text_of(value))).collect()
             }
-            one => vec![text_of(&one)],
+            single => vec![text_of(&single)],
         })
     }
 
@@ -107,21 +123,23 @@ impl<'a> Keys<'a> {
         self.inner(&table, &[key])
     }
 
-    /// The items of a list. One that is a text has it as `text_key`.
+    /// Takes a list of tables. An item that is a text becomes a table that has it under `text_key`.
     pub(super) fn tables(&mut self, key: &str, text_key: &str) -> Vec<Self> {
-        let all = self.take(key).and_then(|value| value.as_array().cloned()).unwrap_or_default();
-        let as_table = |one: Value| if one.is_object() { one } else { serde_json::json!({ text_key: one }) };
-        // Compose merges mounts from several files, so their numbers say nothing.
-        let name = |index: usize, one: &Value| {
-            one["target"].as_str().filter(|_| key == "volumes").map_or(index.to_string(), str::to_owned)
-        };
-        all.into_iter()
-            .map(as_table)
-            .enumerate()
-            .map(|(index, one)| self.inner(&one, &[key, &name(index, &one)]))
-            .collect()
+        let Some(Value::Array(items)) = self.take(key) else { return Vec::new() };
+        let mut tables = Vec::new();
+        for (index, item) in items.into_iter().enumerate() {
+            let table = if item.is_object() { item } else { serde_json::json!({ text_key: item }) };
+            let name = match table["target"].as_str() {
+                // Compose merges mounts from several files, so their numbers say nothing.
+                Some(target) if key == "volumes" => target.to_owned(),
+                _ => index.to_string(),
+            };
+            tables.push(self.inner(&table, &[key, &name]));
+        }
+        tables
     }
 
+    /// Takes a table of tables, and returns each with its name.
     pub(super) fn named_tables(&mut self, key: &str) -> Vec<(String, Self)> {
         self.pairs(key)
             .into_iter()
@@ -129,42 +147,45 @@ impl<'a> Keys<'a> {
             .collect()
     }
 
-    fn remark(&self, to: &Remarks, key: &str, why: String) {
-        let path = self.path.iter().cloned().chain((!key.is_empty()).then(|| key.to_owned()));
-        to.borrow_mut().insert((path.collect(), why));
+    fn remark(&self, remarks: &Remarks, key: &str, why: String) {
+        let mut path = self.path.clone();
+        if !key.is_empty() {
+            path.push(key.to_owned());
+        }
+        remarks.borrow_mut().insert(Remark { path, why });
     }
 
-    /// An empty key stands for the table.
+    /// Records that a key cannot be honoured. An empty key stands for the table.
     pub(super) fn refuse(&self, key: &str, why: impl Into<String>) {
         self.remark(&self.findings.refusals, key, why.into());
     }
 
-    /// For the whole table, whatever else it has.
+    /// Refuses the whole table, with no further remarks on its keys.
     pub(super) fn refuse_all(&mut self, why: impl Into<String>) {
-        self.left.clear();
+        self.unread.clear();
         self.refuse("", why);
     }
 
-    /// The deployment goes on, with a warning.
+    /// Records a warning. The deployment goes on.
     pub(super) fn note(&self, key: &str, why: impl Into<String>) {
         self.remark(&self.findings.notes, key, why.into());
     }
 
-    /// For keys without which the service does the same work.
+    /// Accepts, with a warning, keys without which the service does the same work.
     pub(super) fn note_unused(&mut self, keys: &[&str], why: &str) {
         for key in keys {
-            if self.take(key).is_some_and(|value| says_something(&value)) {
+            if self.take(key).is_some_and(|value| is_set(&value)) {
                 self.note(key, format!("it has no effect, since {why}"));
             }
         }
     }
 }
 
-fn says_something(value: &Value) -> bool {
+fn is_set(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => false,
-        Value::Array(all) => !all.is_empty(),
-        Value::Object(all) => all.values().any(says_something),
+        Value::Array(items) => !items.is_empty(),
+        Value::Object(items) => items.values().any(is_set),
         Value::String(text) => !text.is_empty(),
         _ => true,
     }
@@ -172,10 +193,11 @@ fn says_something(value: &Value) -> bool {
 
 impl Drop for Keys<'_> {
     fn drop(&mut self) {
-        for (key, _) in
-            self.left.iter().filter(|(key, value)| !key.starts_with("x-") && says_something(value))
-        {
-            self.refuse(key, why_not(key));
+        for (key, value) in &self.unread {
+            let is_extension = key.starts_with("x-");
+            if !is_extension && is_set(value) {
+                self.refuse(key, why_unsupported(key));
+            }
         }
     }
 }

@@ -1,23 +1,34 @@
 //! A Compose project, and the component that each of its services becomes.
 //!
+//! [`Compose::open`] lets Compose resolve the files. For each service, [`Compose::fetch`] then gets its image and
+//! [`Compose::translate`] writes its definition. What cannot be honoured is collected on the way, and [`Compose::check`]
+//! reports all of it at once.
+//!
 //! | module | job |
 //! |---|---|
-//! | `tool`, `written` | what Compose makes of the files; what they say themselves |
+//! | `tool` | runs Compose itself |
+//! | `source_files` | what the files say before Compose resolves them, and on which line |
 //! | `keys` | reads a table so that no key is lost |
-//! | `translation`, `options`, `networks`, `mounts` | a service's definition |
-//! | `sealing`, `placement` | which values are sealed; which machines it names |
+//! | `translation` | writes a service's definition, with the next four |
+//! | `options` | options of `docker run`, limits and GPUs |
+//! | `networks` | networks, ports and dependencies |
+//! | `mounts` | volumes, mounted files and secrets |
+//! | `lifecycle` | restarts, health checks, and whether a service completes |
+//! | `sealing` | which values are kept out of the definition |
+//! | [`placement`] | which machines a service names |
 
 mod keys;
+mod lifecycle;
 mod mounts;
 mod networks;
 mod options;
 pub mod placement;
 mod sealing;
+mod source_files;
 #[cfg(test)]
 mod tests;
 mod tool;
 mod translation;
-mod written;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -32,31 +43,34 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::literal;
 use serde_json::Value;
 
-use self::keys::{Findings, Keys, Remarks};
+use self::keys::{Findings, Keys, Remark, Remarks};
 use self::placement::Placement;
 pub use self::sealing::Sealed;
+use self::source_files::SourceFiles;
 use self::tool::Tool;
-use self::written::Written;
 use super::UNBUILT;
 use super::image::{Fetched, Images, Wanted, build_advice};
 
-/// In the order in which Compose looks for them.
+/// The names of a Compose file, in the order in which Compose looks for them.
 const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 const MARK: &str = "# compose:";
 
+/// A Compose project whose variables, overrides and profiles are resolved.
 pub struct Compose {
     pub name: String,
     pub folder: PathBuf,
-    /// Each after those that it depends on.
+    /// The services that are to run, each after those that it depends on.
     pub services: Vec<Service>,
-    /// As `docker compose config` prints it.
+    /// The project as `docker compose config` prints it.
     model: Value,
-    written: Written,
+    source_files: SourceFiles,
     tool: Tool,
     findings: Findings,
+    /// The warnings that Compose itself has printed.
     warnings: Vec<String>,
 }
 
+/// A service of the project, and the components that it becomes.
 pub struct Service {
     pub name: String,
     pub component: ComponentName,
@@ -67,21 +81,23 @@ pub struct Service {
 
 /// What a definition depends on in the fleet. Services go by their names in the file.
 pub struct Fleet<'a> {
-    /// How many a service is for.
+    /// Returns how many machines a service is for.
     pub machines: &'a dyn Fn(&str) -> usize,
     /// Whether the first service is on every machine of the second.
     pub runs_beside: &'a dyn Fn(&str, &str) -> bool,
-    /// By the name of a volume: in whose state it lies. A new one goes to the first that mounts it.
+    /// The component in whose state each volume lies. A new volume goes to the first that mounts it.
     pub owners: RefCell<BTreeMap<String, ComponentName>>,
 }
 
+/// A service's definition, and what must be released with it.
 pub struct Translated {
     pub definition: String,
-    /// By the name of the secret.
+    /// The sealed values, by the name of their secret.
     pub values: BTreeMap<String, Sealed>,
     /// The services with whose updates it restarts.
     pub follows: Vec<String>,
     volumes: Vec<Volume>,
+    /// The project's files and folders that travel with the release.
     mounted: Vec<PathBuf>,
 }
 
@@ -96,63 +112,76 @@ pub struct Mark {
 
 impl Translated {
     pub fn has_named_volume(&self) -> bool {
-        self.volumes.iter().any(|one| {
-            matches!(one.source, Source::Own(_)) && one.source != Volume::unnamed(&one.target).source
+        self.volumes.iter().any(|volume| {
+            matches!(volume.source, Source::Own(_)) && volume.source != Volume::unnamed(&volume.target).source
         })
     }
 }
 
 impl Mark {
+    /// Reads the mark of a definition. Returns `None` if it was not made from a Compose file.
     pub fn of(definition: &str) -> Option<Self> {
         let mut words = definition.lines().next()?.strip_prefix(MARK)?.split_whitespace().map(str::to_owned);
         Some(Self { project: words.next()?, service: words.next()?, placed_by: words.collect() })
     }
 
     fn line(&self) -> String {
-        format!("{MARK} {} {} {}", self.project, self.service, self.placed_by.join(" ")).trim_end().to_owned()
-            + "\n"
+        let line = format!("{MARK} {} {} {}", self.project, self.service, self.placed_by.join(" "));
+        format!("{}\n", line.trim_end())
     }
 }
 
+/// Returns the Compose file in `folder`, if it has one.
 pub fn file_in(folder: &Path) -> Option<PathBuf> {
     FILE_NAMES.iter().map(|name| folder.join(name)).find(|file| file.is_file())
 }
 
-/// Those that Compose reads if none is named.
+/// Returns the files that Compose reads if none is named.
 fn usual_files(folder: &Path) -> Vec<PathBuf> {
     if let Some(named) = std::env::var_os("COMPOSE_FILE").filter(|named| !named.is_empty()) {
         return std::env::split_paths(&named).map(|file| folder.join(file)).collect();
     }
-    let overrides = FILE_NAMES.iter().map(|name| folder.join(name.replace(".y", ".override.y")));
-    file_in(folder).into_iter().chain(overrides.filter(|file| file.is_file()).take(1)).collect()
+    let mut overrides = FILE_NAMES.iter().map(|name| folder.join(name.replace(".y", ".override.y")));
+    let mut files = Vec::from_iter(file_in(folder));
+    files.extend(overrides.find(|file| file.is_file()));
+    files
 }
 
 impl Compose {
+    /// Reads the project in `folder`. `file` and `name` replace Compose's own choices.
     pub fn open(folder: &Path, file: Option<&Path>, name: Option<&str>) -> Result<Self, CliError> {
-        let whole = |path: &Path| path.canonicalize().map_err(|error| Problem::reading(path, &error));
-        let folder = whole(folder)?;
-        let file = file.map(whole).transpose()?;
+        let canonical = |path: &Path| path.canonicalize().map_err(|error| Problem::reading(path, &error));
+        let folder = canonical(folder)?;
+        let file = file.map(canonical).transpose()?;
         let files = file.clone().map_or_else(|| usual_files(&folder), |file| vec![file]);
         let tool = Tool::find(&folder, file.as_deref(), name)?;
         let (model, warnings) = tool.resolve()?;
-        Self::of(model, files, tool, warnings)
+        Self::from_model(model, files, tool, warnings)
     }
 
-    fn of(model: Value, files: Vec<PathBuf>, tool: Tool, warnings: Vec<String>) -> Result<Self, CliError> {
+    fn from_model(
+        model: Value,
+        files: Vec<PathBuf>,
+        tool: Tool,
+        warnings: Vec<String>,
+    ) -> Result<Self, CliError> {
         let mut project = Self {
             name: model["name"].as_str().unwrap_or_default().to_owned(),
-            folder: written::plain(files.first().and_then(|file| file.parent()).unwrap_or(Path::new("."))),
+            folder: source_files::normalise(
+                files.first().and_then(|file| file.parent()).unwrap_or(Path::new(".")),
+            ),
             services: Vec::new(),
-            written: Written::read(files),
+            source_files: SourceFiles::read(files),
             findings: Findings::default(),
             model,
             tool,
             warnings,
         };
+        // Any other key at the top is refused.
         Keys::new(&project.model, &[], &project.findings)
             .skip(&["name", "version", "services", "networks", "volumes", "secrets", "configs"]);
-        for name in project.in_order() {
-            let service = project.service(name, &project.findings);
+        for name in project.names_in_dependency_order() {
+            let service = project.read_service(name);
             project.services.extend(service);
         }
         if project.services.is_empty() {
@@ -168,92 +197,141 @@ impl Compose {
         Ok(project)
     }
 
-    fn all(&self) -> impl Iterator<Item = (&String, &Value)> {
+    fn service_models(&self) -> impl Iterator<Item = (&String, &Value)> {
         self.model["services"].as_object().into_iter().flatten()
     }
 
-    /// Compose has refused cycles.
-    fn in_order(&self) -> Vec<String> {
-        let mut left: Vec<_> = self.all().collect();
-        let mut order: Vec<String> = Vec::new();
-        while !left.is_empty() {
-            let is_free = |(_, own): &(&String, &Value)| {
-                left.iter().all(|(other, _)| own["depends_on"].get(other).is_none())
-            };
-            let next = left.iter().position(is_free).unwrap_or_default();
-            order.push(left.remove(next).0.clone());
+    fn names_in_dependency_order(&self) -> Vec<String> {
+        let mut pending: Vec<_> = self.service_models().collect();
+        let mut order = Vec::new();
+        while !pending.is_empty() {
+            let must_wait =
+                |model: &Value| pending.iter().any(|(other, _)| model["depends_on"].get(other).is_some());
+            // Some service is always free, since Compose has refused cycles.
+            let next = pending.iter().position(|(_, model)| !must_wait(model)).unwrap_or_default();
+            let (name, _) = pending.remove(next);
+            order.push(name.clone());
         }
         order
     }
 
-    /// `None` for one that is not to run.
-    fn service(&self, name: String, findings: &Findings) -> Option<Service> {
-        let own = &self.model["services"][&name];
-        let about = Keys::new(&Value::Null, &["services", &name], findings);
-        if own["deploy"]["replicas"] == 0 || own["scale"] == 0 {
-            about.note("", "it has no replicas, so it is not released");
+    /// Returns `None` for a service that is not to run.
+    fn read_service(&self, name: String) -> Option<Service> {
+        let model = &self.model["services"][&name];
+        if model["deploy"]["replicas"] == 0 || model["scale"] == 0 {
+            self.remarks_on(&name).note("", "it has no replicas, so it is not released");
             return None;
         }
-        let named =
-            |ending: &str| ComponentName::new(&format!("{}-{name}{ending}", self.name).to_lowercase()).ok();
-        let is_taken = |new: &ComponentName| {
-            self.services.iter().any(|other| [&other.component, &other.values].contains(&new))
-        };
-        let names = named("")
-            .zip(named("-values"))
-            .filter(|(component, values)| !is_taken(component) && !is_taken(values));
-        let Some((component, values)) = names else {
-            about.refuse("", format!("its component would be {}-{name}, which has more than 57 letters or clashes with another service's; rename it, or the project", self.name));
+
+        let full_name = format!("{}-{name}", self.name);
+        let component = self.unused_component_name(&full_name);
+        let values = self.unused_component_name(&format!("{full_name}-values"));
+        let (Some(component), Some(values)) = (component, values) else {
+            let why = format!(
+                "its component would be {full_name}, which has more than 57 letters or clashes with another service's; rename it, or the project"
+            );
+            self.remarks_on(&name).refuse("", why);
             return None;
         };
-        // What is wrong with it is found when it is translated.
-        let placement = Placement::take(&mut Keys::new(&own["deploy"], &[], &Findings::default()));
+
+        // Mistakes in the placement are reported when the service is translated.
+        let placement = Placement::take(&mut Keys::new(&model["deploy"], &[], &Findings::default()));
         Some(Service { name, component, values, placement })
     }
 
+    /// Returns `name` as a component's, unless it is invalid or another service has it.
+    fn unused_component_name(&self, name: &str) -> Option<ComponentName> {
+        let name = ComponentName::new(&name.to_lowercase()).ok()?;
+        let is_taken = self.services.iter().any(|other| other.component == name || other.values == name);
+        if is_taken { None } else { Some(name) }
+    }
+
+    /// Matches the services with the components that are deployed already.
+    ///
     /// A service keeps the component that it has. A new one takes over that of a service that is gone, if it mounts a
     /// volume of that one: it has been renamed, and the two must never write to the data at once.
+    ///
+    /// `deployed` has the components by the name of their service, and `owners` by the names of their volumes.
     pub fn keep_components(
         &mut self,
-        had: &BTreeMap<String, ComponentName>,
+        deployed: &BTreeMap<String, ComponentName>,
         owners: &BTreeMap<String, ComponentName>,
     ) {
-        let is_there =
-            |name: &str| self.written.has_service(name) || self.model["services"].get(name).is_some();
-        let mut left: Vec<&ComponentName> =
-            had.values().filter(|one| had.iter().all(|(name, own)| own != *one || !is_there(name))).collect();
+        let mut orphans = self.orphans(deployed);
         let mut taken = Vec::new();
-        for service in &mut self.services {
-            let mounts = self.model["services"][&service.name]["volumes"].as_array().into_iter().flatten();
-            let mut owning = mounts.filter(|one| one["read_only"] != true).filter_map(|one| {
-                let source = one["source"].as_str()?;
-                owners.get(
-                    &Path::new(source)
-                        .strip_prefix(&self.folder)
-                        .map_or(source.to_owned(), |inner| mounts::state_name(mounts::FILES, inner)),
-                )
-            });
-            let about = Keys::new(&Value::Null, &["services", &service.name], &self.findings);
-            let inherited = || {
-                owning.find(|owner| left.contains(owner)).inspect(|owner| about.note("", format!("it has the volume of a service that is gone, so it takes its place, as the component {owner}")))
-            };
-            if let Some(component) = had.get(&service.name).or_else(inherited) {
-                left.retain(|other| *other != component);
-                service.values =
-                    ComponentName::new(&format!("{component}-values")).unwrap_or(service.values.clone());
-                service.component = component.clone();
-            }
-            if taken.contains(&service.component) {
-                about.refuse(
-                    "",
-                    format!(
-                        "another service has the component {} too, since it was renamed; choose a new name",
-                        service.component
-                    ),
+        let mut services = std::mem::take(&mut self.services);
+        for service in &mut services {
+            let remarks = self.remarks_on(&service.name);
+            let mut kept = deployed.get(&service.name);
+            if kept.is_none()
+                && let Some(orphan) = self.predecessor(&service.name, &orphans, owners)
+            {
+                let why = format!(
+                    "it has the volume of a service that is gone, so it takes its place, as the component {orphan}"
                 );
+                remarks.note("", why);
+                kept = Some(orphan);
+            }
+
+            if let Some(component) = kept {
+                orphans.retain(|orphan| *orphan != component);
+                service.component = component.clone();
+                if let Ok(values) = ComponentName::new(&format!("{component}-values")) {
+                    service.values = values;
+                }
+            }
+
+            if taken.contains(&service.component) {
+                let why = format!(
+                    "another service has the component {} too, since it was renamed; choose a new name",
+                    service.component
+                );
+                remarks.refuse("", why);
             }
             taken.push(service.component.clone());
         }
+        self.services = services;
+    }
+
+    /// Returns the deployed components whose services are no longer in the files.
+    fn orphans<'a>(&self, deployed: &'a BTreeMap<String, ComponentName>) -> Vec<&'a ComponentName> {
+        let mut orphans: Vec<_> = deployed.values().collect();
+        for (service, component) in deployed {
+            if self.source_files.has_service(service) || self.model["services"].get(service).is_some() {
+                orphans.retain(|orphan| *orphan != component);
+            }
+        }
+        orphans
+    }
+
+    /// Finds the orphan that owns a volume which `service` writes to.
+    fn predecessor<'a>(
+        &self,
+        service: &str,
+        orphans: &[&ComponentName],
+        owners: &'a BTreeMap<String, ComponentName>,
+    ) -> Option<&'a ComponentName> {
+        for mount in self.model["services"][service]["volumes"].as_array()? {
+            if mount["read_only"] == true {
+                continue;
+            }
+            let Some(source) = mount["source"].as_str() else { continue };
+            let volume = match Path::new(source).strip_prefix(&self.folder) {
+                Ok(relative) => mounts::state_name(mounts::FILES, relative),
+                Err(_) => source.to_owned(),
+            };
+            if let Some(owner) = owners.get(&volume)
+                && orphans.contains(&owner)
+            {
+                return Some(owner);
+            }
+        }
+        None
+    }
+
+    /// Returns a table without keys, through which to refuse a service or warn of it.
+    fn remarks_on(&self, service: &str) -> Keys<'_> {
+        Keys::new(&Value::Null, &["services", service], &self.findings)
     }
 
     fn keys_of<'a>(&self, service: &str, findings: &'a Findings) -> Keys<'a> {
@@ -268,61 +346,62 @@ impl Compose {
         }
     }
 
+    /// Returns whether another service depends on this one.
     fn is_needed(&self, service: &str) -> bool {
-        self.all().any(|(_, other)| other["depends_on"].get(service).is_some())
+        self.service_models().any(|(_, other)| other["depends_on"].get(service).is_some())
     }
 
-    /// Whether another waits until it has completed.
+    /// Returns whether another service waits until this one has completed.
     fn is_awaited(&self, service: &str) -> bool {
-        self.all()
+        self.service_models()
             .any(|(_, other)| other["depends_on"][service]["condition"] == "service_completed_successfully")
     }
 
     fn networks_of(&self, service: &str) -> Vec<String> {
-        let own = self.model["services"][service]["networks"].as_object().into_iter().flatten();
-        own.map(|(name, _)| self.model["networks"][name]["name"].as_str().unwrap_or(name).to_owned())
+        let networks = self.model["services"][service]["networks"].as_object().into_iter().flatten();
+        networks
+            .map(|(name, _)| self.model["networks"][name]["name"].as_str().unwrap_or(name).to_owned())
             .collect()
     }
 
-    /// What others call it in their `links`.
+    /// Returns the aliases that other services give this one in their `links`.
     fn link_names_of(&self, service: &str) -> Vec<String> {
-        let links = self.all().flat_map(|(_, other)| other["links"].as_array()).flatten();
+        let links = self.service_models().flat_map(|(_, other)| other["links"].as_array()).flatten();
         links
             .filter_map(|link| Some(link.as_str()?.strip_prefix(service)?.strip_prefix(':')?.to_owned()))
             .collect()
     }
 
-    /// Without its image, for what can be refused before anything is pulled or built.
+    /// Translates a service without its image, to find what can be refused before anything is pulled or built.
     pub fn translate_roughly(&self, service: &Service, fleet: &Fleet<'_>) -> Translated {
         let findings = Findings::default();
         let rough =
-            translation::translate(self, service, ("image@sha256:", &Defaults::default()), fleet, &findings);
+            translation::translate(self, service, "image@sha256:", &Defaults::default(), fleet, &findings);
         self.findings.refusals.borrow_mut().extend(findings.refusals.take());
         rough
     }
 
+    /// Writes a service's definition. It can be used only if [`Self::check`] passes afterwards.
     pub fn translate(&self, service: &Service, image: &Fetched, fleet: &Fleet<'_>) -> Translated {
-        translation::translate(self, service, (&image.name, &image.config().defaults), fleet, &self.findings)
+        translation::translate(self, service, &image.name, &image.config().defaults, fleet, &self.findings)
     }
 
-    /// Each with its file and line, in their order.
+    /// Formats remarks like `compose.yaml:6: web.logging: ...`, sorted by file and line.
     fn lines(&self, remarks: &Remarks) -> Vec<String> {
-        let line = |(path, why): &(Vec<String>, String)| {
-            let keys: Vec<&str> = path
-                .iter()
-                .map(String::as_str)
-                .filter(|key| key.parse::<usize>().is_err() && !key.starts_with('/'))
-                .collect();
+        let mut lines = Vec::new();
+        for Remark { path, why } in remarks.borrow().iter() {
             let place = self
-                .written
+                .source_files
                 .place_of(path)
                 .map(|(file, line)| (file.strip_prefix(&self.folder).unwrap_or(file), line));
-            let at = place.map(|(file, line)| format!("{}:{line}: ", file.display())).unwrap_or_default();
-            (place, literal(&format!("{at}{}: {why}", keys.join(".").trim_start_matches("services."))))
-        };
-        let mut all: Vec<_> = remarks.borrow().iter().map(line).collect();
-        all.sort();
-        all.into_iter().map(|(_, line)| line).collect()
+            let prefix = match place {
+                Some((file, line)) => format!("{}:{line}: ", file.display()),
+                None => String::new(),
+            };
+            lines.push((place, literal(&format!("{prefix}{}: {why}", dotted_key(path)))));
+        }
+        lines.sort();
+        lines.into_iter().map(|(_, line)| line).collect()
     }
 
     /// Fails if something cannot be honoured. Returns the warnings so far.
@@ -340,41 +419,40 @@ impl Compose {
         ))
     }
 
+    /// Returns the service's `image`, or the name that Compose gives to what it builds.
     pub fn image_name(&self, service: &Service) -> String {
         self.model["services"][&service.name]["image"]
             .as_str()
             .map_or_else(|| format!("{}-{}", self.name, service.name.to_lowercase()), str::to_owned)
     }
 
+    /// Returns whether the service's image is built here, and not pulled.
     pub fn is_built(&self, service: &Service) -> bool {
-        let own = &self.model["services"][&service.name];
-        own["build"].is_object() && (own["image"].is_null() || own["pull_policy"] != "always")
+        let model = &self.model["services"][&service.name];
+        model["build"].is_object() && (model["image"].is_null() || model["pull_policy"] != "always")
     }
 
+    /// Pulls or builds a service's image.
     pub fn fetch(
         &self,
         service: &Service,
         mut wanted: Wanted,
         images: &Images<'_>,
     ) -> Result<Fetched, CliError> {
-        let own = &self.model["services"][&service.name];
+        let model = &self.model["services"][&service.name];
         let name = self.image_name(service);
-        if let Some(platform) = own["platform"].as_str() {
-            let runs_it = |known: &String| {
-                platforms::parse(platform)
-                    .is_ok_and(|own| platforms::runnable_on(known).contains(&own.as_str()))
-            };
-            if let Some(other) = wanted.known.iter().find(|known| !runs_it(known)) {
-                Keys::new(&Value::Null, &["services", &service.name], &self.findings)
-                    .refuse("platform", format!("it is for a machine that is {other}"));
-                self.check()?;
-            }
+        if let Some(platform) = model["platform"].as_str() {
+            self.check_platform(service, platform, &wanted)?;
             wanted.has_unknown = false;
         }
         if !self.is_built(service) {
-            return images.named(&name, &wanted, own["pull_policy"] == "never");
+            if model["pull_policy"] == "never" {
+                return images.export_local(&name, &wanted);
+            }
+            return images.fetch(&name, &wanted);
         }
-        images.built((None, &name), &wanted, |platform| {
+
+        images.build(None, &name, &wanted, |platform| {
             let mut command = self.tool.command();
             command
                 .args(["build", "--", &service.name])
@@ -386,4 +464,30 @@ impl Compose {
             )
         })
     }
+
+    /// Fails if one of the service's machines cannot run the `platform` that it names.
+    fn check_platform(&self, service: &Service, platform: &str, wanted: &Wanted) -> Result<(), CliError> {
+        let platform = platforms::parse(platform).ok();
+        for machine in &wanted.known {
+            let can_run = platform
+                .as_deref()
+                .is_some_and(|platform| platforms::runnable_on(machine).contains(&platform));
+            if !can_run {
+                self.remarks_on(&service.name)
+                    .refuse("platform", format!("it is for a machine that is {machine}"));
+                self.check()?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Formats the path of a key like `web.volumes`, without the numbers of items and the targets of mounts.
+fn dotted_key(path: &[String]) -> String {
+    let keys: Vec<&str> = path
+        .iter()
+        .map(String::as_str)
+        .filter(|key| key.parse::<usize>().is_err() && !key.starts_with('/'))
+        .collect();
+    keys.join(".").trim_start_matches("services.").to_owned()
 }

@@ -1,7 +1,7 @@
-//! What a service mounts: state, files of the project, paths of the machine, and secrets.
+//! Translates what a service mounts: state, files of the project, paths of the machine, and secrets.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use groundswell_release::definition::{Build, Source, Volume};
 use groundswell_release::disk::read_bounded;
@@ -14,137 +14,214 @@ use super::translation::Translation;
 use super::{Compose, Translated};
 use crate::{files, git};
 
-/// In a release: the project's files. Those from N folders above it are in `files-N`.
+/// The folder of a release that holds the project's files. Those from N folders above the project are in `files-N`.
 pub(super) const FILES: &str = "files";
 
-/// The folder of a release that stands for the lowest one with both the project and `path`, and that one.
-fn root_of<'a>(project: &'a Path, path: &Path) -> (String, &'a Path) {
-    let (up, root) =
-        project.ancestors().enumerate().find(|(_, root)| path.starts_with(root)).unwrap_or((0, project));
-    (if up == 0 { FILES.to_owned() } else { format!("{FILES}-{up}") }, root)
+/// Where a mounted path lies, seen from the project.
+struct Location<'a> {
+    /// The lowest folder that holds both the project and the path.
+    root: &'a Path,
+    /// How many folders `root` is above the project.
+    levels_up: usize,
+    /// The path below `root`.
+    relative: &'a Path,
 }
 
-/// The volume that stands for a folder of data in the project.
-pub(super) fn state_name(top: &str, inner: &Path) -> String {
-    Volume::name_for(&Path::new(top).join(inner).to_string_lossy())
+impl<'a> Location<'a> {
+    fn new(project: &'a Path, path: &'a Path) -> Self {
+        let (levels_up, root) =
+            project.ancestors().enumerate().find(|(_, root)| path.starts_with(root)).unwrap_or((0, project));
+        Self { root, levels_up, relative: path.strip_prefix(root).unwrap_or(path) }
+    }
+
+    /// Returns the folder of a release that stands for `root`.
+    fn release_folder(&self) -> String {
+        match self.levels_up {
+            0 => FILES.to_owned(),
+            levels => format!("{FILES}-{levels}"),
+        }
+    }
+
+    /// Returns the path as a Compose file would have it, like `./data` or `../common.conf`.
+    fn as_written(&self) -> String {
+        let prefix = match self.levels_up {
+            0 => "./".to_owned(),
+            levels => "../".repeat(levels),
+        };
+        format!("{prefix}{}", self.relative.display())
+    }
+}
+
+/// An item of a service's `volumes`.
+struct Mount<'a> {
+    keys: Keys<'a>,
+    kind: String,
+    source: Option<String>,
+    target: String,
+    is_read_only: bool,
+    /// Whether it asks for SELinux labels.
+    relabels: bool,
+}
+
+impl<'a> Mount<'a> {
+    fn read(mut keys: Keys<'a>) -> Self {
+        keys.skip(&["consistency"]);
+        keys.table("volume").note_unused(&["nocopy"], "a new volume always gets what the image has there");
+        let mut bind = keys.table("bind");
+        bind.skip(&["create_host_path"]);
+        if bind.text("propagation").is_some_and(|kind| kind != "rprivate") {
+            bind.note(
+                "propagation",
+                "it has no effect: what the machine mounts there later shows after a restart",
+            );
+        }
+        Self {
+            kind: keys.text("type").unwrap_or_default(),
+            source: keys.text("source"),
+            target: keys.text("target").unwrap_or_default(),
+            is_read_only: keys.flag("read_only") == Some(true),
+            relabels: bind.text("selinux").is_some(),
+            keys,
+        }
+    }
+}
+
+/// Returns the name of the volume that stands for a folder of data in the project.
+pub(super) fn state_name(release_folder: &str, relative: &Path) -> String {
+    Volume::name_for(&Path::new(release_folder).join(relative).to_string_lossy())
 }
 
 impl Compose {
-    /// The files whose content is sealed, and must not travel in the open with a folder that has them.
-    fn private_files(&self) -> BTreeSet<PathBuf> {
-        let secrets = self.model["secrets"].as_object().into_iter().flatten();
-        secrets
-            .filter_map(|(_, one)| Some(one["file"].as_str()?.into()))
-            .chain(self.written.env_files.clone())
-            .collect()
-    }
-
+    /// Returns whether a file's content is sealed, so that it must not travel in the open with a folder that has it.
     fn is_private(&self, path: &Path) -> bool {
-        files::is_env_file(path)
+        let mut secrets = self.model["secrets"].as_object().into_iter().flatten();
+        let is_secret = secrets.any(|(_, secret)| secret["file"].as_str().map(Path::new) == Some(path));
+        is_secret
+            || files::is_env_file(path)
             || path.extension().is_some_and(|ending| ending == "env")
-            || self.private_files().contains(path)
+            || self.source_files.env_files.contains(path)
     }
 
     /// Adds the files that a service mounts to its tree.
     pub fn copy_mounted(&self, service: &Translated, tree: &Path) -> Result<(), Problem> {
         for path in &service.mounted {
-            let (name, root) = root_of(&self.folder, path);
-            let inner = path.strip_prefix(root).unwrap_or(path);
-            let copy = tree.join(name);
-            std::fs::create_dir_all(&copy).map_err(|error| Problem::writing(&copy, &error))?;
-            files::copy(root, &Build { files: Some(vec![inner.to_owned()]), ..Build::default() }, &copy)?;
+            let location = Location::new(&self.folder, path);
+            let copy = tree.join(location.release_folder());
+            fs::create_dir_all(&copy).map_err(|error| Problem::writing(&copy, &error))?;
+            files::copy_paths(location.root, vec![location.relative.to_owned()], &copy)?;
             // Docker follows a link that is mounted itself.
             if path.is_symlink() {
-                let real = path.canonicalize().map_err(|error| Problem::reading(path, &error))?;
-                let link = copy.join(inner);
-                let made = std::fs::remove_file(&link).and_then(|()| {
-                    if real.is_dir() { Ok(()) } else { std::fs::copy(&real, &link).map(drop) }
-                });
-                made.map_err(|error| Problem::writing(&link, &error))?;
-                if real.is_dir() {
-                    files::copy(&real, &Build::default(), &link)?;
-                }
+                replace_link_by_target(path, &copy.join(location.relative))?;
             }
-            let removed = files::walk(&copy, &mut |file, found| match file.strip_prefix(&copy) {
-                Ok(inner) if !found.is_dir() && self.is_private(&root.join(inner)) => {
-                    std::fs::remove_file(file)
-                }
-                _ => Ok(()),
-            });
-            removed.map_err(|error| Problem::writing(&copy, &error))?;
+            self.remove_private_files(location.root, &copy)
+                .map_err(|error| Problem::writing(&copy, &error))?;
         }
         files::make_mount_points(&service.volumes, tree)
+    }
+
+    /// Removes the private files from a `copy` of the folder `original`.
+    fn remove_private_files(&self, original: &Path, copy: &Path) -> io::Result<()> {
+        files::walk(copy, &mut |file, metadata| {
+            let Ok(relative) = file.strip_prefix(copy) else { return Ok(()) };
+            if !metadata.is_dir() && self.is_private(&original.join(relative)) {
+                fs::remove_file(file)?;
+            }
+            Ok(())
+        })
+    }
+}
+
+/// Replaces the `copy` of a link by a copy of what that link leads to.
+fn replace_link_by_target(link: &Path, copy: &Path) -> Result<(), Problem> {
+    let target = link.canonicalize().map_err(|error| Problem::reading(link, &error))?;
+    fs::remove_file(copy).map_err(|error| Problem::writing(copy, &error))?;
+    if target.is_dir() {
+        files::copy(&target, &Build::default(), copy)?;
+    } else {
+        fs::copy(&target, copy).map_err(|error| Problem::writing(copy, &error))?;
+    }
+    Ok(())
+}
+
+/// Returns whether `path` is missing, or a folder with nothing but files like `.gitkeep`.
+fn is_empty_or_missing(path: &Path) -> bool {
+    let Ok(entries) = path.read_dir() else { return !path.exists() };
+    entries.flatten().all(|entry| entry.file_name().to_string_lossy().starts_with(".git"))
+}
+
+/// Reads a file that is to be sealed, and refuses `key` if that fails.
+fn read_to_seal(keys: &Keys<'_>, key: &str, path: &Path) -> Option<Vec<u8>> {
+    match read_bounded(path, VALUE_BYTES_MAX) {
+        Ok(value) => Some(value),
+        Err(error) => {
+            keys.refuse(key, format!("{} cannot be sealed: {error}", path.display()));
+            None
+        }
     }
 }
 
 impl Translation<'_> {
     pub(super) fn take_volumes(&mut self, keys: &mut Keys<'_>) {
-        let mut folders = Vec::new();
-        for mut mount in keys.tables("volumes", "target") {
-            let kind = mount.text("type").unwrap_or_default();
-            let source = mount.text("source");
-            let target = mount.text("target").unwrap_or_default();
-            let is_read_only = mount.flag("read_only") == Some(true);
-            let mut bind = mount.table("bind");
-            mount.skip(&["consistency"]);
-            bind.skip(&["create_host_path"]);
-            if bind.text("propagation").is_some_and(|kind| kind != "rprivate") {
-                bind.note(
-                    "propagation",
-                    "it has no effect: what the machine mounts there later shows after a restart",
-                );
+        let mut copied = Vec::new();
+        for table in keys.tables("volumes", "target") {
+            let mut mount = Mount::read(table);
+            let Some(source) = self.take_mount(&mut mount) else { continue };
+            if let (Source::Files(_), Some(path)) = (&source, &mount.source) {
+                copied.push((PathBuf::from(path), mount.target.clone()));
             }
-            let relabels = bind.text("selinux").is_some();
-            mount
-                .table("volume")
-                .note_unused(&["nocopy"], "a new volume always gets what the image has there");
-            let source = match (kind.as_str(), source) {
-                _ if !target.starts_with('/') || target.contains(':') => {
-                    mount.refuse("", "its path in the container must begin with /, and have no colon");
-                    None
-                }
-                ("tmpfs", _) => {
-                    let mut own = mount.table("tmpfs");
-                    let limits = [
-                        own.text("size").map(|size| format!("size={size}")),
-                        own.number("mode").map(|mode: u32| format!("mode={mode:o}")),
-                    ];
-                    let limits: Vec<String> = limits.into_iter().flatten().collect();
-                    self.options.push(
-                        format!("--tmpfs={target}:{}", limits.join(",")).trim_end_matches(':').to_owned(),
-                    );
-                    None
-                }
-                ("volume", None) => Some(Volume::unnamed(&target).source),
-                ("volume", Some(name)) => Some(self.named_volume(&mount, &name)),
-                ("bind", Some(path)) => {
-                    let source = self.bound(&mount, (Path::new(&path), &target), is_read_only);
-                    folders.extend(
-                        matches!(source, Some(Source::Files(_)))
-                            .then(|| (PathBuf::from(path), target.clone())),
-                    );
-                    source
-                }
-                _ => {
-                    mount.refuse_all("its `type` must be volume, bind or tmpfs");
-                    None
-                }
-            };
-            let relabels = relabels && matches!(source, Some(Source::Machine(_)));
-            self.volumes.extend(
-                source.map(|source| Volume { relabels, ..Volume::new(source, &target, is_read_only) }),
-            );
+            let relabels = mount.relabels && matches!(source, Source::Machine(_));
+            self.volumes.push(Volume { relabels, ..Volume::new(source, &mount.target, mount.is_read_only) });
         }
-        // It is left out of the folder's copy, and the program may read it.
-        for (file, target) in folders
-            .into_iter()
-            .map(|(path, target)| (path.join(".env"), format!("{}/.env", target.trim_end_matches('/'))))
-        {
-            if file.is_file() && self.volumes.iter().all(|other| other.target != target) {
-                let source = self.sealed_file((keys, "volumes"), &file, false);
-                self.volumes.extend(source.map(|source| Volume::new(source, &target, true)));
+        for (folder, target) in copied {
+            self.mount_env_file(keys, &folder, &target);
+        }
+    }
+
+    /// Returns what to mount, or `None` if the mount is refused or becomes an option.
+    fn take_mount(&mut self, mount: &mut Mount<'_>) -> Option<Source> {
+        if !mount.target.starts_with('/') || mount.target.contains(':') {
+            mount.keys.refuse("", "its path in the container must begin with /, and have no colon");
+            return None;
+        }
+        match (mount.kind.as_str(), &mount.source) {
+            ("volume", None) => Some(Volume::unnamed(&mount.target).source),
+            ("volume", Some(name)) => Some(self.named_volume(&mount.keys, name)),
+            ("bind", Some(path)) => self.bind_mount(mount, Path::new(path)),
+            ("tmpfs", _) => {
+                self.add_tmpfs(mount);
+                None
+            }
+            _ => {
+                mount.keys.refuse_all("its `type` must be volume, bind or tmpfs");
+                None
             }
         }
+    }
+
+    fn add_tmpfs(&mut self, mount: &mut Mount<'_>) {
+        let mut tmpfs = mount.keys.table("tmpfs");
+        let mut settings = Vec::new();
+        if let Some(size) = tmpfs.text("size") {
+            settings.push(format!("size={size}"));
+        }
+        if let Some(mode) = tmpfs.number::<u32>("mode") {
+            settings.push(format!("mode={mode:o}"));
+        }
+        let option = format!("--tmpfs={}:{}", mount.target, settings.join(","));
+        self.options.push(option.trim_end_matches(':').to_owned());
+    }
+
+    /// Mounts a folder's `.env` as a secret: it is left out of the folder's copy, and the program may read it.
+    fn mount_env_file(&mut self, keys: &Keys<'_>, folder: &Path, folder_target: &str) {
+        let file = folder.join(".env");
+        let target = format!("{}/.env", folder_target.trim_end_matches('/'));
+        let is_mounted = self.volumes.iter().any(|volume| volume.target == target);
+        if !file.is_file() || is_mounted {
+            return;
+        }
+        let Some(value) = read_to_seal(keys, "volumes", &file) else { return };
+        let source = self.seal_file(&file, Sealed::masked(value));
+        self.volumes.push(Volume::new(source, &target, true));
     }
 
     fn named_volume(&mut self, mount: &Keys<'_>, name: &str) -> Source {
@@ -158,15 +235,13 @@ impl Translation<'_> {
         }
         volume.skip(&["name"]);
         volume.note_unused(&["labels"], "a volume is a folder in its service's state");
-        self.state(mount, name)
+        self.claim_state(mount, name)
     }
 
-    fn state(&mut self, mount: &Keys<'_>, name: &str) -> Source {
-        let own = self.name;
-        let is_global =
-            self.project.services.iter().any(|one| one.name == self.name && one.placement.is_global);
-        let machines = (self.fleet.machines)(own);
-        if machines > 1 && !is_global {
+    /// Puts the volume `name` into this service's state, or shares it if another service owns it already.
+    fn claim_state(&mut self, mount: &Keys<'_>, name: &str) -> Source {
+        let machines = (self.fleet.machines)(&self.service.name);
+        if machines > 1 && !self.service.placement.is_global {
             let todo = "choose one by `deploy.placement.constraints` or by an option like --label; or write `deploy.mode: global` if that is meant";
             mount.refuse(
                 "",
@@ -175,124 +250,123 @@ impl Translation<'_> {
                 ),
             );
         }
+
         let mut owners = self.fleet.owners.borrow_mut();
-        let owner = owners.entry(name.to_owned()).or_insert_with(|| self.component.clone());
-        let service = self.project.services.iter().find(|one| one.component == *owner);
-        if service.is_some_and(|other| !(self.fleet.runs_beside)(&other.name, own)) {
+        let owner = owners.entry(name.to_owned()).or_insert_with(|| self.service.component.clone());
+        let owning_service = self.project.services.iter().find(|service| service.component == *owner);
+        if owning_service.is_some_and(|other| !(self.fleet.runs_beside)(&other.name, &self.service.name)) {
             mount.refuse("", format!("it shares {name} with {owner}, so it needs the same machines"));
         }
-        if owner == self.component {
+        if *owner == self.service.component {
             Source::Own(name.to_owned())
         } else {
             Source::Shared(owner.clone(), name.to_owned())
         }
     }
 
-    fn bound(
-        &mut self,
-        mount: &Keys<'_>,
-        (path, target): (&Path, &str),
-        is_read_only: bool,
-    ) -> Option<Source> {
+    /// Decides what a bind mount becomes: a path of the machine, a secret, state, or files of the release.
+    fn bind_mount(&mut self, mount: &Mount<'_>, path: &Path) -> Option<Source> {
         let project = &self.project.folder;
-        if !path.starts_with(project) && !self.project.written.is_relative(path) {
+        if !path.starts_with(project) && !self.project.source_files.is_relative(path) {
             return Some(Source::Machine(path.to_owned()));
         }
-        let (top, root) = root_of(project, path);
-        let inner = path.strip_prefix(root).unwrap_or(path);
-        let shown = format!(
-            "{}{}",
-            if root == project {
-                "./".to_owned()
-            } else {
-                "../".repeat(project.components().count() - root.components().count())
-            },
-            inner.display()
-        );
-        let is_like_file = path.extension().is_some_and(|ending| ending != "d");
-        let name = state_name(&top, inner);
-        let is_state = self.fleet.owners.borrow().contains_key(&name);
-        if !path.exists() && !is_state && (is_read_only || is_like_file) {
-            mount.refuse("", format!("{shown} is not there; make it, or take the mount out"));
+
+        let location = Location::new(project, path);
+        let shown = location.as_written();
+        let volume = state_name(&location.release_folder(), location.relative);
+        let is_known_state = self.fleet.owners.borrow().contains_key(&volume);
+        let looks_like_file = path.extension().is_some_and(|ending| ending != "d");
+        if !path.exists() && !is_known_state && (mount.is_read_only || looks_like_file) {
+            mount.keys.refuse("", format!("{shown} is not there; make it, or take the mount out"));
             return None;
         }
+
         if path.is_file() && self.project.is_private(path) {
-            return self.sealed_file((mount, ""), path, false);
+            let value = read_to_seal(&mount.keys, "", path)?;
+            return Some(self.seal_file(path, Sealed::masked(value)));
         }
-        let has_nothing = path.read_dir().map_or(!path.exists(), |all| {
-            all.flatten().all(|one| one.file_name().to_string_lossy().starts_with(".git"))
-        });
-        let is_data = || {
-            path.is_dir()
-                && !inner.as_os_str().is_empty()
-                && (git::ignores(path)
-                    || self.image.volumes().iter().any(|one| one == target.trim_end_matches('/')))
+
+        let is_empty = is_empty_or_missing(path);
+        let is_state = if mount.is_read_only {
+            is_known_state && is_empty
+        } else {
+            is_known_state || is_empty || (path != location.root && self.is_data_folder(path, &mount.target))
         };
-        if is_state && (!is_read_only || has_nothing) || !is_read_only && (has_nothing || is_data()) {
-            if !has_nothing {
-                mount.note("", format!("{shown} is taken for data, so it stays here, and each machine keeps its own; with `:ro` its files travel"));
+        if is_state {
+            if !is_empty {
+                let why = format!(
+                    "{shown} is taken for data, so it stays here, and each machine keeps its own; with `:ro` its files travel"
+                );
+                mount.keys.note("", why);
             }
-            return Some(self.state(mount, &name));
+            return Some(self.claim_state(&mount.keys, &volume));
         }
-        if !is_read_only {
-            mount.note("", format!("{shown} travels with the release, and cannot be written to; add `:ro`, or use a named volume for data"));
+
+        if !mount.is_read_only {
+            let why = format!(
+                "{shown} travels with the release, and cannot be written to; add `:ro`, or use a named volume for data"
+            );
+            mount.keys.note("", why);
         }
         self.mounted.push(path.to_owned());
-        Some(Source::Files(Path::new(&top).join(inner).components().collect()))
+        let in_release = Path::new(&location.release_folder()).join(location.relative);
+        Some(Source::Files(in_release.components().collect()))
     }
 
-    fn sealed_file(
-        &mut self,
-        (keys, key): (&Keys<'_>, &str),
-        path: &Path,
-        is_unmasked: bool,
-    ) -> Option<Source> {
-        let value = read_bounded(path, VALUE_BYTES_MAX)
-            .map_err(|error| keys.refuse(key, format!("{} cannot be sealed: {error}", path.display())))
-            .ok()?;
-        Some(self.sealed_bytes(
-            &path.file_name().unwrap_or_default().to_string_lossy(),
-            Sealed { value, is_unmasked },
-        ))
+    /// Returns whether `path` is a folder that git ignores, or that is mounted on a `VOLUME` of the image.
+    fn is_data_folder(&self, path: &Path, target: &str) -> bool {
+        let is_image_volume =
+            self.image.volumes().iter().any(|volume| volume == target.trim_end_matches('/'));
+        path.is_dir() && (git::ignores(path) || is_image_volume)
     }
 
-    fn sealed_bytes(&mut self, name: &str, sealed: Sealed) -> Source {
+    fn seal_file(&mut self, path: &Path, sealed: Sealed) -> Source {
+        self.seal(&path.file_name().unwrap_or_default().to_string_lossy(), sealed)
+    }
+
+    fn seal(&mut self, name: &str, sealed: Sealed) -> Source {
         Source::Secret(self.sealing.add("file", name.trim_start_matches('.'), sealed))
     }
 
+    /// Translates `secrets` and `configs`. Both become sealed files.
     pub(super) fn take_secrets(&mut self, keys: &mut Keys<'_>) {
         for (kind, usual_folder) in [("secrets", "/run/secrets"), ("configs", "/")] {
             for mut used in keys.tables(kind, "source") {
                 let name = used.text("source").unwrap_or_default();
                 let target = Path::new(usual_folder).join(used.text("target").unwrap_or(name.clone()));
                 used.note_unused(&["uid", "gid", "mode"], "every user in the container can read the file");
-                let mut declared = self.declared(kind, &name);
-                declared.skip(&["name"]);
-                let of_text = |text: String| Sealed { value: text.into(), is_unmasked: false };
-                let source = match (
-                    declared.text("file"),
-                    declared.text("content"),
-                    declared.text("environment"),
-                ) {
-                    (Some(file), ..) => {
-                        self.sealed_file((&declared, "file"), Path::new(&file), kind == "configs")
-                    }
-                    (_, Some(content), _) => Some(self.sealed_bytes(&name, of_text(content))),
-                    (.., Some(variable)) => {
-                        let value = self.project.tool.variable(&self.project.folder, &variable);
-                        value
-                            .is_none()
-                            .then(|| declared.refuse("environment", format!("{variable} is not set")));
-                        value.map(|value| self.sealed_bytes(&name, of_text(value)))
-                    }
-                    _ => {
-                        declared.refuse_all("its value must be here, so that it can be sealed: give it a `file` or an `environment`");
-                        None
-                    }
-                };
-                self.volumes
-                    .extend(source.map(|source| Volume::new(source, &target.to_string_lossy(), true)));
+                if let Some(source) = self.seal_declared(kind, &name) {
+                    self.volumes.push(Volume::new(source, &target.to_string_lossy(), true));
+                }
             }
         }
+    }
+
+    /// Seals the value of a secret or a config, from wherever the top of the file says.
+    fn seal_declared(&mut self, kind: &str, name: &str) -> Option<Source> {
+        let mut declared = self.declared(kind, name);
+        declared.skip(&["name"]);
+        let file = declared.text("file").map(PathBuf::from);
+        let content = declared.text("content");
+        let variable = declared.text("environment");
+
+        if let Some(file) = file {
+            let value = read_to_seal(&declared, "file", &file)?;
+            return Some(self.seal_file(&file, Sealed { value, is_unmasked: kind == "configs" }));
+        }
+        if let Some(content) = content {
+            return Some(self.seal(name, Sealed::masked(content)));
+        }
+        let Some(variable) = variable else {
+            declared.refuse_all(
+                "its value must be here, so that it can be sealed: give it a `file` or an `environment`",
+            );
+            return None;
+        };
+        let Some(value) = self.project.tool.variable(&self.project.folder, &variable) else {
+            declared.refuse("environment", format!("{variable} is not set"));
+            return None;
+        };
+        Some(self.seal(name, Sealed::masked(value)))
     }
 }

@@ -1,4 +1,4 @@
-//! How a service is reached, and how it reaches others: `ports`, `networks`, `depends_on`.
+//! Translates how a service is reached, and how it reaches others: `ports`, `networks`, `depends_on`.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -9,11 +9,18 @@ use super::keys::Keys;
 use super::translation::Translation;
 use crate::image::defaults::{PORTS_MAX, port_order, section};
 
+/// A port that the service's proxy listens on.
+#[derive(PartialEq)]
+struct ProxiedPort {
+    inside: u16,
+    outside: u16,
+    /// `None` stands for all addresses of the machine.
+    host: Option<IpAddr>,
+}
+
 impl Translation<'_> {
-    /// Returns the names of its networks.
+    /// Translates the service's networks and its names in them. Returns the networks, the highest priority first.
     pub(super) fn take_networks(&mut self, keys: &mut Keys<'_>) -> Vec<String> {
-        let mut networks = Vec::new();
-        let mut names = BTreeSet::from([self.name.to_owned()]);
         match keys.text("network_mode").as_deref() {
             None | Some("bridge" | "default") => {}
             Some(mode @ ("host" | "none")) => self.options.push(format!("--network={mode}")),
@@ -22,32 +29,23 @@ impl Translation<'_> {
                 "services are updated one by one, so each has a network of its own, or the host's",
             ),
         }
-        for (name, mut own) in keys.named_tables("networks") {
-            names.extend(own.list("aliases").into_iter().flatten());
-            let priority: i64 = own.number("priority").unwrap_or_default();
-            let mut network = self.declared("networks", &name);
-            if network.flag("external") == Some(true) {
-                network.refuse_all("it is `external`, and the machines' own networks are out of reach; projects share one if each gives it the same `name`");
-            }
-            if network.text("driver").is_some_and(|driver| driver != "bridge") {
-                network.refuse("driver", "a network is a bridge on each machine");
-            }
-            let mut addresses = network.table("ipam");
-            let driver = addresses.text("driver");
-            if addresses.take("config").is_some() || driver.is_some_and(|driver| driver != "default") {
-                addresses.refuse_all("each machine's engine chooses the addresses");
-            }
-            network.skip(&["attachable"]);
-            network.note_unused(&["labels"], "the agent makes the network");
-            networks.push((-priority, network.text("name").unwrap_or(name)));
+
+        let mut ranked = Vec::new();
+        let mut names = BTreeSet::from([self.service.name.clone()]);
+        for (name, mut attachment) in keys.named_tables("networks") {
+            names.extend(attachment.list("aliases").unwrap_or_default());
+            let priority: i64 = attachment.number("priority").unwrap_or_default();
+            ranked.push((-priority, self.take_declared_network(name)));
         }
-        networks.sort();
-        let networks: Vec<String> = networks.into_iter().map(|(_, name)| name).collect();
+        ranked.sort();
+        let networks: Vec<String> = ranked.into_iter().map(|(_, name)| name).collect();
+
         if let Some(hostname) = keys.text("hostname") {
             self.options.push(format!("--hostname={hostname}"));
             names.insert(hostname);
         }
-        names.extend(keys.text("container_name").into_iter().chain(self.project.link_names_of(self.name)));
+        names.extend(keys.text("container_name"));
+        names.extend(self.project.link_names_of(&self.service.name));
         if !networks.is_empty() {
             self.set_in_container("networks", Value::from_iter(&networks));
             self.set_in_container("names", Value::from_iter(&names));
@@ -55,62 +53,79 @@ impl Translation<'_> {
         networks
     }
 
-    /// Returns whether it has any.
-    pub(super) fn take_ports(&mut self, keys: &mut Keys<'_>) -> bool {
-        // With the table, those that the image exposes stay closed.
-        section(&mut self.text, "ports");
+    /// Checks a network's declaration at the top of the file, and returns its full name.
+    fn take_declared_network(&self, name: String) -> String {
+        let mut network = self.declared("networks", &name);
+        if network.flag("external") == Some(true) {
+            network.refuse_all("it is `external`, and the machines' own networks are out of reach; projects share one if each gives it the same `name`");
+        }
+        if network.text("driver").is_some_and(|driver| driver != "bridge") {
+            network.refuse("driver", "a network is a bridge on each machine");
+        }
+        let mut addresses = network.table("ipam");
+        let driver = addresses.text("driver");
+        if addresses.take("config").is_some() || driver.is_some_and(|driver| driver != "default") {
+            addresses.refuse_all("each machine's engine chooses the addresses");
+        }
+        network.skip(&["attachable"]);
+        network.note_unused(&["labels"], "the agent makes the network");
+        network.text("name").unwrap_or(name)
+    }
+
+    /// Translates `ports`. A fixed TCP port goes through the proxy if it can, and the engine publishes the others.
+    pub(super) fn take_ports(&mut self, keys: &mut Keys<'_>) {
+        // With this table, even an empty one, the ports that the image exposes stay closed.
+        section(&mut self.definition, "ports");
         if self.options.iter().any(|option| option.starts_with("--network=")) {
             keys.note_unused(&["ports"], "it has no network of its own");
         }
-        let all = keys.tables("ports", "target");
+        let ports = keys.tables("ports", "target");
+        self.has_ports = !ports.is_empty();
+        let is_job = self.project.is_awaited(&self.service.name);
+
         let mut proxied = Vec::new();
-        let has_any = !all.is_empty();
-        for mut port in all {
+        for mut port in ports {
             port.skip(&["mode", "name", "app_protocol"]);
             let Some(inside) = port.number::<u16>("target") else { continue };
-            let outside = port.text("published").unwrap_or_default();
+            let published = port.text("published").unwrap_or_default();
             let protocol = port.text("protocol").unwrap_or("tcp".to_owned());
-            let address =
+            let host =
                 port.text("host_ip").and_then(|text| text.trim_matches(['[', ']']).parse::<IpAddr>().ok());
-            let number = outside.parse::<u16>().ok().filter(|number| *number > 0);
-            match number.filter(|_| {
-                protocol == "tcp" && proxied.len() < PORTS_MAX && !self.project.is_awaited(self.name)
-            }) {
-                Some(number) => {
-                    proxied.push((inside, number, address.filter(|address| !address.is_unspecified())));
-                }
-                None => {
-                    let at = address.map(|address| {
-                        if address.is_ipv6() { format!("[{address}]:") } else { format!("{address}:") }
-                    });
-                    let outside = if at.is_none() && outside.is_empty() { outside } else { outside + ":" };
-                    self.add_option(
-                        (&port, ""),
-                        format!("--publish={}{outside}{inside}/{protocol}", at.unwrap_or_default()),
-                    );
-                }
+
+            let can_proxy = protocol == "tcp" && proxied.len() < PORTS_MAX && !is_job;
+            if can_proxy && let Ok(outside @ 1..) = published.parse::<u16>() {
+                let host = host.filter(|host| !host.is_unspecified());
+                proxied.push(ProxiedPort { inside, outside, host });
+            } else {
+                let outside = publish_prefix(host, &published);
+                self.add_option(&port, "", format!("--publish={outside}{inside}/{protocol}"));
             }
         }
-        proxied.sort_by_key(|(inside, ..)| port_order(*inside));
-        proxied.dedup();
-        let ports = section(&mut self.text, "ports");
-        for (index, (inside, number, address)) in proxied.into_iter().enumerate() {
-            let address: Value = address.map_or(i64::from(number).into(), |address| {
-                SocketAddr::new(address, number).to_string().into()
-            });
-            let name = Some(format!("port-{number}"))
-                .filter(|name| !ports.contains_key(name))
-                .unwrap_or(format!("port-{number}-{index}"));
-            ports.insert(
-                &name,
-                InlineTable::from_iter([("address", address), ("inside", i64::from(inside).into())]).into(),
-            );
-        }
-        has_any
+        self.add_proxied_ports(proxied);
     }
 
+    fn add_proxied_ports(&mut self, mut proxied: Vec<ProxiedPort>) {
+        proxied.sort_by_key(|port| port_order(port.inside));
+        proxied.dedup();
+
+        let ports = section(&mut self.definition, "ports");
+        for (index, ProxiedPort { inside, outside, host }) in proxied.into_iter().enumerate() {
+            let address: Value = match host {
+                Some(host) => SocketAddr::new(host, outside).to_string().into(),
+                None => i64::from(outside).into(),
+            };
+            let mut name = format!("port-{outside}");
+            if ports.contains_key(&name) {
+                name = format!("port-{outside}-{index}");
+            }
+            let port = InlineTable::from_iter([("address", address), ("inside", i64::from(inside).into())]);
+            ports.insert(&name, port.into());
+        }
+    }
+
+    /// Translates `depends_on` and `links`.
     pub(super) fn take_needs(&mut self, keys: &mut Keys<'_>, networks: &[String]) {
-        let link_names = keys.list("links").unwrap_or_default();
+        let written_links = keys.list("links").unwrap_or_default();
         let mut links = Vec::new();
         for (name, mut need) in keys.named_tables("depends_on") {
             // A need always waits until the other is ready, by its healthcheck if it has one.
@@ -118,29 +133,28 @@ impl Translation<'_> {
             let is_required = need.flag("required") != Some(false);
             let follows = need.flag("restart") == Some(true);
             let Some(other) = self.project.services.iter().find(|other| other.name == name) else { continue };
-            let is_here = (self.fleet.runs_beside)(&name, self.name);
-            if !is_here {
+
+            let runs_beside = (self.fleet.runs_beside)(&name, &self.service.name);
+            if !runs_beside {
                 need.note("", format!("not all its machines run {name}, and a name is found only on the same machine; on the others, give it {name}'s address"));
             }
-            let written: Value = if is_here && is_required {
+            let requirement: Value = if runs_beside && is_required {
                 "*".into()
             } else {
                 InlineTable::from_iter([("optional", true)]).into()
             };
-            section(&mut self.text, "needs").insert(other.component.as_str(), written.into());
-            // Compose also sets it for each of `links`.
-            let is_link = |link: &&String| link.split(':').next() == Some(&name);
-            if follows && !link_names.iter().any(|link| is_link(&link)) {
+            section(&mut self.definition, "needs").insert(other.component.as_str(), requirement.into());
+
+            // Compose also sets `restart` by itself for each of `links`.
+            let is_linked = written_links.iter().any(|link| link.split(':').next() == Some(&name));
+            if follows && !is_linked {
                 self.follows.push(name.clone());
             }
-            let shares_network = matches!(networks, [own] if self.project.networks_of(&name).contains(own));
-            if is_here && shares_network && !self.project.is_awaited(&name) {
-                links.extend(
-                    link_names
-                        .iter()
-                        .filter(is_link)
-                        .filter_map(|link| Some(link.split_once(':')?.1.to_owned())),
-                );
+
+            let shares_network =
+                matches!(networks, [network] if self.project.networks_of(&name).contains(network));
+            if runs_beside && shares_network && !self.project.is_awaited(&name) {
+                links.extend(aliases_of(&name, &written_links));
                 links.push(name);
             }
         }
@@ -148,5 +162,21 @@ impl Translation<'_> {
         if !links.is_empty() {
             self.set_in_container("links", Value::from_iter(&links));
         }
+    }
+}
+
+/// Returns the aliases of `service` in links like `db:database`.
+fn aliases_of(service: &str, links: &[String]) -> Vec<String> {
+    let pairs = links.iter().filter_map(|link| link.split_once(':'));
+    pairs.filter(|(name, _)| *name == service).map(|(_, alias)| alias.to_owned()).collect()
+}
+
+/// Returns the machine's side of a `--publish` option, like `127.0.0.1:53:`.
+fn publish_prefix(host: Option<IpAddr>, port: &str) -> String {
+    match host {
+        Some(IpAddr::V6(host)) => format!("[{host}]:{port}:"),
+        Some(IpAddr::V4(host)) => format!("{host}:{port}:"),
+        None if port.is_empty() => String::new(),
+        None => format!("{port}:"),
     }
 }

@@ -1,4 +1,4 @@
-//! The keys of a service that become options of `docker run`, or limits.
+//! Translates the keys of a service that become options of `docker run`, or limits.
 
 use groundswell_release::definition::is_known_option;
 use serde_json::Value;
@@ -7,6 +7,7 @@ use super::keys::{Keys, text_of};
 use super::translation::Translation;
 use crate::image::defaults::section;
 
+/// The keys that are true or false, each with its option.
 const FLAGS: [(&str, &str); 5] = [
     ("init", "--init"),
     ("oom_kill_disable", "--oom-kill-disable"),
@@ -14,7 +15,7 @@ const FLAGS: [(&str, &str); 5] = [
     ("stdin_open", "--interactive"),
     ("tty", "--tty"),
 ];
-/// Each has a value, or a list of them.
+/// The keys that have a value or a list of values, each with its option.
 const WITH_VALUES: [(&str, &str); 21] = [
     ("cap_add", "--cap-add"),
     ("cap_drop", "--cap-drop"),
@@ -40,120 +41,146 @@ const WITH_VALUES: [(&str, &str); 21] = [
 ];
 
 impl Translation<'_> {
-    pub(super) fn add_option(&mut self, (keys, key): (&Keys<'_>, &str), option: String) {
-        match is_known_option(&option) {
-            true if self.options.contains(&option) => {}
-            true => self.options.push(option),
-            false => keys.refuse(
+    /// Adds an option of `docker run`, or refuses the `key` that asks for it if a release may not have it.
+    pub(super) fn add_option(&mut self, keys: &Keys<'_>, key: &str, option: String) {
+        if !is_known_option(&option) {
+            keys.refuse(
                 key,
                 format!("a release cannot give {option}: a container has its own, or the host's"),
-            ),
+            );
+        } else if !self.options.contains(&option) {
+            self.options.push(option);
         }
     }
 
     pub(super) fn take_options(&mut self, keys: &mut Keys<'_>) {
-        let flags = FLAGS.into_iter().filter(|(key, _)| keys.flag(key) == Some(true));
-        self.options.extend(flags.map(|(_, flag)| flag.to_owned()));
-        for (key, name) in WITH_VALUES {
-            for value in keys.list(key).into_iter().flatten().filter(|value| !value.is_empty()) {
-                self.add_option((keys, key), format!("{name}={value}"));
+        for (key, flag) in FLAGS {
+            if keys.flag(key) == Some(true) {
+                self.options.push(flag.to_owned());
             }
         }
-        for value in keys.list("security_opt").into_iter().flatten() {
+        for (key, name) in WITH_VALUES {
+            for value in keys.list(key).unwrap_or_default() {
+                if !value.is_empty() {
+                    self.add_option(keys, key, format!("{name}={value}"));
+                }
+            }
+        }
+
+        for value in keys.list("security_opt").unwrap_or_default() {
             if value.starts_with("seccomp") && !value.ends_with("unconfined") {
                 keys.refuse(
                     "security_opt",
                     "a seccomp profile does not travel; make it the default of the machines' engines",
                 );
             }
-            self.add_option((keys, "security_opt"), format!("--security-opt={value}"));
+            self.add_option(keys, "security_opt", format!("--security-opt={value}"));
         }
-        for host in keys.list("extra_hosts").into_iter().flatten() {
-            self.add_option(
-                (keys, "extra_hosts"),
-                format!("--add-host={}", host.replacen('=', ":", 1).replace(['[', ']'], "")),
-            );
+        for host in keys.list("extra_hosts").unwrap_or_default() {
+            let host = host.replacen('=', ":", 1).replace(['[', ']'], "");
+            self.add_option(keys, "extra_hosts", format!("--add-host={host}"));
         }
         for (name, limit) in keys.pairs("ulimits") {
-            let side = |side: &str| limit.get(side).map_or_else(|| "0".to_owned(), text_of);
-            let limit = if limit.is_object() {
-                format!("{}:{}", side("soft"), side("hard"))
-            } else {
-                text_of(&limit)
-            };
-            self.options.push(format!("--ulimit={name}={limit}"));
+            self.options.push(format!("--ulimit={name}={}", ulimit_value(&limit)));
         }
         for (name, value) in keys.pairs("labels") {
-            let value = self.sealing.pair("label", &name, &text_of(&value));
+            let value = self.sealing.seal_value("label", &name, &text_of(&value));
             self.options.push(format!("--label={name}={value}"));
         }
         for mut device in keys.tables("devices", "source") {
             let mut parts: Vec<String> =
                 ["source", "target", "permissions"].into_iter().filter_map(|key| device.text(key)).collect();
             // A name of the Container Device Interface stands alone.
-            parts.truncate(if parts.first().is_some_and(|path| path.starts_with('/')) { 3 } else { 1 });
-            self.add_option((&device, ""), format!("--device={}", parts.join(":")));
+            let is_path = parts.first().is_some_and(|source| source.starts_with('/'));
+            if !is_path {
+                parts.truncate(1);
+            }
+            self.add_option(&device, "", format!("--device={}", parts.join(":")));
         }
     }
 
-    /// Compose has two spellings for most of them, and sees to it that they agree.
+    /// Translates limits and reservations. Compose has two spellings for most, and sees to it that they agree.
     pub(super) fn take_resources(&mut self, keys: &mut Keys<'_>, deploy: &mut Keys<'_>) {
         let mut resources = deploy.table("resources");
         let mut limits = resources.table("limits");
-        let mut wanted = resources.table("reservations");
-        let cores = |all: [Option<f64>; 2]| {
-            all.into_iter()
-                .flatten()
-                .find(|cores| *cores > 0.0)
-                .map(|cores| (cores * 1000.0).round().max(1.0) / 1000.0)
-        };
+        let mut reservations = resources.table("reservations");
+
         let cpu_max = cores([limits.number("cpus"), keys.number("cpus")]);
-        let cpu =
-            cores([wanted.number("cpus"), keys.number("cpu_shares").map(|shares: f64| shares / 1024.0)]);
-        let bytes = |all: [Option<i64>; 2]| {
-            all.into_iter().flatten().find(|bytes| *bytes > 0).map(|bytes| format!("{bytes} B").into())
-        };
-        let all: [(&str, Option<toml_edit::Item>); 4] = [
-            ("cpu", cpu.map(|cpu| cpu.min(cpu_max.unwrap_or(cpu)).into())),
-            ("cpu_max", cpu_max.map(Into::into)),
-            ("memory", bytes([wanted.number("memory"), keys.number("mem_reservation")])),
-            ("memory_max", bytes([limits.number("memory"), keys.number("mem_limit")])),
-        ];
-        for (key, value) in all.into_iter().filter_map(|(key, value)| Some((key, value?))) {
-            section(&mut self.text, "resources").insert(key, value);
+        let shares = keys.number::<f64>("cpu_shares").map(|shares| shares / 1024.0);
+        if let Some(cpu) = cores([reservations.number("cpus"), shares]) {
+            self.set_resource("cpu", cpu.min(cpu_max.unwrap_or(cpu)));
         }
-        self.options.extend(
-            limits.text("pids").or(keys.text("pids_limit")).map(|most| format!("--pids-limit={most}")),
-        );
+        if let Some(cpu_max) = cpu_max {
+            self.set_resource("cpu_max", cpu_max);
+        }
+
+        if let Some(memory) = size([reservations.number("memory"), keys.number("mem_reservation")]) {
+            self.set_resource("memory", memory);
+        }
+        if let Some(memory_max) = size([limits.number("memory"), keys.number("mem_limit")]) {
+            self.set_resource("memory_max", memory_max);
+        }
+
+        if let Some(pids_max) = limits.text("pids").or(keys.text("pids_limit")) {
+            self.options.push(format!("--pids-limit={pids_max}"));
+        }
+        self.take_gpus(keys, &mut reservations);
+    }
+
+    fn set_resource(&mut self, key: &str, value: impl Into<toml_edit::Item>) {
+        section(&mut self.definition, "resources").insert(key, value.into());
+    }
+
+    fn take_gpus(&mut self, keys: &mut Keys<'_>, reservations: &mut Keys<'_>) {
         let mut devices = keys.tables("gpus", "count");
-        for mut device in wanted.tables("devices", "count") {
-            let is_gpu = device
-                .list("capabilities")
-                .into_iter()
-                .flatten()
-                .any(|one| ["gpu", "compute"].contains(&one.as_str()));
-            if is_gpu {
+        for mut device in reservations.tables("devices", "count") {
+            let capabilities = device.list("capabilities").unwrap_or_default();
+            if capabilities.iter().any(|capability| capability == "gpu" || capability == "compute") {
                 devices.push(device);
             } else {
                 device.refuse_all("only GPUs can be reserved; name others under `devices`");
             }
         }
+
         match keys.text("runtime").as_deref() {
             Some("nvidia") if devices.is_empty() => self.options.push("--gpus=all".to_owned()),
             None | Some("nvidia" | "runc") => {}
             Some(_) => keys.refuse("runtime", "make it the default of the machines' engines"),
         }
+
         for mut device in devices {
             device.skip(&["capabilities"]);
             if device.text("driver").is_some_and(|driver| driver != "nvidia") {
                 device.refuse("driver", "only NVIDIA's is supported; name other GPUs under `devices`");
             }
-            let count = device.take("count").filter(|count| count.as_u64().is_some_and(|count| count > 0));
-            let ids = device.list("device_ids").map(|ids| format!("device={}", ids.join(",")));
-            self.options.push(format!(
-                "--gpus={}",
-                ids.or(count.as_ref().map(Value::to_string)).as_deref().unwrap_or("all")
-            ));
+            let count = device.take("count").and_then(|count| count.as_u64());
+            let gpus = match (device.list("device_ids"), count) {
+                (Some(ids), _) => format!("device={}", ids.join(",")),
+                (None, Some(count @ 1..)) => count.to_string(),
+                _ => "all".to_owned(),
+            };
+            self.options.push(format!("--gpus={gpus}"));
         }
     }
+}
+
+/// Formats a limit as one number, or as `SOFT:HARD`.
+fn ulimit_value(limit: &Value) -> String {
+    if !limit.is_object() {
+        return text_of(limit);
+    }
+    let side = |side: &str| limit.get(side).map_or_else(|| "0".to_owned(), text_of);
+    format!("{}:{}", side("soft"), side("hard"))
+}
+
+/// Returns the first number of cores that is set, rounded to thousandths.
+fn cores(spellings: [Option<f64>; 2]) -> Option<f64> {
+    let cores = spellings.into_iter().flatten().find(|cores| *cores > 0.0)?;
+    Some((cores * 1000.0).round().max(1.0) / 1000.0)
+}
+
+/// Returns the first number of bytes that is set, as a definition writes it.
+fn size(spellings: [Option<i64>; 2]) -> Option<String> {
+    let bytes = spellings.into_iter().flatten().find(|bytes| *bytes > 0)?;
+    Some(format!("{bytes} B"))
 }

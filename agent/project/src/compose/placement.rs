@@ -7,14 +7,16 @@ use groundswell_terminal::labels::{LabelKey, parse_label};
 
 use super::keys::Keys;
 
+/// Which machines a service asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Placement {
-    /// By their keys as they are written.
-    pub labels: BTreeMap<String, String>,
+    /// The labels that its machines must have, by their keys as they are written.
+    pub(super) labels: BTreeMap<String, String>,
     /// It is meant for several machines, although each has state of its own.
     pub is_global: bool,
 }
 
+/// Returns the values that an audience allows for a label. An empty list allows any.
 fn values_of<'a>(audience: &'a mut Select, key: &str) -> Option<&'a mut Vec<String>> {
     Some(match key.parse().ok()? {
         LabelKey::Zone => &mut audience.zones,
@@ -24,30 +26,37 @@ fn values_of<'a>(audience: &'a mut Select, key: &str) -> Option<&'a mut Vec<Stri
     })
 }
 
-/// The audience that a placement by these keys has narrowed.
+/// Undoes [`Placement::narrow`] for the labels with these keys.
 pub fn without(mut audience: Select, keys: &[String]) -> Select {
     for key in keys {
-        values_of(&mut audience, key).map(Vec::clear);
+        if let Some(values) = values_of(&mut audience, key) {
+            values.clear();
+        }
     }
     audience.labels.retain(|_, values| !values.is_empty());
     audience
 }
 
+/// Returns the key and the value of a constraint like `node.labels.role == db`.
+fn parse_constraint(text: &str) -> Option<(&str, &str)> {
+    let (key, value) = text.trim().strip_prefix("node.labels.")?.split_once("==")?;
+    Some((key.trim(), value.trim().trim_matches(['"', '\''])))
+}
+
 impl Placement {
+    /// Reads `mode` and `placement` from a service's `deploy` table.
     pub(super) fn take(deploy: &mut Keys<'_>) -> Self {
         let mode = deploy.text("mode");
         if mode.as_ref().is_some_and(|mode| mode.ends_with("-job")) {
             deploy.refuse("mode", "write `restart: on-failure` for a service that completes");
         }
+
         let mut placement = deploy.table("placement");
         let mut labels = BTreeMap::new();
         placement.note_unused(&["preferences"], "it runs on every machine that has the labels");
         for mut constraint in placement.tables("constraints", "text") {
             let text = constraint.text("text").unwrap_or_default();
-            let label = text.trim().strip_prefix("node.labels.").and_then(|rest| rest.split_once("=="));
-            let Some((key, value)) =
-                label.map(|(key, value)| (key.trim(), value.trim().trim_matches(['"', '\''])))
-            else {
+            let Some((key, value)) = parse_constraint(&text) else {
                 constraint.refuse("", "machines are chosen by label, like `node.labels.role == db`; `swell fleet enrol MACHINE --labels role=db` gives one");
                 continue;
             };
@@ -55,18 +64,23 @@ impl Placement {
                 Ok(value) if labels.get(key).is_some_and(|other| *other != value) => {
                     constraint.refuse("", "no machine has two values of one label");
                 }
-                Ok(value) => _ = labels.insert(key.to_owned(), value),
+                Ok(value) => {
+                    labels.insert(key.to_owned(), value);
+                }
                 Err(why) => constraint.refuse("", why),
             }
         }
         Self { labels, is_global: mode.is_some_and(|mode| mode == "global") }
     }
 
-    /// `None` if the audience has none of its machines.
+    /// Narrows an audience to the machines with these labels. Returns `None` if it excludes them all.
     pub fn narrow(&self, mut audience: Select) -> Option<Select> {
         for (key, value) in &self.labels {
-            *values_of(&mut audience, key).filter(|all| all.is_empty() || all.contains(value))? =
-                vec![value.clone()];
+            let allowed = values_of(&mut audience, key)?;
+            if !allowed.is_empty() && !allowed.contains(value) {
+                return None;
+            }
+            *allowed = vec![value.clone()];
         }
         Some(audience)
     }

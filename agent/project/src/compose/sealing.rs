@@ -4,94 +4,119 @@
 
 use std::collections::BTreeMap;
 
-use super::written::Written;
+use super::source_files::SourceFiles;
 
 const PASSWORD_WORDS: [&str; 11] =
     ["PASS", "PWD", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "AUTH", "DSN", "PRIVATE", "SALT", "COOKIE"];
 const COMMON_BYTES_MAX: usize = 24;
 const NAME_BYTES_MAX: usize = 48;
 
+/// A value that only the service's machines may read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sealed {
     pub value: Vec<u8>,
-    /// Masking `production` or `8080` would make output unreadable.
+    /// Whether it may show in output. Masking `production` or `8080` would make that unreadable.
     pub is_unmasked: bool,
 }
 
+impl Sealed {
+    pub(super) fn masked(value: impl Into<Vec<u8>>) -> Self {
+        Self { value: value.into(), is_unmasked: false }
+    }
+}
+
+/// Collects the sealed values of one service.
 pub(super) struct Sealing<'a> {
-    written: &'a Written,
-    /// By the name of the secret.
+    source_files: &'a SourceFiles,
+    /// The values so far, by the name of their secret.
     pub(super) values: BTreeMap<String, Sealed>,
 }
 
 fn is_password(key: &str, value: &str) -> bool {
     let key = key.to_uppercase();
-    let is_in_url = value
-        .split_once("://")
-        .is_some_and(|(_, rest)| rest.split('/').next().is_some_and(|host| host.contains('@')));
-    is_in_url || !key.ends_with("_FILE") && PASSWORD_WORDS.iter().any(|word| key.contains(word))
+    let has_password_name = !key.ends_with("_FILE") && PASSWORD_WORDS.iter().any(|word| key.contains(word));
+    has_password_name || is_url_with_login(value)
 }
 
+fn is_url_with_login(value: &str) -> bool {
+    let Some((_, rest)) = value.split_once("://") else { return false };
+    rest.split('/').next().is_some_and(|authority| authority.contains('@'))
+}
+
+/// Returns whether a value is a short word or number, like `production` or `8080`.
 fn is_common(value: &str) -> bool {
-    let is_made_of =
-        |is_own: fn(&u8) -> bool| value.bytes().all(|byte| is_own(&byte) || b"-_./".contains(&byte));
-    value.len() <= COMMON_BYTES_MAX
-        && (is_made_of(u8::is_ascii_lowercase) || value.len() <= 5 && is_made_of(u8::is_ascii_digit))
+    let is_separator = |byte: u8| b"-_./".contains(&byte);
+    let is_word = value.bytes().all(|byte| byte.is_ascii_lowercase() || is_separator(byte));
+    let is_number = value.bytes().all(|byte| byte.is_ascii_digit() || is_separator(byte));
+    (is_word && value.len() <= COMMON_BYTES_MAX) || (is_number && value.len() <= 5)
+}
+
+/// Returns whether a definition might read part of `text` as a placeholder.
+fn has_placeholder(text: &str) -> bool {
+    text.contains("${")
 }
 
 impl<'a> Sealing<'a> {
-    pub(super) fn new(written: &'a Written) -> Self {
-        Self { written, values: BTreeMap::new() }
+    pub(super) fn new(source_files: &'a SourceFiles) -> Self {
+        Self { source_files, values: BTreeMap::new() }
     }
 
-    /// Returns the secret's name.
+    /// Adds a secret and returns its name, which is numbered if another value has that name already.
     pub(super) fn add(&mut self, kind: &str, key: &str, sealed: Sealed) -> String {
         let key = key.replace(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_', "-");
-        let first = format!("{kind}-{key:.NAME_BYTES_MAX$}");
-        let is_free = |name: &String| self.values.get(name).is_none_or(|other| *other == sealed);
-        let name = std::iter::once(first.clone())
-            .chain((2..).map(|number| format!("{first}.{number}")))
-            .find(is_free)
-            .unwrap_or(first);
+        let base = format!("{kind}-{key:.NAME_BYTES_MAX$}");
+        let mut name = base.clone();
+        let mut number = 1;
+        while self.values.get(&name).is_some_and(|other| *other != sealed) {
+            number += 1;
+            name = format!("{base}.{number}");
+        }
         self.values.insert(name.clone(), sealed);
         name
     }
 
-    fn placeholder(&mut self, (kind, key): (&str, &str), value: &str, is_unmasked: bool) -> String {
-        format!("${{secret:{}}}", self.add(kind, key, Sealed { value: value.into(), is_unmasked }))
+    /// Adds a secret, and returns what stands for it in a definition.
+    fn add_placeholder(&mut self, kind: &str, key: &str, sealed: Sealed) -> String {
+        format!("${{secret:{}}}", self.add(kind, key, sealed))
     }
 
-    /// The value of a variable or a label, or what stands for it.
-    pub(super) fn pair(&mut self, kind: &str, key: &str, value: &str) -> String {
+    /// Returns the value of a variable or a label, or a placeholder if it must be sealed.
+    pub(super) fn seal_value(&mut self, kind: &str, key: &str, value: &str) -> String {
         let is_password = is_password(key, value);
-        // In a definition, `${` may have a meaning.
-        match value.is_empty() || !is_password && !value.contains("${") && self.written.has_pair(key, value) {
-            true => value.to_owned(),
-            false => self.placeholder((kind, key), value, !is_password && is_common(value)),
+        let is_public = !is_password && !has_placeholder(value) && self.source_files.has_pair(key, value);
+        if value.is_empty() || is_public {
+            return value.to_owned();
         }
+        let is_unmasked = !is_password && is_common(value);
+        self.add_placeholder(kind, key, Sealed { value: value.into(), is_unmasked })
     }
 
-    /// The words of a command, or what stands for them.
-    pub(super) fn words(&mut self, kind: &str, words: &[String]) -> Vec<String> {
-        let mut all = Vec::new();
-        for (index, word) in words.iter().enumerate() {
-            let before =
-                words[..index].last().filter(|before| before.starts_with('-') && !before.contains('='));
-            let (key, value) = word.split_once('=').unwrap_or((before.map_or("", String::as_str), word));
-            let is_password = !value.starts_with(['-', '/']) && is_password(key, value);
-            // A rollback keeps the newest value of each name, so the name must not depend on the word's position.
-            let option = if key.starts_with('-') && self.written.has_text(key) {
-                key.trim_start_matches('-')
-            } else {
-                "word"
-            };
-            all.push(
-                match word.is_empty() || !is_password && !word.contains("${") && self.written.has_text(word) {
-                    true => word.clone(),
-                    false => self.placeholder((kind, option), word, false),
-                },
-            );
+    /// Returns the words of a command, with placeholders for those that must be sealed.
+    pub(super) fn seal_command(&mut self, kind: &str, words: &[String]) -> Vec<String> {
+        let mut command = Vec::new();
+        let mut option_before = "";
+        for word in words {
+            command.push(self.seal_word(kind, option_before, word));
+            let may_take_value = word.starts_with('-') && !word.contains('=');
+            option_before = if may_take_value { word } else { "" };
         }
-        all
+        command
+    }
+
+    fn seal_word(&mut self, kind: &str, option_before: &str, word: &str) -> String {
+        let (key, value) = word.split_once('=').unwrap_or((option_before, word));
+        let is_password = !value.starts_with(['-', '/']) && is_password(key, value);
+        let is_public = !is_password && !has_placeholder(word) && self.source_files.has_text(word);
+        if word.is_empty() || is_public {
+            return word.to_owned();
+        }
+
+        // A rollback keeps the newest value of each name, so the name must not depend on the word's position.
+        let option = if key.starts_with('-') && self.source_files.has_text(key) {
+            key.trim_start_matches('-')
+        } else {
+            "word"
+        };
+        self.add_placeholder(kind, option, Sealed::masked(word))
     }
 }

@@ -16,14 +16,14 @@ fn project(folder: &Path, text: &str, resolved: &[(&str, &str)]) -> Compose {
     let text = resolved.iter().fold(text, |text, (from, to)| text.replace(from, to));
     let mut model: Value = serde_saphyr::from_str(&text).unwrap();
     model["name"] = "shop".into();
-    Compose::of(model, vec![file], Tool::default(), Vec::new()).unwrap()
+    Compose::from_model(model, vec![file], Tool::default(), Vec::new()).unwrap()
 }
 
 fn translate_on(machines: usize, project: &Compose, image: &Value) -> Vec<(Definition, Translated)> {
     let fleet = Fleet { machines: &|_| machines, runs_beside: &|_, _| true, owners: RefCell::default() };
     let image: Defaults = serde_json::from_value(image.clone()).unwrap();
     let translate =
-        |service| translation::translate(project, service, ("a@sha256:0", &image), &fleet, &project.findings);
+        |service| translation::translate(project, service, "a@sha256:0", &image, &fleet, &project.findings);
     project
         .services
         .iter()

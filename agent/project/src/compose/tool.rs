@@ -13,6 +13,7 @@ use crate::tools::Tools;
 
 const PROGRAMS: [&[&str]; 3] = [&["docker", "compose"], &["docker-compose"], &["podman", "compose"]];
 
+/// The Compose program of this machine, with the options that choose the project.
 #[derive(Default)]
 pub(super) struct Tool {
     program: &'static [&'static str],
@@ -21,43 +22,47 @@ pub(super) struct Tool {
 }
 
 impl Tool {
+    /// Finds the first Compose program that can print a resolved project.
     pub(super) fn find(folder: &Path, file: Option<&Path>, name: Option<&str>) -> Result<Self, CliError> {
-        let named = [
-            file.map(|file| format!("--file={}", file.display())),
-            name.map(|name| format!("--project-name={name}")),
-        ];
-        let options: Vec<String> = named.into_iter().flatten().collect();
-        // Version 1 and podman-compose, both in Python, print no JSON.
-        let can_resolve = |tool: &Self| {
-            let help = tool.bare().args(["config", "--help"]).output();
-            help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--format"))
-        };
-        let mut all = PROGRAMS.into_iter().map(|program| Self {
-            program,
-            folder: folder.to_owned(),
-            options: options.clone(),
-        });
-        all.find(can_resolve).ok_or_else(|| {
-            let why = "a Compose file is read by Docker Compose 2 or later, and there is none here";
-            CliError::new(Code::NotFound, UNBUILT, why, "install it here; the machines do not need it")
-        })
+        let mut options = Vec::new();
+        if let Some(file) = file {
+            options.push(format!("--file={}", file.display()));
+        }
+        if let Some(name) = name {
+            options.push(format!("--project-name={name}"));
+        }
+
+        for program in PROGRAMS {
+            let tool = Self { program, folder: folder.to_owned(), options: options.clone() };
+            if tool.prints_json() {
+                return Ok(tool);
+            }
+        }
+        let why = "a Compose file is read by Docker Compose 2 or later, and there is none here";
+        Err(CliError::new(Code::NotFound, UNBUILT, why, "install it here; the machines do not need it"))
     }
 
-    fn bare(&self) -> Command {
+    /// Returns false for version 1 and for podman-compose, both in Python.
+    fn prints_json(&self) -> bool {
+        let help = self.command_without_project().args(["config", "--help"]).output();
+        help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--format"))
+    }
+
+    fn command_without_project(&self) -> Command {
         let mut command = Tools::command(self.program[0], &self.folder);
         command.args(&self.program[1..]).env("PODMAN_COMPOSE_WARNING_LOGS", "false");
         command
     }
 
     pub(super) fn command(&self) -> Command {
-        let mut command = self.bare();
+        let mut command = self.command_without_project();
         command.args(&self.options);
         command
     }
 
-    /// The whole project, and Compose's warnings.
+    /// Returns the resolved project, and Compose's warnings.
     pub(super) fn resolve(&self) -> Result<(Value, Vec<String>), CliError> {
-        config(self.command(), "").map_err(|why| {
+        run_config(self.command(), "").map_err(|why| {
             CliError::new(
                 Code::BadInput,
                 UNBUILT,
@@ -67,46 +72,49 @@ impl Tool {
         })
     }
 
-    /// As Compose finds it, in the environment or in `.env` of the project's `folder`.
+    /// Returns a variable as Compose finds it, in the environment or in `.env` of the project's `folder`.
     pub(super) fn variable(&self, folder: &Path, name: &str) -> Option<String> {
-        let asking =
+        // Compose resolves a tiny project whose only label is that variable.
+        let probe =
             json!({ "services": { "a": { "image": "a", "labels": { "value": format!("${{{name}?}}") } } } });
-        let mut command = self.bare();
+        let mut command = self.command_without_project();
         command.args(["--project-name=a", "--file=-", "--project-directory"]).arg(folder);
-        Some(
-            config(command, &asking.to_string()).ok()?.0["services"]["a"]["labels"]["value"]
-                .as_str()?
-                .to_owned(),
-        )
+        let (model, _) = run_config(command, &probe.to_string()).ok()?;
+        model["services"]["a"]["labels"]["value"].as_str().map(str::to_owned)
     }
 }
 
-fn config(mut command: Command, input: &str) -> Result<(Value, Vec<String>), String> {
+/// Runs `compose config`. Returns the project and the warnings, or why it failed.
+fn run_config(mut command: Command, input: &str) -> Result<(Value, Vec<String>), String> {
     command
         .args(["config", "--format=json"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|error| error.to_string())?;
-    // One that does not read it says why.
-    let _ = child.stdin.take().map(|mut to| to.write_all(input.as_bytes()));
+    if let Some(mut stdin) = child.stdin.take() {
+        // A Compose that does not read its input says why itself.
+        let _ = stdin.write_all(input.as_bytes());
+    }
     let output = child.wait_with_output().map_err(|error| error.to_string())?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    let mut said: Vec<String> = said
+
+    let mut messages: Vec<String> = String::from_utf8_lossy(&output.stderr)
         .lines()
         .map(message_of)
         .filter(|line| !line.is_empty() && !line.contains("`version` is obsolete"))
         .collect();
-    said.dedup();
+    messages.dedup();
     if !output.status.success() {
-        return Err(said.join("; "));
+        return Err(messages.join("; "));
     }
+
     // Its output can be read as a Compose file again, so each dollar sign is doubled.
     let text = String::from_utf8_lossy(&output.stdout).replace("$$", "$");
-    Ok((serde_json::from_str(&text).map_err(|error| format!("its output is no JSON: {error}"))?, said))
+    let model = serde_json::from_str(&text).map_err(|error| format!("its output is no JSON: {error}"))?;
+    Ok((model, messages))
 }
 
-/// Of a line like `time="…" level=warning msg="…"`.
+/// Returns the message of a line like `time="…" level=warning msg="…"`.
 fn message_of(line: &str) -> String {
     let quoted = line.split_once(" msg=").and_then(|(_, rest)| serde_json::from_str::<String>(rest).ok());
     literal(quoted.as_deref().unwrap_or(line).trim())

@@ -1,12 +1,14 @@
 //! Turns one service of a Compose project into a definition.
+//!
+//! [`translate`] lists the steps. Each is a method `take_*`, which takes some keys out of the service's table and writes
+//! their part of the definition. Most are in the neighbouring modules.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::{Completes, Definition, Source, Volume};
-use groundswell_release::image::{Defaults, HealthCheck};
+use groundswell_release::definition::{Definition, Source, Volume};
+use groundswell_release::image::Defaults;
 use toml_edit::{DocumentMut, Value};
 
 use super::keys::{Findings, Keys, text_of};
@@ -15,51 +17,79 @@ use super::sealing::Sealing;
 use super::{Compose, Fleet, Service, Translated};
 use crate::image::defaults::{self, section};
 
-/// Docker's.
+/// How long Docker waits for a container to stop, by default.
 const GRACE: Duration = Duration::from_secs(10);
 
+/// A service's definition while it is being written.
 pub(super) struct Translation<'a> {
     pub(super) project: &'a Compose,
     pub(super) fleet: &'a Fleet<'a>,
     findings: &'a Findings,
-    pub(super) name: &'a str,
-    pub(super) component: &'a ComponentName,
+    pub(super) service: &'a Service,
+    /// What the service's image says about itself.
     pub(super) image: &'a Defaults,
-    pub(super) text: DocumentMut,
+    pub(super) definition: DocumentMut,
     pub(super) sealing: Sealing<'a>,
+    /// The options of `docker run`.
     pub(super) options: Vec<String>,
     pub(super) volumes: Vec<Volume>,
+    /// The project's files and folders that travel with the release.
     pub(super) mounted: Vec<PathBuf>,
+    /// The services with whose updates it restarts.
     pub(super) follows: Vec<String>,
+    /// Whether it runs another command than its image says.
+    pub(super) has_own_command: bool,
+    /// Whether it publishes any port on the machine.
+    pub(super) has_ports: bool,
+    /// Whether other containers may connect to it.
+    pub(super) is_server: bool,
 }
 
 pub(super) fn translate(
     project: &Compose,
     service: &Service,
-    (image_name, image): (&str, &Defaults),
+    image_name: &str,
+    image: &Defaults,
     fleet: &Fleet<'_>,
     findings: &Findings,
 ) -> Translated {
-    let name = service.name.as_str();
-    let component = &service.component;
-    let mut own = Translation {
+    let mut translation = Translation {
         project,
         fleet,
         findings,
-        name,
-        component,
+        service,
         image,
-        text: DocumentMut::new(),
-        sealing: Sealing::new(&project.written),
+        definition: DocumentMut::new(),
+        sealing: Sealing::new(&project.source_files),
         options: Vec::new(),
         volumes: Vec::new(),
         mounted: Vec::new(),
         follows: Vec::new(),
+        has_own_command: false,
+        has_ports: false,
+        is_server: false,
     };
-    own.text["name"] = component.as_str().into();
-    own.text["image"] = image_name.into();
-    let mut keys = project.keys_of(name, findings);
+    translation.definition["name"] = service.component.as_str().into();
+    translation.definition["image"] = image_name.into();
+
+    let mut keys = project.keys_of(&service.name, findings);
     let mut deploy = keys.table("deploy");
+    skip_untranslated(&mut keys, &mut deploy);
+    translation.take_command(&mut keys);
+    translation.take_process(&mut keys, &mut deploy);
+    translation.take_options(&mut keys);
+    translation.take_resources(&mut keys, &mut deploy);
+    let networks = translation.take_networks(&mut keys);
+    translation.take_ports(&mut keys);
+    translation.take_needs(&mut keys, &networks);
+    translation.take_volumes(&mut keys);
+    translation.take_secrets(&mut keys);
+    translation.take_lifecycle(&mut keys, &mut deploy);
+    translation.finish(&keys)
+}
+
+/// Takes the keys that have no place in a definition.
+fn skip_untranslated(keys: &mut Keys<'_>, deploy: &mut Keys<'_>) {
     // These are read when the image is fetched, and the machines are chosen.
     keys.skip(&[
         "image",
@@ -72,206 +102,116 @@ pub(super) fn translate(
         "label_file",
         "attach",
     ]);
-    Placement::take(&mut deploy);
+    Placement::take(deploy);
+
     keys.note_unused(&["logging"], "the agent keeps the output");
     keys.note_unused(&["develop"], "it is for `docker compose watch`");
     deploy.note_unused(&["update_config", "rollback_config"], "the rollout's plan decides that");
     deploy.note_unused(&["labels", "endpoint_mode"], "it is for Swarm");
-
-    let has_own_command = own.take_process(&mut keys, &mut deploy);
-    own.take_options(&mut keys);
-    own.take_resources(&mut keys, &mut deploy);
-    let networks = own.take_networks(&mut keys);
-    let has_ports = own.take_ports(&mut keys);
-    own.take_needs(&mut keys, &networks);
-    own.take_volumes(&mut keys);
-    own.take_secrets(&mut keys);
-    let is_server = own.take_life(&mut keys, &mut deploy, (has_ports, has_own_command));
-    own.finish(service, &keys, is_server && !has_ports)
 }
 
 impl<'a> Translation<'a> {
-    /// A network, volume or secret, as the top of the file declares it.
+    /// Returns a network, volume or secret as the top of the file declares it.
     pub(super) fn declared(&self, kind: &str, name: &str) -> Keys<'a> {
         Keys::new(&self.project.model[kind][name], &[kind, name], self.findings)
     }
 
     pub(super) fn set_in_container(&mut self, key: &str, value: Value) {
-        section(&mut self.text, "container").insert(key, value.into());
+        section(&mut self.definition, "container").insert(key, value.into());
     }
 
-    /// Returns whether it runs something else than its image says.
-    fn take_process(&mut self, keys: &mut Keys<'_>, deploy: &mut Keys<'_>) -> bool {
+    fn take_command(&mut self, keys: &mut Keys<'_>) {
         let command = keys.list("command").filter(|words| !words.is_empty());
         let entrypoint = keys.list("entrypoint");
+        self.has_own_command = command.is_some() || entrypoint.is_some();
+
         if let Some(words) = &command {
-            self.text["run"] = Value::from_iter(self.sealing.words("command", words)).into();
+            self.definition["run"] = Value::from_iter(self.sealing.seal_command("command", words)).into();
         }
         if let Some(words) = &entrypoint {
-            let words = self.sealing.words("entrypoint", words);
-            self.set_in_container(
-                "entrypoint",
-                Value::from_iter(words.into_iter().filter(|word| !word.is_empty())),
-            );
+            let mut words = self.sealing.seal_command("entrypoint", words);
+            words.retain(|word| !word.is_empty());
+            self.set_in_container("entrypoint", Value::from_iter(words));
         }
+    }
+
+    /// Translates how the command runs: as whom, how many times, and with which variables.
+    fn take_process(&mut self, keys: &mut Keys<'_>, deploy: &mut Keys<'_>) {
         let user = keys.text("user").unwrap_or_default();
-        for (key, name) in
-            ["user", "group"].into_iter().zip(user.split(':')).filter(|(_, name)| !name.is_empty())
-        {
-            self.text[key] = name.into();
+        for (key, name) in ["user", "group"].into_iter().zip(user.split(':')) {
+            if !name.is_empty() {
+                self.definition[key] = name.into();
+            }
         }
         if keys.flag("read_only") == Some(true) {
-            self.text["read_only_root"] = true.into();
+            self.definition["read_only_root"] = true.into();
         }
-        if let Some(count) =
-            deploy.number::<i64>("replicas").or(keys.number("scale")).filter(|count| *count > 1)
-        {
-            self.text["instances"] = count.into();
+        let replicas = deploy.number::<i64>("replicas").or(keys.number("scale"));
+        if let Some(count @ 2..) = replicas {
+            self.definition["instances"] = count.into();
         }
+
         let grace = keys.time("stop_grace_period").unwrap_or(GRACE);
-        self.text["grace"] =
-            defaults::time(u64::try_from(grace.as_millis()).unwrap_or(u64::MAX).max(1)).into();
-        // One without a value is not set.
+        let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+        self.definition["grace"] = defaults::duration_value(grace_ms.max(1)).into();
+
+        // A variable without a value is not set.
         for (name, value) in keys.pairs("environment").into_iter().filter(|(_, value)| !value.is_null()) {
-            let value = self.sealing.pair("env", &name, &text_of(&value));
-            section(&mut self.text, "environment").insert(&name, value.into());
+            let value = self.sealing.seal_value("env", &name, &text_of(&value));
+            section(&mut self.definition, "environment").insert(&name, value.into());
         }
-        command.is_some() || entrypoint.is_some()
     }
 
-    /// `restart`, `healthcheck` and `expose`. Returns whether others may connect to it.
-    fn take_life(
-        &mut self,
-        keys: &mut Keys<'_>,
-        deploy: &mut Keys<'_>,
-        (has_ports, has_own_command): (bool, bool),
-    ) -> bool {
-        let mut policy = deploy.table("restart_policy");
-        policy.note_unused(&["delay", "window"], "the pause grows with each restart");
-        let restart = keys.text("restart").unwrap_or_default();
-        let is_given = !policy.is_empty();
-        let (restart, tries) =
-            restart.split_once(':').map_or((&*restart, None), |(when, tries)| (when, tries.parse().ok()));
-        let restart =
-            policy.text("condition").or(is_given.then(|| "any".to_owned())).unwrap_or(restart.to_owned());
-        let tries = policy.number::<u16>("max_attempts").or(tries).filter(|tries| *tries > 0);
+    fn finish(mut self, keys: &Keys<'_>) -> Translated {
+        self.write_lists();
+        defaults::add_volumes(&mut self.definition, self.image);
 
-        let mut exposed: Vec<u16> = keys
-            .list("expose")
-            .into_iter()
-            .flatten()
-            .filter_map(|port| port.trim_end_matches("/tcp").split('-').next()?.parse().ok())
-            .collect();
-        // A worker often has the image of a server.
-        if exposed.is_empty() && (!has_own_command || self.project.is_needed(self.name)) {
-            exposed = self.image.ports("tcp");
-        }
-        let (check, has_own_check) = self.take_healthcheck(keys);
-        let completes = match restart.as_str() {
-            _ if self.project.is_awaited(self.name) => Completes::Must,
-            "always" | "unless-stopped" | "any" => Completes::Never,
-            _ if has_ports || has_own_check || !exposed.is_empty() => Completes::Never,
-            _ => Completes::May,
-        };
-        let heal = match (restart.as_str(), tries) {
-            ("", _) => None,
-            ("no" | "none" | "false", _) => Some((Some(0), "stop")),
-            (_, Some(tries)) => Some((Some(tries), "stop")),
-            ("always" | "unless-stopped" | "any" | "on-failure", None) => Some((None, "repair")),
-            _ => {
-                keys.refuse("restart", "it is no, always, on-failure or unless-stopped");
-                None
+        match Definition::parse(&self.definition.to_string()) {
+            Ok(parsed) if self.must_overlap(&parsed) => self.definition["switch"] = "overlap".into(),
+            Ok(_) => {}
+            Err(mistakes) => {
+                for mistake in mistakes {
+                    keys.refuse("", format!("as a component, {}", mistake.what));
+                }
             }
-        };
-        if let Some((restarts, then)) = heal {
-            let heal = section(&mut self.text, "heal");
-            heal.insert("then", Value::from_iter([then]).into());
-            restarts.map(|restarts| heal.insert("restarts", i64::from(restarts).into()));
         }
-        if completes != Completes::Never {
-            self.set_in_container(
-                "completes",
-                if completes == Completes::Must { "must" } else { "may" }.into(),
-            );
-            return completes == Completes::May && self.project.is_needed(self.name);
+
+        Translated {
+            definition: self.project.mark_of(self.service).line() + &self.definition.to_string(),
+            values: self.sealing.values,
+            volumes: self.volumes,
+            mounted: self.mounted,
+            follows: self.follows,
         }
-        if let Some(mut command) = defaults::command_of(&check) {
-            if has_own_check {
-                let shell =
-                    if check.test.as_ref().is_some_and(|test| test[0] == "CMD-SHELL") { 2 } else { 0 };
-                command = [&command[..shell], &self.sealing.words("check", &command[shell..])].concat();
+    }
+
+    /// Writes the secrets, options and volumes that the steps have collected.
+    fn write_lists(&mut self) {
+        let mut secrets = BTreeSet::new();
+        for volume in &self.volumes {
+            if let Source::Secret(name) = &volume.source {
+                secrets.insert(name);
             }
-            // Compose restarts nothing for its health.
-            defaults::add_probes(&mut self.text, &check, &command, false);
         }
-        if !has_ports && !exposed.is_empty() {
-            self.set_in_container("expose", exposed.iter().map(|port| i64::from(*port)).collect());
-        }
-        !exposed.is_empty() || self.project.is_needed(self.name)
-    }
-
-    /// The image's, with what the service changes; and whether it has a test of its own.
-    fn take_healthcheck(&self, keys: &mut Keys<'_>) -> (HealthCheck, bool) {
-        let mut own = keys.table("healthcheck");
-        let mut check = self.image.healthcheck.clone().unwrap_or_default();
-        for (key, field) in [
-            ("interval", &mut check.interval),
-            ("timeout", &mut check.timeout),
-            ("start_period", &mut check.start_period),
-        ] {
-            *field = own.time(key).map_or(*field, |time| time.as_nanos().try_into().unwrap_or(u64::MAX));
-        }
-        // While it starts, it is asked more often anyway.
-        own.skip(&["start_interval"]);
-        check.retries = own.number("retries").unwrap_or(check.retries);
-        let test = own.list("test").filter(|test| !test.is_empty());
-        let is_own = test.is_some();
-        check.test = test.or(check.test).filter(|_| own.flag("disable") != Some(true));
-        let is_own = is_own && defaults::command_of(&check).is_some();
-        (check, is_own)
-    }
-
-    fn finish(mut self, service: &Service, keys: &Keys<'_>, is_inner_server: bool) -> Translated {
-        let secrets: BTreeSet<&String> = self
-            .volumes
-            .iter()
-            .filter_map(|one| if let Source::Secret(name) = &one.source { Some(name) } else { None })
-            .collect();
         if !secrets.is_empty() {
-            self.text["secrets"] = Value::from_iter(secrets).into();
+            self.definition["secrets"] = Value::from_iter(secrets).into();
         }
         if !self.sealing.values.is_empty() {
-            self.text["config"] = Value::from_iter([service.values.as_str()]).into();
+            self.definition["config"] = Value::from_iter([self.service.values.as_str()]).into();
         }
-        let lists = [
-            ("options", self.options.clone()),
-            ("volumes", self.volumes.iter().map(ToString::to_string).collect()),
-        ];
-        for (key, all) in lists.into_iter().filter(|(_, all)| !all.is_empty()) {
-            self.set_in_container(key, Value::from_iter(all));
+        if !self.options.is_empty() {
+            self.set_in_container("options", Value::from_iter(&self.options));
         }
-        defaults::add_volumes(&mut self.text, self.image);
-        match Definition::parse(&self.text.to_string()) {
-            // Other containers are its clients, and must not find it gone.
-            Ok(read)
-                if is_inner_server
-                    && read.state.is_none()
-                    && read.container().is_some_and(|own| !own.shares_with_itself()) =>
-            {
-                self.text["switch"] = "overlap".into();
-            }
-            Ok(_) => {}
-            Err(mistakes) => mistakes
-                .iter()
-                .for_each(|mistake| keys.refuse("", format!("as a component, {}", mistake.what))),
+        if !self.volumes.is_empty() {
+            self.set_in_container("volumes", self.volumes.iter().map(ToString::to_string).collect());
         }
-        let Self { text, sealing, volumes, mounted, follows, .. } = self;
-        Translated {
-            definition: self.project.mark_of(service).line() + &text.to_string(),
-            values: sealing.values,
-            volumes,
-            mounted,
-            follows,
-        }
+    }
+
+    /// Returns whether two versions must run at once, because other containers are its clients and must not find it gone.
+    fn must_overlap(&self, parsed: &Definition) -> bool {
+        let is_internal_server = self.is_server && !self.has_ports;
+        let can_run_twice = parsed.state.is_none()
+            && parsed.container().is_some_and(|container| !container.shares_with_itself());
+        is_internal_server && can_run_twice
     }
 }

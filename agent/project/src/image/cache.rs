@@ -1,10 +1,12 @@
-//! Layers as plain tar files, and configurations, each named by its digest, in `~/.cache/groundswell/images`.
+//! The cache in `~/.cache/groundswell/images`. It holds images' configurations, and their layers as plain tar files.
+//! Each is named by the hexadecimal `digits` of its digest.
 //!
 //! It only saves time: whatever is missing or damaged is fetched again.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufWriter, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -12,56 +14,60 @@ use groundswell_release::disk::read_bounded;
 use groundswell_release::image::{self, CONFIG_FILE, DOCUMENT_BYTES_MAX, FOLDER, ImageConfig, layer_file};
 use groundswell_release::problem::Problem;
 use groundswell_release::unfinished;
+use groundswell_terminal::screen::literal;
 use tempfile::NamedTempFile;
 
 use crate::UNBUILT;
-use crate::files::is_env_file;
+use crate::files::{is_env_file, readable_entries};
 
-/// After its last use.
+/// How long a file is kept after its last use.
 const KEPT_FOR: Duration = Duration::from_secs(14 * 86_400);
-/// A project's own files are in the last few.
+/// How many layers are searched for a `.env` file. A project's own files are in the last few.
 const LAYERS_SEARCHED: usize = 6;
 
 #[derive(Clone)]
 pub struct Cache(PathBuf);
 
-/// Images are too large for a `/tmp` that lies in memory.
+/// Makes and returns the user's folder for caches and large scratch files. Images are too large for a `/tmp` in memory.
 pub fn folder() -> Result<PathBuf, Problem> {
     let variable = |name| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let usual = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
+    if let Some(usual) = usual
+        && let Ok(folder) = make_private_folder(usual.join("groundswell"))
+    {
+        return Ok(folder);
+    }
     let without_home =
         std::env::temp_dir().join(format!("groundswell-{}", rustix::process::geteuid().as_raw()));
-    let make = |path: PathBuf| {
-        use std::os::unix::fs::{DirBuilderExt, MetadataExt};
-        let made = fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&path)
-            .and_then(|()| path.symlink_metadata());
-        match made.map_err(|error| Problem::writing(&path, &error))?.uid()
-            == rustix::process::geteuid().as_raw()
-        {
-            true => Ok(path),
-            false => Err(Problem::local(
-                UNBUILT,
-                format!("{} is another user's", path.display()),
-                "set $XDG_CACHE_HOME",
-            )),
-        }
-    };
-    usual.and_then(|usual| make(usual.join("groundswell")).ok()).map_or_else(|| make(without_home), Ok)
+    make_private_folder(without_home)
+}
+
+fn make_private_folder(path: PathBuf) -> Result<PathBuf, Problem> {
+    let failed = |error| Problem::writing(&path, &error);
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(&path).map_err(failed)?;
+    let owner = path.symlink_metadata().map_err(failed)?.uid();
+    if owner != rustix::process::geteuid().as_raw() {
+        return Err(Problem::local(
+            UNBUILT,
+            format!("{} is another user's", path.display()),
+            "set $XDG_CACHE_HOME",
+        ));
+    }
+    Ok(path)
+}
+
+fn is_expired(entry: &fs::DirEntry) -> bool {
+    let Ok(last_use) = entry.metadata().and_then(|metadata| metadata.modified()) else { return false };
+    last_use.elapsed().is_ok_and(|age| age > KEPT_FOR)
 }
 
 impl Cache {
+    /// Opens the cache, and removes what has not been used for long.
     pub fn open() -> Result<Self, Problem> {
         let folder = folder()?.join("images");
         fs::create_dir_all(&folder).map_err(|error| Problem::writing(&folder, &error))?;
-        for entry in fs::read_dir(&folder).into_iter().flatten().flatten() {
-            if entry
-                .metadata()
-                .and_then(|found| found.modified())
-                .is_ok_and(|at| at.elapsed().is_ok_and(|age| age > KEPT_FOR))
-            {
+        for entry in readable_entries(&folder) {
+            if is_expired(&entry) {
                 // The next deployment tries again.
                 let _ = fs::remove_file(entry.path());
             }
@@ -73,27 +79,31 @@ impl Cache {
         unfinished::file(&self.0, 0o644).map_err(|error| Problem::writing(&self.0, &error))
     }
 
-    /// Whether it is there, and whole. That counts as a use.
-    pub(super) fn has(&self, digits: &str) -> bool {
+    /// Marks a file as used, and returns whether it is there and matches its digest.
+    pub(super) fn touch_and_verify(&self, digits: &str) -> bool {
         let Ok(mut file) = File::open(self.0.join(digits)) else { return false };
         let _ = file.set_modified(SystemTime::now());
         image::copy_and_hash(&mut file, &mut io::sink()).is_ok_and(|found| found == digits)
     }
 
     pub(super) fn config(&self, digits: &str) -> Option<ImageConfig> {
-        let bytes = self.has(digits).then(|| read_bounded(&self.0.join(digits), DOCUMENT_BYTES_MAX))?;
-        ImageConfig::parse(bytes.ok()?).ok()
+        if !self.touch_and_verify(digits) {
+            return None;
+        }
+        let bytes = read_bounded(&self.0.join(digits), DOCUMENT_BYTES_MAX).ok()?;
+        ImageConfig::parse(bytes).ok()
     }
 
+    /// Returns an image's configuration if all its layers are here too.
     pub(super) fn whole_image(&self, id: &str) -> Option<ImageConfig> {
-        self.config(id).filter(|config| config.layers.iter().all(|digits| self.has(digits)))
+        self.config(id).filter(|config| config.layers.iter().all(|digits| self.touch_and_verify(digits)))
     }
 
     pub(super) fn add_config(&self, config: &ImageConfig) -> Result<(), Problem> {
         self.add_layer(&config.id, config.bytes.as_slice(), "")
     }
 
-    /// Decompresses it. `image` is for messages.
+    /// Decompresses a layer, checks it and stores it. `image` is a name for messages.
     pub(super) fn add_layer(&self, digits: &str, layer: impl BufRead, image: &str) -> Result<(), Problem> {
         let file = self.scratch_file()?;
         let path = self.0.join(digits);
@@ -111,31 +121,36 @@ impl Cache {
             Err(error) if error.raw_os_error().is_some() => return Err(Problem::writing(&path, &error)),
             Err(error) => return Err(damaged(format!("cannot be decompressed: {error}"))),
         }
+
         // The umask must not make a release's file private.
-        let opened = file.as_file().set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644));
-        opened
-            .and_then(|()| Ok(file.persist(&path).map(drop)?))
-            .map_err(|error| Problem::writing(&path, &error))
+        let mode = fs::Permissions::from_mode(0o644);
+        file.as_file().set_permissions(mode).map_err(|error| Problem::writing(&path, &error))?;
+        file.persist(&path).map_err(|failure| Problem::writing(&path, &failure.error))?;
+        Ok(())
     }
 
-    /// Those files of an image in a release that are here, by their paths in its tree.
+    /// Returns those files of an image that are here and undamaged, by their paths in a release's tree.
     pub fn whole_files_of(&self, config: &ImageConfig) -> BTreeMap<String, PathBuf> {
         let mut files = self.files_of(config);
-        files.retain(|_, file| self.has(&file.file_name().unwrap_or_default().to_string_lossy()));
+        files
+            .retain(|_, file| self.touch_and_verify(&file.file_name().unwrap_or_default().to_string_lossy()));
         files
     }
 
     fn files_of(&self, config: &ImageConfig) -> BTreeMap<String, PathBuf> {
-        let layers = config.layers.iter().enumerate().map(|(index, digits)| (layer_file(index), digits));
-        let all = layers.chain([(CONFIG_FILE.to_owned(), &config.id)]);
-        all.map(|(name, digits)| (format!("{FOLDER}/{name}"), self.0.join(digits)))
-            .filter(|(_, file)| file.is_file())
-            .collect()
+        let mut files = BTreeMap::from([(format!("{FOLDER}/{CONFIG_FILE}"), self.0.join(&config.id))]);
+        for (index, digits) in config.layers.iter().enumerate() {
+            files.insert(format!("{FOLDER}/{}", layer_file(index)), self.0.join(digits));
+        }
+        files.retain(|_, file| file.is_file());
+        files
     }
 
-    pub fn put_into(&self, config: &ImageConfig, tree: &Path) -> Result<(), Problem> {
+    /// Links or copies an image's files into a release's tree.
+    pub(crate) fn put_into(&self, config: &ImageConfig, tree: &Path) -> Result<(), Problem> {
         fs::create_dir_all(tree.join(FOLDER)).map_err(|error| Problem::writing(tree, &error))?;
         let files = self.files_of(config);
+        // There must be a file for each layer, and one for the configuration.
         if files.len() <= config.layers.len() {
             return Err(Problem::local(
                 UNBUILT,
@@ -143,27 +158,30 @@ impl Cache {
                 "try again",
             ));
         }
-        files.into_iter().try_for_each(|(path, file)| {
+        for (path, file) in files {
             let path = tree.join(path);
-            fs::hard_link(&file, &path)
-                .or_else(|_| fs::copy(&file, &path).map(drop))
-                .map_err(|error| Problem::writing(&path, &error))
-        })
+            if fs::hard_link(&file, &path).is_err() {
+                fs::copy(&file, &path).map_err(|error| Problem::writing(&path, &error))?;
+            }
+        }
+        Ok(())
     }
 
-    /// `COPY . .` takes such a file along, unless it is told not to.
+    /// Returns the path of a `.env` file in the image. `COPY . .` takes one along, unless it is told not to.
     pub(super) fn find_env_file(&self, config: &ImageConfig) -> Option<String> {
-        config.layers.iter().rev().take(LAYERS_SEARCHED).find_map(|digits| {
-            let mut layer = tar::Archive::new(File::open(self.0.join(digits)).ok()?);
-            let files =
-                layer.entries_with_seek().ok()?.map_while(Result::ok).filter(|entry| entry.size() > 0);
-            let mut paths = files.filter_map(|entry| Some(entry.path().ok()?.into_owned()));
-            let is_own = |path: &PathBuf| {
-                is_env_file(path)
-                    && path.components().count() <= 4
-                    && !path.iter().any(|part| part == "node_modules")
-            };
-            Some(groundswell_terminal::screen::literal(&paths.find(is_own)?.to_string_lossy()))
-        })
+        let mut last_layers = config.layers.iter().rev().take(LAYERS_SEARCHED);
+        last_layers.find_map(|digits| env_file_in_layer(&self.0.join(digits)))
     }
+}
+
+fn env_file_in_layer(layer: &Path) -> Option<String> {
+    let mut archive = tar::Archive::new(File::open(layer).ok()?);
+    for entry in archive.entries_with_seek().ok()?.map_while(Result::ok) {
+        let Ok(path) = entry.path() else { continue };
+        let is_of_project = path.components().count() <= 4 && !path.iter().any(|part| part == "node_modules");
+        if entry.size() > 0 && is_env_file(&path) && is_of_project {
+            return Some(literal(&path.to_string_lossy()));
+        }
+    }
+    None
 }

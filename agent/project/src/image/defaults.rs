@@ -6,16 +6,19 @@ use groundswell_release::definition::{Protocol, Volume};
 use groundswell_release::image::{Defaults, HealthCheck};
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, TableLike, Value};
 
-/// Docker's, in milliseconds.
+// Docker's defaults for a health check.
 const INTERVAL_MS: u64 = 30_000;
 const TIMEOUT_MS: u64 = 30_000;
 const RETRIES: u32 = 3;
+
+// The ranges into which a check's times are brought.
 const WITHIN_MS: std::ops::RangeInclusive<u64> = 30_000..=86_400_000;
 const PROBE_MS: std::ops::RangeInclusive<u64> = 100..=3_600_000;
-pub const PORTS_MAX: usize = 16;
 
-/// The table of that name, which is made if need be.
-pub fn section<'a>(definition: &'a mut DocumentMut, name: &str) -> &'a mut dyn TableLike {
+pub(crate) const PORTS_MAX: usize = 16;
+
+/// Returns the definition's table of that name, and makes it if need be.
+pub(crate) fn section<'a>(definition: &'a mut DocumentMut, name: &str) -> &'a mut dyn TableLike {
     let item = definition.entry(name).or_insert(Item::None);
     if !item.is_table_like() {
         *item = Item::Table(Table::new());
@@ -23,8 +26,8 @@ pub fn section<'a>(definition: &'a mut DocumentMut, name: &str) -> &'a mut dyn T
     item.as_table_like_mut().expect("BUG: it was made one above")
 }
 
-/// The first port is the one that is waited for, so those of HTTP lead.
-pub fn port_order(port: u16) -> u8 {
+/// Returns the key by which ports are sorted. The first port is the one that is waited for, so those of HTTP lead.
+pub(crate) fn port_order(port: u16) -> u8 {
     match Protocol::usual_on(port) {
         Protocol::Http => 0,
         Protocol::Auto => 1,
@@ -32,56 +35,92 @@ pub fn port_order(port: u16) -> u8 {
     }
 }
 
-/// Without `[ports]`, each exposed one has the same number on the machine. A single port that the image does not
-/// expose leads to the first that it does. Returns a warning.
-pub fn add_ports(definition: &mut DocumentMut, image: &Defaults, has_own_network: bool) -> Option<String> {
+/// Adds the ports of a container that has its own network. Returns a warning, if there is one.
+///
+/// Without `[ports]`, each exposed port gets the same number on the machine.
+pub(crate) fn add_ports(definition: &mut DocumentMut, image: &Defaults) -> Option<String> {
     let mut exposed = image.ports("tcp");
     exposed.sort_by_key(|port| port_order(*port));
-    if !definition.contains_key("ports") {
-        let ports = section(definition, "ports");
-        for port in exposed.iter().take(PORTS_MAX).filter(|_| has_own_network) {
-            ports.insert(&format!("port-{port}"), i64::from(*port).into());
-        }
-        let port = image.ports("udp").into_iter().next().filter(|_| has_own_network)?;
-        return Some(format!(
-            "its UDP port {port} stays closed, unless `options` in [container] has \"--publish={port}:{port}/udp\""
-        ));
+    if definition.contains_key("ports") {
+        map_single_port(section(definition, "ports"), &exposed);
+        return None;
     }
+
     let ports = section(definition, "ports");
-    let is_alone = ports.len() == 1 && has_own_network;
-    let ((_, port), first) = ports.iter_mut().next().filter(|_| is_alone).zip(exposed.first())?;
-    let address = port.get("address").unwrap_or(port).as_value()?.clone();
-    let number =
-        address.as_integer().or_else(|| address.as_str()?.rsplit(':').next()?.trim().parse().ok())?;
-    if port.get("inside").is_none() && !exposed.iter().any(|one| i64::from(*one) == number) {
-        if !port.is_table_like() {
-            *port = InlineTable::from_iter([("address", address.decorated(" ", ""))]).into();
-        }
-        port.as_table_like_mut()?.insert("inside", i64::from(*first).into());
+    for port in exposed.iter().take(PORTS_MAX) {
+        ports.insert(&format!("port-{port}"), i64::from(*port).into());
     }
-    None
+    let port = *image.ports("udp").first()?;
+    Some(format!(
+        "its UDP port {port} stays closed, unless `options` in [container] has \"--publish={port}:{port}/udp\""
+    ))
 }
 
-/// A `VOLUME` that nothing is mounted on becomes state.
-pub fn add_volumes(definition: &mut DocumentMut, image: &Defaults) {
+/// If the definition has a single port, and the image does not expose it, leads it to the first that the image does.
+fn map_single_port(ports: &mut dyn TableLike, exposed: &[u16]) {
+    if ports.len() != 1 || exposed.is_empty() {
+        return;
+    }
+    let Some((_, port)) = ports.iter_mut().next() else { return };
+    let Some(address) = port.get("address").unwrap_or(port).as_value().cloned() else { return };
+    let Some(number) = port_number(&address) else { return };
+    let is_exposed = exposed.iter().any(|exposed| i64::from(*exposed) == number);
+    if is_exposed || port.get("inside").is_some() {
+        return;
+    }
+
+    if !port.is_table_like() {
+        *port = InlineTable::from_iter([("address", address.decorated(" ", ""))]).into();
+    }
+    if let Some(port) = port.as_table_like_mut() {
+        port.insert("inside", i64::from(exposed[0]).into());
+    }
+}
+
+/// Returns the port of an address like `80` or `"127.0.0.1:80"`.
+fn port_number(address: &Value) -> Option<i64> {
+    match address.as_str() {
+        Some(text) => text.rsplit(':').next()?.trim().parse().ok(),
+        None => address.as_integer(),
+    }
+}
+
+/// Turns each `VOLUME` that nothing is mounted on into state.
+pub(crate) fn add_volumes(definition: &mut DocumentMut, image: &Defaults) {
     let container = section(definition, "container");
-    let list = |key: &str| -> Vec<String> {
-        let all = container.get(key).and_then(Item::as_array).into_iter().flatten();
-        all.filter_map(|one| Some(one.as_str()?.to_owned())).collect()
-    };
-    let mounted = list("volumes").into_iter().filter_map(|text| Some(Volume::try_from(text).ok()?.target));
-    let in_memory = list("options")
-        .into_iter()
-        .filter_map(|text| Some(text.strip_prefix("--tmpfs=")?.split(':').next()?.to_owned()));
-    let taken: Vec<String> = mounted.chain(in_memory).collect();
+    let taken = mount_targets(container);
     for path in image.volumes().iter().filter(|path| !taken.contains(path)) {
         let volumes = container.entry("volumes").or_insert(Array::new().into());
-        volumes.as_array_mut().into_iter().for_each(|all| all.push(Volume::unnamed(path).to_string()));
+        if let Some(volumes) = volumes.as_array_mut() {
+            volumes.push(Volume::unnamed(path).to_string());
+        }
     }
 }
 
-/// The program and arguments of a check. `None` if it is turned off.
-pub fn command_of(check: &HealthCheck) -> Option<Vec<String>> {
+/// Returns the paths in the container that have a volume or a tmpfs.
+fn mount_targets(container: &dyn TableLike) -> Vec<String> {
+    let mut targets = Vec::new();
+    for text in strings(container, "volumes") {
+        if let Ok(volume) = Volume::try_from(text.to_owned()) {
+            targets.push(volume.target);
+        }
+    }
+    for option in strings(container, "options") {
+        if let Some(tmpfs) = option.strip_prefix("--tmpfs=") {
+            let (target, _settings) = tmpfs.split_once(':').unwrap_or((tmpfs, ""));
+            targets.push(target.to_owned());
+        }
+    }
+    targets
+}
+
+fn strings<'a>(table: &'a dyn TableLike, key: &str) -> Vec<&'a str> {
+    let Some(items) = table.get(key).and_then(Item::as_array) else { return Vec::new() };
+    items.iter().filter_map(Value::as_str).collect()
+}
+
+/// Returns the program and arguments of a check, or `None` if it is turned off.
+pub(crate) fn command_of(check: &HealthCheck) -> Option<Vec<String>> {
     match check.test.as_deref()? {
         [kind, words @ ..] if kind == "CMD" && !words.is_empty() => Some(words.to_vec()),
         [kind, line, ..] if kind == "CMD-SHELL" => {
@@ -91,41 +130,71 @@ pub fn command_of(check: &HealthCheck) -> Option<Vec<String>> {
     }
 }
 
-/// It is ready once the check passes, within the time after which Docker would call it unhealthy. With `restarts`, it
-/// is also restarted when that happens later.
-pub fn add_probes(definition: &mut DocumentMut, check: &HealthCheck, command: &[String], restarts: bool) {
-    let or =
-        |nanoseconds: u64, usual| Some(nanoseconds / 1_000_000).filter(|time| *time > 0).unwrap_or(usual);
-    let [period, timeout] = [or(check.interval, INTERVAL_MS), or(check.timeout, TIMEOUT_MS)]
-        .map(|time| time.clamp(*PROBE_MS.start(), *PROBE_MS.end()));
-    let failures = Some(check.retries).filter(|retries| *retries > 0).unwrap_or(RETRIES).min(1_000);
-    let within = (or(check.start_period, 0) + period * u64::from(failures))
-        .clamp(*WITHIN_MS.start(), *WITHIN_MS.end());
-    let has_ready = definition.get("ready").is_some_and(|ready| {
-        ["http", "tcp", "exec", "settle", "notify"].iter().any(|key| ready.get(key).is_some())
-    });
-    let wanted = [("ready", !has_ready), ("live", restarts && !definition.contains_key("live"))];
-    for (name, _) in wanted.into_iter().filter(|(_, is_wanted)| *is_wanted) {
-        let probe = section(definition, name);
-        let values = [
-            ("exec", Value::from_iter(command)),
-            ("period", time(period)),
-            ("timeout", time(timeout)),
-            ("failures", i64::from(failures).into()),
-        ];
-        for (key, value) in values.into_iter().chain((name == "ready").then(|| ("within", time(within)))) {
-            probe.entry(key).or_insert(value.into());
+/// The times of a health check, with Docker's defaults filled in.
+struct ProbeTimes {
+    period_ms: u64,
+    timeout_ms: u64,
+    failures: u32,
+    /// The time after which Docker would call a starting container unhealthy.
+    within_ms: u64,
+}
+
+impl ProbeTimes {
+    fn new(check: &HealthCheck) -> Self {
+        let period_ms = probe_ms(check.interval, INTERVAL_MS);
+        let failures = if check.retries == 0 { RETRIES } else { check.retries.min(1_000) };
+        let within_ms = check.start_period / 1_000_000 + period_ms * u64::from(failures);
+        Self {
+            period_ms,
+            timeout_ms: probe_ms(check.timeout, TIMEOUT_MS),
+            failures,
+            within_ms: within_ms.clamp(*WITHIN_MS.start(), *WITHIN_MS.end()),
         }
     }
 }
 
-pub fn time(milliseconds: u64) -> Value {
-    if milliseconds.is_multiple_of(1_000) {
-        format!("{}s", milliseconds / 1_000)
-    } else {
-        format!("{milliseconds}ms")
+fn probe_ms(nanoseconds: u64, default_ms: u64) -> u64 {
+    match nanoseconds / 1_000_000 {
+        0 => default_ms,
+        milliseconds => milliseconds.clamp(*PROBE_MS.start(), *PROBE_MS.end()),
     }
-    .into()
+}
+
+/// Makes the container ready once `check` passes, unless the definition says when it is ready.
+pub(crate) fn add_ready_probe(definition: &mut DocumentMut, check: &HealthCheck, command: &[String]) {
+    let has_ready = definition.get("ready").is_some_and(|ready| {
+        ["http", "tcp", "exec", "settle", "notify"].iter().any(|key| ready.get(key).is_some())
+    });
+    if has_ready {
+        return;
+    }
+    let times = ProbeTimes::new(check);
+    let probe = section(definition, "ready");
+    fill_probe(probe, command, &times);
+    probe.entry("within").or_insert(duration_value(times.within_ms).into());
+}
+
+/// Has the container restarted when `check` fails later, unless the definition has a `[live]` probe.
+pub(crate) fn add_live_probe(definition: &mut DocumentMut, check: &HealthCheck, command: &[String]) {
+    if !definition.contains_key("live") {
+        fill_probe(section(definition, "live"), command, &ProbeTimes::new(check));
+    }
+}
+
+fn fill_probe(probe: &mut dyn TableLike, command: &[String], times: &ProbeTimes) {
+    probe.entry("exec").or_insert(Value::from_iter(command).into());
+    probe.entry("period").or_insert(duration_value(times.period_ms).into());
+    probe.entry("timeout").or_insert(duration_value(times.timeout_ms).into());
+    probe.entry("failures").or_insert(i64::from(times.failures).into());
+}
+
+/// Formats a duration for a definition, like `"30s"` or `"1500ms"`.
+pub(crate) fn duration_value(milliseconds: u64) -> Value {
+    if milliseconds.is_multiple_of(1_000) {
+        format!("{}s", milliseconds / 1_000).into()
+    } else {
+        format!("{milliseconds}ms").into()
+    }
 }
 
 #[cfg(test)]
@@ -143,9 +212,10 @@ mod tests {
         let image: Defaults = serde_json::from_value(image).unwrap();
         let mut text: DocumentMut = format!("image = 'a@sha256:0'\n{more}").parse().unwrap();
         let check = image.healthcheck.as_ref().unwrap();
-        add_ports(&mut text, &image, true);
+        add_ports(&mut text, &image);
         add_volumes(&mut text, &image);
-        add_probes(&mut text, check, &command_of(check).unwrap(), true);
+        add_ready_probe(&mut text, check, &command_of(check).unwrap());
+        add_live_probe(&mut text, check, &command_of(check).unwrap());
         Definition::parse(&text.to_string()).unwrap_or_else(|all| panic!("{text}: {}", all[0]))
     }
 

@@ -1,7 +1,16 @@
 //! Gets a project's image onto this machine: from a registry, from the local engine, or by building it.
+//!
+//! [`Images`] does each of these, and returns a [`Fetched`] image.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`cache`] | keeps layers between deployments |
+//! | `registry`, `logins` | pulls an image; finds the login and certificates for that |
+//! | `engine` | runs Docker or podman |
+//! | `defaults` | writes an image's ports, volumes and health check into its definition |
 
 pub mod cache;
-pub mod defaults;
+pub(crate) mod defaults;
 mod engine;
 mod logins;
 mod registry;
@@ -19,7 +28,7 @@ use groundswell_terminal::screen::Screen;
 use oci_client::Reference;
 
 use self::cache::Cache;
-use self::engine::Engine;
+use self::engine::{Engine, LocalImage};
 use self::registry::Failure;
 use super::UNBUILT;
 use super::tools::Tools;
@@ -27,74 +36,108 @@ use super::tools::Tools;
 /// The platforms to get an image for.
 #[derive(Clone, Debug, Default)]
 pub struct Wanted {
-    /// Of the machines, of the release before, and of the definition.
+    /// The platforms of the machines, of the release before, and of the definition.
     pub known: BTreeSet<String>,
-    /// A machine has not said its own, so the common ones go along if a registry has them.
+    /// Whether a machine has not said its platform. The common ones then go along, if a registry has them.
     pub has_unknown: bool,
 }
 
 /// An image whose layers are in the cache.
 #[derive(Clone)]
 pub struct Fetched {
-    /// With its digest.
+    /// Its name, with its digest.
     pub name: String,
-    /// `None` for one that was built for this release.
+    /// Its tag, or `None` if it was built for this release.
     pub tag: Option<String>,
     /// Where it comes from, in words.
     pub origin: &'static str,
-    /// By the platform of the machines that get it. At least one.
-    pub builds: Vec<(String, ImageConfig)>,
+    /// There is at least one.
+    pub(crate) builds: Vec<ImageBuild>,
     pub warnings: Vec<String>,
 }
 
+/// The build of an image that the machines of one platform get.
+#[derive(Clone)]
+pub(crate) struct ImageBuild {
+    pub(crate) platform: String,
+    pub(crate) config: ImageConfig,
+}
+
+/// Pulls, builds and unpacks images into the cache.
 pub struct Images<'a> {
-    pub cache: Cache,
+    pub(crate) cache: Cache,
     pub(super) tools: &'a Tools,
     screen: Screen,
 }
 
 impl Wanted {
-    /// Each with the one of `offered` that its machines get. Fails if none fits.
-    fn choose<'a>(&self, name: &str, offered: &[&'a str]) -> Result<Vec<(String, &'a str)>, CliError> {
-        let best = |own: &str| {
-            Some((
-                own.to_owned(),
-                *platforms::runnable_on(own).iter().find_map(|fit| offered.iter().find(|one| *one == fit))?,
-            ))
-        };
-        let mut chosen: Vec<_> = self.known.iter().filter_map(|own| best(own)).collect();
+    /// Pairs each wanted platform with the offered one that its machines get. Fails if none fits.
+    fn choose(&self, name: &str, offered: &[String]) -> Result<Vec<Choice>, CliError> {
+        let mut chosen: Vec<_> =
+            self.known.iter().filter_map(|platform| Choice::best(platform, offered)).collect();
         if chosen.is_empty() && !self.known.is_empty() {
-            let [has, wanted] =
-                [offered.to_vec(), self.known.iter().map(String::as_str).collect()].map(|all| all.join(", "));
-            let why = format!(
-                "{name} is for {}, and its machines are {wanted}",
-                if has.is_empty() { "no Linux" } else { &has }
-            );
-            let todo = format!(
-                "build it for them, as with `docker buildx build --platform linux/{}`",
-                self.known.first().map_or("", String::as_str)
-            );
-            return Err(CliError::new(Code::Refused, UNBUILT, why, todo));
+            return Err(self.nothing_fits(name, offered));
         }
-        let common =
-            ["amd64", "arm64"].into_iter().filter(|own| self.has_unknown && !self.known.contains(*own));
-        chosen.extend(common.filter_map(best));
+        for common in ["amd64", "arm64"] {
+            if self.has_unknown && !self.known.contains(common) {
+                chosen.extend(Choice::best(common, offered));
+            }
+        }
         chosen.truncate(BUILDS_MAX);
         Ok(chosen)
+    }
+
+    fn nothing_fits(&self, name: &str, offered: &[String]) -> CliError {
+        let offered = offered.join(", ");
+        let offered = if offered.is_empty() { "no Linux" } else { &offered };
+        let wanted = Vec::from_iter(self.known.iter().map(String::as_str)).join(", ");
+        let why = format!("{name} is for {offered}, and its machines are {wanted}");
+        let todo = format!(
+            "build it for them, as with `docker buildx build --platform linux/{}`",
+            self.known.first().map_or("", String::as_str)
+        );
+        CliError::new(Code::Refused, UNBUILT, why, todo)
+    }
+}
+
+/// Which of an image's builds the machines of one platform get.
+struct Choice {
+    platform: String,
+    /// The first position of that build's platform among those offered.
+    index: usize,
+}
+
+impl Choice {
+    fn best(platform: &str, offered: &[String]) -> Option<Self> {
+        let runnable = platforms::runnable_on(platform);
+        let index = runnable.iter().find_map(|fitting| offered.iter().position(|offer| offer == fitting))?;
+        Some(Self { platform: platform.to_owned(), index })
     }
 }
 
 impl Fetched {
-    /// Its defaults stand for all builds.
-    pub fn config(&self) -> &ImageConfig {
-        &self.builds[0].1
+    /// Returns the configuration of the first build, whose defaults stand for all.
+    pub(crate) fn config(&self) -> &ImageConfig {
+        &self.builds[0].config
     }
 }
 
-/// For several, the digest of their digests.
-fn pinned(name: &str, builds: &[(String, ImageConfig)]) -> String {
-    let ids: String = builds.iter().map(|(_, config)| config.id.as_str()).collect();
-    format!("{name}@sha256:{}", if builds.len() == 1 { ids } else { image::sha256(ids.as_bytes()) })
+/// Appends the image's digest to `name`. For several builds, that is the digest of their digests.
+fn pinned(name: &str, builds: &[ImageBuild]) -> String {
+    let ids: String = builds.iter().map(|build| build.config.id.as_str()).collect();
+    let digest = if builds.len() == 1 { ids } else { image::sha256(ids.as_bytes()) };
+    format!("{name}@sha256:{digest}")
+}
+
+fn without_digest(name: &str) -> &str {
+    name.split('@').next().unwrap_or(name)
+}
+
+fn parse_reference(name: &str) -> Result<Reference, CliError> {
+    name.parse().map_err(|why| {
+        let todo = "write it like registry.example/shop/web:1.4, in small letters; or name a Dockerfile, or an archive in the project";
+        CliError::new(Code::BadInput, UNBUILT, format!("{name:?} is no image's name: {why}"), todo)
+    })
 }
 
 impl<'a> Images<'a> {
@@ -102,104 +145,116 @@ impl<'a> Images<'a> {
         Ok(Self { cache: Cache::open()?, tools, screen })
     }
 
-    /// With the lock that keeps it from being cleared away.
+    /// Makes a temporary folder. Returns it with the lock that keeps it from being cleared away.
     pub(super) fn scratch_folder(&self) -> Result<(tempfile::TempDir, std::fs::File), Problem> {
         let folder = cache::folder()?;
         unfinished::folder(&folder).map_err(|error| Problem::writing(&folder, &error))
     }
 
-    /// The local engine's counts if it was built here and never pushed, or if no registry has the name.
-    pub fn named(&self, name: &str, wanted: &Wanted, is_local: bool) -> Result<Fetched, CliError> {
-        let reference: Reference = name.parse().map_err(|why| {
-            let todo = "write it like registry.example/shop/web:1.4, in small letters; or name a Dockerfile, or an archive in the project";
-            CliError::new(Code::BadInput, UNBUILT, format!("{name:?} is no image's name: {why}"), todo)
-        })?;
-        let plain = name.split('@').next().unwrap_or(name);
-        let tag = reference.tag().map(str::to_owned);
-        let local = Engine::all().find_map(|engine| Some((engine.inspect(name)?, engine)));
-        let of_engine = |warnings| {
-            let missing = || {
-                CliError::new(
-                    Code::NotFound,
-                    UNBUILT,
-                    format!("the local engine has no image {name}"),
-                    "build it, or let it be pulled",
-                )
+    /// Pulls an image. The local engine's is taken instead if it was built here and never pushed, or if no registry has
+    /// the name.
+    pub(crate) fn fetch(&self, name: &str, wanted: &Wanted) -> Result<Fetched, CliError> {
+        let reference = parse_reference(name)?;
+        let local = Engine::find_image(name);
+        if let Some(local) = &local
+            && !local.has_been_in_registry
+        {
+            return self.use_local(local, name, &reference, wanted);
+        }
+
+        let Failure { error, is_absent } =
+            match registry::pull(name, &reference, wanted, &self.cache, self.screen) {
+                Ok(pulled) => return Ok(pulled),
+                Err(failure) => failure,
             };
-            let (found, engine) = local.as_ref().ok_or_else(missing)?;
-            let builds = self.export(*engine, name, &found.id, wanted)?;
-            Ok(Fetched {
-                name: pinned(plain, &builds),
-                tag: tag.clone(),
-                origin: "the local engine",
-                builds,
-                warnings,
-            })
-        };
-        if is_local || local.as_ref().is_some_and(|(found, _)| !found.has_been_in_registry) {
-            return of_engine(Vec::new());
+        let names_registry = name.starts_with(reference.registry());
+        if let Some(local) = &local
+            && (is_absent || !names_registry)
+        {
+            let mut image = self.use_local(local, name, &reference, wanted)?;
+            image.warnings.push(format!("{name} is that of the local engine, since {}", error.why));
+            return Ok(image);
         }
-        let has_host = name.starts_with(reference.registry());
-        match registry::pull((name, &reference), wanted, &self.cache, self.screen) {
-            Ok((digest, builds)) => Ok(Fetched {
-                name: format!("{plain}@{digest}"),
-                tag,
-                origin: "its registry",
-                builds,
-                warnings: Vec::new(),
-            }),
-            Err(Failure { error, is_absent }) if local.is_some() && (is_absent || !has_host) => {
-                of_engine(vec![format!("{name} is that of the local engine, since {}", error.why)])
-            }
-            Err(failure) => Err(failure.error),
-        }
+        Err(error)
     }
 
-    /// `build` makes the local engine's image `tag` for a platform.
-    pub(super) fn built(
+    /// Takes an image from the local engine, and asks no registry.
+    pub(crate) fn export_local(&self, name: &str, wanted: &Wanted) -> Result<Fetched, CliError> {
+        let reference = parse_reference(name)?;
+        let Some(local) = Engine::find_image(name) else {
+            return Err(CliError::new(
+                Code::NotFound,
+                UNBUILT,
+                format!("the local engine has no image {name}"),
+                "build it, or let it be pulled",
+            ));
+        };
+        self.use_local(&local, name, &reference, wanted)
+    }
+
+    fn use_local(
         &self,
-        (engine, tag): (Option<Engine>, &str),
+        local: &LocalImage,
+        name: &str,
+        reference: &Reference,
         wanted: &Wanted,
-        build: impl Fn(&str) -> Result<(), CliError>,
     ) -> Result<Fetched, CliError> {
+        let builds = self.export(local, name, wanted)?;
+        Ok(Fetched {
+            name: pinned(without_digest(name), &builds),
+            tag: reference.tag().map(str::to_owned),
+            origin: "the local engine",
+            builds,
+            warnings: Vec::new(),
+        })
+    }
+
+    /// Builds an image for each platform. `run_build` must leave it as `tag` in `engine`, or in any if that is `None`.
+    pub(super) fn build(
+        &self,
+        engine: Option<Engine>,
+        tag: &str,
+        wanted: &Wanted,
+        run_build: impl Fn(&str) -> Result<(), CliError>,
+    ) -> Result<Fetched, CliError> {
+        let mut targets = wanted.known.clone();
+        if targets.is_empty() {
+            targets.insert(platforms::own());
+        }
+
         let mut builds = Vec::new();
-        let own = BTreeSet::from([platforms::own()]);
-        for platform in if wanted.known.is_empty() { &own } else { &wanted.known } {
-            build(platform)?;
-            let found = Engine::all()
-                .filter(|one| engine.is_none_or(|own| own == *one))
-                .find_map(|one| Some((one.inspect(tag)?, one)));
-            let (found, engine) = found.ok_or_else(|| {
-                CliError::new(
+        for platform in targets {
+            run_build(&platform)?;
+            let local = match engine {
+                Some(engine) => engine.inspect(tag),
+                None => Engine::find_image(tag),
+            };
+            let Some(local) = local else {
+                return Err(CliError::new(
                     Code::NotFound,
                     UNBUILT,
                     format!("the build has left no image {tag} in the local engine"),
                     "let it load its result, as with --load",
-                )
-            })?;
-            builds.extend(self.export(
-                engine,
-                tag,
-                &found.id,
-                &Wanted { known: [platform.clone()].into(), has_unknown: false },
-            )?);
+                ));
+            };
+            let this_platform = Wanted { known: [platform].into(), has_unknown: false };
+            builds.extend(self.export(&local, tag, &this_platform)?);
         }
-        let baked = builds.first().and_then(|(_, config)| self.cache.find_env_file(config));
-        let warnings = baked.map(|path| {
-            format!("its image holds /{path}, which every member can read: name that in .dockerignore")
-        });
-        Ok(Fetched {
-            name: pinned(tag, &builds),
-            tag: None,
-            origin: "a build here",
-            builds,
-            warnings: warnings.into_iter().collect(),
-        })
+
+        let mut warnings = Vec::new();
+        if let Some(path) = builds.first().and_then(|build| self.cache.find_env_file(&build.config)) {
+            warnings.push(format!(
+                "its image holds /{path}, which every member can read: name that in .dockerignore"
+            ));
+        }
+        Ok(Fetched { name: pinned(tag, &builds), tag: None, origin: "a build here", builds, warnings })
     }
 
-    pub(super) fn of_dockerfile(
+    /// Builds the image of the component `name` from the Dockerfile `file`.
+    pub(super) fn build_dockerfile(
         &self,
-        (project, file): (&Path, &str),
+        project: &Path,
+        file: &str,
         name: &str,
         wanted: &Wanted,
     ) -> Result<Fetched, CliError> {
@@ -213,7 +268,7 @@ impl<'a> Images<'a> {
         }
         let engine = Engine::for_building();
         let tag = format!("localhost/swell/{}", name.replace(['.', '_'], "-").trim_matches('-'));
-        self.built((Some(engine), &tag), wanted, |platform| {
+        self.build(Some(engine), &tag, wanted, |platform| {
             let mut command = Tools::command(engine.program(), project);
             command
                 .args(["build", &format!("--platform=linux/{platform}"), "--tag", &tag, "--file", file])
@@ -227,7 +282,8 @@ impl<'a> Images<'a> {
         })
     }
 
-    pub(super) fn of_archive(&self, archive: &Path, wanted: &Wanted) -> Result<Fetched, CliError> {
+    /// Reads an image from a file that `docker save` has written.
+    pub(super) fn load_archive(&self, archive: &Path, wanted: &Wanted) -> Result<Fetched, CliError> {
         let name = archive.file_name().unwrap_or_default().to_string_lossy();
         let builds = self.unpack(archive, &name, wanted)?;
         Ok(Fetched {
@@ -239,38 +295,29 @@ impl<'a> Images<'a> {
         })
     }
 
-    fn export(
-        &self,
-        engine: Engine,
-        name: &str,
-        id: &str,
-        wanted: &Wanted,
-    ) -> Result<Vec<(String, ImageConfig)>, CliError> {
-        if let Some(config) = self.cache.whole_image(id) {
-            let chosen = wanted
-                .choose(name, &[&config.platform()])?
+    /// Copies an image from its engine into the cache, unless it is there already.
+    fn export(&self, local: &LocalImage, name: &str, wanted: &Wanted) -> Result<Vec<ImageBuild>, CliError> {
+        if let Some(config) = self.cache.whole_image(&local.id) {
+            let chosen = wanted.choose(name, &[config.platform()])?;
+            let builds = chosen
                 .into_iter()
-                .map(|(own, _)| (own, config.clone()))
-                .collect();
-            return Ok(chosen);
+                .map(|choice| ImageBuild { platform: choice.platform, config: config.clone() });
+            return Ok(builds.collect());
         }
+
         let (folder, _in_use) = self.scratch_folder()?;
-        let mut command = Tools::command(engine.program(), Path::new("."));
-        let written = folder.path().join("image.tar");
+        let mut command = Tools::command(local.engine.program(), Path::new("."));
+        let archive = folder.path().join("image.tar");
         self.tools.run(
             "reading the image",
-            command.args(["save", "--output"]).arg(&written).arg(name),
+            command.args(["save", "--output"]).arg(&archive).arg(name),
             "check the engine, and the free space",
         )?;
-        self.unpack(&written, name, wanted)
+        self.unpack(&archive, name, wanted)
     }
 
-    fn unpack(
-        &self,
-        archive: &Path,
-        name: &str,
-        wanted: &Wanted,
-    ) -> Result<Vec<(String, ImageConfig)>, CliError> {
+    /// Copies the wanted builds from an archive into the cache.
+    fn unpack(&self, archive: &Path, name: &str, wanted: &Wanted) -> Result<Vec<ImageBuild>, CliError> {
         let unusable = |error: std::io::Error| {
             Problem::bad_input(
                 UNBUILT,
@@ -279,32 +326,35 @@ impl<'a> Images<'a> {
             )
         };
         let _spinner = groundswell_terminal::progress::spinner("reading the image", self.screen);
-        let mut all = Image::all_in_archive(archive).map_err(unusable)?;
-        all.retain(|one| one.config.os == "linux");
-        let offered: Vec<String> = all.iter().map(|one| one.config.platform()).collect();
+        let mut images = Image::all_in_archive(archive).map_err(unusable)?;
+        images.retain(|image| image.config.os == "linux");
+        let offered: Vec<String> = images.iter().map(|image| image.config.platform()).collect();
+
         let mut builds = Vec::new();
-        for (own, theirs) in wanted.choose(name, &offered.iter().map(String::as_str).collect::<Vec<_>>())? {
-            let [one] = &all.iter().filter(|one| one.config.platform() == theirs).collect::<Vec<_>>()[..]
-            else {
+        for Choice { platform, index } in wanted.choose(name, &offered)? {
+            let is_ambiguous = offered[index + 1..].contains(&offered[index]);
+            if is_ambiguous {
                 return Err(unusable(std::io::Error::other("it holds several images")).into());
-            };
-            for (layer, digits) in
-                one.layers.iter().zip(&one.config.layers).filter(|(_, digits)| !self.cache.has(digits))
-            {
-                self.cache.add_layer(digits, layer.read().map_err(unusable)?, name)?;
             }
-            self.cache.add_config(&one.config)?;
-            builds.push((own, one.config.clone()));
+            let image = &images[index];
+            for (layer, digits) in image.layers.iter().zip(&image.config.layers) {
+                if !self.cache.touch_and_verify(digits) {
+                    self.cache.add_layer(digits, layer.read().map_err(unusable)?, name)?;
+                }
+            }
+            self.cache.add_config(&image.config)?;
+            builds.push(ImageBuild { platform, config: image.config.clone() });
         }
         Ok(builds)
     }
 }
 
+/// Returns the hint for a build that has failed.
 pub(super) fn build_advice(platform: &str) -> String {
-    match platform == platforms::own() {
-        true => "correct the Dockerfile, or start the engine".to_owned(),
-        false => format!(
-            "correct the Dockerfile; to run its steps for {platform}, this machine needs QEMU's binfmt support"
-        ),
+    if platform == platforms::own() {
+        return "correct the Dockerfile, or start the engine".to_owned();
     }
+    format!(
+        "correct the Dockerfile; to run its steps for {platform}, this machine needs QEMU's binfmt support"
+    )
 }

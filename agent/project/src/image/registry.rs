@@ -1,4 +1,7 @@
 //! Pulls an image from its registry into the cache. Only layers that are not there travel.
+//!
+//! [`pull`] resolves the name to a manifest for each platform, and then downloads their layers. Requests that may succeed
+//! later are retried, and a download goes on where it broke off.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -21,21 +24,23 @@ use oci_client::manifest::{
 use oci_client::secrets::RegistryAuth;
 use oci_client::{Client, Reference, RegistryOperation};
 use serde::Deserialize;
+use tempfile::NamedTempFile;
 
 use super::cache::Cache;
-use super::{Wanted, logins};
+use super::logins::{self, Login};
+use super::{Choice, Fetched, ImageBuild, Wanted, without_digest};
 use crate::UNBUILT;
 
-const ACCEPTED: [&str; 4] = [
+const ACCEPTED_MEDIA_TYPES: [&str; 4] = [
     OCI_IMAGE_INDEX_MEDIA_TYPE,
     IMAGE_MANIFEST_LIST_MEDIA_TYPE,
     OCI_IMAGE_MEDIA_TYPE,
     IMAGE_MANIFEST_MEDIA_TYPE,
 ];
 const LAYERS_AT_ONCE: usize = 3;
-/// In seconds, between the tries of a request that may succeed later.
-const PAUSES: [u64; 4] = [1, 2, 4, 8];
-const SAID_MAX: usize = 200;
+/// The seconds between the tries of a request that may succeed later.
+const RETRY_PAUSES: [u64; 4] = [1, 2, 4, 8];
+const MESSAGE_CHARS_MAX: usize = 200;
 
 /// An index or a manifest.
 #[derive(Deserialize)]
@@ -45,11 +50,20 @@ struct Document {
     layers: Option<Vec<Descriptor>>,
 }
 
+/// A document's reference to a manifest, a configuration or a layer.
 #[derive(Clone, Deserialize)]
 struct Descriptor {
     digest: String,
     size: u64,
     platform: Option<Platform>,
+}
+
+impl Descriptor {
+    /// Returns the platform of a manifest in an index, if it is for Linux.
+    fn linux_platform(&self) -> Option<String> {
+        let platform = self.platform.as_ref().filter(|platform| platform.os == "linux")?;
+        Some(platforms::of_image(&platform.architecture, platform.variant.as_deref()))
+    }
 }
 
 #[derive(Clone, Deserialize)]
@@ -59,6 +73,7 @@ struct Platform {
     variant: Option<String>,
 }
 
+/// Why an image could not be pulled.
 pub(super) struct Failure {
     pub(super) error: CliError,
     /// The registry has no such image, or none for this login.
@@ -71,187 +86,252 @@ impl<E: Into<CliError>> From<E> for Failure {
     }
 }
 
-/// What a registry's answer comes to.
-#[derive(PartialEq, Eq)]
-enum Trouble {
+/// Why a request to a registry has failed.
+enum RequestError {
     Absent,
     Denied,
-    Limited,
-    /// It may pass.
-    Unreachable(String),
+    RateLimited,
+    Unreachable { fault: NetworkFault, why: String },
     Other(String),
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NetworkFault {
+    /// The certificate is bad, or the other side speaks no TLS.
+    Tls,
+    /// The name is unknown, or the port is closed.
+    NoServer,
+    /// Another try may succeed.
+    Transient,
+}
+
+impl NetworkFault {
+    /// Classifies an error of the resolver, the system or the TLS library by its message.
+    fn classify(cause: &str) -> Self {
+        if cause.contains("certificate") || cause.contains("corrupt message") {
+            Self::Tls
+        } else if cause.contains("lookup") || cause.contains("refused") {
+            Self::NoServer
+        } else {
+            Self::Transient
+        }
+    }
+}
+
+/// The build for one platform, with the layers to download for it.
+struct ResolvedBuild {
+    build: ImageBuild,
+    layers: Vec<Descriptor>,
+}
+
+/// Counts the tries of one request.
+#[derive(Default)]
+struct Backoff {
+    retries: usize,
+}
+
+impl Backoff {
+    /// Waits before the next try. Returns the error if there is to be none.
+    async fn wait(&mut self, error: RequestError) -> Result<(), RequestError> {
+        if !error.is_transient() || self.retries == RETRY_PAUSES.len() {
+            return Err(error);
+        }
+        tokio::time::sleep(Duration::from_secs(RETRY_PAUSES[self.retries])).await;
+        self.retries += 1;
+        Ok(())
+    }
+}
+
+/// Why one try at a download has failed.
+enum DownloadError {
+    Request(RequestError),
+    Disk(io::Error),
+}
+
+impl From<Error> for DownloadError {
+    fn from(error: Error) -> Self {
+        Self::Request(error.into())
+    }
+}
+
+/// The pull of one image.
 struct Pull<'a> {
     name: &'a str,
     reference: &'a Reference,
     client: Client,
-    login: RegistryAuth,
-    /// Why there is none.
-    no_login: Option<String>,
+    login: Login,
     cache: &'a Cache,
 }
 
-/// Returns the digest that the name stands for, and a configuration for each platform.
+/// Pulls the wanted builds of the image `name`, whose parsed form is `reference`.
 pub(super) fn pull(
-    (name, reference): (&str, &Reference),
+    name: &str,
+    reference: &Reference,
     wanted: &Wanted,
     cache: &Cache,
     screen: Screen,
-) -> Result<(String, Vec<(String, ImageConfig)>), Failure> {
-    let (login, no_login) = logins::login_for(reference.registry());
+) -> Result<Fetched, Failure> {
+    let login = logins::login_for(reference.registry());
     groundswell_terminal::runtime::single_threaded("pull an image")?.block_on(async {
         let progress = ProgressDisplay::new(screen);
         progress.set_bytes(&format!("asking for {name}"), 0, None);
-        let pull = Pull { name, reference, client: client_for(reference).await?, login, no_login, cache };
-        let (digest, builds) = pull.resolve(wanted).await?;
-        let of_all = builds.iter().flat_map(|(_, config, layers)| config.layers.iter().zip(layers));
-        let mut missing: BTreeMap<&String, &Descriptor> = of_all.collect();
-        missing.retain(|digits, _| !cache.has(digits));
-        let done = Cell::new(0);
-        let total = missing.values().fold(0, |sum: u64, layer| sum.saturating_add(layer.size));
-        let count = |bytes: u64| {
-            done.set(done.get() + bytes);
-            progress.set_bytes(&format!("pulling {name}"), done.get().min(total), Some(total));
+        let pull = Pull { name, reference, client: client_for(reference).await?, login, cache };
+
+        let (document, digest) = pull.fetch_document(reference).await?;
+        let resolved = match &document.manifests {
+            Some(manifests) => pull.resolve_index(manifests, wanted).await?,
+            None => pull.resolve_manifest(document, wanted).await?,
         };
-        let layers =
-            futures::stream::iter(missing).map(|(digits, layer)| pull.add_layer(digits, layer, &count));
-        layers.buffer_unordered(LAYERS_AT_ONCE).try_collect::<()>().await?;
-        Ok((digest, builds.into_iter().map(|(platform, config, _)| (platform, config)).collect()))
+        pull.fetch_missing_layers(&resolved, &progress).await?;
+
+        Ok(Fetched {
+            name: format!("{}@{digest}", without_digest(name)),
+            tag: reference.tag().map(str::to_owned),
+            origin: "its registry",
+            builds: resolved.into_iter().map(|resolved| resolved.build).collect(),
+            warnings: Vec::new(),
+        })
     })
 }
 
+/// Returns a client that uses HTTPS, or HTTP if the registry may be insecure and HTTPS fails.
 async fn client_for(reference: &Reference) -> Result<Client, CliError> {
     let registry = reference.resolve_registry();
-    let is_insecure = logins::is_insecure(registry);
-    let make = |protocol| {
+    let secure = new_client(registry, ClientProtocol::Https)?;
+    if logins::is_insecure(registry) {
+        let answer = secure.auth(reference, &RegistryAuth::Anonymous, RegistryOperation::Pull).await;
+        if matches!(answer, Err(Error::RequestError(_))) {
+            return new_client(registry, ClientProtocol::Http);
+        }
+    }
+    Ok(secure)
+}
+
+fn new_client(registry: &str, protocol: ClientProtocol) -> Result<Client, CliError> {
+    let mut config = ClientConfig {
+        protocol,
+        accept_invalid_certificates: logins::is_insecure(registry),
+        extra_root_certificates: logins::certificates_for(registry),
+        connect_timeout: Some(Duration::from_secs(15)),
+        read_timeout: Some(Duration::from_secs(60)),
+        user_agent: concat!("groundswell/", env!("CARGO_PKG_VERSION")),
+        ..ClientConfig::default()
+    };
+    if logins::is_on_this_machine(registry) {
         // The client has no other way to ignore the variables that name a proxy.
-        let unused = logins::is_on_this_machine(registry).then(|| "http://localhost:9".to_owned());
-        let config = ClientConfig {
-            protocol,
-            accept_invalid_certificates: is_insecure,
-            extra_root_certificates: logins::certificates_for(registry),
-            connect_timeout: Some(Duration::from_secs(15)),
-            read_timeout: Some(Duration::from_secs(60)),
-            user_agent: concat!("groundswell/", env!("CARGO_PKG_VERSION")),
-            no_proxy: unused.as_ref().map(|_| "localhost,127.0.0.0/8".to_owned()),
-            http_proxy: unused.clone(),
-            https_proxy: unused,
-            ..ClientConfig::default()
-        };
-        Client::try_from(config).map_err(|error| {
-            CliError::new(
-                Code::Local,
-                UNBUILT,
-                format!("no registry can be asked: {}", causes(&error)),
-                "install this system's CA certificates",
-            )
-        })
-    };
-    let secure = make(ClientProtocol::Https)?;
-    let fails = async || {
-        matches!(
-            secure.auth(reference, &RegistryAuth::Anonymous, RegistryOperation::Pull).await,
-            Err(Error::RequestError(_))
+        let unused_proxy = "http://localhost:9";
+        config.http_proxy = Some(unused_proxy.to_owned());
+        config.https_proxy = Some(unused_proxy.to_owned());
+        config.no_proxy = Some("localhost,127.0.0.0/8".to_owned());
+    }
+    Client::try_from(config).map_err(|error| {
+        CliError::new(
+            Code::Local,
+            UNBUILT,
+            format!("no registry can be asked: {}", root_cause(&error)),
+            "install this system's CA certificates",
         )
-    };
-    if is_insecure && fails().await { make(ClientProtocol::Http) } else { Ok(secure) }
+    })
 }
 
-/// The innermost says most.
-fn causes(error: &dyn std::error::Error) -> String {
+/// Returns the message of the innermost cause, which says most.
+fn root_cause(error: &dyn std::error::Error) -> String {
     let last = std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error);
-    literal(&last.to_string().chars().take(SAID_MAX).collect::<String>())
+    literal(&last.to_string().chars().take(MESSAGE_CHARS_MAX).collect::<String>())
 }
 
-impl From<Error> for Trouble {
+impl From<Error> for RequestError {
     fn from(error: Error) -> Self {
         match &error {
-            Error::AuthenticationFailure(said)
-                if said.to_lowercase().replace(' ', "").contains("toomanyrequests") =>
+            Error::AuthenticationFailure(message)
+                if message.to_lowercase().replace(' ', "").contains("toomanyrequests") =>
             {
-                Self::Limited
+                Self::RateLimited
             }
             Error::AuthenticationFailure(_)
             | Error::UnauthorizedError { .. }
             | Error::ServerError { code: 403, .. } => Self::Denied,
             Error::ServerError { code: 404, .. } | Error::ImageManifestNotFoundError(_) => Self::Absent,
-            Error::ServerError { code: 429, .. } => Self::Limited,
-            Error::ServerError { code: code @ 500.., .. } => {
-                Self::Unreachable(format!("it answers with the status {code}"))
-            }
-            Error::RegistryError { envelope, .. } => match envelope.errors.first().map(|one| &one.code) {
-                Some(OciErrorCode::ManifestUnknown | OciErrorCode::NameUnknown | OciErrorCode::NotFound) => {
-                    Self::Absent
-                }
-                Some(OciErrorCode::Denied | OciErrorCode::Unauthorized) => Self::Denied,
-                Some(OciErrorCode::Toomanyrequests) => Self::Limited,
-                _ => Self::Other(causes(
-                    envelope.errors.first().map_or(&error as &dyn std::error::Error, |one| one),
-                )),
+            Error::ServerError { code: 429, .. } => Self::RateLimited,
+            Error::ServerError { code: code @ 500.., .. } => Self::Unreachable {
+                fault: NetworkFault::Transient,
+                why: format!("it answers with the status {code}"),
             },
-            Error::RequestError(_) | Error::IoError(_) => Self::Unreachable(causes(&error)),
-            _ => Self::Other(causes(&error)),
+            Error::RegistryError { envelope, .. } => {
+                let Some(first) = envelope.errors.first() else { return Self::Other(root_cause(&error)) };
+                match first.code {
+                    OciErrorCode::ManifestUnknown | OciErrorCode::NameUnknown | OciErrorCode::NotFound => {
+                        Self::Absent
+                    }
+                    OciErrorCode::Denied | OciErrorCode::Unauthorized => Self::Denied,
+                    OciErrorCode::Toomanyrequests => Self::RateLimited,
+                    _ => Self::Other(root_cause(first)),
+                }
+            }
+            Error::RequestError(_) | Error::IoError(_) => {
+                let why = root_cause(&error);
+                Self::Unreachable { fault: NetworkFault::classify(&why), why }
+            }
+            _ => Self::Other(root_cause(&error)),
         }
     }
 }
 
-impl Trouble {
-    /// A name that is unknown, a closed port and a bad certificate stay so.
-    fn may_pass(&self) -> bool {
-        let lasts = |why: &str| {
-            ["lookup", "refused", "certificate", "corrupt message"].iter().any(|words| why.contains(words))
-        };
-        matches!(self, Self::Limited) || matches!(self, Self::Unreachable(why) if !lasts(why))
+impl RequestError {
+    fn is_transient(&self) -> bool {
+        matches!(self, Self::RateLimited | Self::Unreachable { fault: NetworkFault::Transient, .. })
     }
 }
 
-type Resolved = (String, ImageConfig, Vec<Descriptor>);
-
 impl Pull<'_> {
-    fn failure(&self, trouble: Trouble) -> Failure {
+    /// Puts an error into words for the user.
+    fn failure(&self, error: RequestError) -> Failure {
         let name = self.name;
         let registry = self.reference.registry();
         let log_in = format!("run `docker login {registry}`");
-        let is_absent = matches!(trouble, Trouble::Absent | Trouble::Denied);
-        let (code, why, todo) = match trouble {
-            Trouble::Absent => (
+        let is_absent = matches!(error, RequestError::Absent | RequestError::Denied);
+        let (code, why, todo) = match error {
+            RequestError::Absent => (
                 Code::NotFound,
                 format!("{registry} has no image {name}"),
                 "check its name and its tag, or push it first".to_owned(),
             ),
-            Trouble::Denied if self.login == RegistryAuth::Anonymous => {
-                let more =
-                    self.no_login.as_ref().map(|why| format!(", and {}", literal(why))).unwrap_or_default();
+            RequestError::Denied if self.login.auth == RegistryAuth::Anonymous => {
+                let more = self
+                    .login
+                    .problem
+                    .as_ref()
+                    .map(|why| format!(", and {}", literal(why)))
+                    .unwrap_or_default();
                 (
                     Code::Refused,
                     format!("{registry} has no image {name} without a login{more}"),
                     format!("check its name, or {log_in}"),
                 )
             }
-            Trouble::Denied => (
+            RequestError::Denied => (
                 Code::Refused,
                 format!("{registry} refuses your login for {name}"),
                 format!("check its name, or {log_in} again"),
             ),
-            Trouble::Limited => (
+            RequestError::RateLimited => (
                 Code::Unreachable,
                 format!("{registry} limits how often you may pull"),
                 format!("try again later, or {log_in}; what has arrived is kept"),
             ),
-            Trouble::Unreachable(why) if why.contains("certificate") || why.contains("corrupt message") => (
+            RequestError::Unreachable { fault: NetworkFault::Tls, why } => (
                 Code::Unreachable,
                 format!("there is no TLS connection with {registry}: {why}"),
                 format!(
                     "put its authority into /etc/docker/certs.d/{registry}/ca.crt, or name it in `insecure-registries` of /etc/docker/daemon.json"
                 ),
             ),
-            Trouble::Unreachable(why) => (
+            RequestError::Unreachable { why, .. } => (
                 Code::Unreachable,
                 format!("{name} cannot be had from {registry}: {why}"),
                 "try again; the layers that have arrived are kept".to_owned(),
             ),
-            Trouble::Other(why) => (
+            RequestError::Other(why) => (
                 Code::BadInput,
                 format!("{name} cannot be used as {registry} has it: {why}"),
                 "push the image again".to_owned(),
@@ -261,138 +341,167 @@ impl Pull<'_> {
     }
 
     fn unusable(&self, why: &dyn std::fmt::Display) -> Failure {
-        self.failure(Trouble::Other(why.to_string()))
+        self.failure(RequestError::Other(why.to_string()))
     }
 
-    /// A try that has `advanced` does not count.
-    async fn retry<T>(
-        &self,
-        advanced: &Cell<bool>,
-        mut once: impl AsyncFnMut() -> Result<T, Trouble>,
-    ) -> Result<T, Failure> {
-        let mut pauses = PAUSES.iter();
-        loop {
-            let trouble = match once().await {
-                Ok(done) => return Ok(done),
-                Err(trouble) => trouble,
-            };
-            if advanced.take() {
-                pauses = PAUSES.iter();
+    /// Fetches an index or a manifest, and returns it with its digest.
+    async fn fetch_document(&self, reference: &Reference) -> Result<(Document, String), Failure> {
+        let mut backoff = Backoff::default();
+        let bytes = loop {
+            match self.request_document(reference).await {
+                Ok(bytes) => break bytes,
+                Err(error) => backoff.wait(error).await.map_err(|error| self.failure(error))?,
             }
-            let Some(pause) = pauses.next().filter(|_| trouble.may_pass()) else {
-                return Err(self.failure(trouble));
-            };
-            tokio::time::sleep(Duration::from_secs(*pause)).await;
-        }
-    }
-
-    async fn document(&self, reference: &Reference) -> Result<(Document, String), Failure> {
-        let once = async || {
-            // Otherwise a refused login would look like none.
-            self.client.auth(reference, &self.login, RegistryOperation::Pull).await?;
-            Ok(self.client.pull_manifest_raw(reference, &self.login, &ACCEPTED).await?.0)
         };
-        let bytes = self.retry(&Cell::default(), once).await?;
+
         let digest = format!("sha256:{}", image::sha256(&bytes));
         if reference.digest().is_some_and(|asked| asked != digest) {
             return Err(self.unusable(&"its manifest does not match its digest"));
         }
-        Ok((serde_json::from_slice(&bytes).map_err(|_| self.unusable(&"its manifest is damaged"))?, digest))
+        let document =
+            serde_json::from_slice(&bytes).map_err(|_| self.unusable(&"its manifest is damaged"))?;
+        Ok((document, digest))
     }
 
-    async fn resolve(&self, wanted: &Wanted) -> Result<(String, Vec<Resolved>), Failure> {
-        let (top, digest) = self.document(self.reference).await?;
-        let mut builds = Vec::new();
-        let Some(listed) = &top.manifests else {
-            let (config, layers) = self.image_of(top).await?;
-            let platform = config.platform();
-            let offered: Vec<&str> =
-                (config.os == "linux").then_some(platform.as_str()).into_iter().collect();
-            builds.extend(
-                wanted
-                    .choose(self.name, &offered)?
-                    .into_iter()
-                    .map(|(own, _)| (own, config.clone(), layers.clone())),
-            );
-            return Ok((digest, builds));
-        };
-        let name_of = |one: &Descriptor| {
-            let platform = one.platform.as_ref().filter(|platform| platform.os == "linux")?;
-            Some(platforms::of_image(&platform.architecture, platform.variant.as_deref()))
-        };
-        let offered: Vec<(String, &Descriptor)> =
-            listed.iter().filter_map(|one| Some((name_of(one)?, one))).collect();
-        for (own, theirs) in
-            wanted.choose(self.name, &offered.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>())?
-        {
-            let Some((_, one)) = offered.iter().find(|(name, _)| name == theirs) else { continue };
-            let (manifest, _) = self.document(&self.reference.clone_with_digest(one.digest.clone())).await?;
-            let (config, layers) = self.image_of(manifest).await?;
-            builds.push((own, config, layers));
-        }
-        Ok((digest, builds))
+    async fn request_document(&self, reference: &Reference) -> Result<Vec<u8>, RequestError> {
+        // Otherwise a refused login would look like none.
+        self.client.auth(reference, &self.login.auth, RegistryOperation::Pull).await?;
+        let (bytes, _) =
+            self.client.pull_manifest_raw(reference, &self.login.auth, &ACCEPTED_MEDIA_TYPES).await?;
+        Ok(bytes.into())
     }
 
-    async fn image_of(&self, manifest: Document) -> Result<(ImageConfig, Vec<Descriptor>), Failure> {
-        let listed = manifest.config.filter(|config| config.size <= DOCUMENT_BYTES_MAX as u64);
-        let listed =
-            listed.ok_or_else(|| self.unusable(&"it is no image, or in a format from before 2016"))?;
-        let digits = image::digits_of(&listed.digest).map_err(|why| self.unusable(&why))?;
-        if !self.cache.has(digits) {
-            self.add_layer(digits, &listed, &|_| {}).await?;
+    /// Resolves an image that has a single build.
+    async fn resolve_manifest(
+        &self,
+        manifest: Document,
+        wanted: &Wanted,
+    ) -> Result<Vec<ResolvedBuild>, Failure> {
+        let (config, layers) = self.fetch_config(manifest).await?;
+        let offered = if config.os == "linux" { vec![config.platform()] } else { Vec::new() };
+        let mut resolved = Vec::new();
+        for Choice { platform, .. } in wanted.choose(self.name, &offered)? {
+            let build = ImageBuild { platform, config: config.clone() };
+            resolved.push(ResolvedBuild { build, layers: layers.clone() });
         }
-        let config = self.cache.config(digits);
+        Ok(resolved)
+    }
+
+    /// Resolves an image that has a manifest for each of its platforms.
+    async fn resolve_index(
+        &self,
+        manifests: &[Descriptor],
+        wanted: &Wanted,
+    ) -> Result<Vec<ResolvedBuild>, Failure> {
+        let mut offered = Vec::new();
+        let mut digests = Vec::new();
+        for manifest in manifests {
+            if let Some(platform) = manifest.linux_platform() {
+                offered.push(platform);
+                digests.push(&manifest.digest);
+            }
+        }
+
+        let mut resolved = Vec::new();
+        for Choice { platform, index } in wanted.choose(self.name, &offered)? {
+            let reference = self.reference.clone_with_digest(digests[index].clone());
+            let (manifest, _) = self.fetch_document(&reference).await?;
+            let (config, layers) = self.fetch_config(manifest).await?;
+            resolved.push(ResolvedBuild { build: ImageBuild { platform, config }, layers });
+        }
+        Ok(resolved)
+    }
+
+    /// Fetches a manifest's configuration, and returns it with the manifest's layers.
+    async fn fetch_config(&self, manifest: Document) -> Result<(ImageConfig, Vec<Descriptor>), Failure> {
+        let descriptor = manifest.config.filter(|config| config.size <= DOCUMENT_BYTES_MAX as u64);
+        let descriptor =
+            descriptor.ok_or_else(|| self.unusable(&"it is no image, or in a format from before 2016"))?;
+        let digits = image::digits_of(&descriptor.digest).map_err(|why| self.unusable(&why))?;
+        if !self.cache.touch_and_verify(digits) {
+            self.fetch_layer(digits, &descriptor, &|_| {}).await?;
+        }
+
         let layers = manifest.layers.unwrap_or_default();
-        let config = config.filter(|config| config.layers.len() == layers.len());
-        Ok((config.ok_or_else(|| self.unusable(&"it is no container image"))?, layers))
+        match self.cache.config(digits) {
+            Some(config) if config.layers.len() == layers.len() => Ok((config, layers)),
+            _ => Err(self.unusable(&"it is no container image")),
+        }
     }
 
-    /// `digits` name it once it is decompressed.
-    async fn add_layer(&self, digits: &str, layer: &Descriptor, count: &dyn Fn(u64)) -> Result<(), Failure> {
-        let expected = image::digits_of(&layer.digest).map_err(|why| self.unusable(&why))?.to_owned();
-        let mut file = self.cache.scratch_file()?;
-        let advanced = Cell::new(false);
-        let mut most = 0;
-        let path = file.path().to_owned();
-        let mut written = Ok(());
-        let once = async || {
-            let outcome = self.download(layer, file.as_file_mut(), count, &mut written).await;
-            let length = file.as_file().metadata().map_or(0, |found| found.len());
-            advanced.set(length > most);
-            most = most.max(length);
-            outcome
+    async fn fetch_missing_layers(
+        &self,
+        resolved: &[ResolvedBuild],
+        progress: &ProgressDisplay,
+    ) -> Result<(), Failure> {
+        let mut missing: BTreeMap<&String, &Descriptor> = BTreeMap::new();
+        for ResolvedBuild { build, layers } in resolved {
+            missing.extend(build.config.layers.iter().zip(layers));
+        }
+        missing.retain(|digits, _| !self.cache.touch_and_verify(digits));
+
+        let done = Cell::new(0);
+        let total = missing.values().fold(0, |sum: u64, layer| sum.saturating_add(layer.size));
+        let on_bytes = |bytes: u64| {
+            done.set(done.get() + bytes);
+            progress.set_bytes(&format!("pulling {}", self.name), done.get().min(total), Some(total));
         };
-        self.retry(&advanced, once).await?;
-        written.map_err(|error| Problem::writing(&path, &error))?;
+        let downloads =
+            futures::stream::iter(missing).map(|(digits, layer)| self.fetch_layer(digits, layer, &on_bytes));
+        downloads.buffer_unordered(LAYERS_AT_ONCE).try_collect().await
+    }
+
+    /// Fetches a layer or a configuration into the cache. `digits` name it once it is decompressed.
+    async fn fetch_layer(
+        &self,
+        digits: &str,
+        layer: &Descriptor,
+        on_bytes: &dyn Fn(u64),
+    ) -> Result<(), Failure> {
+        let expected = image::digits_of(&layer.digest).map_err(|why| self.unusable(&why))?.to_owned();
+        let file = self.download(layer, on_bytes).await?;
+
         let cache = self.cache.clone();
         let digits = digits.to_owned();
         let name = self.name.to_owned();
-        let added = tokio::task::spawn_blocking(move || {
-            let read = |error| Problem::reading(&path, &error);
-            if image::copy_and_hash(&mut file.reopen().map_err(read)?, &mut io::sink()).map_err(read)?
-                != expected
-            {
-                let why = format!("the layer {expected:.12} of {name} does not match its digest");
-                return Err(Problem::bad_input(
-                    UNBUILT,
-                    why,
-                    "try again; if it stays so, the registry's copy is damaged: delete it there, and push the image again",
-                ));
-            }
-            cache.add_layer(&digits, BufReader::new(file.reopen().map_err(read)?), &name)
+        let stored = tokio::task::spawn_blocking(move || {
+            check_digest(&file, &expected, &name)?;
+            let compressed = file.reopen().map_err(|error| Problem::reading(file.path(), &error))?;
+            cache.add_layer(&digits, BufReader::new(compressed), &name)
         });
-        Ok(added.await.map_err(|panic| self.unusable(&panic))??)
+        let stored = stored.await.map_err(|panic| self.unusable(&panic))?;
+        Ok(stored?)
     }
 
-    /// Goes on where `file` ends. A failure of the disk ends it, and is left in `written`.
-    async fn download(
+    /// Downloads a layer into a temporary file, with retries.
+    async fn download(&self, layer: &Descriptor, on_bytes: &dyn Fn(u64)) -> Result<NamedTempFile, Failure> {
+        let mut file = self.cache.scratch_file()?;
+        let mut backoff = Backoff::default();
+        let mut longest = 0;
+        loop {
+            let error = match self.resume_download(layer, file.as_file_mut(), on_bytes).await {
+                Ok(()) => return Ok(file),
+                Err(DownloadError::Disk(error)) => return Err(Problem::writing(file.path(), &error).into()),
+                Err(DownloadError::Request(error)) => error,
+            };
+            // A try that came further than those before does not count.
+            let length = file.as_file().metadata().map_or(0, |metadata| metadata.len());
+            if length > longest {
+                longest = length;
+                backoff = Backoff::default();
+            }
+            backoff.wait(error).await.map_err(|error| self.failure(error))?;
+        }
+    }
+
+    /// Makes one try at downloading what `file` still lacks.
+    async fn resume_download(
         &self,
         layer: &Descriptor,
         file: &mut std::fs::File,
-        count: &dyn Fn(u64),
-        written: &mut io::Result<()>,
-    ) -> Result<(), Trouble> {
-        let mut length = file.metadata().map_or(0, |found| found.len());
+        on_bytes: &dyn Fn(u64),
+    ) -> Result<(), DownloadError> {
+        let mut length = file.metadata().map_or(0, |metadata| metadata.len());
         let digest = layer.digest.as_str();
         let answer = match length {
             0 => BlobResponse::Full(self.client.pull_blob_stream(self.reference, digest).await?),
@@ -402,19 +511,44 @@ impl Pull<'_> {
             BlobResponse::Partial(stream) => stream,
             BlobResponse::Full(stream) => {
                 length = 0;
-                *written = file.set_len(0).and_then(|()| file.rewind());
+                file.set_len(0).and_then(|()| file.rewind()).map_err(DownloadError::Disk)?;
                 stream
             }
         };
-        while length < layer.size && written.is_ok() {
-            let broken =
-                |why: String| Trouble::Unreachable(format!("it breaks off in the layer {digest:.19}: {why}"));
-            let bytes = stream.next().await.ok_or_else(|| broken("it is too short".to_owned()))?;
-            let bytes = bytes.map_err(|error| broken(causes(&error)))?;
-            *written = file.write_all(&bytes);
+
+        let broken = |fault, why: &str| {
+            let why = format!("it breaks off in the layer {digest:.19}: {why}");
+            DownloadError::Request(RequestError::Unreachable { fault, why })
+        };
+        while length < layer.size {
+            let bytes = match stream.next().await {
+                Some(Ok(bytes)) => bytes,
+                Some(Err(error)) => {
+                    let cause = root_cause(&error);
+                    return Err(broken(NetworkFault::classify(&cause), &cause));
+                }
+                None => return Err(broken(NetworkFault::Transient, "it is too short")),
+            };
+            file.write_all(&bytes).map_err(DownloadError::Disk)?;
             length += bytes.len() as u64;
-            count(bytes.len() as u64);
+            on_bytes(bytes.len() as u64);
         }
         Ok(())
     }
+}
+
+/// Checks a downloaded layer of the image `name` against its digest.
+fn check_digest(file: &NamedTempFile, expected: &str, name: &str) -> Result<(), Problem> {
+    let unreadable = |error| Problem::reading(file.path(), &error);
+    let mut content = file.reopen().map_err(unreadable)?;
+    let found = image::copy_and_hash(&mut content, &mut io::sink()).map_err(unreadable)?;
+    if found != expected {
+        let why = format!("the layer {expected:.12} of {name} does not match its digest");
+        return Err(Problem::bad_input(
+            UNBUILT,
+            why,
+            "try again; if it stays so, the registry's copy is damaged: delete it there, and push the image again",
+        ));
+    }
+    Ok(())
 }

@@ -1,0 +1,81 @@
+//! Reads a project's source files, and searches them for what is the same in every language.
+
+use std::path::Path;
+
+use crate::files::{is_virtual_environment, read_or_empty, readable_entries};
+
+const SOURCES_MAX: usize = 300;
+const DEPTH_MAX: usize = 3;
+const SKIPPED_FOLDERS: [&str; 10] =
+    ["node_modules", "target", "vendor", "venv", "env", "tests", "test", "dist", "build", "examples"];
+
+pub(super) struct SourceFile {
+    /// Its path within the project.
+    pub(super) path: String,
+    pub(super) text: String,
+}
+
+/// Reads the files with one of these endings, those near the top first.
+pub(super) fn read_sources(project: &Path, endings: &[&str]) -> Vec<SourceFile> {
+    let mut sources = Vec::new();
+    let mut folders = vec![String::new()];
+    for _ in 0..DEPTH_MAX {
+        let mut paths: Vec<String> =
+            folders.drain(..).flat_map(|folder| paths_in(project, &folder)).collect();
+        paths.sort();
+        for path in paths {
+            let full_path = project.join(&path);
+            if full_path.is_dir() {
+                if !is_virtual_environment(&full_path) {
+                    folders.push(path + "/");
+                }
+            } else if sources.len() < SOURCES_MAX && endings.iter().any(|ending| path.ends_with(ending)) {
+                sources.push(SourceFile { text: read_or_empty(project, &path), path });
+            }
+        }
+    }
+    sources
+}
+
+/// Lists the entries of `folder`, which is empty or ends in a slash, without the hidden and skipped ones.
+fn paths_in(project: &Path, folder: &str) -> Vec<String> {
+    let mut paths = Vec::new();
+    for entry in readable_entries(&project.join(folder)) {
+        let Ok(name) = entry.file_name().into_string() else { continue };
+        if !name.starts_with('.') && !SKIPPED_FOLDERS.contains(&name.as_str()) {
+            paths.push(format!("{folder}{name}"));
+        }
+    }
+    paths
+}
+
+/// Returns a path for the probe, if a route for it is in plain sight.
+pub(super) fn health_route(sources: &[SourceFile]) -> Option<&'static str> {
+    ["/health", "/healthz", "/up", "/ping"].into_iter().find(|path| {
+        let mut lines = sources.iter().flat_map(|source| source.text.lines());
+        lines.any(|line| quotes_path(line, path) && looks_like_route(line))
+    })
+}
+
+/// Returns whether `path` is a whole string that the line passes to a function, or compares with.
+fn quotes_path(line: &str, path: &str) -> bool {
+    ["(\"", "('", "(`", "(\"GET ", "== \"", "== '"].iter().any(|open| {
+        line.split(&format!("{open}{path}")).skip(1).any(|rest| rest.starts_with(['"', '\'', '`']))
+    })
+}
+
+fn looks_like_route(line: &str) -> bool {
+    let line = line.to_lowercase();
+    let mentions_routing = ["route", "get", "handle", "url", "path"].iter().any(|word| line.contains(word));
+    let works_on_strings = ["split(", "join(", "with(", "strip("].iter().any(|word| line.contains(word));
+    mentions_routing && !works_on_strings
+}
+
+/// Returns a note for the project's owner, unless the program seems to read `$PORT`.
+pub(super) fn port_note(sources: &[SourceFile]) -> Option<String> {
+    let patterns = ["\"PORT\"", "'PORT'", ".PORT", "{ PORT"];
+    if sources.iter().any(|source| patterns.iter().any(|pattern| source.text.contains(pattern))) {
+        return None;
+    }
+    Some("it does not seem to read the variable PORT: it must listen on the port that this names".to_owned())
+}

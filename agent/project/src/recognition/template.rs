@@ -1,0 +1,91 @@
+//! Writes the first `component.toml` of a recognised project, with comments for its owner.
+
+use std::fmt::Write;
+
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::OWN_USER_PREFIX;
+use toml::Value;
+
+use super::Recognised;
+
+const USER_BYTES_MAX: usize = 32;
+const RETRY: &str = "
+# During a trial, a GET that the new version fails is also sent to the old one, and the client gets that answer.
+# Take this out if a GET may work only once, as a link that confirms a purchase does.
+retry_on_old_version = true
+";
+const IN_TURN: &str = "
+# The old version runs on through a trial. If it keeps a file's data in memory, it may overwrite what the new one wrote.
+# switch = \"in_turn\"
+";
+
+/// Returns the lines that every new definition begins with.
+pub fn heading(name: &ComponentName) -> String {
+    let mut user = format!("{OWN_USER_PREFIX}{name}").replace('.', "-");
+    user.truncate(USER_BYTES_MAX);
+    format!("name = \"{name}\"\nuser = \"{user}\" # each machine makes it\n")
+}
+
+impl Recognised {
+    /// Returns the definition of the component `name`, whose clients come to `port`.
+    pub fn definition(&self, name: &ComponentName, port: u16) -> String {
+        match self.image {
+            Some(file) => self.container_definition(name, port, file),
+            None => self.program_definition(name, port),
+        }
+    }
+
+    fn container_definition(&self, name: &ComponentName, port: u16, file: &str) -> String {
+        let address = self
+            .inside
+            .map_or(port.to_string(), |inside| format!("{{ address = {port}, inside = {inside} }}"));
+        format!(
+            "# How {name} is built and run. `swell deploy` signs this file with each release.\nname = \"{name}\"\n\
+             image = \"{file}\" # or a name like \"registry.example/shop/web:1.4\"\n{RETRY}\n\
+             [ports] # clients come to this address; the image's EXPOSE, or `inside`, says where it listens\nhttp = {address}\n"
+        )
+    }
+
+    fn program_definition(&self, name: &ComponentName, port: u16) -> String {
+        let mut text = format!(
+            "# How {name} is built and run. `swell deploy` signs this file with each release.\n{}",
+            heading(name)
+        );
+        let _ = match self.serve {
+            Some(folder) => writeln!(text, "serve = \"{folder}\""),
+            None => writeln!(text, "run = {}", Value::from(self.run.clone())),
+        };
+        if !self.has_no_port {
+            text += RETRY;
+        }
+        if !self.has_no_port && self.serve.is_none() {
+            text += IN_TURN;
+        }
+
+        if !self.build.is_empty() {
+            text += "\n[build]\n";
+            text.extend(self.build.iter().map(|(key, value)| format!("{key} = {value}\n")));
+        }
+
+        if !self.has_no_port {
+            let _ =
+                writeln!(text, "\n[ports] # clients come to this address, and the program listens on $PORT");
+            let _ = writeln!(text, "http = {{ address = {port}, opened_by = \"proxy\" }}");
+            // A wrong guess would restart a sound service, so its owner must turn the probe on.
+            let path = self.live.unwrap_or("/health");
+            let _ = writeln!(
+                text,
+                "\n# [live] # it is restarted when this fails, so name a path that needs no database\n# http = \"{path}\""
+            );
+        }
+
+        if let Some(migrate) = &self.migrate {
+            let _ = writeln!(
+                text,
+                "\n[hooks] # once, on one machine, before any switches\nmigrate = {}",
+                Value::from(migrate.clone())
+            );
+        }
+        text
+    }
+}
