@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use groundswell_config::addresses::{PeerId, node_of, peer_of};
@@ -39,15 +39,11 @@ struct Identity {
 
 pub(crate) fn run(args: &IdentityArgs, context: &Context) -> Result<CommandOutput, CliError> {
     context.refuse_fleet_options()?;
-    // Parent folders keep the default mode, because services of other users must traverse them.
-    args.data
-        .parent()
-        .map_or(Ok(()), std::fs::create_dir_all)
-        .and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(&args.data))
-        .map_err(|error| Problem::writing(&args.data, &error))?;
+    create_data_directory(&args.data).map_err(|error| Problem::writing(&args.data, &error))?;
     let key_file = args.data.join(KEY_FILE);
     let (key, is_new) = keys::read_or_make(&key_file)?;
     let identity = Identity { node: key.public(), peer: peer_id(&key), key_file, made: is_new };
+
     let mut text = String::new();
     let _ = writeln!(text, "node  {}", context.screen.strong(&identity.node.to_string()));
     let _ = writeln!(text, "peer  {}", identity.peer);
@@ -55,6 +51,14 @@ pub(crate) fn run(args: &IdentityArgs, context: &Context) -> Result<CommandOutpu
         let _ = writeln!(text, "made  {}", identity.key_file.display());
     }
     Ok(CommandOutput::new(text, &identity))
+}
+
+fn create_data_directory(path: &Path) -> std::io::Result<()> {
+    // Parent folders keep the default mode, because services of other users must traverse them.
+    if let Some(parent) = path.parent() {
+        std::fs::create_dir_all(parent)?;
+    }
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
 fn peer_id(key: &KeyPair) -> String {

@@ -39,63 +39,95 @@ pub struct InitArgs {
     port: Option<u16>,
 }
 
+/// A definition that is yet to be written.
+struct Draft {
+    /// The kind of project that was found, in words.
+    what: String,
+    text: String,
+    notes: Vec<String>,
+}
+
 pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let folder = args.folder.canonicalize().map_err(|error| Problem::reading(&args.folder, &error))?;
     let place =
         if args.folder == Path::new(".") { String::new() } else { format!(" {}", path_word(&args.folder)) };
-    let is_plain = args.name.is_none() && args.port.is_none() && !folder.join(DEFINITION_FILE).exists();
-    if let Some(file) = compose::file_in(&folder).filter(|_| is_plain) {
-        let found = file.file_name().unwrap_or_default().to_string_lossy();
-        let lines = format!(
-            "found   {found}, which needs no component.toml; with --name, one is written for this folder's own program\n"
-        );
-        let report = serde_json::json!({ "file": file.to_string_lossy(), "found": found, "notes": [] });
-        return Ok(CommandOutput::new(lines + &context.next(&format!("deploy{place}")), &report));
+    let next = context.next(&format!("deploy{place}"));
+
+    let wants_definition =
+        args.name.is_some() || args.port.is_some() || folder.join(DEFINITION_FILE).exists();
+    if !wants_definition && let Some(file) = compose::file_in(&folder) {
+        return Ok(report_compose_file(&file, &next));
     }
+
     let name = args.name.clone().or_else(|| name_of(&folder)).ok_or_else(|| {
         CliError::new(Code::Usage, "cannot name the component", "the folder's name will not do", "add --name")
     })?;
-    let (what, text, notes) = match recognise(&folder) {
-        Some(found) => {
-            let port = args.port.unwrap_or_else(|| free_port_beside(&folder));
-            let what = if found.has_no_port {
-                found.what.clone()
-            } else {
-                format!("{}, for clients on port {port}", found.what)
-            };
-            (what, found.definition(&name, port), found.notes)
-        }
-        None if folder.read_dir().is_ok_and(|mut entries| entries.next().is_none()) => {
-            let what = format!("cannot describe {}", folder.display());
-            let todo = "name the folder of your project";
-            return Err(CliError::new(Code::BadInput, what, "it is empty", todo));
-        }
-        None => {
-            let note = "say in it what to run, and how; its comments show the keys".to_owned();
-            (
-                "no project that it knows".to_owned(),
-                heading(&name) + &template_for(&folder)?.replacen("\n# user = ", "\n# or: user = ", 1),
-                vec![note],
-            )
-        }
-    };
+    let Draft { what, text, notes } = draft(&folder, &name, args.port)?;
     let file = write_definition(&args.folder, &text)?;
+
     let mut lines =
         format!("found   {what}\nwrote   {}\n", file.strip_prefix(".").unwrap_or(&file).display());
     lines.extend(notes.iter().map(|note| context.screen.warn(&format!("note: {note}")) + "\n"));
-    let report = serde_json::json!({ "file": file.to_string_lossy(), "name": name, "found": what, "text": text, "notes": notes });
-    Ok(CommandOutput::new(lines + &context.next(&format!("deploy{place}")), &report))
+    let report = serde_json::json!({
+        "file": file.to_string_lossy(),
+        "name": name,
+        "found": what,
+        "text": text,
+        "notes": notes,
+    });
+    Ok(CommandOutput::new(lines + &next, &report))
 }
 
+fn report_compose_file(file: &Path, next: &str) -> CommandOutput {
+    let found = file.file_name().unwrap_or_default().to_string_lossy();
+    let lines = format!(
+        "found   {found}, which needs no component.toml; with --name, one is written for this folder's own program\n"
+    );
+    let report = serde_json::json!({ "file": file.to_string_lossy(), "found": found, "notes": [] });
+    CommandOutput::new(lines + next, &report)
+}
+
+/// Drafts the definition of a recognised project, or else a template to fill in.
+fn draft(folder: &Path, name: &ComponentName, port: Option<u16>) -> Result<Draft, CliError> {
+    if let Some(found) = recognise(folder) {
+        let port = port.unwrap_or_else(|| free_port_beside(folder));
+        let what = if found.has_no_port {
+            found.what.clone()
+        } else {
+            format!("{}, for clients on port {port}", found.what)
+        };
+        return Ok(Draft { what, text: found.definition(name, port), notes: found.notes });
+    }
+
+    if folder.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
+        let what = format!("cannot describe {}", folder.display());
+        let todo = "name the folder of your project";
+        return Err(CliError::new(Code::BadInput, what, "it is empty", todo));
+    }
+    // The heading names a user already.
+    let template = template_for(folder)?.replacen("\n# user = ", "\n# or: user = ", 1);
+    let note = "say in it what to run, and how; its comments show the keys".to_owned();
+    Ok(Draft {
+        what: "no project that it knows".to_owned(),
+        text: heading(name) + &template,
+        notes: vec![note],
+    })
+}
+
+/// Returns the first port that no project beside `folder` uses.
 fn free_port_beside(folder: &Path) -> u16 {
-    let others = folder.parent().and_then(|above| above.read_dir().ok()).into_iter().flatten().flatten();
-    let definitions = others.filter_map(|other| {
-        Definition::parse_in(&read_text(&other.path().join(DEFINITION_FILE)).ok()?, &other.path()).ok()
-    });
-    let taken: Vec<u16> = definitions.flat_map(|one| one.ports).map(|port| port.address.port()).collect();
+    let Some(Ok(neighbours)) = folder.parent().map(Path::read_dir) else { return FIRST_PORT };
+    let mut taken = Vec::new();
+    for neighbour in neighbours.filter_map(Result::ok) {
+        let path = neighbour.path();
+        let Ok(text) = read_text(&path.join(DEFINITION_FILE)) else { continue };
+        let Ok(definition) = Definition::parse_in(&text, &path) else { continue };
+        taken.extend(definition.ports.iter().map(|port| port.address.port()));
+    }
     (FIRST_PORT..=u16::MAX).find(|port| !taken.contains(port)).unwrap_or(FIRST_PORT)
 }
 
+/// Makes a component's name of a folder's, like `my-shop` of `My Shop`.
 fn name_of(folder: &Path) -> Option<ComponentName> {
     let name = folder.file_name()?.to_string_lossy().to_lowercase();
     let words: Vec<&str> =
@@ -103,11 +135,12 @@ fn name_of(folder: &Path) -> Option<ComponentName> {
     ComponentName::new(&words.join("-")).ok()
 }
 
-/// For files that are built already.
+/// Returns a definition to fill in, for files that are built already.
 pub(crate) fn template_for(tree: &Path) -> Result<String, Problem> {
     template::for_tree(tree).map_err(|error| Problem::reading(tree, &error))
 }
 
+/// Writes a new `component.toml` into `folder`, and returns its path.
 pub(crate) fn write_definition(folder: &Path, text: &str) -> Result<PathBuf, CliError> {
     let file = folder.join(DEFINITION_FILE);
     if file.symlink_metadata().is_ok() {

@@ -1,4 +1,4 @@
-//! Atomic file creation.
+//! Creates a command's output file atomically.
 //!
 //! The file is written with `O_TMPFILE`, so a killed process leaves nothing behind, and is linked into place after
 //! `fsync`. File systems without `O_TMPFILE` get a hidden temporary name instead.
@@ -15,7 +15,7 @@ use groundswell_release::disk::{parent, sync_directory};
 use groundswell_release::problem::Problem;
 
 const BUFFER_BYTES: usize = 128 << 10;
-/// Prefix of temporary names.
+/// How temporary names begin.
 const PREFIX: &str = ".groundswell-";
 /// `linkat` reaches an `O_TMPFILE` file through this directory.
 const OPEN_FILES: &str = "/proc/self/fd";
@@ -35,10 +35,14 @@ impl NewFile {
     /// replaced atomically.
     pub fn begin(target: &Path, replaces: bool, mode: u32) -> Result<Self, Problem> {
         check_vacant(target, replaces)?;
-        let created = open_tmpfile(parent(target), mode).map(|file| (file, None));
-        let (file, hidden) = created
-            .or_else(|_| open_hidden(parent(target), mode).map(|(file, name)| (file, Some(name))))
-            .map_err(|error| Problem::writing(target, &error))?;
+        let (file, hidden) = match open_tmpfile(parent(target), mode) {
+            Ok(file) => (file, None),
+            Err(_) => {
+                let (file, name) =
+                    open_hidden(parent(target), mode).map_err(|error| Problem::writing(target, &error))?;
+                (file, Some(name))
+            }
+        };
         let out = BufWriter::with_capacity(BUFFER_BYTES, file);
         Ok(Self { target: target.to_owned(), replaces, out, hidden })
     }
@@ -46,18 +50,20 @@ impl NewFile {
     /// Syncs the file, links it into place and syncs the directory. Without `replaces`, fails and leaves nothing behind
     /// if the name was taken meanwhile.
     pub fn finish(self) -> Result<(), Problem> {
+        let target = self.target.clone();
+        self.persist().map_err(|error| Problem::writing(&target, &error))
+    }
+
+    fn persist(self) -> io::Result<()> {
         let Self { target, replaces, out, hidden } = self;
-        let finish = || {
-            let file = out.into_inner().map_err(io::IntoInnerError::into_error)?;
-            file.sync_all()?;
-            match hidden {
-                Some(name) if replaces => name.persist(&target).map_err(|error| error.error)?,
-                Some(name) => name.persist_noclobber(&target).map_err(|error| error.error)?,
-                None => link_into_place(&file, &target, replaces)?,
-            }
-            sync_directory(parent(&target))
-        };
-        finish().map_err(|error| Problem::writing(&target, &error))
+        let file = out.into_inner().map_err(io::IntoInnerError::into_error)?;
+        file.sync_all()?;
+        match hidden {
+            Some(name) if replaces => name.persist(&target).map_err(|error| error.error)?,
+            Some(name) => name.persist_noclobber(&target).map_err(|error| error.error)?,
+            None => link_into_place(&file, &target, replaces)?,
+        }
+        sync_directory(parent(&target))
     }
 }
 

@@ -1,4 +1,7 @@
 //! Finds the agent that a command talks to, and keeps the one that the fleet directory remembers.
+//!
+//! The first of these counts: `--agent` or `--socket`, `$SWELL_SOCKET`, `$SWELL_AGENT`, the remembered agent, and the agent of
+//! this machine.
 
 use std::fmt;
 use std::os::unix::net::SocketAddr;
@@ -22,7 +25,7 @@ const DATA_SOCKET: &str = "data/agent.sock";
 const SYSTEM_SOCKET: &str = "/var/lib/groundswell/agent.sock";
 /// The value of `--agent` with which no agent is asked.
 pub(super) const NO_AGENT: &str = "none";
-/// In the fleet directory: one line, as for `--agent`.
+/// The file in the fleet directory that remembers an agent. It has one line, as for `--agent`.
 const ADDRESS_FILE: &str = "agent.address";
 const ADDRESS_BYTES_MAX: usize = 4_096;
 const OTHER_MEMBER: &str = "--agent names another member, and `swell fleet agent AGENT` remembers it";
@@ -49,7 +52,7 @@ enum Scope {
 #[derive(Clone, Debug)]
 enum Address {
     Socket(PathBuf),
-    /// As for `--agent`: a URL, a path or a name.
+    /// A value of `--agent`: a URL, a path or a name.
     Written(String),
 }
 
@@ -67,14 +70,16 @@ impl Address {
         }
     }
 
+    /// Returns the path, if this is a socket on this machine.
     fn socket(&self) -> Option<&Path> {
         match self {
             Self::Socket(path) => Some(path),
-            Self::Written(agent) => (agent.contains('/') && !agent.contains("://")).then(|| Path::new(agent)),
+            Self::Written(agent) if agent.contains('/') && !agent.contains("://") => Some(Path::new(agent)),
+            Self::Written(_) => None,
         }
     }
 
-    /// The text that means this agent from any working directory. `None` if that would be too long for a socket.
+    /// Returns the text that means this agent from any working directory, or `None` if that is too long for a socket.
     fn absolute(&self) -> Option<String> {
         let Some(path) = self.socket() else { return Some(self.to_string().trim().to_owned()) };
         let path = std::path::absolute(path).ok().filter(|path| SocketAddr::from_pathname(path).is_ok())?;
@@ -91,18 +96,18 @@ impl fmt::Display for Address {
     }
 }
 
-/// The socket of the agent on this machine.
+/// Returns the socket of the agent on this machine.
 fn usual_socket() -> PathBuf {
-    if Path::new(DATA_SOCKET).exists() { DATA_SOCKET } else { SYSTEM_SOCKET }.into()
+    PathBuf::from(if Path::new(DATA_SOCKET).exists() { DATA_SOCKET } else { SYSTEM_SOCKET })
 }
 
-/// For the far end of `--agent ssh://`, which must never go on to another machine.
+/// Returns the socket for the far end of `--agent ssh://`, which must never go on to another machine.
 pub fn local_socket(context: &Context) -> PathBuf {
     let named = context.args.socket.clone().or_else(|| variable(SOCKET_VARIABLE).map(PathBuf::from));
     named.unwrap_or_else(usual_socket)
 }
 
-/// The error for an agent that does not go with the fleet directory.
+/// Returns the error for an agent that does not go with the fleet directory.
 pub(crate) fn other_fleet() -> CliError {
     let why = "it belongs to another fleet than the fleet directory";
     let todo = "name another --agent or --dir; $SWELL_SOCKET and $SWELL_AGENT choose an agent too";
@@ -110,7 +115,7 @@ pub(crate) fn other_fleet() -> CliError {
 }
 
 impl Context {
-    /// The rule by which every command finds its agent.
+    /// Chooses the agent, without contacting it. Every command finds its agent by this rule.
     fn find_agent(&self, scope: Scope) -> Result<(Address, AgentSource), CliError> {
         match (&self.args.socket, &self.args.agent) {
             (Some(_), Some(_)) => {
@@ -140,45 +145,48 @@ impl Context {
         Ok((Address::Socket(usual_socket()), AgentSource::ThisMachine))
     }
 
-    /// The agent for a command about the fleet.
+    /// Connects to the agent for a command about the fleet.
     pub fn daemon(&self) -> Result<Daemon, CliError> {
         Daemon::new(self.client()?)
     }
 
-    /// The same, for a command that has a runtime of its own.
+    /// Connects like [`Self::daemon`], for a command that has a runtime of its own.
     pub fn client(&self) -> Result<Client, CliError> {
-        match self.find_agent(Scope::Fleet)? {
-            (address, AgentSource::Remembered) if self.client.get().is_none() => {
-                let client = self.connect_to_member(&address).map_err(|error| CliError {
-                    what: format!(
-                        "cannot use {address}, which the directory {} remembers",
-                        self.directory.path().display()
-                    ),
-                    todo: match address.socket().is_some() && error.code == Code::Unreachable {
-                        true => format!("start that agent, or run this as its user; {OTHER_MEMBER}"),
-                        false => format!("{}; {OTHER_MEMBER}", error.todo),
-                    },
-                    ..error
-                })?;
-                Ok(self.client.get_or_init(|| client).clone())
-            }
-            (address, AgentSource::ThisMachine) => {
-                self.refuse_missing_directory()?;
-                self.connect_once(&address)
-            }
-            (address, _) => self.connect_once(&address),
+        let (address, source) = self.find_agent(Scope::Fleet)?;
+        if source == AgentSource::Remembered && self.client.get().is_none() {
+            let client = self
+                .connect_to_member(&address)
+                .map_err(|error| self.remembered_agent_error(&address, error))?;
+            return Ok(self.client.get_or_init(|| client).clone());
         }
+        if source == AgentSource::ThisMachine {
+            self.refuse_missing_directory()?;
+        }
+        self.connect_once(&address)
     }
 
-    /// For a command that makes the fleet directory if it is not there.
+    /// Adds to an error that the agent is the remembered one, and how to choose another.
+    fn remembered_agent_error(&self, address: &Address, error: CliError) -> CliError {
+        let what = format!(
+            "cannot use {address}, which the directory {} remembers",
+            self.directory.path().display()
+        );
+        let is_local_and_down = address.socket().is_some() && error.code == Code::Unreachable;
+        let remedy =
+            if is_local_and_down { "start that agent, or run this as its user" } else { &error.todo };
+        CliError { what, todo: format!("{remedy}; {OTHER_MEMBER}"), ..error }
+    }
+
+    /// Connects like [`Self::daemon`], for a command that makes the fleet directory if it is not there.
     pub fn daemon_for_new_directory(&self) -> Result<Daemon, CliError> {
-        match self.directory.path().exists() {
-            true => self.daemon(),
-            false => Daemon::new(self.connect_once(&self.find_agent(Scope::Fleet)?.0)?),
+        if self.directory.path().exists() {
+            return self.daemon();
         }
+        let (address, _) = self.find_agent(Scope::Fleet)?;
+        Daemon::new(self.connect_once(&address)?)
     }
 
-    /// After a mistyped `--dir`, the agent of this machine would answer in place of the remembered one.
+    /// Fails after a mistyped `--dir`, where the agent of this machine would answer in place of the remembered one.
     fn refuse_missing_directory(&self) -> Result<(), CliError> {
         if !self.is_directory_named() || self.directory.path().exists() {
             return Ok(());
@@ -192,7 +200,7 @@ impl Context {
         ))
     }
 
-    /// The agent for a command about one machine. That is never the remembered one, which may be anywhere.
+    /// Connects to the agent for a command about one machine. That is never the remembered one, which may be anywhere.
     pub fn machine_daemon(&self) -> Result<Daemon, CliError> {
         let (address, source) = self.find_agent(Scope::OneMachine)?;
         if source == AgentSource::ThisMachine
@@ -209,7 +217,7 @@ impl Context {
         Daemon::new(self.connect_once(&address)?)
     }
 
-    /// For a command that can do without an agent: `None` if the one that is found is off, or no member of the fleet.
+    /// Connects for a command that can do without an agent. Returns `None` if the agent is off, or no member of the fleet.
     /// One that was chosen as deliberately as `required_from` is returned all the same, so that the command fails.
     pub fn daemon_if_any(&self, required_from: AgentSource) -> Result<Option<Daemon>, CliError> {
         let (address, source) = self.find_agent(Scope::Fleet)?;
@@ -223,33 +231,43 @@ impl Context {
         if source >= required_from {
             return self.daemon().map(Some);
         }
-        let member = self.connect_to_member(&address).and_then(Daemon::new).and_then(|daemon| {
-            // One that waits to be admitted has no documents yet.
-            daemon.bundle().map(|_| daemon)
-        });
-        if let Err(error) = &member
-            && source != AgentSource::ThisMachine
-            && !self.screen.json
-        {
-            print_note(&format!("note: going on without the agent {address}: {}", error.why));
+
+        match self.admitted_daemon(&address) {
+            Ok(daemon) => Ok(Some(daemon)),
+            Err(error) => {
+                if source != AgentSource::ThisMachine && !self.screen.json {
+                    print_note(&format!("note: going on without the agent {address}: {}", error.why));
+                }
+                Ok(None)
+            }
         }
-        Ok(member.ok())
     }
 
-    /// Whether one is named or remembered, or runs on this machine.
+    fn admitted_daemon(&self, address: &Address) -> Result<Daemon, CliError> {
+        let daemon = Daemon::new(self.connect_to_member(address)?)?;
+        // An agent that waits to be admitted has no documents yet.
+        daemon.bundle()?;
+        Ok(daemon)
+    }
+
+    /// Returns whether an agent is named or remembered, or runs on this machine.
     pub fn has_agent(&self) -> Result<bool, CliError> {
-        Ok(self.find_agent(Scope::Fleet)?.1 != AgentSource::ThisMachine || usual_socket().exists())
+        let (_, source) = self.find_agent(Scope::Fleet)?;
+        Ok(source != AgentSource::ThisMachine || usual_socket().exists())
     }
 
     pub fn uses_remembered_agent(&self) -> bool {
         matches!(self.find_agent(Scope::Fleet), Ok((_, AgentSource::Remembered)))
     }
 
-    /// A function that logs in anew, as after ssh has ended.
+    /// Returns a function that logs in anew, as after ssh has ended.
     pub fn reconnector(&self) -> impl Fn() -> Option<Client> + Send + Sync + use<> {
         let address = self.find_agent(Scope::Fleet).ok().map(|(address, _)| address);
-        // The client of a plain socket connects anew by itself.
-        move || address.as_ref().filter(|address| matches!(address, Address::Written(_)))?.connect().ok()
+        move || match &address {
+            Some(address @ Address::Written(_)) => address.connect().ok(),
+            // The client of a plain socket connects anew by itself.
+            Some(Address::Socket(_)) | None => None,
+        }
     }
 
     fn connect_once(&self, address: &Address) -> Result<Client, CliError> {
@@ -260,6 +278,7 @@ impl Context {
         Ok(self.client.get_or_init(|| client).clone())
     }
 
+    /// Connects, and fails if the agent is of another fleet or knows that it is no member.
     fn connect_to_member(&self, address: &Address) -> Result<Client, CliError> {
         let client = address.connect()?;
         let status = Daemon::new(client.clone())?.status()?.node;
@@ -297,13 +316,17 @@ impl Context {
             let todo = "set it again with `swell fleet agent AGENT`";
             Problem::bad_input(format!("cannot read {}", path.display()), why.to_string(), todo)
         })?;
-        Ok(Some(text.trim().to_owned()).filter(|address| !address.is_empty()))
+        let address = text.trim();
+        Ok(if address.is_empty() { None } else { Some(address.to_owned()) })
     }
 
-    /// The agent that `--agent` or `--socket` names, as it would be remembered.
+    /// Returns the agent that `--agent` or `--socket` names, as it would be remembered.
     pub fn agent_of_options(&self) -> Option<String> {
         let (address, source) = self.find_agent(Scope::OneMachine).ok()?;
-        address.absolute().filter(|_| source == AgentSource::Option)
+        if source != AgentSource::Option {
+            return None;
+        }
+        address.absolute()
     }
 
     /// Makes sure that `agent` is a member's, and returns it as it would be remembered.

@@ -14,17 +14,18 @@ use groundswell_terminal::prompt;
 use super::{Context, variable};
 
 const PASSPHRASE_VARIABLE: &str = "SWELL_PASSPHRASE_FILE";
-/// Most bytes read from a passphrase file.
+/// How many bytes of a passphrase file are read at most.
 const PASSPHRASE_MAX: u64 = 64 * 1024;
 
 impl Context {
-    /// The rule by which every command finds its key files: those of `--key`, else the role's in the fleet directory.
+    /// Returns the key files for a role: those of `--key`, else the role's in the fleet directory.
     pub fn key_files(&self, role: RoleName) -> Result<Vec<PathBuf>, Problem> {
         // A census gets all its signatures at once, and one of them may be a hardware token's.
         let adds_to_programs = role == RoleName::Enrol && self.args.key.is_empty();
         if self.has_named_keys() && !adds_to_programs {
             return Ok(self.args.key.clone());
         }
+
         let bundle = self.directory.read_bundle();
         let listed = bundle.as_ref().map_or(&[][..], |bundle| &bundle.newest_policy().role(role).keys);
         // Another role's file may be unreadable for this user, and the bundle may be older than a key.
@@ -32,21 +33,26 @@ impl Context {
             path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(role.as_str()))
                 || keys::read_file(path).is_ok_and(|key| listed.contains(&key.public()))
         };
-        Ok(self.files_in(&self.directory.keys_path())?.into_iter().filter(is_of_role).collect())
+        let mut files = self.files_in(&self.directory.keys_path())?;
+        files.retain(is_of_role);
+        Ok(files)
     }
 
-    /// The signing programs, then the keys in [`Self::key_files`].
+    /// Opens the signers for a role: the signing programs, then the keys in [`Self::key_files`].
     pub fn keys(&self, role: RoleName) -> Result<Vec<AnySigner>, Problem> {
         self.open(&self.key_files(role)?)
     }
 
-    /// For a release, which takes every key that it is given, and refuses those that `policy` has removed.
+    /// Opens the signers for a release. A release takes every key that it is given and refuses those that `policy` has
+    /// removed, so such keys of the directory are left out.
     pub fn release_keys(&self, policy: &Policy) -> Result<Vec<AnySigner>, Problem> {
         let mut keys = match self.keys(RoleName::Release) {
             Err(problem) if problem.kind == ProblemKind::NotFound && !self.has_named_keys() => Vec::new(),
             keys => keys?,
         };
-        keys.retain(|key| self.has_named_keys() || policy.roles.release.keys.contains(&key.public()));
+        if !self.has_named_keys() {
+            keys.retain(|key| policy.roles.release.keys.contains(&key.public()));
+        }
         if keys.is_empty() {
             let why = format!("{} has no key of the release role", self.directory.keys_path().display());
             return Err(Problem::usage("nothing was signed", why, "name one with --key or --signer"));
@@ -54,42 +60,47 @@ impl Context {
         Ok(keys)
     }
 
-    /// For a new policy, which may need several roles: the named keys, the directory's, and those in `folder`.
+    /// Opens the named keys, the directory's, and those in `folder`. A new policy may need several roles.
     pub fn all_keys(&self, folder: Option<&Path>) -> Result<Vec<AnySigner>, Problem> {
         let mut files = self.args.key.clone();
-        for folder in [self.directory.keys_path().as_path()].into_iter().chain(folder) {
+        files.extend(self.files_in(&self.directory.keys_path())?);
+        if let Some(folder) = folder {
             files.extend(self.files_in(folder)?);
         }
         self.open(&files)
     }
 
-    /// The options with which another command of this program finds the same directory, and the named keys for a role.
+    /// Returns the options with which another command of this program finds the same directory, and the named keys for a role.
     pub(crate) fn options_for(&self, role: RoleName) -> Vec<String> {
-        let bundle = self.directory.read_bundle().ok();
-        let has_role = |path: &PathBuf, role| {
-            let listed = |key: keys::KeyFile| {
-                bundle.iter().any(|own| own.newest_policy().role(role).keys.contains(&key.public()))
-            };
-            keys::read_file(path).is_ok_and(listed)
-        };
-        // A release refuses keys that have no part in it. Without any named key, the directory's would be taken.
-        let is_foreign = |path: &&PathBuf| {
-            role == RoleName::Release && has_role(path, RoleName::Operator) && !has_role(path, role)
-        };
-        let (foreign, own): (Vec<_>, Vec<_>) = self.args.key.iter().partition(is_foreign);
-        let keys = if own.is_empty() && self.args.signer.is_empty() { foreign } else { own };
-        let keys = keys.into_iter().map(|path| format!("--key={}", path.display()));
-        let signers = self.args.signer.iter().map(|command| format!("--signer={command}"));
-        self.args
-            .dir
-            .iter()
-            .map(|path| format!("--dir={}", path.display()))
-            .chain(keys)
-            .chain(signers)
-            .collect()
+        let mut options = Vec::new();
+        if let Some(path) = &self.args.dir {
+            options.push(format!("--dir={}", path.display()));
+        }
+        for path in self.named_keys_for(role) {
+            options.push(format!("--key={}", path.display()));
+        }
+        for command in &self.args.signer {
+            options.push(format!("--signer={command}"));
+        }
+        options
     }
 
-    /// The files of `--key`.
+    /// Returns the files of `--key` to pass on for a role. A release refuses keys that have no part in it.
+    fn named_keys_for(&self, role: RoleName) -> Vec<PathBuf> {
+        let mut files = self.args.key.clone();
+        if role == RoleName::Release
+            && let Ok(bundle) = self.directory.read_bundle()
+        {
+            files.retain(|path| !is_only_for_operator(path, bundle.newest_policy()));
+        }
+        // Without any named key, the directory's would be taken.
+        if files.is_empty() && self.args.signer.is_empty() {
+            return self.args.key.clone();
+        }
+        files
+    }
+
+    /// Returns the files of `--key`.
     pub fn named_key_files(&self) -> &[PathBuf] {
         &self.args.key
     }
@@ -99,15 +110,16 @@ impl Context {
         !self.args.key.is_empty() || !self.args.signer.is_empty()
     }
 
-    /// Those of `--signer`. If `interactive`, they may use the terminal.
+    /// Returns the programs of `--signer`. If `interactive`, they may use the terminal.
     pub fn signing_programs(&self, interactive: bool) -> Result<Vec<AnySigner>, Problem> {
-        let find = |command: &String| -> Result<AnySigner, Problem> {
-            Ok(Box::new(ProgramSigner::new(command, interactive)?))
-        };
-        self.args.signer.iter().map(find).collect()
+        let mut signers: Vec<AnySigner> = Vec::new();
+        for command in &self.args.signer {
+            signers.push(Box::new(ProgramSigner::new(command, interactive)?));
+        }
+        Ok(signers)
     }
 
-    /// With a signing program the folder is optional.
+    /// Lists the key files in a folder. With a signing program, the folder may be missing.
     fn files_in(&self, folder: &Path) -> Result<Vec<PathBuf>, Problem> {
         match keys::files_in(folder) {
             Err(problem) if problem.kind == ProblemKind::NotFound && !self.args.signer.is_empty() => {
@@ -130,7 +142,7 @@ impl Context {
         Ok(signers)
     }
 
-    /// Those from `--passphrase-file`, else from `$SWELL_PASSPHRASE_FILE`.
+    /// Returns the passphrases from `--passphrase-file`, else from `$SWELL_PASSPHRASE_FILE`.
     pub fn given_passphrases(&self) -> Result<Vec<String>, Problem> {
         if let Some(read) = self.passphrases.get() {
             return Ok(read.clone());
@@ -143,7 +155,7 @@ impl Context {
         Ok(self.passphrases.get_or_init(|| read).clone())
     }
 
-    /// The given passphrases, with a terminal prompt as fallback.
+    /// Returns the given passphrases, with a terminal prompt as fallback.
     pub fn passphrases(&self) -> Result<Rc<Passphrases>, Problem> {
         let ask: PassphrasePrompt = Box::new(|path, tried| {
             let again = if tried > 0 { "Wrong passphrase. " } else { "" };
@@ -153,7 +165,14 @@ impl Context {
     }
 }
 
-/// The passphrase in a file, which may be a pipe.
+/// Returns whether the key in a file has the operator role, and not the release role.
+fn is_only_for_operator(path: &Path, policy: &Policy) -> bool {
+    let Ok(file) = keys::read_file(path) else { return false };
+    let key = file.public();
+    policy.roles.operator.keys.contains(&key) && !policy.roles.release.keys.contains(&key)
+}
+
+/// Reads the passphrase in a file, which may be a pipe.
 pub fn read_passphrase(path: &Path) -> Result<String, Problem> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(PASSPHRASE_MAX).read_to_end(&mut bytes));

@@ -1,4 +1,6 @@
 //! The options that every command takes, and what they lead to: the fleet directory, the agent and the keys.
+//!
+//! Each command gets a [`Context`]. Its methods for finding the agent are in `agent`, and those for the keys in `keys`.
 
 mod agent;
 mod keys;
@@ -53,12 +55,12 @@ pub struct CommonArgs {
 #[derive(Clone)]
 pub struct Context {
     pub screen: Screen,
-    /// It need not exist.
+    /// The fleet directory, which need not exist.
     pub directory: FleetDirectory,
     args: CommonArgs,
-    /// A command logs in once, however often it asks.
+    /// The connection is kept, so that a command logs in once however often it asks.
     client: OnceCell<Client>,
-    /// A pipe can be read only once.
+    /// The passphrases are kept, since a pipe can be read only once.
     passphrases: OnceCell<Vec<String>>,
 }
 
@@ -73,7 +75,8 @@ impl Context {
         }
     }
 
-    /// For a command on a folder of settings: without a fleet directory here, the one beside that folder is meant.
+    /// Returns the context for a command on a folder of settings. Without a fleet directory here, the one beside that folder
+    /// is meant.
     pub fn beside(&self, folder: &Path) -> Self {
         let beside = FleetDirectory::at(&folder.join("..").join(USUAL_DIRECTORY));
         if self.has_directory() || !beside.bundle_path().exists() {
@@ -95,22 +98,22 @@ impl Context {
         self.args.dir.is_some()
     }
 
-    /// The line that suggests `swell COMMAND`, with the options that keep it on this fleet and this agent.
+    /// Returns the line that suggests `swell COMMAND`, with the options that keep it on this fleet and this agent.
     pub fn next(&self, command: &str) -> String {
-        let CommonArgs { agent, socket, .. } = &self.args;
-        let agent =
-            agent.as_deref().filter(|agent| *agent != agent::NO_AGENT).map(|agent| option("--agent", agent));
-        let socket = socket.as_ref().map(|path| option("--socket", path));
-        let agent = agent.or(socket).unwrap_or_default();
+        let agent = match (&self.args.agent, &self.args.socket) {
+            (Some(agent), _) if agent != agent::NO_AGENT => option("--agent", agent),
+            (_, Some(socket)) => option("--socket", socket),
+            _ => String::new(),
+        };
         self.screen.faint(&format!("next: swell {command}{}{agent}", self.directory_option())) + "\n"
     }
 
-    /// ` --dir DIR`, if it was given.
+    /// Returns ` --dir DIR` if that was given, and else nothing.
     pub fn directory_option(&self) -> String {
         self.args.dir.as_ref().map(|path| option("--dir", path)).unwrap_or_default()
     }
 
-    /// The names of machines, as far as the fleet directory has them.
+    /// Returns the names of machines, as far as the fleet directory has them.
     pub fn names(&self) -> Admitted {
         Admitted::read(&self.directory).unwrap_or_default()
     }
@@ -119,33 +122,38 @@ impl Context {
         Wording { names: self.names().with_names_in(status), ..Wording::of(status) }
     }
 
-    /// For a command that sets up the machine that it runs on, where these options would seem to configure it.
+    /// Fails if an agent, a directory or a key is named. For a command that sets up the machine that it runs on, those
+    /// options would seem to configure it.
     pub fn refuse_fleet_options(&self) -> Result<(), CliError> {
         let CommonArgs { agent, socket, dir, key, .. } = &self.args;
         let in_config = "leave it out; `swell default-config` shows what agent.toml can say";
-        let (option, todo) = match (agent, socket, dir, key.first()) {
-            (Some(_), ..) => ("--agent", "run it there: ssh HOST swell ..."),
-            (_, Some(_), ..) => ("--socket", in_config),
-            (.., Some(_), _) => ("--dir", in_config),
-            (.., Some(_)) => ("--key", in_config),
-            _ => return Ok(()),
+        let (option, todo) = if agent.is_some() {
+            ("--agent", "run it there: ssh HOST swell ...")
+        } else if socket.is_some() {
+            ("--socket", in_config)
+        } else if dir.is_some() {
+            ("--dir", in_config)
+        } else if !key.is_empty() {
+            ("--key", in_config)
+        } else {
+            return Ok(());
         };
         let why = "this command sets up the machine that it runs on";
         Err(CliError::new(Code::Usage, format!("cannot use {option}"), why, todo))
     }
 }
 
-/// ` NAME VALUE`, for a command line that is suggested.
+/// Formats ` NAME VALUE` for a command line that is suggested.
 pub(crate) fn option(name: &str, value: impl AsRef<Path>) -> String {
     format!(" {name} {}", path_word(value))
 }
 
-/// A path as one word of such a line.
+/// Quotes a path as one word of a command line.
 pub(crate) fn path_word(path: impl AsRef<Path>) -> String {
     shell_word(&path.as_ref().to_string_lossy())
 }
 
-/// An empty variable counts as unset.
+/// Reads an environment variable. An empty one counts as unset.
 fn variable(name: &str) -> Option<std::ffi::OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }

@@ -1,4 +1,5 @@
-//! Checks the fleet directory: whether its keys can sign, who can read them, and whether they have a backup.
+//! The checks of `swell doctor` on the fleet directory: whether its keys can sign, who can read them, and whether they have a
+//! backup.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -17,31 +18,35 @@ use groundswell_units::formatting::{count, when};
 use super::{Findings, Level};
 use crate::context::{Context, path_word};
 
-/// In the fleet directory: when a copy of each key was last seen.
+/// The file in the fleet directory that says when a copy of each key was last seen.
 const BACKED_UP_FILE: &str = "keys-backup.json";
 
-type Keys = Vec<(PathBuf, KeyFile)>;
-
-fn words<'a>(files: impl Iterator<Item = &'a (PathBuf, KeyFile)>) -> Option<String> {
-    Some(files.map(|(path, _)| path_word(path)).collect::<Vec<_>>().join(" "))
-        .filter(|words| !words.is_empty())
+/// A key in the fleet directory.
+struct LocalKey {
+    path: PathBuf,
+    file: KeyFile,
 }
 
-/// `agents` is what the agent has of the fleet's documents.
+/// Returns the paths of the keys that match as words of a command line, or `None` if no key does.
+fn paths_where(local_keys: &[LocalKey], matches: impl Fn(&KeyFile) -> bool) -> Option<String> {
+    let matching = local_keys.iter().filter(|key| matches(&key.file));
+    let words: Vec<_> = matching.map(|key| path_word(&key.path)).collect();
+    if words.is_empty() { None } else { Some(words.join(" ")) }
+}
+
+/// Runs all checks. `agent_bundle` has the fleet's documents as the agent knows them, and `backup` is `--keys-backup`.
 pub(super) fn check(
-    all: &mut Findings,
-    agents: Option<&FleetBundle>,
+    findings: &mut Findings,
+    agent_bundle: Option<&FleetBundle>,
     backup: Option<&Path>,
     context: &Context,
 ) -> Result<(), CliError> {
-    let directory = &context.directory;
-    let sync = format!("`swell fleet sync{}`", context.directory_option());
-    let own = match directory.read_bundle() {
-        Ok(own) => own,
+    let local = match context.directory.read_bundle() {
+        Ok(local) => local,
         Err(problem) if backup.is_some() => return Err(problem.into()),
         Err(problem) => {
             let level = if context.has_directory() { Level::Problem } else { Level::NotChecked };
-            all.add(
+            findings.add(
                 "keys",
                 level,
                 format!("{}: {}", problem.what, problem.why),
@@ -50,59 +55,80 @@ pub(super) fn check(
             return Ok(());
         }
     };
-    let versions =
-        |bundle: &FleetBundle| (bundle.newest_policy().version, bundle.census().map(|census| census.version));
-    match agents {
-        Some(theirs) if theirs.fleet() != own.fleet() => {
-            all.add(
-                "directory",
-                Level::Problem,
-                "it is of another fleet than the agent",
-                "name another --dir or --agent",
-            );
+
+    let mut newest = &local;
+    if let Some(remote) = agent_bundle {
+        check_directory(findings, &local, remote, context);
+        if remote.fleet() == local.fleet() && versions(remote) > versions(&local) {
+            newest = remote;
         }
-        Some(theirs) if versions(theirs) != versions(&own) => {
-            all.add(
-                "directory",
-                Level::Warning,
-                "it and the fleet have different policies or lists of members",
-                sync,
-            );
-        }
-        Some(_) => all.otherwise("directory", "it has the same policy and members as the fleet"),
-        None => {}
     }
-    let newest = agents
-        .filter(|theirs| theirs.fleet() == own.fleet() && versions(theirs) > versions(&own))
-        .unwrap_or(&own);
-    let mut found = Keys::new();
-    for path in keys::files_in(&directory.keys_path()).unwrap_or_default() {
+
+    let local_keys = read_keys(findings, &context.directory.keys_path());
+    check_roles(findings, &local_keys, newest.newest_policy());
+    check_protection(findings, &local_keys, newest.newest_policy());
+    findings.ok_unless_found("keys", "they can sign releases and commands, and are locked");
+    Ok(check_backup(findings, &local_keys, backup, context)?)
+}
+
+/// Returns the versions of a bundle's policy and census.
+fn versions(bundle: &FleetBundle) -> (u32, Option<u32>) {
+    (bundle.newest_policy().version, bundle.census().map(|census| census.version))
+}
+
+fn check_directory(findings: &mut Findings, local: &FleetBundle, remote: &FleetBundle, context: &Context) {
+    if remote.fleet() != local.fleet() {
+        findings.add(
+            "directory",
+            Level::Problem,
+            "it is of another fleet than the agent",
+            "name another --dir or --agent",
+        );
+    } else if versions(remote) != versions(local) {
+        let sync = format!("`swell fleet sync{}`", context.directory_option());
+        findings.add(
+            "directory",
+            Level::Warning,
+            "it and the fleet have different policies or lists of members",
+            sync,
+        );
+    }
+    findings.ok_unless_found("directory", "it has the same policy and members as the fleet");
+}
+
+/// Reads the keys in a folder. Each that cannot be read is a finding.
+fn read_keys(findings: &mut Findings, folder: &Path) -> Vec<LocalKey> {
+    let mut local_keys = Vec::new();
+    for path in keys::files_in(folder).unwrap_or_default() {
         match keys::read_file(&path) {
-            Ok(key) => found.push((path, key)),
+            Ok(file) => local_keys.push(LocalKey { path, file }),
             Err(problem) => {
-                all.add("keys", Level::Problem, format!("{}: {}", problem.what, problem.why), problem.todo);
+                findings.add(
+                    "keys",
+                    Level::Problem,
+                    format!("{}: {}", problem.what, problem.why),
+                    problem.todo,
+                );
             }
         }
     }
-    check_roles(all, &found, newest.newest_policy());
-    check_protection(all, &found, newest.newest_policy());
-    all.otherwise("keys", "they can sign releases and commands, and are locked");
-    Ok(check_backup(all, &found, backup, context)?)
+    local_keys
 }
 
-fn check_roles(all: &mut Findings, found: &Keys, policy: &Policy) {
+fn check_roles(findings: &mut Findings, local_keys: &[LocalKey], policy: &Policy) {
+    let public_keys: Vec<PublicKey> = local_keys.iter().map(|key| key.file.public()).collect();
     for (name, job) in [
         (RoleName::Release, "deploy or roll back"),
         (RoleName::Operator, "restart a service or stop a rollout"),
     ] {
         let role = policy.role(name);
-        let own = role.keys.iter().filter(|key| found.iter().any(|(_, file)| file.public() == **key)).count();
-        if own < usize::from(role.threshold) {
+        let present = role.keys.iter().filter(|key| public_keys.contains(key)).count();
+        if present < usize::from(role.threshold) {
             let what = format!(
-                "you cannot {job} alone: it takes {}, and here are {own}",
+                "you cannot {job} alone: it takes {}, and here are {present}",
                 count(role.threshold, &format!("{} key", name.as_str()))
             );
-            all.add(
+            findings.add(
                 "keys",
                 Level::Warning,
                 what,
@@ -112,22 +138,21 @@ fn check_roles(all: &mut Findings, found: &Keys, policy: &Policy) {
     }
 }
 
-fn check_protection(all: &mut Findings, found: &Keys, policy: &Policy) {
-    if let Some(files) =
-        words(found.iter().filter(|(_, key)| policy.role(RoleName::Root).keys.contains(&key.public())))
-    {
+fn check_protection(findings: &mut Findings, local_keys: &[LocalKey], policy: &Policy) {
+    let root_keys = &policy.role(RoleName::Root).keys;
+    if let Some(files) = paths_where(local_keys, |key| root_keys.contains(&key.public())) {
         let remedy = format!(
             "after the backup, move {files} to removable media; `swell fleet rotate --root-keys DIR` finds it there"
         );
-        all.add(
+        findings.add(
             "keys",
             Level::Warning,
             "a root key is on this machine, and whoever steals it owns the fleet",
             remedy,
         );
     }
-    if let Some(files) = words(found.iter().filter(|(_, key)| matches!(key, KeyFile::Plain(_)))) {
-        all.add(
+    if let Some(files) = paths_where(local_keys, |key| matches!(key, KeyFile::Plain(_))) {
+        findings.add(
             "keys",
             Level::Warning,
             "some keys have no passphrase",
@@ -137,8 +162,8 @@ fn check_protection(all: &mut Findings, found: &Keys, policy: &Policy) {
 }
 
 fn check_backup(
-    all: &mut Findings,
-    found: &Keys,
+    findings: &mut Findings,
+    local_keys: &[LocalKey],
     backup: Option<&Path>,
     context: &Context,
 ) -> Result<(), Problem> {
@@ -146,36 +171,48 @@ fn check_backup(
     let folder = context.directory.keys_path();
     let mut seen: BTreeMap<PublicKey, u64> = read_json(&file).ok().flatten().unwrap_or_default();
     if let Some(backup) = backup {
-        // People name the copy of the whole fleet directory too.
-        let backup =
-            Some(backup.join("keys")).filter(|inner| inner.is_dir()).unwrap_or_else(|| backup.to_owned());
-        let identity = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
-        let copies = keys::files_in(&backup)?.into_iter();
-        let copies = copies.filter(|copy| found.iter().all(|(own, _)| identity(own) != identity(copy)));
-        seen = copies.filter_map(|copy| Some((keys::public_of_copy(&copy)?, unix_seconds()))).collect();
+        seen = find_copies(backup, local_keys)?;
         // A folder without any copy was named by mistake, and says nothing of the backup.
         if !seen.is_empty() {
             write_json(&file, &seen, 0o644)?;
         }
     }
-    let missing = words(found.iter().filter(|(_, key)| !seen.contains_key(&key.public())));
+    if local_keys.is_empty() {
+        return Ok(());
+    }
+
+    let Some(files) = paths_where(local_keys, |key| !seen.contains_key(&key.public())) else {
+        let oldest = seen.values().min().copied().unwrap_or(0);
+        let what = format!("a copy of each key was seen {}", when(oldest, unix_seconds()));
+        findings.ok_unless_found("keys backup", what);
+        return Ok(());
+    };
     let remedy = format!(
         "copy {} to a safe place that is not this machine, then run `swell doctor --keys-backup THAT_FOLDER{}`",
         path_word(&folder),
         context.directory_option()
     );
-    match (missing, seen.values().min()) {
-        _ if found.is_empty() => {}
-        (Some(_), None) if backup.is_none() => {
-            all.add("keys backup", Level::Warning, "no copy of the keys is known", remedy);
-        }
-        (Some(files), _) => {
-            all.add("keys backup", Level::Problem, format!("the backup has no copy of {files}"), remedy);
-        }
-        (None, at) => all.otherwise(
-            "keys backup",
-            format!("a copy of each key was seen {}", when(at.copied().unwrap_or(0), unix_seconds())),
-        ),
+    if seen.is_empty() && backup.is_none() {
+        findings.add("keys backup", Level::Warning, "no copy of the keys is known", remedy);
+    } else {
+        findings.add("keys backup", Level::Problem, format!("the backup has no copy of {files}"), remedy);
     }
     Ok(())
+}
+
+/// Returns the keys of which `backup` has a copy, each with the present time. A link to the original is no copy.
+fn find_copies(backup: &Path, local_keys: &[LocalKey]) -> Result<BTreeMap<PublicKey, u64>, Problem> {
+    // People name the copy of the whole fleet directory too.
+    let inner = backup.join("keys");
+    let folder = if inner.is_dir() { &inner } else { backup };
+
+    let identity = |path: &Path| path.metadata().ok().map(|file| (file.dev(), file.ino()));
+    let mut copies = BTreeMap::new();
+    for path in keys::files_in(folder)? {
+        let is_original = local_keys.iter().any(|key| identity(&key.path) == identity(&path));
+        if !is_original && let Some(key) = keys::public_of_copy(&path) {
+            copies.insert(key, unix_seconds());
+        }
+    }
+    Ok(copies)
 }

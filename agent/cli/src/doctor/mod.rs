@@ -29,6 +29,7 @@ pub struct DoctorArgs {
     keys_backup: Option<PathBuf>,
 }
 
+/// How serious a finding is. The report is sorted in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Level {
@@ -43,7 +44,7 @@ struct Finding {
     check: &'static str,
     level: Level,
     what: String,
-    /// Absent where all is well.
+    /// What to do about it. There is none where all is well.
     #[serde(skip_serializing_if = "Option::is_none")]
     remedy: Option<String>,
 }
@@ -58,15 +59,15 @@ impl Findings {
         self.findings.push(Finding { check, level, what: what.into(), remedy: Some(remedy.into()) });
     }
 
-    /// Says `what` if the check has found nothing.
-    fn otherwise(&mut self, check: &'static str, what: impl Into<String>) {
-        if self.findings.iter().all(|one| one.check != check) {
+    /// Reports a check as passed, with `what`, unless it has a finding already.
+    fn ok_unless_found(&mut self, check: &'static str, what: impl Into<String>) {
+        if self.findings.iter().all(|finding| finding.check != check) {
             self.findings.push(Finding { check, level: Level::Ok, what: what.into(), remedy: None });
         }
     }
 
     fn count(&self, level: Level) -> u64 {
-        self.findings.iter().filter(|one| one.level == level).count() as u64
+        self.findings.iter().filter(|finding| finding.level == level).count() as u64
     }
 
     fn render(&self, screen: Screen) -> String {
@@ -79,9 +80,9 @@ impl Findings {
                 Level::Ok => screen.good("ok     "),
             };
             let _ = writeln!(text, "{label}  {check:13}  {}", literal(what));
-            remedy.iter().for_each(|remedy| {
-                _ = writeln!(text, "{:22}  {} {}", "", screen.faint("remedy:"), literal(remedy));
-            });
+            if let Some(remedy) = remedy {
+                let _ = writeln!(text, "{:22}  {} {}", "", screen.faint("remedy:"), literal(remedy));
+            }
         }
         format!(
             "{text}\n{}, {}\n",
@@ -92,25 +93,23 @@ impl Findings {
 }
 
 pub(crate) fn run(args: &DoctorArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let mut all = Findings::default();
+    let mut findings = Findings::default();
     // The operator's side is worth checking without an agent too.
     let agent =
         context.daemon().and_then(|daemon| Ok((daemon.fleet_status(context.screen)?, daemon.bundle()?)));
-    keys::check(
-        &mut all,
-        agent.as_ref().ok().map(|(_, bundle)| bundle),
-        args.keys_backup.as_deref(),
-        context,
-    )?;
+    let agent_bundle = agent.as_ref().ok().map(|(_, bundle)| bundle);
+    keys::check(&mut findings, agent_bundle, args.keys_backup.as_deref(), context)?;
     match &agent {
-        Ok((agent, _)) => fleet::check(&mut all, agent, context),
-        Err(error) => all.add(
+        Ok((agent, _)) => fleet::check(&mut findings, agent, context),
+        Err(error) => findings.add(
             "fleet",
             Level::Problem,
             format!("it cannot be checked: {}: {}", error.what, error.why),
             &error.todo,
         ),
     }
-    all.findings.sort_by_key(|one| one.level);
-    Ok(CommandOutput::new(all.render(context.screen), &all).with_success(all.count(Level::Problem) == 0))
+
+    findings.findings.sort_by_key(|finding| finding.level);
+    let is_sound = findings.count(Level::Problem) == 0;
+    Ok(CommandOutput::new(findings.render(context.screen), &findings).with_success(is_sound))
 }

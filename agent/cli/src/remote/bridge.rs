@@ -1,4 +1,4 @@
-//! The far end, `swell control-bridge`: connects each stream on its input and output to the agent's socket.
+//! The far end of `--agent ssh://`. `swell control-bridge` connects each stream on its input and output to the agent's socket.
 
 use std::future::poll_fn;
 use std::io::{self, Write};
@@ -16,20 +16,28 @@ use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 
 use super::READY;
 
-/// The near end explains the exit code.
+/// Runs the bridge. It says why it failed only by its exit code, which the near end explains.
 pub(crate) fn run(socket: &Path) -> Result<ExitCode, CliError> {
     let runtime = single_threaded("talk to the agent")?;
-    Ok(match runtime.block_on(async { Client::open(socket).await.map(drop) }) {
-        Err(error)
-            if error.kind == ClientErrorKind::NotPermitted && !rustix::process::geteuid().is_root() =>
-        {
-            let own = std::env::current_exe().unwrap_or_else(|_| "swell".into());
-            let _ = Command::new("sudo").arg("-n").arg(own).args(std::env::args_os().skip(1)).exec();
-            ExitCode::FAILURE
+    let unreachable = ExitCode::from(Code::Unreachable as u8);
+    let opened = runtime.block_on(async { Client::open(socket).await.map(drop) });
+    if let Err(error) = opened {
+        if error.kind == ClientErrorKind::NotPermitted && !rustix::process::geteuid().is_root() {
+            return Ok(rerun_with_sudo());
         }
-        Ok(()) if runtime.block_on(serve(socket)).is_ok() => ExitCode::SUCCESS,
-        _ => ExitCode::from(Code::Unreachable as u8),
-    })
+        return Ok(unreachable);
+    }
+    match runtime.block_on(serve(socket)) {
+        Ok(()) => Ok(ExitCode::SUCCESS),
+        Err(_) => Ok(unreachable),
+    }
+}
+
+/// Replaces this process by the same command under sudo. Returns only if that fails.
+fn rerun_with_sudo() -> ExitCode {
+    let program = std::env::current_exe().unwrap_or_else(|_| "swell".into());
+    let _ = Command::new("sudo").arg("-n").arg(program).args(std::env::args_os().skip(1)).exec();
+    ExitCode::FAILURE
 }
 
 async fn serve(socket: &Path) -> io::Result<()> {

@@ -26,23 +26,32 @@ enum Address {
     Ssh(Destination),
 }
 
-/// `agent` is a URL, the path of a socket, or a name. Of a name's addresses, the first that works is used.
+/// Connects to `agent`, which is a URL, the path of a socket, or a name. Of a name's addresses, the first that works is used.
 pub(crate) fn connect(agent: &str) -> Result<Client, CliError> {
-    let mut addresses = names::resolve(agent)?.into_iter().peekable();
-    loop {
-        let connected = match addresses.next().expect("BUG: there is at least one address") {
-            Address::Socket(path) => Ok(Client::new(path)),
-            Address::Ssh(destination) => destination.connect(),
-        };
-        if addresses.peek().is_none() || connected.as_ref().is_ok_and(answers) {
-            return connected;
+    let addresses = names::resolve(agent)?;
+    let (last, earlier) = addresses.split_last().expect("BUG: there is at least one address");
+    for address in earlier {
+        if let Ok(client) = address.connect()
+            && answers(&client)
+        {
+            return Ok(client);
+        }
+    }
+    last.connect()
+}
+
+impl Address {
+    fn connect(&self) -> Result<Client, CliError> {
+        match self {
+            Self::Socket(path) => Ok(Client::new(path)),
+            Self::Ssh(destination) => destination.connect(),
         }
     }
 }
 
-/// An agent may hang, or wait to be admitted.
+/// Returns whether the agent sends the fleet's documents in time. It may hang, or wait to be admitted.
 fn answers(client: &Client) -> bool {
-    let asked = async { tokio::time::timeout(ANSWER_TIMEOUT, client.trust()).await };
-    single_threaded("talk to the agent")
-        .is_ok_and(|runtime| matches!(runtime.block_on(asked), Ok(Ok(documents)) if !documents.is_empty()))
+    let Ok(runtime) = single_threaded("talk to the agent") else { return false };
+    let answer = runtime.block_on(async { tokio::time::timeout(ANSWER_TIMEOUT, client.trust()).await });
+    matches!(answer, Ok(Ok(documents)) if !documents.is_empty())
 }

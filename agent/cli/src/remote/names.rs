@@ -12,7 +12,7 @@ use super::Address;
 const FILE_BYTES_MAX: usize = 1 << 20;
 const EXAMPLE: &str = "write lines like: shop = \"ssh://root@web-1\"";
 
-/// Never empty.
+/// Returns the addresses that a value of `--agent` stands for. There is at least one.
 pub(super) fn resolve(agent: &str) -> Result<Vec<Address>, Problem> {
     if agent.contains('/') {
         return Ok(vec![parse(agent)?]);
@@ -40,34 +40,37 @@ fn parse(text: &str) -> Result<Address, Problem> {
     }
 }
 
+/// Looks a name up in `agents.toml`, where it has an address or a list of them.
 fn look_up(name: &str, file: &Path) -> Result<Vec<Address>, Problem> {
     let bad = |why: String| Problem::bad_input(format!("cannot use {}", file.display()), why, EXAMPLE);
     let bytes = if file.exists() { read_bounded(file, FILE_BYTES_MAX)? } else { Vec::new() };
-    let table: toml::Table = text::decode(bytes)
-        .map_err(|why| bad(why.to_string()))?
-        .parse()
-        .map_err(|why| bad(format!("{why}").trim().to_owned()))?;
-    let Some(value) = table.get(name) else {
-        let todo = nearest(name, &table.keys().map(String::as_str).collect::<Vec<_>>()).map_or_else(
-            || format!("for a host write ssh://{name}, or add the name to that file"),
-            |near| format!("did you mean {near}?"),
-        );
-        return Err(Problem::not_found(
-            format!("there is no agent named {name:?}"),
-            format!("it is not in {}", file.display()),
-            todo,
-        ));
+    let text = text::decode(bytes).map_err(|why| bad(why.to_string()))?;
+    let table = text.parse::<toml::Table>().map_err(|why| bad(why.to_string().trim().to_owned()))?;
+
+    let values = match table.get(name) {
+        Some(toml::Value::Array(list)) if !list.is_empty() => list.as_slice(),
+        Some(single) => std::slice::from_ref(single),
+        None => return Err(unknown_name(name, &table, file)),
     };
-    let values =
-        value.as_array().filter(|list| !list.is_empty()).map_or(std::slice::from_ref(value), Vec::as_slice);
-    values
-        .iter()
-        .map(|value| {
-            parse(
-                value
-                    .as_str()
-                    .ok_or_else(|| bad(format!("{name} is neither an address nor a list of them")))?,
-            )
-        })
-        .collect()
+    let mut addresses = Vec::new();
+    for value in values {
+        let Some(address) = value.as_str() else {
+            return Err(bad(format!("{name} is neither an address nor a list of them")));
+        };
+        addresses.push(parse(address)?);
+    }
+    Ok(addresses)
+}
+
+fn unknown_name(name: &str, table: &toml::Table, file: &Path) -> Problem {
+    let known: Vec<&str> = table.keys().map(String::as_str).collect();
+    let todo = match nearest(name, &known) {
+        Some(near) => format!("did you mean {near}?"),
+        None => format!("for a host write ssh://{name}, or add the name to that file"),
+    };
+    Problem::not_found(
+        format!("there is no agent named {name:?}"),
+        format!("it is not in {}", file.display()),
+        todo,
+    )
 }

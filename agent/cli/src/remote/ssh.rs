@@ -1,4 +1,4 @@
-//! The near end: starts ssh, and carries the client's connections through it.
+//! The near end of `--agent ssh://`: starts ssh, and carries the client's connections through it.
 
 use std::future::poll_fn;
 use std::io::{self, BufRead, BufReader, Read};
@@ -16,7 +16,7 @@ use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 use super::READY;
 
 const BANNER_BYTES_MAX: u64 = 1 << 20;
-/// Against what a user's configuration may say for interactive logins, and against waiting for ever.
+/// These override what a user's configuration may say for interactive logins, and keep ssh from waiting for ever.
 const OPTIONS: [&str; 5] = [
     "-T",
     "-oRemoteCommand=none",
@@ -25,6 +25,7 @@ const OPTIONS: [&str; 5] = [
     "-oServerAliveInterval=15",
 ];
 
+/// The parts of `ssh://[USER@]HOST[:PORT][/SOCKET]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Destination {
     user: Option<String>,
@@ -38,23 +39,14 @@ impl FromStr for Destination {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (authority, socket) = text.split_at(text.find('/').unwrap_or(text.len()));
-        let (user, rest) =
-            authority.rsplit_once('@').map_or((None, authority), |(user, rest)| (Some(user), rest));
-        let (host, port) =
-            match rest.rsplit_once(':').filter(|(host, _)| host.ends_with(']') || !host.contains(':')) {
-                Some((host, "")) => (host, None),
-                Some((host, port)) => {
-                    (host, Some(port.parse().map_err(|_| "its port is not a number up to 65535")?))
-                }
-                None => (rest, None),
-            };
-        let host = host.trim_matches(['[', ']']);
-        // ssh may hand both to a shell, in a ProxyCommand.
-        let is_plain = |word: &str, more: &str| {
-            !word.is_empty()
-                && !word.starts_with('-')
-                && word.chars().all(|letter| letter.is_alphanumeric() || more.contains(letter))
+        let (user, rest) = match authority.rsplit_once('@') {
+            Some((user, rest)) => (Some(user), rest),
+            None => (None, authority),
         };
+        let (host, port) = split_port(rest)?;
+        let host = host.trim_matches(['[', ']']);
+
+        // ssh may hand both to a shell, in a ProxyCommand.
         if !is_plain(host, ".-_:%+") || user.is_some_and(|user| !is_plain(user, ".-_@+\\")) {
             return Err("its user or host is not a plain name");
         }
@@ -67,21 +59,44 @@ impl FromStr for Destination {
     }
 }
 
+fn split_port(text: &str) -> Result<(&str, Option<u16>), &'static str> {
+    let Some((host, port)) = text.rsplit_once(':') else { return Ok((text, None)) };
+    let is_within_ipv6_address = host.contains(':') && !host.ends_with(']');
+    if is_within_ipv6_address {
+        return Ok((text, None));
+    }
+    if port.is_empty() {
+        return Ok((host, None));
+    }
+    let port = port.parse().map_err(|_| "its port is not a number up to 65535")?;
+    Ok((host, Some(port)))
+}
+
+/// Returns whether `word` has only letters, digits and `punctuation`, and cannot be taken for an option.
+fn is_plain(word: &str, punctuation: &str) -> bool {
+    !word.is_empty()
+        && !word.starts_with('-')
+        && word.chars().all(|letter| letter.is_alphanumeric() || punctuation.contains(letter))
+}
+
 impl Destination {
     fn arguments(&self) -> Vec<String> {
-        let options =
-            self.user.iter().map(|user| format!("-l{user}")).chain(self.port.map(|port| format!("-p{port}")));
-        let socket = self.socket.as_ref().map(|path| format!(" --socket '{}'", path.replace('\'', r"'\''")));
-        options
-            .chain([
-                "--".to_owned(),
-                self.host.clone(),
-                format!("swell control-bridge{}", socket.unwrap_or_default()),
-            ])
-            .collect()
+        let mut arguments = Vec::new();
+        if let Some(user) = &self.user {
+            arguments.push(format!("-l{user}"));
+        }
+        if let Some(port) = self.port {
+            arguments.push(format!("-p{port}"));
+        }
+        let mut command = "swell control-bridge".to_owned();
+        if let Some(path) = &self.socket {
+            command += &format!(" --socket '{}'", path.replace('\'', r"'\''"));
+        }
+        arguments.extend(["--".to_owned(), self.host.clone(), command]);
+        arguments
     }
 
-    /// ssh ends when this process does, which closes its input.
+    /// Logs in, and returns a client that talks through the session. ssh ends when this process does, which closes its input.
     pub(super) fn connect(&self) -> Result<Client, CliError> {
         let started = Command::new("ssh")
             .args(OPTIONS)
@@ -92,16 +107,11 @@ impl Destination {
         let mut ssh = started.map_err(|error| {
             CliError::new(Code::Local, "cannot run ssh", error.to_string(), "install the OpenSSH client")
         })?;
-        // Byte by byte, since what follows belongs to the connections.
-        let mut lines = ssh
-            .stdout
-            .iter_mut()
-            .flat_map(|output| BufReader::with_capacity(1, output.take(BANNER_BYTES_MAX)).split(b'\n'))
-            .map_while(Result::ok);
-        if !lines.any(|line| line.ends_with(READY.as_bytes())) {
+        if !wait_for_bridge(&mut ssh) {
             ssh.stdout = None;
             return Err(self.failure(ssh.wait().ok().and_then(|status| status.code())));
         }
+
         let (tunnel, connections) = mpsc::channel(1);
         let runtime = single_threaded("talk to the agent")?;
         // The client reports the end of the tunnel.
@@ -112,16 +122,24 @@ impl Destination {
         Ok(Client::through(tunnel))
     }
 
-    /// sudo compares the arguments too. A wildcard would open every socket of the machine.
+    /// Returns the line that lets this user run the bridge. sudo compares the arguments too, and a wildcard would open every
+    /// socket of the machine.
     fn sudoers_line(&self) -> String {
-        let escaped =
-            |letter: char| ["\\".repeat(" ,:=\\#*?[]!".contains(letter).into()), letter.to_string()];
-        let socket = self.socket.as_ref().map(|path| path.chars().flat_map(escaped).collect::<String>());
-        let socket = socket.map(|path| format!(" --socket {path}")).unwrap_or_default();
         let user = self.user.as_deref().unwrap_or("USER");
-        format!("{user} ALL=(root) NOPASSWD: /usr/bin/swell control-bridge{socket}")
+        let mut line = format!("{user} ALL=(root) NOPASSWD: /usr/bin/swell control-bridge");
+        if let Some(path) = &self.socket {
+            line += " --socket ";
+            for letter in path.chars() {
+                if " ,:=\\#*?[]!".contains(letter) {
+                    line.push('\\');
+                }
+                line.push(letter);
+            }
+        }
+        line
     }
 
+    /// Explains the exit code of an ssh whose bridge never began.
     fn failure(&self, code: Option<i32>) -> CliError {
         let allow = format!("log in as root, or add to sudoers there: {}", self.sudoers_line());
         let (why, todo) = match code {
@@ -138,6 +156,15 @@ impl Destination {
     }
 }
 
+/// Reads ssh's output up to the bridge's greeting. Returns false if that does not come.
+fn wait_for_bridge(ssh: &mut Child) -> bool {
+    let Some(output) = &mut ssh.stdout else { return false };
+    // It is read byte by byte, since what follows belongs to the connections.
+    let reader = BufReader::with_capacity(1, output.take(BANNER_BYTES_MAX));
+    reader.split(b'\n').map_while(Result::ok).any(|line| line.ends_with(READY.as_bytes()))
+}
+
+/// Carries each of the client's connections as a stream through ssh, until the session ends.
 async fn carry(ssh: &mut Child, mut connections: mpsc::Receiver<DuplexStream>) -> io::Result<()> {
     let (output, input) = ssh.stdout.take().zip(ssh.stdin.take()).expect("BUG: both are pipes");
     let pipes = tokio::io::join(ChildStdout::from_std(output)?, ChildStdin::from_std(input)?);
