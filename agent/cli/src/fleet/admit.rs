@@ -1,10 +1,10 @@
 //! `swell fleet admit`: lists the machines that wait, and signs them into the census.
 
-use super::agent;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use clap::Args;
+use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::joining::Machine;
 use groundswell_terminal::failure::CliError;
@@ -16,6 +16,7 @@ use groundswell_units::formatting::count;
 use serde::Serialize;
 use serde_json::json;
 
+use super::agent;
 use super::editor::{Applicant, Editor};
 use super::enrol::describe_own_labels;
 use crate::context::Context;
@@ -54,7 +55,7 @@ pub struct AdmitArgs {
 }
 
 #[derive(Serialize)]
-struct Listed<'a> {
+struct ApplicantReport<'a> {
     #[serde(flatten)]
     machine: &'a Machine,
     fingerprint: String,
@@ -64,32 +65,34 @@ struct Listed<'a> {
 
 pub(super) fn run(args: &AdmitArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let screen = context.screen;
-    let mut editor = Editor::of(context)?;
+    let mut editor = Editor::connect(context)?;
     let waiting = {
         let _spinner = spinner("asking who waits", screen);
         editor.applicants()?
     };
     let (mut chosen, left) = args.choose(waiting, screen)?;
+
+    let mut coming = Vec::new();
     for applicant in &mut chosen {
         editor.use_token(applicant)?;
-        args.labels.iter().for_each(|changes| changes.apply(&mut applicant.request.machine.labels));
-        applicant.request.machine.elector &= !args.no_elector && !args.device;
-        applicant.request.machine.device |= args.device;
-    }
-    let mut coming: Vec<_> = chosen.iter().map(|one| one.request.machine.enrolment()).collect();
-    for changes in &args.labels {
-        coming.iter_mut().for_each(|one| changes.apply_to_member(one));
+        coming.push(args.apply_to(&mut applicant.request.machine));
     }
     if !chosen.is_empty() {
         editor.change(&coming, &BTreeSet::new(), &context.keys(RoleName::Enrol)?)?;
-    } else if (args.all || !args.machines.is_empty()) && editor.is_member(&editor.status.node.node) {
+    } else if (args.all || !args.machines.is_empty()) && editor.is_agent_a_member() {
         // An earlier run may have been cut off after it had signed.
         editor.hand_over()?;
     }
+
     let census = editor.bundle.census().map(|census| census.version);
-    let report = json!({ "admitted": listed(&chosen), "waiting": listed(&left), "census": census, "nodes": editor.members().len() });
+    let report = json!({
+        "admitted": reports(&chosen),
+        "waiting": reports(&left),
+        "census": census,
+        "nodes": editor.members().len(),
+    });
     let mut text = render(&chosen, &left, &editor, screen) + &describe_own_labels(&coming, &editor.admitted);
-    if editor.is_member(&editor.status.node.node) {
+    if editor.is_agent_a_member() {
         text += &agent::remember_first(context);
     }
     let has_left_out = args.asks_for_all() && !left.is_empty();
@@ -98,33 +101,59 @@ pub(super) fn run(args: &AdmitArgs, context: &Context) -> Result<CommandOutput, 
 
 impl AdmitArgs {
     fn asks_for_all(&self) -> bool {
-        self.all || self.yes && self.machines.is_empty()
+        self.all || (self.yes && self.machines.is_empty())
     }
 
-    /// Returns those to admit, and the others.
+    /// Changes what a machine has asked for as the options say, and returns its entry for the census.
+    fn apply_to(&self, machine: &mut Machine) -> Enrolment {
+        for changes in &self.labels {
+            changes.apply(&mut machine.labels);
+        }
+        if self.no_elector || self.device {
+            machine.elector = false;
+        }
+        if self.device {
+            machine.device = true;
+        }
+
+        // Only the entry has a place for own labels.
+        let mut enrolment = machine.enrolment();
+        for changes in &self.labels {
+            changes.apply_to_member(&mut enrolment);
+        }
+        enrolment
+    }
+
+    /// Returns the machines to admit, and the others. If the options name none, the user is asked.
     fn choose(
         &self,
         waiting: Vec<Applicant>,
         screen: Screen,
     ) -> Result<(Vec<Applicant>, Vec<Applicant>), CliError> {
-        let named = self
-            .machines
-            .iter()
-            .map(|text| find(text, waiting.iter().map(Applicant::named), "waiting machine"));
-        let named = named.collect::<Result<Vec<_>, _>>()?;
-        let mut all = self.asks_for_all();
-        let good = waiting.iter().filter(|one| one.problem.is_none()).count();
-        if !all && named.is_empty() && good > 0 && !screen.json && prompt::is_interactive() {
-            prompt::print_note(&rows(&[], &waiting, screen));
-            all = prompt::confirm(&format!("Admit {}?", count(good as u64, "machine")), "").is_ok();
+        let mut named = Vec::new();
+        for text in &self.machines {
+            named.push(find(text, waiting.iter().map(Applicant::named), "waiting machine")?);
         }
-        Ok(waiting.into_iter().partition(|one| all && one.problem.is_none() || named.contains(&one.named())))
+
+        let mut admits_all = self.asks_for_all();
+        let good = waiting.iter().filter(|applicant| applicant.problem.is_none()).count();
+        let can_ask = !screen.json && prompt::is_interactive();
+        if can_ask && !admits_all && named.is_empty() && good > 0 {
+            prompt::print_note(&render_table(&[], &waiting, screen));
+            admits_all = prompt::confirm(&format!("Admit {}?", count(good as u64, "machine")), "").is_ok();
+        }
+
+        let is_chosen = |applicant: &Applicant| {
+            (admits_all && applicant.problem.is_none()) || named.contains(&applicant.named())
+        };
+        Ok(waiting.into_iter().partition(is_chosen))
     }
 }
 
-fn listed(all: &[Applicant]) -> Vec<Listed<'_>> {
-    all.iter()
-        .map(|Applicant { request, from, problem }| Listed {
+fn reports(applicants: &[Applicant]) -> Vec<ApplicantReport<'_>> {
+    applicants
+        .iter()
+        .map(|Applicant { request, from, problem }| ApplicantReport {
             machine: &request.machine,
             fingerprint: fingerprint(&request.machine.node),
             from: *from,
@@ -133,50 +162,44 @@ fn listed(all: &[Applicant]) -> Vec<Listed<'_>> {
         .collect()
 }
 
-fn rows(chosen: &[Applicant], left: &[Applicant], screen: Screen) -> String {
-    let row = |Listed { machine, fingerprint, from, problem }: Listed<'_>, state: &str| {
-        let Machine { name, labels, elector, device, .. } = machine.clone();
-        let from = from.map_or("-".to_owned(), |ip| ip.to_string());
-        [
-            name,
-            fingerprint,
-            from,
-            labels.zone,
-            labels.ring,
-            labels.class,
-            if device {
-                "no: a device"
-            } else if elector {
-                "yes"
-            } else {
-                "no"
-            }
-            .to_owned(),
-            problem.unwrap_or(state.to_owned()),
-        ]
-    };
-    let rows: Vec<_> = [(chosen, "admitted"), (left, "waits")]
-        .into_iter()
-        .flat_map(|(all, state)| listed(all).into_iter().map(move |one| row(one, state)))
-        .collect();
+fn render_table(chosen: &[Applicant], left: &[Applicant], screen: Screen) -> String {
+    let mut rows = Vec::new();
+    rows.extend(chosen.iter().map(|applicant| row(applicant, "admitted")));
+    rows.extend(left.iter().map(|applicant| row(applicant, "waits")));
     table(screen, ["NAME", "FINGERPRINT", "FROM", "ZONE", "RING", "CLASS", "ELECTOR", "STATE"], &rows)
+}
+
+fn row(applicant: &Applicant, state: &str) -> [String; 8] {
+    let Machine { node, name, labels, elector, device, .. } = applicant.request.machine.clone();
+    let from = applicant.from.map_or("-".to_owned(), |ip| ip.to_string());
+    let elector = if device {
+        "no: a device"
+    } else if elector {
+        "yes"
+    } else {
+        "no"
+    };
+    let state = applicant.problem.map_or(state.to_owned(), |why| why.to_string());
+    [name, fingerprint(&node), from, labels.zone, labels.ring, labels.class, elector.to_owned(), state]
 }
 
 fn render(chosen: &[Applicant], left: &[Applicant], editor: &Editor, screen: Screen) -> String {
     if chosen.is_empty() && left.is_empty() {
         return "nobody waits; `swell status` on a machine shows whom it has asked\n".to_owned();
     }
-    let mut text = rows(chosen, left, screen);
-    if let Some(census) = editor.bundle.census().filter(|_| !chosen.is_empty()) {
+    let mut text = render_table(chosen, left, screen);
+    if !chosen.is_empty()
+        && let Some(census) = editor.bundle.census()
+    {
         text += &format!("census {} has {}\n", census.version, count(census.members.len() as u64, "node"));
-        if editor.status.node.policy == 0 && census.members.len() > chosen.len() {
+        if !editor.agent_has_documents() && census.members.len() > chosen.len() {
             text += "note: this agent has not reached the other members; run `swell fleet sync` with one of them\n";
         }
     }
-    if left.iter().any(|one| one.problem.is_none()) {
+    if left.iter().any(|applicant| applicant.problem.is_none()) {
         text += &screen.faint("admit them by name or fingerprint, or with --all\n");
     }
-    if left.iter().any(|one| one.problem.is_some()) {
+    if left.iter().any(|applicant| applicant.problem.is_some()) {
         text += &screen
             .faint("a machine whose token is not good must join again with a new one: swell fleet token\n");
     }

@@ -27,6 +27,7 @@ pub struct AgentArgs {
 }
 
 pub(super) fn run(args: &AgentArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    // This fails if there is no fleet directory.
     context.directory.read_bundle()?;
     if args.forget {
         context.forget_agent()?;
@@ -38,7 +39,7 @@ pub(super) fn run(args: &AgentArgs, context: &Context) -> Result<CommandOutput, 
     Ok(CommandOutput::new(format!("{text}\n"), &json!({ "agent": agent })))
 }
 
-/// Like [`remember`], unless one is remembered already.
+/// Calls [`remember`], unless an agent is remembered already.
 pub(super) fn remember_first(context: &Context) -> String {
     if context.remembered_agent() == Ok(None) { remember(context) } else { String::new() }
 }
@@ -46,9 +47,10 @@ pub(super) fn remember_first(context: &Context) -> String {
 /// Remembers the agent of `--agent` or `--socket`, which has proved to be a member's. Returns a line that says so, or
 /// nothing: the command has done its work also where the directory cannot be written.
 pub(super) fn remember(context: &Context) -> String {
-    let agent = context.agent_of_options().filter(|agent| context.remember_agent(agent).is_ok());
+    let Some(agent) = context.agent_of_options() else { return String::new() };
+    if context.remember_agent(&agent).is_err() {
+        return String::new();
+    }
     let directory = context.directory.path().display();
-    agent
-        .map(|agent| format!("{directory} remembers the agent {agent}: see `swell fleet agent --help`\n"))
-        .unwrap_or_default()
+    format!("{directory} remembers the agent {agent}: see `swell fleet agent --help`\n")
 }

@@ -5,11 +5,12 @@ use groundswell_release::nearest::nearest;
 use groundswell_release::roles::KeyRole;
 
 pub(super) fn parse_role(text: &str) -> Result<KeyRole, String> {
+    if let Some(role) = KeyRole::all().find(|role| role.as_str().eq_ignore_ascii_case(text)) {
+        return Ok(role);
+    }
     let names: Vec<&str> = KeyRole::all().map(KeyRole::as_str).collect();
-    KeyRole::all().find(|role| role.as_str().eq_ignore_ascii_case(text)).ok_or_else(|| {
-        let hint = nearest(text, &names).map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
-        format!("the roles are {}{hint}", names.join(", "))
-    })
+    let hint = nearest(text, &names).map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
+    Err(format!("the roles are {}{hint}", names.join(", ")))
 }
 
 fn split(text: &str) -> Result<(KeyRole, &str), String> {
@@ -17,7 +18,7 @@ fn split(text: &str) -> Result<(KeyRole, &str), String> {
     Ok((parse_role(role)?, rest))
 }
 
-/// `ROLE=N`.
+/// Parses `ROLE=N`.
 pub(super) fn parse_role_number(text: &str) -> Result<(KeyRole, u8), String> {
     let (role, number) = split(text)?;
     match number.parse() {
@@ -26,7 +27,7 @@ pub(super) fn parse_role_number(text: &str) -> Result<(KeyRole, u8), String> {
     }
 }
 
-/// `ROLE=KEY`.
+/// Parses `ROLE=KEY`.
 pub(super) fn parse_role_key(text: &str) -> Result<(KeyRole, PublicKey), String> {
     let (role, key) = split(text)?;
     Ok((role, key.parse().map_err(|_| "a public key is 64 hexadecimal digits".to_owned())?))

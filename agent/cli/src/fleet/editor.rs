@@ -1,4 +1,4 @@
-//! What `admit`, `replace` and `restore` share: a locked fleet directory, an agent, and the machines that wait there.
+//! Edits the census for `admit`, `replace` and `restore`: lists the machines that wait at an agent, and signs changes.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -24,16 +24,18 @@ use crate::context::{Context, other_fleet};
 use crate::daemon::Daemon;
 use crate::members::Named;
 
+/// A locked fleet directory with its newest documents, and the agent that gets each change.
 pub(super) struct Editor {
     pub(super) daemon: Daemon,
-    /// As it was at the start.
+    /// The agent's status as it was at the start.
     pub(super) status: AgentStatus,
     pub(super) bundle: FleetBundle,
+    /// The directory's record of machines' names, and of the tokens that they have used.
     pub(super) admitted: Admitted,
-    /// Lost machines may know later censuses and releases.
+    /// Whether lost machines may know later censuses and releases.
     pub(super) may_be_behind: bool,
     directory: FleetDirectory,
-    /// Only a change needs it.
+    /// The directory's lock. Only a change fails if that could not be had.
     lock: Result<FleetLock, Problem>,
 }
 
@@ -42,6 +44,7 @@ pub(super) struct Editor {
 pub(super) struct Applicant {
     pub(super) request: Request,
     pub(super) from: Option<IpAddr>,
+    /// Why its token does not admit it.
     pub(super) problem: Option<BadToken>,
 }
 
@@ -52,7 +55,7 @@ impl Applicant {
 }
 
 impl Editor {
-    pub(super) fn of(context: &Context) -> Result<Self, CliError> {
+    pub(super) fn connect(context: &Context) -> Result<Self, CliError> {
         Self::open(context.directory.clone(), context.daemon()?)
     }
 
@@ -60,20 +63,18 @@ impl Editor {
         let lock = directory.lock();
         let mut bundle = directory.read_bundle()?;
         let status = daemon.status()?;
-        let refuse = |why, todo| Err(CliError::new(Code::Refused, "cannot use this agent", why, todo));
         if status.node.fleet != bundle.fleet() {
             return Err(other_fleet());
         }
-        if status
-            .membership
-            .join
-            .as_ref()
-            .is_some_and(|join| join.guest || join.heard_by_member || join.refused.is_some())
+        if let Some(join) = &status.membership.join
+            && (join.guest || join.heard_by_member || join.refused.is_some())
         {
-            return refuse(
+            return Err(CliError::new(
+                Code::Refused,
+                "cannot use this agent",
                 "it is not a member, so the members would not listen to it",
                 "name a member with --agent",
-            );
+            ));
         }
         if status.node.policy > 0 {
             bundle = handover::newest(&daemon, bundle)?;
@@ -97,30 +98,51 @@ impl Editor {
         self.bundle.census().is_some_and(|census| census.member(node).is_some())
     }
 
+    /// Returns the id of the agent that this command talks to.
+    pub(super) fn agent(&self) -> NodeId {
+        self.status.node.node
+    }
+
+    pub(super) fn is_agent_a_member(&self) -> bool {
+        self.is_member(&self.agent())
+    }
+
+    /// Returns whether the agent had a policy at the start. One that waits to be admitted has none.
+    pub(super) fn agent_has_documents(&self) -> bool {
+        self.status.node.policy > 0
+    }
+
     pub(super) fn named(&self, node: NodeId) -> Named {
         Named::of(node, &self.admitted)
     }
 
-    /// By name. The agent is not trusted: every request is verified here.
+    /// Returns the machines that wait, sorted by name.
     pub(super) fn applicants(&self) -> Result<Vec<Applicant>, CliError> {
         let waiting: Vec<Waiting> = self
             .daemon
-            .call(self.status.node.node, Call::Waiting)
+            .call(self.agent(), Call::Waiting)
             .map_err(|error| CliError::of_call("cannot ask who waits", &error))?;
-        let check = |Waiting { request, from }| {
-            let request = Request::open(&request)
-                .filter(|request| !request.invitation.guest && !self.is_member(&request.machine.node))?;
-            let checked = request
-                .check(self.bundle.fleet(), self.bundle.newest_policy(), unix_seconds())
-                .and_then(|()| self.admitted.check(&request));
-            Some(Applicant { request, from, problem: checked.err() })
-        };
-        let mut all: Vec<Applicant> = waiting.into_iter().filter_map(check).collect();
+        let mut applicants: Vec<Applicant> =
+            waiting.iter().filter_map(|waiting| self.verify(waiting)).collect();
+
         // Some member may still list a machine with the token that it had before.
-        all.sort_by_key(|one| (one.request.machine.node, one.problem.is_some()));
-        all.dedup_by_key(|one| one.request.machine.node);
-        all.sort_by(|one, other| one.request.machine.name.cmp(&other.request.machine.name));
-        Ok(all)
+        applicants.sort_by_key(|applicant| (applicant.request.machine.node, applicant.problem.is_some()));
+        applicants.dedup_by_key(|applicant| applicant.request.machine.node);
+        applicants
+            .sort_by(|applicant, other| applicant.request.machine.name.cmp(&other.request.machine.name));
+        Ok(applicants)
+    }
+
+    /// Verifies a request, since the agent is not trusted. Returns `None` if it is invalid, a guest's or a member's.
+    fn verify(&self, waiting: &Waiting) -> Option<Applicant> {
+        let request = Request::open(&waiting.request)?;
+        if request.invitation.guest || self.is_member(&request.machine.node) {
+            return None;
+        }
+        let checked = request
+            .check(self.bundle.fleet(), self.bundle.newest_policy(), unix_seconds())
+            .and_then(|()| self.admitted.check(&request));
+        Some(Applicant { request, from: waiting.from, problem: checked.err() })
     }
 
     /// Counts the machine against its token. Nothing is written before [`Self::change`].
@@ -143,19 +165,26 @@ impl Editor {
         Ok(())
     }
 
-    /// Signs the next census, writes it and hands it over.
+    /// Signs the next census, writes it and hands it over. `coming` has the entries that are new or changed.
     pub(super) fn change(
         &mut self,
         coming: &[Enrolment],
         leaving: &BTreeSet<NodeId>,
         keys: &[AnySigner],
     ) -> Result<(), CliError> {
-        self.lock.as_ref().map_err(Problem::clone)?;
-        let mut all = self.members();
-        all.retain(|member| !leaving.contains(&member.node));
-        all.extend_from_slice(coming);
-        all.iter_mut().for_each(|one| self.admitted.fill_in_name(one));
-        exchange(&mut self.bundle, &all, leaving, std::mem::take(&mut self.may_be_behind), keys)?;
+        if let Err(problem) = &self.lock {
+            return Err(problem.clone().into());
+        }
+
+        let mut members = self.members();
+        members.retain(|member| !leaving.contains(&member.node));
+        members.extend_from_slice(coming);
+        for member in &mut members {
+            self.admitted.fill_in_name(member);
+        }
+
+        let may_be_behind = std::mem::take(&mut self.may_be_behind);
+        exchange(&mut self.bundle, &members, leaving, may_be_behind, keys)?;
         self.bundle.write(&self.directory.bundle_path())?;
         self.admitted.write(&self.directory)?;
         self.hand_over()

@@ -15,17 +15,29 @@ use crate::agents::{OutdatedAgents, describe_members};
 
 /// Roles that can start or stop a rollout.
 const ROLLOUT_ROLES: [RoleName; 2] = [RoleName::Release, RoleName::Operator];
+const WITHOUT_AGENT: &str = "removed keys can still stop what runs: run `swell fleet rotate --agent AGENT`, \
+                             so that the policy can say what had ended";
 
 /// Whether an earlier rotation removed such a key. If it ran without an agent, the list can be added now.
 fn has_removed_key(bundle: &FleetBundle) -> bool {
     let newest = bundle.newest_policy();
-    let mut earlier = (1..newest.version).filter_map(|version| bundle.policy(version));
-    earlier.any(|policy| {
-        let is_gone = |role: &RoleName| {
-            policy.role(*role).keys.iter().any(|key| !newest.role(*role).keys.contains(key))
-        };
-        ROLLOUT_ROLES.iter().any(is_gone)
-    })
+    for earlier in (1..newest.version).filter_map(|version| bundle.policy(version)) {
+        for role in ROLLOUT_ROLES {
+            if earlier.role(role).keys.iter().any(|key| !newest.role(role).keys.contains(key)) {
+                return true;
+            }
+        }
+    }
+    false
+}
+
+/// What to do about agents before 0.2.0, which cannot read a policy that has the list.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OldAgents {
+    /// The list is not added while any may remain.
+    Support,
+    /// The list is added, and they wait until they are updated.
+    Exclude,
 }
 
 /// The list for the new policy, and warnings for the operator.
@@ -35,45 +47,58 @@ pub(super) struct PolicyEndings {
 }
 
 impl PolicyEndings {
-    /// Once a policy has the list, every later one keeps it, or removed keys would count again. Agents before 0.2.0
-    /// cannot read it, so it is not added while any may remain, unless `without_old_agents` is set.
+    /// Decides on the list for a policy that removes the keys `remove`. The first removal begins the list, and every later
+    /// policy keeps it, or removed keys would count again.
     pub(super) fn for_rotation(
         remove: &[(KeyRole, PublicKey)],
         bundle: &FleetBundle,
         status: Option<&Status>,
-        without_old_agents: bool,
+        old_agents: OldAgents,
         names: &Admitted,
     ) -> Self {
         let before = bundle.newest_policy().ended.clone();
-        let removes = remove.iter().any(|(role, _)| ROLLOUT_ROLES.iter().any(|one| role == one))
-            || before.is_none() && has_removed_key(bundle);
-        let unchanged = |advice: &str| Self {
-            ended: before.clone(),
-            advice: removes.then(|| advice.to_owned()).into_iter().collect(),
-        };
+        let removes_key = remove.iter().any(|(role, _)| ROLLOUT_ROLES.iter().any(|name| role == name));
+        let must_revoke = removes_key || (before.is_none() && has_removed_key(bundle));
+
         let Some(status) = status else {
-            return unchanged(
-                "removed keys can still stop what runs: run `swell fleet rotate --agent AGENT`, so that the policy can \
-                 say what had ended",
-            );
+            let mut advice = Vec::new();
+            if must_revoke {
+                advice.push(WITHOUT_AGENT.to_owned());
+            }
+            return Self { ended: before, advice };
         };
-        let agents = OutdatedAgents::of(status, AgentVersion::EXTENSIBLE);
-        let are_all_known_and_new = agents.older.is_empty() && agents.unknown.is_empty();
-        if before.is_none() && !(removes && (without_old_agents || are_all_known_and_new)) {
-            let why = match agents.older.is_empty() {
-                true => format!("the agent has not met {}", describe_members(&agents.unknown, names)),
-                false => format!(
-                    "agents before 0.2.0 run on {}, and would wait until they are updated",
-                    describe_members(&agents.older, names)
-                ),
-            };
-            return unchanged(&format!(
-                "removed keys can still stop what runs, because {why}. End that now with `swell fleet rotate --force`"
-            ));
+        if before.is_none() {
+            if !must_revoke {
+                return Self { ended: None, advice: Vec::new() };
+            }
+            if old_agents == OldAgents::Support
+                && let Some(advice) = advice_on_old_agents(status, names)
+            {
+                return Self { ended: None, advice: vec![advice] };
+            }
         }
+
         let ended = ended(status, before.unwrap_or_default());
         Self { advice: advice_on_omitted(status, &ended).into_iter().collect(), ended: Some(ended) }
     }
+}
+
+/// Says why the list cannot be added, if some member's agent may be too old for it.
+fn advice_on_old_agents(status: &Status, names: &Admitted) -> Option<String> {
+    let agents = OutdatedAgents::of(status, AgentVersion::EXTENSIBLE);
+    let why = if !agents.older.is_empty() {
+        format!(
+            "agents before 0.2.0 run on {}, and would wait until they are updated",
+            describe_members(&agents.older, names)
+        )
+    } else if !agents.unknown.is_empty() {
+        format!("the agent has not met {}", describe_members(&agents.unknown, names))
+    } else {
+        return None;
+    };
+    Some(format!(
+        "removed keys can still stop what runs, because {why}. End that now with `swell fleet rotate --force`"
+    ))
 }
 
 /// Names the components whose completed release did not fit in the policy.
@@ -81,31 +106,33 @@ fn advice_on_omitted(status: &Status, ended: &[EndedRollout]) -> Option<String> 
     let done = status.rollouts.iter().filter(|rollout| rollout.ending == Some(Ending::Done));
     let omitted = done.filter(|rollout| ended.iter().all(|named| named.rollout != rollout.rollout.0));
     let names: Vec<&str> = omitted.map(|rollout| rollout.component.as_str()).collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "a policy names at most {ENDED_MAX} rollouts. Release these again if a removed key signed them: {}",
-            names.join(", ")
-        )
-    })
+    if names.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "a policy names at most {ENDED_MAX} rollouts. Release these again if a removed key signed them: {}",
+        names.join(", ")
+    ))
 }
 
 /// Collects up to `ENDED_MAX` endings, preferring recent ones.
 fn ended(status: &Status, before: Vec<EndedRollout>) -> Vec<EndedRollout> {
-    let mut here: Vec<_> =
+    let mut current: Vec<_> =
         status.rollouts.iter().filter_map(|rollout| Some((rollout.rollout, rollout.ending?))).collect();
     // New machines need those that are done; a stopped one that is left out stays stopped.
-    here.sort_by_key(|(_, ending)| *ending != Ending::Done);
+    current.sort_by_key(|(_, ending)| *ending != Ending::Done);
     let retired = status.ended.iter().rev().map(|ended| (ended.rollout, ended.ending));
-    let known = here.into_iter().chain(retired).filter(|(_, ending)| *ending != Ending::Superseded);
+    let known = current.into_iter().chain(retired).filter(|(_, ending)| *ending != Ending::Superseded);
     let known = known.map(|(id, ending)| EndedRollout { rollout: id.0, done: ending == Ending::Done });
-    let mut all: Vec<EndedRollout> = Vec::new();
+
+    let mut list: Vec<EndedRollout> = Vec::new();
     for ended in known.chain(before) {
-        if all.len() < ENDED_MAX && all.iter().all(|other| other.rollout != ended.rollout) {
-            all.push(ended);
+        if list.len() < ENDED_MAX && list.iter().all(|other| other.rollout != ended.rollout) {
+            list.push(ended);
         }
     }
-    all.sort_unstable();
-    all
+    list.sort_unstable();
+    list
 }
 
 #[cfg(test)]
@@ -134,13 +161,24 @@ mod tests {
         let mut status = sample::status(Vec::new());
         status.members[2].agent = None;
         let remove = [(RoleName::Release.into(), sample::node(9))];
-        let careful =
-            PolicyEndings::for_rotation(&remove, &bundle, Some(&status), false, &Admitted::default());
+        let careful = PolicyEndings::for_rotation(
+            &remove,
+            &bundle,
+            Some(&status),
+            OldAgents::Support,
+            &Admitted::default(),
+        );
         assert!(careful.ended.is_none() && careful.advice[0].contains("--force"), "{:?}", careful.advice);
         assert!(
-            PolicyEndings::for_rotation(&remove, &bundle, Some(&status), true, &Admitted::default())
-                .ended
-                .is_some()
+            PolicyEndings::for_rotation(
+                &remove,
+                &bundle,
+                Some(&status),
+                OldAgents::Exclude,
+                &Admitted::default()
+            )
+            .ended
+            .is_some()
         );
     }
 }

@@ -1,21 +1,18 @@
 //! `swell fleet enrol`: adds nodes to the census or changes their labels.
 
-use std::path::PathBuf;
-
 use clap::Args;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::census::{CensusChange, enrol};
+use groundswell_release::census::enrol;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::labels::{LabelChanges, own_labels, parse_label};
 use groundswell_terminal::screen::CommandOutput;
-use groundswell_units::formatting::count;
-use serde::Serialize;
 
-use super::handover::{self, Handover};
+use super::census_change;
+use super::handover::Handover;
 use super::min_agent::MinAgentArgs;
 use crate::context::Context;
 use crate::members::find_nodes;
@@ -63,49 +60,33 @@ pub struct EnrolArgs {
     least_agent: MinAgentArgs,
 }
 
-#[derive(Serialize)]
-pub(super) struct CensusReport {
-    census: u32,
-    nodes: usize,
-    added: usize,
-    changed: usize,
-    removed: usize,
-    bundle: PathBuf,
-    handed_over: bool,
-}
-
 pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let directory = &context.directory;
-    let handover = Handover::to(context)?;
+    let handover = Handover::connect(context)?;
     let _lock = directory.lock()?;
     let mut bundle = handover.newest(directory.read_bundle()?)?;
     let keys = context.keys(RoleName::Enrol)?;
     let before = bundle.census().map(|census| census.needs_agent).unwrap_or_default();
     let needs = args.least_agent.resolve(before, &handover, &[], &context.names())?;
+
     let named: Vec<Enrolment> = find_nodes(&args.nodes, &bundle, directory)?
         .iter()
         .map(|node| args.enrolment(*node, &bundle))
         .collect();
-    let mut nodes = bundle.census().map(|census| census.enrolments()).unwrap_or_default();
-    let names = context.names().with_names_of(&nodes);
+    let mut members = bundle.census().map(|census| census.enrolments()).unwrap_or_default();
+    let names = context.names().with_names_of(&members);
     let mut details = String::new();
     if let Some(name) = &args.name {
-        let has_it =
-            |one: &&Enrolment| names.name(&one.node).is_some_and(|other| other.eq_ignore_ascii_case(name));
-        if named.len() > 1 || nodes.iter().filter(has_it).any(|one| one.node != named[0].node) {
-            let what = format!("cannot use the name {name}");
-            let todo = "give each machine a name of its own";
-            return Err(CliError::new(Code::Usage, what, "several machines would have it", todo));
-        }
+        check_name_is_free(name, &named, &members, &names)?;
         details = format!("{} is now called {name}\n", names.describe(&named[0].node));
     }
-    nodes.extend_from_slice(&named);
-    nodes.iter_mut().for_each(|one| names.fill_in_name(one));
-    let has_elector = |bundle: &FleetBundle| {
-        bundle.census().is_some_and(|census| census.members.iter().any(|one| one.elector))
-    };
+
+    members.extend_from_slice(&named);
+    for member in &mut members {
+        names.fill_in_name(member);
+    }
     let had_elector = has_elector(&bundle);
-    let change = enrol(&mut bundle, &nodes, needs, &keys)?;
+    let change = enrol(&mut bundle, &members, needs, &keys)?;
     if args.device && had_elector && !has_elector(&bundle) {
         return Err(CliError::new(
             Code::Refused,
@@ -114,66 +95,46 @@ pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, 
             "first make another one always-on: `swell fleet enrol MACHINE --elector`",
         ));
     }
+
     details += &describe_own_labels(&named, &names.with_names_of(&named));
-    finish(&bundle, (change, details), &handover, context)
+    census_change::save_and_report(&bundle, change, &details, &handover, context)
 }
 
-/// So that a misspelt `zone` is seen.
+/// Fails if giving `name` to the `named` machines would leave several members with it.
+fn check_name_is_free(
+    name: &str,
+    named: &[Enrolment],
+    members: &[Enrolment],
+    names: &Admitted,
+) -> Result<(), CliError> {
+    let has_name = |node: &NodeId| names.name(node).is_some_and(|other| other.eq_ignore_ascii_case(name));
+    let is_taken = members.iter().any(|member| has_name(&member.node) && member.node != named[0].node);
+    if is_taken || named.len() > 1 {
+        let what = format!("cannot use the name {name}");
+        let todo = "give each machine a name of its own";
+        return Err(CliError::new(Code::Usage, what, "several machines would have it", todo));
+    }
+    Ok(())
+}
+
+fn has_elector(bundle: &FleetBundle) -> bool {
+    bundle.census().is_some_and(|census| census.members.iter().any(|member| member.elector))
+}
+
+/// Lists the machines' own labels, so that a misspelt `zone` is seen.
 pub(super) fn describe_own_labels(machines: &[Enrolment], names: &Admitted) -> String {
-    let labelled = machines.iter().filter(|one| one.description.labels.len() > usize::from(one.is_device()));
-    let line = |one: &Enrolment| {
-        [&names.name_or_id(&one.node), " has the own labels ", &own_labels(one), "\n"].concat()
-    };
-    labelled.take(MACHINES_SHOWN).map(line).collect()
-}
-
-/// Writes the bundle, submits it to the agent and reports the changes.
-pub(super) fn finish(
-    bundle: &FleetBundle,
-    (change, details): (CensusChange, String),
-    handover: &Handover,
-    context: &Context,
-) -> Result<CommandOutput, CliError> {
-    let directory = &context.directory;
-    bundle.write(&directory.bundle_path())?;
-    let handed_over = handover.submit(bundle)?;
-    let census = bundle.census().expect("BUG: a census was just made");
-    let answer = CensusReport {
-        census: census.version,
-        nodes: census.members.len(),
-        added: change.added,
-        changed: change.changed,
-        removed: change.removed,
-        bundle: directory.bundle_path(),
-        handed_over,
-    };
-    Ok(CommandOutput::new(
-        details + &render(&answer, change) + &handover::describe(handed_over, context),
-        &answer,
-    ))
-}
-
-fn render(answer: &CensusReport, change: CensusChange) -> String {
-    let nodes = count(answer.nodes as u64, "node");
-    let what = if change.is_empty() {
-        format!("census {} of {nodes} already matches: nothing was changed in it", answer.census)
-    } else {
-        format!(
-            "census {} has {nodes}: {} new, {} with other labels, {} gone",
-            answer.census, change.added, change.changed, change.removed
-        )
-    };
-    let settings = match change.changed {
-        0 => "",
-        _ => {
-            "with other labels, a machine gets its new overlays and secrets at the next `swell config publish`\n"
-        }
-    };
-    format!("{what}\n{settings}")
+    // A device has one label that only marks it as such.
+    let labelled =
+        machines.iter().filter(|machine| machine.description.labels.len() > usize::from(machine.is_device()));
+    let mut text = String::new();
+    for machine in labelled.take(MACHINES_SHOWN) {
+        text += &format!("{} has the own labels {}\n", names.name_or_id(&machine.node), own_labels(machine));
+    }
+    text
 }
 
 impl EnrolArgs {
-    /// Options that were not given keep their previous values.
+    /// Returns a node's new entry for the census. Options that were not given keep their previous values.
     fn enrolment(&self, node: NodeId, bundle: &FleetBundle) -> Enrolment {
         let before = bundle
             .census()
@@ -194,7 +155,9 @@ impl EnrolArgs {
             after.set_device(self.device);
         }
         after.description.name = self.name.clone().or(after.description.name);
-        self.labels.iter().for_each(|changes| changes.apply_to_member(&mut after));
+        for changes in &self.labels {
+            changes.apply_to_member(&mut after);
+        }
         after
     }
 }

@@ -13,7 +13,7 @@ pub(super) struct Handover {
 }
 
 impl Handover {
-    pub(super) fn to(context: &Context) -> Result<Self, CliError> {
+    pub(super) fn connect(context: &Context) -> Result<Self, CliError> {
         // Scripts that set $SWELL_SOCKET enrol their first machines before any agent runs.
         Ok(Self { daemon: context.daemon_if_any(AgentSource::AgentVariable)? })
     }
@@ -30,7 +30,7 @@ impl Handover {
         }
     }
 
-    /// Returns false if there is no agent.
+    /// Hands the bundle to the agent. Returns false if there is no agent.
     pub(super) fn submit(&self, bundle: &FleetBundle) -> Result<bool, CliError> {
         let Some(daemon) = &self.daemon else { return Ok(false) };
         submit(daemon, bundle)?;
@@ -38,22 +38,20 @@ impl Handover {
     }
 }
 
+/// Returns the newer of `bundle` and the agent's. Fails if they are of different fleets, or have forked.
 pub(super) fn newest(daemon: &Daemon, bundle: FleetBundle) -> Result<FleetBundle, CliError> {
     let theirs = daemon.bundle()?;
     if theirs.fleet() != bundle.fleet() {
         return Err(other_fleet());
     }
-    bundle.newer_of(&theirs).map_err(|why| {
-            CliError::new(
-                Code::Refused,
-                "the fleet directory and the agent disagree",
-                why,
-                "find out which of the two is right before anything is signed; to drop what no agent has seen, put an earlier copy \
-                 of fleet.bundle back and run `swell fleet sync`",
-            )
-        })
+    let todo = "find out which of the two is right before anything is signed; to drop what no agent has seen, \
+                put an earlier copy of fleet.bundle back and run `swell fleet sync`";
+    bundle
+        .newer_of(&theirs)
+        .map_err(|why| CliError::new(Code::Refused, "the fleet directory and the agent disagree", why, todo))
 }
 
+/// Hands the agent a bundle that is on disk already.
 pub(super) fn submit(daemon: &Daemon, bundle: &FleetBundle) -> Result<(), CliError> {
     daemon.submit_bundle(bundle).map_err(|mut failure| {
         failure.todo = format!(
@@ -64,7 +62,7 @@ pub(super) fn submit(daemon: &Daemon, bundle: &FleetBundle) -> Result<(), CliErr
     })
 }
 
-/// The last line of a command that changes the fleet's documents: who has them now.
+/// Returns the last line of a command that changes the fleet's documents, which says who has them now.
 pub(super) fn describe(is_handed_over: bool, context: &Context) -> String {
     if is_handed_over {
         return "the agent has it and spreads it\n".to_owned();

@@ -14,12 +14,13 @@ use groundswell_release::problem::Problem;
 use groundswell_release::roles::KeyRole;
 use groundswell_terminal::clock;
 use groundswell_terminal::failure::CliError;
+use groundswell_terminal::prompt;
 use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
 use super::arguments::{parse_role_key, parse_role_number};
-use super::questions::{NewKeyArgs, prompt_for_missing};
-use super::token::{Terms, describe};
+use super::questions::{InitChoices, NewKeyArgs};
+use super::token::{Invitee, Terms, describe};
 use crate::context::Context;
 use crate::options::parse_days;
 
@@ -72,29 +73,37 @@ struct InitReport {
     bundle: PathBuf,
     keys: Vec<PathBuf>,
     recovery_key: PathBuf,
-    /// `None` if too few enrol keys are here.
+    /// The first token for joining, or `None` if too few enrol keys are here.
     token: Option<Token>,
 }
 
 pub(super) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let directory = &context.directory;
-    let screen = context.screen;
     if context.has_named_keys() {
         let todo = "say how many to make with --keys ROLE=N, or add a public key with --add ROLE=KEY";
         return Err(
             Problem::usage("cannot use --key or --signer", "a new fleet makes its own keys", todo).into()
         );
     }
-    let may_ask = !screen.json && args.keys.is_empty() && args.add.is_empty();
-    let choices = prompt_for_missing(&args.threshold, &args.places, may_ask, context)?;
-    let role = |role| args.role(role, &choices.thresholds);
-    let roles: Vec<_> = KeyRole::all().filter(|role| args.wants(*role)).map(role).collect();
+
+    let mut choices = InitChoices::from_options(&args.threshold, &args.places, context)?;
+    let may_ask = !context.screen.json && args.keys.is_empty() && args.add.is_empty();
+    if may_ask && prompt::is_interactive() {
+        choices.ask_for_missing(directory)?;
+    }
+
+    let wanted = KeyRole::all().filter(|role| args.wants(*role));
+    let roles: Vec<_> = wanted.map(|role| args.new_role(role, &choices.thresholds)).collect();
     let expires = clock::in_days(args.expires_days);
     let (bundle, keys) = directory.create(&args.name, &roles, expires, &choices.storage)?;
+
+    // The fleet exists now, so the command succeeds even without a token.
     let passphrases = Rc::new(Passphrases::new(choices.storage.passphrase.into_iter().collect(), None));
     let signers: Result<Vec<_>, _> = keys.iter().map(|path| open(path, &passphrases)).collect();
-    let token = signers
-        .and_then(|signers| args.terms.sign(directory, &bundle, &signers, clock::in_days(1), (false, false)));
+    let token = signers.and_then(|signers| {
+        args.terms.sign(directory, &bundle, &signers, clock::in_days(1), Invitee::Member)
+    });
+
     let report = InitReport {
         fleet: bundle.fleet(),
         name: args.name.clone(),
@@ -104,12 +113,18 @@ pub(super) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
         recovery_key: directory.recovery_key_path(),
         token: token.clone().ok(),
     };
+    Ok(CommandOutput::new(render(&report, token, context), &report))
+}
+
+fn render(report: &InitReport, token: Result<Token, Problem>, context: &Context) -> String {
+    let screen = context.screen;
     let mut text = String::new();
     let _ = writeln!(text, "fleet   {} {}", screen.strong(&report.name), report.fleet.0);
     let _ = writeln!(text, "bundle  {} (public)", report.bundle.display());
     for key in report.keys.iter().chain([&report.recovery_key]) {
         let _ = writeln!(text, "key     {}", key.display());
     }
+
     let dir = context.directory_option();
     text += &match token {
         Ok(token) => format!(
@@ -126,27 +141,32 @@ pub(super) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
             )
         }
     };
-    Ok(CommandOutput::new(text, &report))
+    text
 }
 
 impl InitArgs {
+    /// Returns whether the fleet gets this role. Only the emergency role must be asked for.
     fn wants(&self, role: KeyRole) -> bool {
         role != KeyRole::Emergency
             || self.emergency
-            || self.threshold.iter().chain(&self.keys).any(|(of, _)| *of == role)
-            || self.add.iter().any(|(of, _)| *of == role)
+            || self.threshold.iter().chain(&self.keys).any(|(named, _)| *named == role)
+            || self.add.iter().any(|(named, _)| *named == role)
     }
 
-    fn role(&self, role: KeyRole, thresholds: &[(KeyRole, u8)]) -> NewRole<KeyRole> {
-        let given =
-            |list: &[(KeyRole, u8)]| list.iter().rev().find(|(of, _)| *of == role).map(|(_, number)| *number);
+    fn new_role(&self, role: KeyRole, thresholds: &[(KeyRole, u8)]) -> NewRole<KeyRole> {
         let trusted: Vec<PublicKey> =
-            self.add.iter().filter(|(of, _)| *of == role).map(|(_, key)| *key).collect();
-        let threshold = given(thresholds).unwrap_or(1);
+            self.add.iter().filter(|(named, _)| *named == role).map(|(_, key)| *key).collect();
+        let threshold = number_for(role, thresholds).unwrap_or(1);
         // The first policy is signed right now, so a full threshold of root keys must be local.
         let elsewhere =
             if role == RoleName::Root { 0 } else { u8::try_from(trusted.len()).unwrap_or(u8::MAX) };
-        let keys = given(&self.keys).unwrap_or_else(|| threshold.saturating_sub(elsewhere));
+        let keys = number_for(role, &self.keys).unwrap_or_else(|| threshold.saturating_sub(elsewhere));
         NewRole { role, keys, trusted, threshold }
     }
+}
+
+/// Returns a role's number among options like `ROLE=N`. The last one counts.
+fn number_for(role: KeyRole, options: &[(KeyRole, u8)]) -> Option<u8> {
+    let (_, number) = options.iter().rfind(|(named, _)| *named == role)?;
+    Some(*number)
 }

@@ -9,7 +9,7 @@ use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
-use super::questions::{NewKeyArgs, new_key_storage};
+use super::questions::{NewKeyArgs, ask_for_missing_passphrase};
 use crate::context::Context;
 
 /// Makes a key file, or prints a public key
@@ -40,7 +40,8 @@ struct KeyReport {
 pub(super) fn run(args: &KeyArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let key = match &args.file {
         Some(file) if args.new => {
-            let storage = new_key_storage(&NewKeyArgs::default(), context, !context.screen.json)?;
+            let mut storage = NewKeyArgs::default().storage(context)?;
+            ask_for_missing_passphrase(&mut storage, context)?;
             let key = keys::generate()?;
             keys::write_locked(file, &key, storage.passphrase.as_deref())?;
             key.public()

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::status::Status;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_terminal::failure::{CliError, Code};
@@ -22,11 +23,11 @@ pub(super) struct MinAgentArgs {
 
 impl MinAgentArgs {
     /// Raises the requested version to what the document's content needs.
-    pub(super) fn at_least(self, needs: Option<AgentVersion>) -> Self {
-        Self { needs_agent: self.needs_agent.max(needs), ..self }
+    pub(super) fn at_least(self, needs: AgentVersion) -> Self {
+        Self { needs_agent: self.needs_agent.max(Some(needs)), ..self }
     }
 
-    /// The minimum version for the next document, never lower than `before`. Members in `leaving` are ignored.
+    /// Returns the minimum version for the next document, never lower than `before`. Members in `leaving` are ignored.
     ///
     /// Fails if the receiving agent is too old, or if members might be excluded without `--force`.
     pub(super) fn resolve(
@@ -45,15 +46,19 @@ impl MinAgentArgs {
                 format!("the fleet's documents need agent {before} already, and that cannot be lowered");
             return Err(refused(why, "omit --needs-agent"));
         }
+
         let status = handover.status()?;
-        let asked = status.as_ref().map(|status| status.version.parse::<AgentVersion>().unwrap_or_default());
-        if let Some(asked) = asked.filter(|asked| *asked < needs) {
-            let why = format!("the receiving agent is {asked}, and could not read the document");
-            return Err(refused(why, "name a newer one with --agent"));
+        if let Some(status) = &status {
+            let version = status.version.parse::<AgentVersion>().unwrap_or_default();
+            if version < needs {
+                let why = format!("the receiving agent is {version}, and could not read the document");
+                return Err(refused(why, "name a newer one with --agent"));
+            }
         }
         if needs == before || self.force {
             return Ok(needs);
         }
+
         let Some(status) = status else {
             return Err(refused(
                 "older agents could not follow the fleet any more, and the members' versions are unknown"
@@ -61,14 +66,7 @@ impl MinAgentArgs {
                 "name an agent with --agent, or exclude older agents with --force",
             ));
         };
-        let mut agents = OutdatedAgents::of(&status.node, needs);
-        agents.older.retain(|node| !leaving.contains(node));
-        agents.unknown.retain(|node| !leaving.contains(node));
-        let older = (!agents.older.is_empty())
-            .then(|| format!("older agents run on {}", describe_members(&agents.older, names)));
-        let unknown = (!agents.unknown.is_empty())
-            .then(|| format!("it is not known what runs on {}", describe_members(&agents.unknown, names)));
-        let left_out: Vec<String> = older.into_iter().chain(unknown).collect();
+        let left_out = describe_left_out(&status.node, needs, leaving, names);
         if left_out.is_empty() {
             return Ok(needs);
         }
@@ -77,4 +75,25 @@ impl MinAgentArgs {
             "update those agents first, or leave them out with --force",
         ))
     }
+}
+
+/// Says which members have an agent older than `needs`, and which may have one.
+fn describe_left_out(
+    status: &Status,
+    needs: AgentVersion,
+    leaving: &[NodeId],
+    names: &Admitted,
+) -> Vec<String> {
+    let mut agents = OutdatedAgents::of(status, needs);
+    agents.older.retain(|node| !leaving.contains(node));
+    agents.unknown.retain(|node| !leaving.contains(node));
+
+    let mut clauses = Vec::new();
+    if !agents.older.is_empty() {
+        clauses.push(format!("older agents run on {}", describe_members(&agents.older, names)));
+    }
+    if !agents.unknown.is_empty() {
+        clauses.push(format!("it is not known what runs on {}", describe_members(&agents.unknown, names)));
+    }
+    clauses
 }

@@ -1,8 +1,26 @@
 //! `swell fleet`: manages membership, keys and the signing policy.
+//!
+//! The *policy* says which keys may sign what, and the *census* who belongs to the fleet. The fleet directory keeps both in
+//! its *bundle*. A command that changes one locks the directory, takes the agent's documents if they are newer, signs the
+//! next version, writes it, and hands it to the agent.
+//!
+//! Each verb has a module of its name. Those for lost machines are in `recovery`, and `drain` and `rebalance` in
+//! `crate::replicas`. They share these:
+//!
+//! | module | job |
+//! |---|---|
+//! | `handover` | exchanges documents with the agent |
+//! | `editor` | lists the machines that wait, and signs them into the census |
+//! | `census_change` | saves and reports a changed census |
+//! | `min_agent` | decides which agents a new document may exclude |
+//! | `ended_rollouts` | makes the signatures of removed keys void |
+//! | `notes` | warns of what a change entails |
+//! | `arguments`, `questions` | read options about roles, and ask for those that are missing |
 
 mod admit;
 mod agent;
 mod arguments;
+mod census_change;
 mod editor;
 mod ended_rollouts;
 mod enrol;

@@ -1,6 +1,6 @@
 //! `swell fleet passphrase`: sets, changes or removes the passphrase of key files.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use groundswell_protocol::identity::KeyPair;
@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::context::{Context, read_passphrase};
 
-/// File name of an agent's own key.
+/// The file name of an agent's own key.
 const IDENTITY: &str = "identity.key";
 
 /// Sets, changes or removes the passphrase of key files
@@ -43,13 +43,17 @@ struct PassphraseReport {
 
 pub(super) fn run(args: &LockArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let is_identity = |path: &&PathBuf| path.file_name().is_some_and(|name| name == IDENTITY);
-    if let Some(path) = args.files.iter().find(is_identity).filter(|_| !args.remove) {
+    if !args.remove
+        && let Some(path) = args.files.iter().find(is_identity)
+    {
         return Err(usage_error(
             format!("cannot lock {}", path.display()),
             "an agent starts unattended and cannot ask for a passphrase",
             "keep the machine's disk encrypted instead",
         ));
     }
+
+    // All files are unlocked before the first is changed.
     let passphrases = context.passphrases()?;
     let unlock = |path: &PathBuf| keys::unlock(path, &passphrases);
     let opened: Vec<KeyPair> = args.files.iter().map(unlock).collect::<Result<_, _>>()?;
@@ -57,13 +61,15 @@ pub(super) fn run(args: &LockArgs, context: &Context) -> Result<CommandOutput, C
     for (path, key) in args.files.iter().zip(&opened) {
         keys::replace(path, key, new.as_deref())?;
     }
-    let changed = PassphraseReport { keys: args.files.clone(), locked: new.is_some() };
-    let what = if changed.locked { "locked with the new passphrase" } else { "no passphrase any more" };
-    let line = |path: &Path| format!("{}: {what}\n", path.display());
-    Ok(CommandOutput::new(changed.keys.iter().map(|path| line(path)).collect(), &changed))
+
+    let report = PassphraseReport { keys: args.files.clone(), locked: new.is_some() };
+    let what = if report.locked { "locked with the new passphrase" } else { "no passphrase any more" };
+    let text = report.keys.iter().map(|path| format!("{}: {what}\n", path.display())).collect();
+    Ok(CommandOutput::new(text, &report))
 }
 
 impl LockArgs {
+    /// Returns the new passphrase, or `None` with `--remove`.
     fn new_passphrase(&self) -> Result<Option<String>, CliError> {
         if self.remove {
             return Ok(None);
@@ -77,7 +83,10 @@ impl LockArgs {
             return Err(usage_error(what, "there is no terminal to ask for the new passphrase", todo));
         }
         let new = prompt::new_passphrase("New passphrase: ")?;
-        new.map(Some).ok_or_else(|| usage_error(what, "the new passphrase is empty", todo))
+        if new.is_none() {
+            return Err(usage_error(what, "the new passphrase is empty", todo));
+        }
+        Ok(new)
     }
 }
 

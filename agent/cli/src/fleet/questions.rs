@@ -20,64 +20,67 @@ pub(super) struct NewKeyArgs {
     pub(super) root_keys: Option<PathBuf>,
 }
 
+impl NewKeyArgs {
+    /// Returns the folder and the passphrase for new keys, as far as options give them.
+    pub(super) fn storage(&self, context: &Context) -> Result<KeyStorage, Problem> {
+        let passphrase = context.given_passphrases()?.into_iter().next();
+        Ok(KeyStorage { root_keys: self.root_keys.clone(), passphrase })
+    }
+}
+
+/// How many keys of a new fleet must sign, and how they are kept.
 pub(super) struct InitChoices {
     pub(super) thresholds: Vec<(KeyRole, u8)>,
     pub(super) storage: KeyStorage,
 }
 
-pub(super) fn prompt_for_missing(
-    thresholds: &[(KeyRole, u8)],
-    locations: &NewKeyArgs,
-    may_ask: bool,
-    context: &Context,
-) -> Result<InitChoices, CliError> {
-    let mut thresholds = thresholds.to_vec();
-    let mut storage = KeyStorage {
-        root_keys: locations.root_keys.clone(),
-        passphrase: context.given_passphrases()?.into_iter().next(),
-    };
-    if !may_ask || !prompt::is_interactive() {
-        return Ok(InitChoices { thresholds, storage });
+impl InitChoices {
+    pub(super) fn from_options(
+        thresholds: &[(KeyRole, u8)],
+        new_keys: &NewKeyArgs,
+        context: &Context,
+    ) -> Result<Self, Problem> {
+        Ok(Self { thresholds: thresholds.to_vec(), storage: new_keys.storage(context)? })
     }
-    let given: Vec<KeyRole> = thresholds.iter().map(|(role, _)| *role).collect();
-    let open: Vec<RoleName> =
-        PROMPT_ORDER.into_iter().filter(|role| !given.contains(&(*role).into())).collect();
-    if !open.is_empty() {
-        prompt::print_note(
-            "How many keys must sign? With 1 of 1 a single stolen release key releases to every machine; with 2 a thief needs\n\
-             both. Each key is a separate file, for a different person. Enter accepts the default in brackets.",
-        );
+
+    /// Asks on the terminal for all that the options have left open.
+    pub(super) fn ask_for_missing(&mut self, directory: &FleetDirectory) -> Result<(), CliError> {
+        let mut open = PROMPT_ORDER.to_vec();
+        open.retain(|role| !self.thresholds.iter().any(|(given, _)| given == role));
+        if !open.is_empty() {
+            prompt::print_note(
+                "How many keys must sign? With 1 of 1 a single stolen release key releases to every machine; with 2 a thief needs\n\
+                 both. Each key is a separate file, for a different person. Enter accepts the default in brackets.",
+            );
+        }
+        for role in open {
+            self.thresholds.push((role.into(), ask_threshold(role)?));
+        }
+
+        if self.storage.root_keys.is_none() {
+            prompt::print_note(
+                "\nRoot keys decide who holds all others, and are rarely needed: they are safest on a medium that you lock away.",
+            );
+            self.storage.root_keys = ask_root_key_folder(directory)?;
+        }
+
+        if self.storage.passphrase.is_none() {
+            prompt::print_note("\nWith a passphrase a stolen key file is of no use.");
+            self.storage.passphrase = prompt::new_passphrase("  Passphrase for the new keys [none]: ")?;
+        }
+        Ok(())
     }
-    for role in open {
-        thresholds.push((role.into(), ask_threshold(role)?));
-    }
-    if storage.root_keys.is_none() {
-        prompt::print_note(
-            "\nRoot keys decide who holds all others, and are rarely needed: they are safest on a medium that you lock away.",
-        );
-        storage.root_keys = ask_root_key_folder(&context.directory)?;
-    }
-    if storage.passphrase.is_none() {
-        prompt::print_note("\nWith a passphrase a stolen key file is of no use.");
-        storage.passphrase = prompt::new_passphrase("  Passphrase for the new keys [none]: ")?;
-    }
-    Ok(InitChoices { thresholds, storage })
 }
 
-/// Chooses the folder and passphrase for new keys, prompting if needed.
-pub(super) fn new_key_storage(
-    locations: &NewKeyArgs,
-    context: &Context,
-    makes_keys: bool,
-) -> Result<KeyStorage, Problem> {
-    let mut passphrase = context.given_passphrases()?.into_iter().next();
-    if makes_keys && passphrase.is_none() && prompt::is_interactive() {
-        passphrase = prompt::new_passphrase("Passphrase for the new keys [none]: ")?;
+/// Asks for the passphrase of new keys, if none was given and somebody can answer.
+pub(super) fn ask_for_missing_passphrase(storage: &mut KeyStorage, context: &Context) -> Result<(), Problem> {
+    if storage.passphrase.is_none() && !context.screen.json && prompt::is_interactive() {
+        storage.passphrase = prompt::new_passphrase("Passphrase for the new keys [none]: ")?;
     }
-    Ok(KeyStorage { root_keys: locations.root_keys.clone(), passphrase })
+    Ok(())
 }
 
-/// Most frequently used role first.
+/// The order in which thresholds are asked for: the most frequently used role first.
 const PROMPT_ORDER: [RoleName; 4] = [RoleName::Release, RoleName::Operator, RoleName::Enrol, RoleName::Root];
 
 fn ask_threshold(role: RoleName) -> Result<u8, CliError> {
@@ -89,8 +92,10 @@ fn ask_threshold(role: RoleName) -> Result<u8, CliError> {
     };
     loop {
         let answer = answer(&format!("  {signs} [1]: "))?;
+        if answer.is_empty() {
+            return Ok(1);
+        }
         match answer.parse() {
-            _ if answer.is_empty() => return Ok(1),
             Ok(number) if (1..=16).contains(&number) => return Ok(number),
             _ => prompt::print_note("  That is not a number from 1 to 16."),
         }
@@ -111,6 +116,7 @@ fn ask_root_key_folder(directory: &FleetDirectory) -> Result<Option<PathBuf>, Cl
     }
 }
 
+/// Asks a question, and fails at the end of input.
 fn answer(question: &str) -> Result<String, CliError> {
     prompt::line(question)?.ok_or_else(|| {
         CliError::new(

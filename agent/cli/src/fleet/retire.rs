@@ -7,7 +7,7 @@ use groundswell_terminal::failure::CliError;
 use groundswell_terminal::prompt::print_note;
 use groundswell_terminal::screen::CommandOutput;
 
-use super::enrol::finish;
+use super::census_change;
 use super::handover::Handover;
 use super::min_agent::MinAgentArgs;
 use crate::context::Context;
@@ -30,16 +30,18 @@ pub struct RetireArgs {
 
 pub(super) fn run(args: &RetireArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let directory = &context.directory;
-    let handover = Handover::to(context)?;
+    let handover = Handover::connect(context)?;
     let _lock = directory.lock()?;
     let mut bundle = handover.newest(directory.read_bundle()?)?;
     let nodes = find_nodes(&args.nodes, &bundle, directory)?;
     let keys = context.keys(RoleName::Enrol)?;
+
     let before = bundle.census().map(|census| census.needs_agent).unwrap_or_default();
     let needs = args.least_agent.resolve(before, &handover, &nodes, &context.names())?;
     let change = retire(&mut bundle, &nodes, needs, &keys)?;
+
     let retires_agent = handover.status()?.is_some_and(|agent| nodes.contains(&agent.node.node));
-    let output = finish(&bundle, (change, String::new()), &handover, context)?;
+    let output = census_change::save_and_report(&bundle, change, "", &handover, context)?;
     if retires_agent && context.uses_remembered_agent() && !context.screen.json {
         print_note(
             "note: this retires the machine of the remembered agent: choose another with `swell fleet agent AGENT`",

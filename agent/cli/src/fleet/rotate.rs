@@ -4,8 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use groundswell_protocol::identity::PublicKey;
-use groundswell_protocol::trust::policy::RoleName;
+use groundswell_protocol::node::status::Status;
+use groundswell_protocol::trust::policy::{Policy, RoleName};
 use groundswell_protocol::version::AgentVersion;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::NewKeys;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::policy::{Rotation, rotate};
@@ -17,11 +19,11 @@ use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
 use super::arguments::{parse_role, parse_role_key, parse_role_number};
-use super::ended_rollouts::PolicyEndings;
+use super::ended_rollouts::{OldAgents, PolicyEndings};
 use super::handover::{self, Handover};
 use super::min_agent::MinAgentArgs;
 use super::notes;
-use super::questions::{NewKeyArgs, new_key_storage};
+use super::questions::{NewKeyArgs, ask_for_missing_passphrase};
 use crate::context::Context;
 use crate::options::parse_days;
 
@@ -107,32 +109,21 @@ struct RotateReport {
 
 pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let directory = &context.directory;
-    let handover = Handover::to(context)?;
+    let handover = Handover::connect(context)?;
     let _lock = directory.lock()?;
     let own = directory.read_bundle()?;
     let mut bundle = handover.newest(own.clone())?;
     let limits = args.limits.as_deref().map(limits::read).transpose()?;
     let mut signers = context.all_keys(args.places.root_keys.as_deref())?;
-    let before = bundle.newest_policy();
-    // Agents that cannot read limits could not enforce the policy.
-    let mut with_new_keys = args.new.iter().chain(args.add.iter().map(|(role, _)| role));
-    let has_limits = limits.is_some() || with_new_keys.any(|role| *role == KeyRole::Emergency);
-    let needs_of_limits = has_limits.then_some(AgentVersion::EXTENSIBLE);
-    let operators = before.roles.operator.clone();
-    let had_emergency = before.emergency().is_some();
-    let needs_agent = args.least_agent.at_least(needs_of_limits).resolve(
-        before.needs_agent,
-        &handover,
-        &[],
-        &context.names(),
-    )?;
-    let without_old_agents = needs_agent >= AgentVersion::EXTENSIBLE || args.least_agent.force;
+
+    let before = bundle.newest_policy().clone();
+    let needs_agent = args.needs_agent(&before, &handover, context)?;
     let status = handover.status()?.map(|status| status.node);
     let endings = PolicyEndings::for_rotation(
         &args.remove,
         &bundle,
         status.as_ref(),
-        without_old_agents,
+        args.old_agents(needs_agent),
         &context.names(),
     );
     let mut rotation = Rotation {
@@ -144,62 +135,122 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
         ended: endings.ended,
         limits: if args.no_limits { Some(None) } else { limits.map(Some) },
     };
-    let mut new_keys = NewKeys::default();
-    let storage = new_key_storage(&args.places, context, !args.new.is_empty() && !context.screen.json)?;
-    for role in &args.new {
-        let key = directory.add_key(*role, &storage, &mut new_keys)?;
-        rotation.add.push((*role, key.public()));
-        signers.push(Box::new(key));
-    }
+    let mut new_keys = args.make_keys(&mut rotation, &mut signers, context)?;
     let references: Vec<&AnySigner> = signers.iter().collect();
     rotate(&mut bundle, &rotation, clock::in_days(args.expires_days), &references)?;
+
     let mut advice = endings.advice;
-    advice.extend(notes::of_emergency(had_emergency, bundle.newest_policy()));
+    advice.extend(notes::emergency_role_change(&before, bundle.newest_policy()));
     // A census under the new policy outranks anything that a removed enrol key signs.
-    let census_renewed = census::renew(&mut bundle, &signers).unwrap_or_else(|_| {
+    let renewal = census::renew(&mut bundle, &signers);
+    if renewal.is_err() {
         advice.push(
             "no key here may enrol nodes: have the census signed again with `swell fleet enrol NODE`"
                 .to_owned(),
         );
-        false
-    });
-    if let Some(status) = &status {
-        advice.extend(notes::of_directives(status, &operators, &bundle.newest_policy().roles.operator)?);
     }
-    advice.extend(notes::of_census(&own, &bundle));
-    advice.extend(status.iter().flat_map(|status| notes::of_rollouts(status, bundle.newest_policy())));
-    advice.extend(status.iter().filter_map(|status| notes::of_kills(status, bundle.newest_policy())));
-    advice.extend(status.iter().filter_map(|status| notes::of_pins(status, bundle.newest_policy())));
+    advice.extend(consequences(&before, &own, &bundle, status.as_ref())?);
     if args.new.contains(&RoleName::Root.into()) && args.places.root_keys.is_none() {
         advice.push(
             "the new root key is stored with the others: move it to a medium that you lock away".to_owned(),
         );
     }
+
     bundle.write(&directory.bundle_path())?;
     let new_keys = new_keys.keep();
     let handed_over = handover.submit(&bundle)?;
+
     let policy = bundle.newest_policy();
-    let rotated = RotateReport {
+    let report = RotateReport {
         policy: policy.version,
         epoch: policy.epoch,
         bundle: directory.bundle_path(),
         new_keys,
         handed_over,
-        census_renewed,
+        census_renewed: renewal.unwrap_or(false),
         advice,
     };
-    Ok(CommandOutput::new(render(&rotated) + &handover::describe(handed_over, context), &rotated))
+    Ok(CommandOutput::new(render(&report) + &handover::describe(handed_over, context), &report))
 }
 
-fn render(rotated: &RotateReport) -> String {
-    let mut text = format!("policy {} holds, epoch {}\n", rotated.policy, rotated.epoch);
-    for path in &rotated.new_keys {
+impl RotateArgs {
+    /// Returns the oldest agent that is to read the new policy.
+    fn needs_agent(
+        &self,
+        before: &Policy,
+        handover: &Handover,
+        context: &Context,
+    ) -> Result<AgentVersion, CliError> {
+        let adds_emergency_key = self.new.contains(&KeyRole::Emergency)
+            || self.add.iter().any(|(role, _)| *role == KeyRole::Emergency);
+        let mut least_agent = self.least_agent;
+        if self.limits.is_some() || adds_emergency_key {
+            // Agents that cannot read limits could not enforce the policy.
+            least_agent = least_agent.at_least(AgentVersion::EXTENSIBLE);
+        }
+        least_agent.resolve(before.needs_agent, handover, &[], &context.names())
+    }
+
+    fn old_agents(&self, needs_agent: AgentVersion) -> OldAgents {
+        if needs_agent >= AgentVersion::EXTENSIBLE || self.least_agent.force {
+            OldAgents::Exclude
+        } else {
+            OldAgents::Support
+        }
+    }
+
+    /// Makes the keys of `--new`, and adds them to the rotation and to its signers. Their files are removed again unless the
+    /// result is kept.
+    fn make_keys(
+        &self,
+        rotation: &mut Rotation,
+        signers: &mut Vec<AnySigner>,
+        context: &Context,
+    ) -> Result<NewKeys, CliError> {
+        let mut storage = self.places.storage(context)?;
+        if !self.new.is_empty() {
+            ask_for_missing_passphrase(&mut storage, context)?;
+        }
+
+        let mut new_keys = NewKeys::default();
+        for role in &self.new {
+            let key = context.directory.add_key(*role, &storage, &mut new_keys)?;
+            rotation.add.push((*role, key.public()));
+            signers.push(Box::new(key));
+        }
+        Ok(new_keys)
+    }
+}
+
+/// Says what the new policy in `rotated` ends or holds, and what has changed since the directory's `own` bundle.
+fn consequences(
+    before: &Policy,
+    own: &FleetBundle,
+    rotated: &FleetBundle,
+    status: Option<&Status>,
+) -> Result<Vec<String>, CliError> {
+    let census_changes = notes::foreign_census_changes(own, rotated);
+    let Some(status) = status else { return Ok(census_changes) };
+
+    let policy = rotated.newest_policy();
+    let mut advice = Vec::new();
+    advice.extend(notes::ended_directives(status, &before.roles.operator, &policy.roles.operator)?);
+    advice.extend(census_changes);
+    advice.extend(notes::blocked_rollouts(status, policy));
+    advice.extend(notes::ended_kills(status, policy));
+    advice.extend(notes::ended_pins(status, policy));
+    Ok(advice)
+}
+
+fn render(report: &RotateReport) -> String {
+    let mut text = format!("policy {} holds, epoch {}\n", report.policy, report.epoch);
+    for path in &report.new_keys {
         text.push_str(&format!("new key {}\n", path.display()));
     }
-    if rotated.census_renewed {
+    if report.census_renewed {
         text.push_str("the census was signed again\n");
     }
-    for line in &rotated.advice {
+    for line in &report.advice {
         text.push_str(&format!("note: {line}\n"));
     }
     text

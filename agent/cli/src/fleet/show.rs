@@ -1,4 +1,4 @@
-//! `swell fleet show`: the policy and the census of a fleet directory.
+//! `swell fleet show`: prints the policy and the census of a fleet directory.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -67,12 +67,12 @@ pub(super) fn run(context: &Context) -> Result<CommandOutput, CliError> {
         Err(problem) if problem.kind == ProblemKind::NotFound => BTreeSet::new(),
         Err(problem) => return Err(problem.into()),
     };
-    let shown = FleetReport::of(&bundle, &here);
-    Ok(CommandOutput::new(render(&shown, &context.names(), context.screen), &shown))
+    let report = FleetReport::new(&bundle, &here);
+    Ok(CommandOutput::new(render(&report, &context.names(), context.screen), &report))
 }
 
 impl FleetReport {
-    fn of(bundle: &FleetBundle, here: &BTreeSet<PublicKey>) -> Self {
+    fn new(bundle: &FleetBundle, here: &BTreeSet<PublicKey>) -> Self {
         let policy = bundle.newest_policy();
         let role = |role: KeyRole| {
             let Role { keys, threshold } = role.in_policy(policy)?;
@@ -98,38 +98,59 @@ impl FleetReport {
 }
 
 fn describe_limits(limits: &ReleaseLimits) -> String {
-    let size = |rung: &Rung| match *rung {
+    let mut parts = Vec::new();
+    push_list(&mut parts, "waves of at most", limits.ladder.iter().map(describe_rung));
+    parts.extend(describe_times(limits.trial_s, limits.bake_s));
+    let kinds = KINDS.iter().filter(|(name, kind)| limits.kinds.contains(kind) && *name != "system");
+    push_list(&mut parts, "kinds", kinds.map(|(name, _)| (*name).to_owned()));
+    push_list(&mut parts, "programs run as", limits.users.iter().cloned());
+    push_list(&mut parts, "approvals:", limits.approvals.iter().map(describe_approval));
+    parts.join("; ")
+}
+
+/// Adds a part like `kinds service, model`, unless there are no values.
+fn push_list(parts: &mut Vec<String>, name: &str, values: impl Iterator<Item = String>) {
+    let values: Vec<String> = values.collect();
+    if !values.is_empty() {
+        parts.push(format!("{name} {}", values.join(", ")));
+    }
+}
+
+fn describe_rung(rung: &Rung) -> String {
+    match *rung {
         Rung::Nodes(nodes) => nodes.to_string(),
         Rung::Permille(permille) => format!("{} %", thousandths(u64::from(permille) * 100)),
-    };
-    let list = |name: &str, values: Vec<String>| {
-        (!values.is_empty()).then(|| format!("{name} {}", values.join(", ")))
-    };
-    let time = |name: &str, least: u32| (least > 0).then(|| format!("{name} of {} at least", seconds(least)));
-    let approval = |one: &Approval| format!("{} ({} of {} keys)", one.name, one.threshold, one.keys.len());
-    let kinds = KINDS.iter().filter(|(name, kind)| limits.kinds.contains(kind) && *name != "system");
-    let kinds = kinds.map(|(name, _)| (*name).to_owned()).collect();
-    let parts = [
-        list("waves of at most", limits.ladder.iter().map(size).collect()),
-        time("a trial", limits.trial_s),
-        time("a bake", limits.bake_s),
-        list("kinds", kinds),
-        list("programs run as", limits.users.clone()),
-        list("approvals:", limits.approvals.iter().map(approval).collect()),
-    ];
-    parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+    }
+}
+
+fn describe_approval(approval: &Approval) -> String {
+    format!("{} ({} of {} keys)", approval.name, approval.threshold, approval.keys.len())
+}
+
+fn describe_times(trial_s: u32, bake_s: u32) -> Vec<String> {
+    let mut parts = Vec::new();
+    if trial_s > 0 {
+        parts.push(format!("a trial of {} at least", seconds(trial_s)));
+    }
+    if bake_s > 0 {
+        parts.push(format!("a bake of {} at least", seconds(bake_s)));
+    }
+    parts
 }
 
 fn describe_emergency(emergency: &Emergency) -> String {
-    let times =
-        ReleaseLimits { trial_s: emergency.trial_s, bake_s: emergency.bake_s, ..ReleaseLimits::default() };
-    let times = Some(describe_limits(&times)).filter(|text| !text.is_empty());
+    let times = describe_times(emergency.trial_s, emergency.bake_s);
+    let times = if times.is_empty() { "any times".to_owned() } else { times.join("; ") };
     let windows =
         if emergency.outside_windows { "also outside their windows" } else { "only inside their windows" };
-    format!("any waves; {}; {windows}", times.as_deref().unwrap_or("any times"))
+    format!("any waves; {times}; {windows}")
 }
 
 fn render(report: &FleetReport, names: &Admitted, screen: Screen) -> String {
+    render_policy(report, screen) + &render_signers(report) + &render_census(report, names, screen)
+}
+
+fn render_policy(report: &FleetReport, screen: Screen) -> String {
     let mut text = String::new();
     let _ = writeln!(text, "fleet   {} {}", screen.strong(&report.name), report.fleet.0);
     let expires = when(report.expires, unix_seconds());
@@ -142,12 +163,21 @@ fn render(report: &FleetReport, names: &Admitted, screen: Screen) -> String {
     if !report.needs_agent.is_first() {
         let _ = writeln!(text, "agents  {} or later", report.needs_agent);
     }
-    if let Some(limits) = report.limits.as_ref().map(describe_limits).filter(|words| !words.is_empty()) {
-        let _ = writeln!(text, "limits  for every release: {limits}");
+
+    if let Some(limits) = &report.limits {
+        let described = describe_limits(limits);
+        if !described.is_empty() {
+            let _ = writeln!(text, "limits  for every release: {described}");
+        }
+        if let Some(emergency) = &limits.emergency {
+            let _ = writeln!(text, "limits  for critical releases: {}", describe_emergency(emergency));
+        }
     }
-    if let Some(emergency) = report.limits.as_ref().and_then(|limits| limits.emergency.as_ref()) {
-        let _ = writeln!(text, "limits  for critical releases: {}", describe_emergency(emergency));
-    }
+    text
+}
+
+fn render_signers(report: &FleetReport) -> String {
+    let mut text = String::new();
     for role in &report.roles {
         let keys: Vec<String> = role
             .keys
@@ -168,33 +198,32 @@ fn render(report: &FleetReport, names: &Admitted, screen: Screen) -> String {
         let _ =
             writeln!(text, "  approval {name}, {threshold} of {} must sign: {}", keys.len(), keys.join(", "));
     }
+    text
+}
+
+fn render_census(report: &FleetReport, names: &Admitted, screen: Screen) -> String {
     let Some(census) = report.census else {
-        text.push_str("census  none: enrol nodes with `swell fleet enrol`\n");
-        return text;
+        return "census  none: enrol nodes with `swell fleet enrol`\n".to_owned();
     };
     let electors = report.nodes.iter().filter(|node| node.elector).count();
-    let _ = writeln!(
-        text,
-        "census  {census}: {}, {}",
+    let heading = format!(
+        "census  {census}: {}, {}\n",
         count(report.nodes.len() as u64, "node"),
         count(electors as u64, "elector")
     );
-    let rows: Vec<[String; 7]> = report
-        .nodes
-        .iter()
-        .map(|node| {
-            let elector = if node.elector { "yes" } else { "no" };
-            [
-                names.name(&node.node).unwrap_or("-").to_owned(),
-                node.node.to_string(),
-                node.zone.clone(),
-                node.ring.clone(),
-                node.class.clone(),
-                elector.to_owned(),
-                own_labels(node),
-            ]
-        })
-        .collect();
-    text.push_str(&table(screen, ["NAME", "NODE", "ZONE", "RING", "CLASS", "ELECTOR", "OWN LABELS"], &rows));
-    text
+    let rows: Vec<_> = report.nodes.iter().map(|node| member_row(node, names)).collect();
+    heading + &table(screen, ["NAME", "NODE", "ZONE", "RING", "CLASS", "ELECTOR", "OWN LABELS"], &rows)
+}
+
+fn member_row(node: &Enrolment, names: &Admitted) -> [String; 7] {
+    let elector = if node.elector { "yes" } else { "no" };
+    [
+        names.name(&node.node).unwrap_or("-").to_owned(),
+        node.node.to_string(),
+        node.zone.clone(),
+        node.ring.clone(),
+        node.class.clone(),
+        elector.to_owned(),
+        own_labels(node),
+    ]
 }

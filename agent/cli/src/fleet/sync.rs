@@ -41,17 +41,22 @@ pub(super) fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, C
             .map_err(|error| Problem::writing(directory.path(), &error))?;
         bundle.write(&directory.bundle_path())?;
     }
+
     let _lock = directory.lock()?;
     let own = directory.read_bundle()?;
     let bundle = handover::newest(&daemon, own.clone())?;
     bundle.write(&directory.bundle_path())?;
     handover::submit(&daemon, &bundle)?;
+
     let policy = bundle.newest_policy().version;
     let census = bundle.census().map(|census| census.version);
-    let mut advice = notes::of_census(&own, &bundle);
-    advice.extend(is_first.then(|| {
-        format!("it is the agent's word that your fleet has the id {}: compare that", bundle.fleet().0)
-    }));
+    let mut advice = notes::foreign_census_changes(&own, &bundle);
+    if is_first {
+        advice.push(format!(
+            "it is the agent's word that your fleet has the id {}: compare that",
+            bundle.fleet().0
+        ));
+    }
     let mut text =
         format!("this directory and the agent have policy {policy}, census {}\n", census.unwrap_or(0));
     text.extend(advice.iter().map(|line| format!("note: {line}\n")));

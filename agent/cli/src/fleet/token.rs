@@ -47,6 +47,7 @@ pub struct TokenArgs {
     device: bool,
 }
 
+// The options that `fleet token` and `fleet init` share.
 #[derive(Args, Debug)]
 pub(super) struct Terms {
     /// How many machines the token is good for; guests: at one time
@@ -57,14 +58,35 @@ pub(super) struct Terms {
     pub(super) peer: Vec<String>,
 }
 
+/// What a machine becomes by joining with a token.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Invitee {
+    Member,
+    Guest,
+    Device,
+}
+
+impl TokenArgs {
+    fn invitee(&self) -> Invitee {
+        if self.guest {
+            Invitee::Guest
+        } else if self.device {
+            Invitee::Device
+        } else {
+            Invitee::Member
+        }
+    }
+}
+
 impl Terms {
+    /// Makes a token that is valid until the Unix time `expires`, and signs it with the enrol keys among `keys`.
     pub(super) fn sign(
         &self,
         directory: &FleetDirectory,
         bundle: &FleetBundle,
         keys: &[AnySigner],
         expires: u64,
-        (guest, device): (bool, bool),
+        invitee: Invitee,
     ) -> Result<Token, Problem> {
         let what = "cannot make a token";
         if self.peer.len() > PEERS_MAX {
@@ -74,23 +96,26 @@ impl Terms {
                 "name fewer, or one DNS name for many",
             ));
         }
+
         let secret = keys::generate()?;
         let recovery = directory.recovery_key_path();
-        let recovery_key = (recovery.exists() && !guest)
-            .then(|| keys::read_file(&recovery))
-            .transpose()?
-            .map(|key| key.public());
+        let recovery_key = if recovery.exists() && invitee != Invitee::Guest {
+            Some(keys::read_file(&recovery)?.public())
+        } else {
+            None
+        };
         let invitation = Invitation {
             fleet: bundle.fleet(),
             key: secret.public(),
             expires,
             machines: self.machines,
-            guest,
-            device,
+            guest: invitee == Invitee::Guest,
+            device: invitee == Invitee::Device,
             peers: self.peer.clone(),
             recovery_key,
         };
-        Token::new(&invitation, secret, &choose_signers(bundle.newest_policy(), RoleName::Enrol, keys, what)?)
+        let signers = choose_signers(bundle.newest_policy(), RoleName::Enrol, keys, what)?;
+        Token::new(&invitation, secret, &signers)
     }
 }
 
@@ -99,7 +124,8 @@ pub(super) fn run(args: &TokenArgs, context: &Context) -> Result<CommandOutput, 
     let bundle = directory.read_bundle()?;
     let keys = context.keys(RoleName::Enrol)?;
     let expires = unix_seconds().saturating_add(args.expires.as_secs());
-    let token = args.terms.sign(directory, &bundle, &keys, expires, (args.guest, args.device))?;
+    let token = args.terms.sign(directory, &bundle, &keys, expires, args.invitee())?;
+
     if !context.screen.json {
         print_note(&describe(&token));
     }
@@ -112,23 +138,27 @@ pub(super) fn run(args: &TokenArgs, context: &Context) -> Result<CommandOutput, 
             directory.recovery_key_path().display()
         ));
     }
-    Ok(CommandOutput::new(
-        format!("swell join {token}\n"),
-        &json!({ "token": token, "expires": expires, "machines": args.terms.machines, "guest": args.guest, "device": args.device }),
-    ))
+
+    let report = json!({
+        "token": token,
+        "expires": expires,
+        "machines": args.terms.machines,
+        "guest": args.guest,
+        "device": args.device,
+    });
+    Ok(CommandOutput::new(format!("swell join {token}\n"), &report))
 }
 
+/// Returns the sentence that tells the operator what to do with a token.
 pub(super) fn describe(Token { invitation, .. }: &Token) -> String {
-    let machines = count(
-        invitation.machines,
-        if invitation.guest {
-            "guest"
-        } else if invitation.device {
-            "device"
-        } else {
-            "machine"
-        },
-    );
+    let noun = if invitation.guest {
+        "guest"
+    } else if invitation.device {
+        "device"
+    } else {
+        "machine"
+    };
+    let machines = count(invitation.machines, noun);
     format!(
         "Paste this as root on each machine. It is good for {machines}, and expires {}.",
         when(invitation.expires, unix_seconds())

@@ -1,6 +1,7 @@
 //! `swell fleet backup`: collects documents, releases, history and state from the members.
 
 use std::cell::Cell;
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -18,6 +19,7 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
+use groundswell_storage::copies::Head;
 use groundswell_storage::copies::transfer::pull;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::{ProgressDisplay, spinner};
@@ -29,7 +31,7 @@ use serde::Serialize;
 use super::folder::{BackupFolder, Contents, SavedRelease};
 use crate::agents::describe_members;
 use crate::context::Context;
-use crate::copies::{Survey, newest, owner_of};
+use crate::copies::{FoundCopy, Survey, newest, owner_of};
 use crate::daemon::Daemon;
 use crate::members::{Named, members_of};
 
@@ -59,11 +61,13 @@ pub(super) struct BackupReport {
     notes: Vec<String>,
 }
 
-struct Run<'a> {
+/// A backup that is being made.
+struct Backup<'a> {
     daemon: &'a Daemon,
     status: Status,
     folder: BackupFolder,
     progress: ProgressDisplay,
+    /// How many bytes have been fetched so far.
     fetched: Cell<u64>,
 }
 
@@ -79,16 +83,16 @@ pub(crate) fn run(args: &BackupArgs, context: &Context) -> Result<CommandOutput,
         args.folder.display(),
         bytes(report.fetched_bytes)
     );
-    text.extend(
-        report
-            .notes
-            .iter()
-            .map(|note| format!("note: {note}\n"))
-            .chain(report.gaps.iter().map(|gap| context.screen.bad(&format!("missing: {gap}\n")))),
-    );
+    for note in &report.notes {
+        text += &format!("note: {note}\n");
+    }
+    for gap in &report.gaps {
+        text += &context.screen.bad(&format!("missing: {gap}\n"));
+    }
     Ok(CommandOutput::new(text, &report).with_success(report.gaps.is_empty()))
 }
 
+/// Backs the fleet up into the folder `path`.
 pub(super) fn make(
     daemon: &Daemon,
     directory: &FleetDirectory,
@@ -98,42 +102,42 @@ pub(super) fn make(
     let bundle = daemon.bundle()?;
     let status = daemon.status()?.node;
     let mut report = BackupReport::default();
-    let run = Run {
+    let backup = Backup {
         daemon,
         status,
         folder: BackupFolder::for_writing(path)?,
         progress: ProgressDisplay::new(screen),
         fetched: Cell::new(0),
     };
-    let mut contents = run.begin(bundle, directory)?;
+
+    let mut contents = backup.begin(bundle, directory)?;
     let survey = {
         let _spinner = spinner("asking the members", screen);
-        Survey::of(daemon, &members_of(&run.status))
+        Survey::of(daemon, &members_of(&backup.status))
     };
-    run.save_releases(&mut contents, &survey.silent, &mut report)?;
-    run.save_state(survey, &mut contents, &mut report);
-    report.release_bytes = run.folder.finish(&contents)?;
-    report.releases = contents
-        .releases
-        .iter()
-        .filter(|one| one.tree.is_some())
-        .map(|one| format!("{} {}", one.component, one.version))
-        .collect();
+    backup.save_releases(&mut contents, &survey.silent, &mut report)?;
+    backup.save_state(survey, &mut contents, &mut report);
+    report.release_bytes = backup.folder.finish(&contents)?;
+
+    let completed = contents.releases.iter().filter(|release| release.is_completed());
+    report.releases = completed.map(SavedRelease::name).collect();
     Ok(BackupReport {
-        fetched_bytes: run.fetched.get(),
+        fetched_bytes: backup.fetched.get(),
         rollouts: contents.history.len() as u64,
         gaps: contents.gaps,
         ..report
     })
 }
 
-impl Run<'_> {
-    /// Builds on the backup of before, so that an agent that has lost its data cannot empty it.
+impl Backup<'_> {
+    /// Saves the fleet's documents and history. It builds on the backup of before, so that an agent that has lost its data
+    /// cannot empty it.
     fn begin(&self, mut bundle: FleetBundle, directory: &FleetDirectory) -> Result<Contents, CliError> {
         let mut machines = Admitted::read(directory)?;
         let mut releases = Vec::new();
         let mut exported = directory.all_exported()?;
         let mut history = self.daemon.request(async |client| client.rollouts().await)?;
+
         if let Some(before) = self.folder.contents()? {
             if let Ok(saved) = self.folder.bundle(&before) {
                 bundle = bundle.newer_of(&saved).map_err(|why| {
@@ -149,10 +153,11 @@ impl Run<'_> {
             history.truncate(ROLLOUTS_MAX);
             releases = before.releases;
         }
+
         Ok(Contents {
             unix_ms: unix_seconds() * 1_000,
-            bundle: self.folder.add([&bundle.encode()[..]])?[0],
-            inventory: self.folder.add(bundle.encode_inventory().as_deref())?.pop(),
+            bundle: self.folder.add_blob(&bundle.encode())?,
+            inventory: bundle.encode_inventory().map(|bytes| self.folder.add_blob(&bytes)).transpose()?,
             releases,
             history,
             machines,
@@ -162,6 +167,7 @@ impl Run<'_> {
         })
     }
 
+    /// Saves each release whose rollout has ended. The `silent` members are not asked for files.
     fn save_releases(
         &self,
         contents: &mut Contents,
@@ -170,40 +176,48 @@ impl Run<'_> {
     ) -> Result<(), CliError> {
         for rollout in &self.status.rollouts {
             let name = format!("{} {}", rollout.component, rollout.version);
-            if !matches!(rollout.ending, Some(Ending::Done | Ending::Stopped)) {
-                report.notes.extend(
-                    rollout.ending.is_none().then(|| format!("{name} is saved once its rollout has ended")),
-                );
-            } else if let Some(saved) = self.save_release(rollout, silent)? {
-                let is_replaced = |old: &SavedRelease| {
-                    // The fleet keeps an earlier release while it is the newest for some audience.
-                    let is_kept = self
-                        .status
-                        .rollouts
-                        .iter()
-                        .any(|one| one.rollout == old.rollout && !rollout.select.covers(&one.select));
-                    old.rollout == saved.rollout
-                        || saved.tree.is_some()
-                            && old.component == saved.component
-                            && old.order < saved.order
-                            && !is_kept
-                };
-                contents.releases.retain(|old| !is_replaced(old));
-                contents.releases.push(saved);
-            } else {
-                contents.gaps.push(format!("the files of {name}: no member that answers has them"));
+            match rollout.ending {
+                Some(Ending::Done | Ending::Stopped) => {
+                    let Some(saved) = self.save_release(rollout, silent)? else {
+                        contents.gaps.push(format!("the files of {name}: no member that answers has them"));
+                        continue;
+                    };
+                    contents.releases.retain(|old| !self.replaces(rollout, old));
+                    contents.releases.push(saved);
+                }
+                Some(_) => {}
+                None => report.notes.push(format!("{name} is saved once its rollout has ended")),
             }
         }
-        for one in self.status.components.iter().filter(|one| one.installed.anchor.is_some()) {
-            if !contents.releases.iter().any(|saved| saved.component == one.component && saved.tree.is_some())
-            {
-                contents.gaps.push(format!("a completed release of {}: release it again", one.component));
+
+        for status in &self.status.components {
+            let component = &status.component;
+            let is_saved =
+                contents.releases.iter().any(|saved| saved.component == *component && saved.is_completed());
+            if status.installed.anchor.is_some() && !is_saved {
+                contents.gaps.push(format!("a completed release of {component}: release it again"));
             }
         }
         Ok(())
     }
 
-    /// `None` if its files cannot be had.
+    /// Returns whether the backup can do without `old` once it has `new`.
+    fn replaces(&self, new: &RolloutStatus, old: &SavedRelease) -> bool {
+        if old.rollout == new.rollout {
+            return true;
+        }
+        let is_successor =
+            new.ending == Some(Ending::Done) && old.component == new.component && old.order < new.order;
+        // The fleet keeps an earlier release while it is the newest for some audience.
+        let is_kept = self
+            .status
+            .rollouts
+            .iter()
+            .any(|kept| kept.rollout == old.rollout && !new.select.covers(&kept.select));
+        is_successor && !is_kept
+    }
+
+    /// Saves a rollout's facts, and its files if it has completed. Returns `None` if those cannot be had.
     fn save_release(
         &self,
         rollout: &RolloutStatus,
@@ -215,6 +229,8 @@ impl Run<'_> {
         });
         let ((), encoded) = asked.map_err(|error| CliError::of_call(&what, &error))?;
         let facts: Vec<SignedFact> = codec::decode(&encoded).unwrap_or_default();
+
+        // The first two facts are the census and the manifest.
         let mut statements = facts.iter().filter_map(|fact| Fact::read_body(&fact.body, None).ok());
         let (Some((_, Statement::Census(census))), Some((_, Statement::Manifest(manifest)))) =
             (statements.next(), statements.next())
@@ -226,13 +242,19 @@ impl Run<'_> {
                 "run the command again",
             ));
         };
-        let tree = (rollout.ending == Some(Ending::Done)).then_some(manifest.tree);
-        let other_trees: Vec<Digest> = manifest.trees().skip(1).filter(|_| tree.is_some()).collect();
+
+        let mut tree = None;
+        let mut other_trees = Vec::new();
+        if rollout.ending == Some(Ending::Done) {
+            tree = Some(manifest.tree);
+            other_trees.extend(manifest.trees().skip(1));
+        }
         for tree in tree.iter().chain(&other_trees) {
             if !self.save_files(*tree, &self.sources(rollout, silent))? {
                 return Ok(None);
             }
         }
+
         let RolloutStatus { rollout, component, version, order, .. } = rollout.clone();
         Ok(Some(SavedRelease {
             rollout,
@@ -240,13 +262,13 @@ impl Run<'_> {
             version,
             order,
             census: census.version,
-            facts: self.folder.add([&encoded[..]])?[0],
+            facts: self.folder.add_blob(&encoded)?,
             tree,
             other_trees,
         }))
     }
 
-    /// The members, the likeliest first.
+    /// Returns the members to ask for a release's files, the likeliest first.
     fn sources(&self, rollout: &RolloutStatus, silent: &[NodeId]) -> Vec<NodeId> {
         let mut members: Vec<_> = self
             .status
@@ -255,27 +277,24 @@ impl Run<'_> {
             .filter(|member| silent.binary_search(&member.enrolment.node).is_err())
             .collect();
         members.sort_by_key(|member| {
-            (
-                member.enrolment.node != self.status.node,
-                member.installed.iter().all(|one| one.rollout != rollout.rollout),
-                !member.linked,
-            )
+            let is_own_agent = member.enrolment.node == self.status.node;
+            let has_release = member.installed.iter().any(|installed| installed.rollout == rollout.rollout);
+            Reverse((is_own_agent, has_release, member.linked))
         });
         members.iter().map(|member| member.enrolment.node).collect()
     }
 
+    /// Saves a tree's index and the chunks that the backup lacks. Returns whether it has them all now.
     fn save_files(&self, tree: Digest, sources: &[NodeId]) -> Result<bool, Problem> {
         if self.folder.read(&tree).is_err() && !self.fetch(&[tree], sources)? {
             return Ok(false);
         }
-        let missing = self
-            .folder
-            .chunks(&tree)?
-            .into_iter()
-            .filter(|(digest, bytes)| self.folder.size(digest) != Some(*bytes));
-        self.fetch(&missing.map(|(digest, _)| digest).collect::<Vec<_>>(), sources)
+        let mut missing = self.folder.chunks(&tree)?;
+        missing.retain(|digest, bytes| self.folder.size(digest) != Some(*bytes));
+        self.fetch(&Vec::from_iter(missing.into_keys()), sources)
     }
 
+    /// Fetches blobs from each source for as long as it has them. Returns whether all have arrived.
     fn fetch(&self, mut rest: &[Digest], sources: &[NodeId]) -> Result<bool, Problem> {
         for source in sources {
             while !rest.is_empty() {
@@ -285,15 +304,18 @@ impl Run<'_> {
                 else {
                     break;
                 };
-                let saved = self.folder.add(batch_items(&batch).map(|(_, bytes)| bytes))?;
-                let Some(left) = rest.strip_prefix(&saved[..]).filter(|_| !saved.is_empty()) else { break };
-                rest = left;
-                self.count(batch.len());
+                let saved = self.folder.add_blobs(batch_items(&batch).map(|(_, bytes)| bytes))?;
+                if saved.is_empty() || !rest.starts_with(&saved) {
+                    break;
+                }
+                rest = &rest[saved.len()..];
+                self.count_fetched(batch.len());
             }
         }
         Ok(rest.is_empty())
     }
 
+    /// Saves the newest copy of each member's state, and reports what has none.
     fn save_state(
         &self,
         Survey { copies, silent }: Survey,
@@ -303,39 +325,58 @@ impl Run<'_> {
         let members = members_of(&self.status);
         let is_member = |node: &NodeId| members.binary_search(node).is_ok();
         for found in newest(copies).iter().filter(|found| is_member(&found.copy.head.owner)) {
-            let pull = |holder: &NodeId| {
-                self.daemon.run(async |client| {
-                    pull(client, *holder, &found.copy, &self.folder.copies, |bytes| self.count(bytes)).await
-                })
-            };
-            if let Some(errors) =
-                found.holders.iter().map(|holder| pull(holder).err()).collect::<Option<Vec<_>>>()
-            {
+            if let Err(error) = self.pull_copy(found) {
                 let head = &found.copy.head;
-                contents.gaps.extend(errors.last().map(|error| {
-                    format!("the newest state of {} on {}: {error}", head.component, owner_of(head))
-                }));
+                contents.gaps.push(format!(
+                    "the newest state of {} on {}: {error}",
+                    head.component,
+                    owner_of(head)
+                ));
             }
         }
-        report.notes.extend(
-            self.folder
-                .copies
-                .remove_retired(is_member)
-                .err()
-                .map(|error| format!("old state was not removed: {error}")),
-        );
-        let heads: Vec<_> = newest(self.folder.state())
-            .into_iter()
-            .map(|found| found.copy.head)
-            .filter(|head| is_member(&head.owner))
-            .collect();
+        if let Err(error) = self.folder.copies.remove_retired(is_member) {
+            report.notes.push(format!("old state was not removed: {error}"));
+        }
+
+        let heads = self.folder.newest_state_of(&members);
         report.copies = heads.len() as u64;
         report.state_bytes = heads.iter().map(|head| head.bytes).sum();
-        let saved: BTreeSet<_> = heads.iter().map(|head| (head.owner, &head.component)).collect();
+
         let answering: Vec<NodeId> =
             members.iter().copied().filter(|node| silent.binary_search(node).is_err()).collect();
-        for (node, views) in self.daemon.call_each::<Vec<CopyView>>(&answering, &Call::State) {
-            for view in views.into_iter().flatten() {
+        self.report_uncopied(&answering, &heads, contents, report);
+        if !silent.is_empty() {
+            report.notes.push(format!("{} did not answer", describe_members(&silent, &contents.machines)));
+        }
+    }
+
+    /// Fetches a copy from the first holder that delivers it. Fails with the error of the last.
+    fn pull_copy(&self, found: &FoundCopy) -> std::io::Result<()> {
+        let mut outcome = Ok(());
+        for holder in &found.holders {
+            let pulled = self.daemon.run(async |client| {
+                pull(client, *holder, &found.copy, &self.folder.copies, |bytes| self.count_fetched(bytes))
+                    .await
+            });
+            match pulled {
+                Ok(()) => return Ok(()),
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome
+    }
+
+    /// Asks `members` what state they have. What is not among the saved `heads` is a gap.
+    fn report_uncopied(
+        &self,
+        members: &[NodeId],
+        heads: &[Head],
+        contents: &mut Contents,
+        report: &mut BackupReport,
+    ) {
+        let saved: BTreeSet<_> = heads.iter().map(|head| (head.owner, &head.component)).collect();
+        for (node, views) in self.daemon.call_each::<Vec<CopyView>>(members, &Call::State) {
+            for view in views.unwrap_or_default() {
                 let line = |why: &str| {
                     format!("copies of {} on {}: {why}", view.component, Named::of(node, &contents.machines))
                 };
@@ -347,13 +388,9 @@ impl Run<'_> {
                 }
             }
         }
-        report.notes.extend(
-            (!silent.is_empty())
-                .then(|| format!("{} did not answer", describe_members(&silent, &contents.machines))),
-        );
     }
 
-    fn count(&self, bytes: usize) {
+    fn count_fetched(&self, bytes: usize) {
         self.fetched.update(|fetched| fetched + bytes as u64);
         self.progress.set_bytes("fetching", self.fetched.get(), None);
     }

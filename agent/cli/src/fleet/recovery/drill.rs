@@ -7,12 +7,14 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::{Signing, Status};
+use groundswell_protocol::node::status::{RolloutStatus, Signing, Status};
 use groundswell_protocol::trust::census::Labels;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
@@ -27,14 +29,15 @@ use serde::Serialize;
 
 use super::backup;
 use super::folder::{BackupFolder, Contents};
-use super::plan::Means;
-use super::restore::{make_plan, restore_directory, upload_releases};
+use super::plan::Resources;
+use super::restore::{make_plan, restore_directory};
 use super::scratch::Scratch;
+use super::upload::upload_releases;
 use crate::context::Context;
-use crate::copies::{RecoveryArgs, newest, owner_of};
+use crate::copies::{RecoveryArgs, owner_of};
 use crate::daemon::Daemon;
 use crate::fleet::editor::Editor;
-use crate::fleet::token::Terms;
+use crate::fleet::token::{Invitee, Terms};
 
 const MACHINES: u32 = 3;
 const RESTORE_MAX: Duration = Duration::from_secs(2 * 3_600);
@@ -77,11 +80,12 @@ struct DrillReport {
     gaps: Vec<String>,
 }
 
+/// A drill under way, with the steps that it has timed so far.
 struct Drill<'a> {
     scratch: Scratch,
     folder: &'a BackupFolder,
     contents: &'a Contents,
-    means: Means<'a>,
+    resources: Resources<'a>,
     began: Instant,
     steps: Vec<Step>,
 }
@@ -97,181 +101,209 @@ pub(crate) fn run(args: &DrillArgs, context: &Context) -> Result<CommandOutput, 
     }
     let (folder, contents) = BackupFolder::for_reading(&path)?;
     let now_ms = unix_seconds() * 1_000;
-    let bundle = folder.bundle(&contents)?;
-    let directory = FleetDirectory::at(&scratch.path.join("fleet"));
-    restore_directory(&directory, &bundle, &contents.machines)?;
-    if real.bundle_path().exists() {
-        // The keys may have been rotated since.
-        let newest = real.read_bundle()?.newer_of(&bundle).map_err(|why| {
-            Problem::refused("the fleet directory and the backup disagree", why, "name another --dir")
-        })?;
-        restore_directory(&directory, &newest, &Admitted::default())?;
-    }
+
+    let directory = scratch_directory(&scratch, &folder.bundle(&contents)?, &contents, real)?;
     let mut members =
         directory.read_bundle()?.census().map(|census| census.member_ids().nodes).unwrap_or_default();
-    let heads: Vec<Head> = newest(folder.state())
-        .into_iter()
-        .map(|found| found.copy.head)
-        .filter(|head| members.binary_search(&head.owner).is_ok())
-        .collect();
+    let heads = folder.newest_state_of(&members);
+    // Only the first few members are replaced, so those with state go first.
     members.sort_by_cached_key(|node| heads.binary_search_by_key(node, |head| head.owner).is_err());
 
     let recovery = args.recovery.key(context);
-    let means = Means { keys: &keys, recovery: &recovery, backup: Some(&folder.copies), screen };
+    let resources = Resources { keys: &keys, recovery: &recovery, backup: Some(&folder.copies), screen };
     let mut drill = Drill {
         scratch,
         folder: &folder,
         contents: &contents,
-        means,
+        resources,
         began: Instant::now(),
         steps: Vec::new(),
     };
     drill.verify(&heads)?;
     let gaps = drill.restore(directory, &members, &heads)?;
 
-    let states = heads
-        .iter()
-        .map(|head| (head.unix_ms, format!("the state of {} on {}", head.component, owner_of(head))));
-    let (since, oldest) = states.fold((contents.unix_ms, "the backup".to_owned()), Ord::min);
-    let restore_ms = drill.steps.iter().map(|step| step.ms).sum();
-    let lost_ms = now_ms.saturating_sub(since);
-    let passed = gaps.is_empty()
-        && Duration::from_millis(restore_ms) <= RESTORE_MAX
-        && Duration::from_millis(lost_ms) <= LOSS_MAX;
-    let report = DrillReport { passed, steps: drill.steps, restore_ms, lost_ms, oldest, gaps };
-    Ok(CommandOutput::new(render(&report, screen), &report).with_success(passed))
+    let report = DrillReport::new(drill.steps, gaps, &contents, &heads, now_ms);
+    Ok(CommandOutput::new(render(&report, screen), &report).with_success(report.passed))
+}
+
+/// Makes a fleet directory for the drill from the backup, so that the `real` one stays as it is.
+fn scratch_directory(
+    scratch: &Scratch,
+    saved: &FleetBundle,
+    contents: &Contents,
+    real: &FleetDirectory,
+) -> Result<FleetDirectory, Problem> {
+    let directory = FleetDirectory::at(&scratch.path.join("fleet"));
+    restore_directory(&directory, saved, &contents.machines)?;
+    if real.bundle_path().exists() {
+        // The keys may have been rotated since.
+        let newest = real.read_bundle()?.newer_of(saved).map_err(|why| {
+            Problem::refused("the fleet directory and the backup disagree", why, "name another --dir")
+        })?;
+        restore_directory(&directory, &newest, &Admitted::default())?;
+    }
+    Ok(directory)
+}
+
+impl DrillReport {
+    /// Judges a drill. What would be lost is all since the oldest of the backup and its snapshots, `heads`.
+    fn new(steps: Vec<Step>, gaps: Vec<String>, contents: &Contents, heads: &[Head], now_ms: u64) -> Self {
+        let states = heads
+            .iter()
+            .map(|head| (head.unix_ms, format!("the state of {} on {}", head.component, owner_of(head))));
+        let (since, oldest) = states.fold((contents.unix_ms, "the backup".to_owned()), Ord::min);
+        let restore_ms = steps.iter().map(|step| step.ms).sum();
+        let lost_ms = now_ms.saturating_sub(since);
+        let passed = gaps.is_empty()
+            && Duration::from_millis(restore_ms) <= RESTORE_MAX
+            && Duration::from_millis(lost_ms) <= LOSS_MAX;
+        Self { passed, steps, restore_ms, lost_ms, oldest, gaps }
+    }
 }
 
 impl Drill<'_> {
     /// Reads everything before it reports damage, so that one more backup repairs it all.
     fn verify(&mut self, heads: &[Head]) -> Result<(), Problem> {
         let secrets =
-            heads.iter().map(|head| self.means.recovery.secret(head)).collect::<Result<Vec<_>, _>>()?;
-        let _spinner = spinner("reading the backup", self.means.screen);
+            heads.iter().map(|head| self.resources.recovery.secret(head)).collect::<Result<Vec<_>, _>>()?;
+        let _spinner = spinner("reading the backup", self.resources.screen);
         let folder = self.folder;
-        let mut outcome = Ok(());
+        let mut first_damage = None;
         for (head, secret) in heads.iter().zip(&secrets) {
-            let verified = folder.copies.verify(head, &Cipher::new(secret));
-            outcome = outcome.and(verified.map_err(|error| {
-                folder.damage(format!("{} on {}: {error}", head.component, owner_of(head)))
-            }));
+            if let Err(error) = folder.copies.verify(head, &Cipher::new(secret)) {
+                let why = format!("{} on {}: {error}", head.component, owner_of(head));
+                first_damage.get_or_insert(folder.damage(why));
+            }
         }
         for release in &self.contents.releases {
             for digest in folder.files_of(release)? {
-                outcome = outcome.and(folder.read(&digest).map(drop));
+                if let Err(problem) = folder.read(&digest) {
+                    first_damage.get_or_insert(problem);
+                }
             }
         }
-        self.done(format!("read the backup, and decrypted {}", count(heads.len() as u64, "snapshot")));
-        outcome
+        self.finish_step(format!("read the backup, and decrypted {}", count(heads.len() as u64, "snapshot")));
+        first_damage.map_or(Ok(()), Err)
     }
 
-    /// The agents replace the first of `members`. Returns what is missing afterwards.
+    /// Starts the agents, and lets them replace the first of `members`. Returns what is missing afterwards.
     fn restore(
         &mut self,
         directory: FleetDirectory,
         members: &[NodeId],
         heads: &[Head],
     ) -> Result<Vec<String>, CliError> {
-        let screen = self.means.screen;
+        let screen = self.resources.screen;
         let sockets = self.start_agents(&directory, heads)?;
         let agents = sockets.iter().map(|socket| Daemon::at(socket)).collect::<Result<Vec<_>, _>>()?;
-        self.wait("joining", || {
+        self.wait_until("joining", || {
             Ok(agents[0].status().is_ok_and(|status| status.membership.waiting + 1 == agents.len()))
         })?;
-        self.done(format!("{MACHINES} new machines asked to join"));
+        self.finish_step(format!("{MACHINES} new machines asked to join"));
 
         let mut editor = Editor::open(directory, Daemon::at(&sockets[0])?)?;
-        let pairs: Vec<_> =
-            members.iter().zip(0..MACHINES).map(|(node, number)| (node.to_string(), name(number))).collect();
-        let plan = make_plan(&editor, Some(self.folder), &pairs, screen)?;
-        plan.carry_out(&mut editor, &self.means)?;
+        self.replace_members(&mut editor, members)?;
+
+        let mut gaps = upload_releases(&editor, self.folder, self.contents, screen)?;
+        gaps.extend(self.wait_for_releases(&agents)?);
+        Ok(gaps)
+    }
+
+    fn replace_members(&mut self, editor: &mut Editor, members: &[NodeId]) -> Result<(), CliError> {
+        let pairs: Vec<_> = members
+            .iter()
+            .zip(0..MACHINES)
+            .map(|(node, number)| (node.to_string(), machine_name(number)))
+            .collect();
+        let plan = make_plan(editor, Some(self.folder), &pairs, self.resources.screen)?;
+        plan.carry_out(editor, &self.resources)?;
+
         let snapshots = plan.replaced.iter().map(|(lost, _)| lost.state.len() as u64).sum::<u64>();
-        self.done(format!(
+        self.finish_step(format!(
             "they replaced {}, and took {}",
             count(pairs.len() as u64, "member"),
             count(snapshots, "snapshot")
         ));
+        Ok(())
+    }
 
-        let mut gaps = upload_releases(&editor, self.folder, self.contents, screen)?;
-        let done = |status: &Status| {
-            status
-                .rollouts
-                .iter()
-                .filter(|one| one.ending == Some(Ending::Done))
-                .map(|one| one.rollout)
-                .collect::<BTreeSet<_>>()
-        };
-        let taken = done(&agents[0].status()?.node);
-        let left_out =
-            self.contents.releases.iter().filter(|one| one.tree.is_some() && !taken.contains(&one.rollout));
-        gaps.extend(
-            left_out.map(|one| format!("{} {} does not count as completed", one.component, one.version)),
-        );
-        for agent in &agents {
-            self.wait("building the releases", || {
-                agent.status().and_then(|status| Ok(is_ready(&status.node)? && done(&status.node) == taken))
+    /// Waits until every agent has built the completed releases. Returns a line for each that they did not take.
+    fn wait_for_releases(&mut self, agents: &[Daemon]) -> Result<Vec<String>, CliError> {
+        let taken = completed_rollouts(&agents[0].status()?.node);
+        for agent in agents {
+            self.wait_until("building the releases", || {
+                let status = agent.status()?.node;
+                Ok(is_ready(&status)? && completed_rollouts(&status) == taken)
             })?;
         }
-        self.done(format!("they can vote, and are ready to start {}", count(taken.len() as u64, "release")));
+        self.finish_step(format!(
+            "they can vote, and are ready to start {}",
+            count(taken.len() as u64, "release")
+        ));
+
+        let mut gaps = Vec::new();
+        for release in &self.contents.releases {
+            if release.is_completed() && !taken.contains(&release.rollout) {
+                gaps.push(format!("{} does not count as completed", release.name()));
+            }
+        }
         Ok(gaps)
     }
 
+    /// Starts agents that ask to join with all components of the backup. Returns their sockets.
     fn start_agents(&mut self, directory: &FleetDirectory, heads: &[Head]) -> Result<Vec<PathBuf>, Problem> {
         let terms = Terms { machines: MACHINES, peer: vec![self.scratch.address.to_string()] };
         let token = terms.sign(
             directory,
             &directory.read_bundle()?,
-            self.means.keys,
+            self.resources.keys,
             unix_seconds() + RESTORE_MAX.as_secs(),
-            (false, false),
+            Invitee::Member,
         )?;
-        let components = self
-            .contents
-            .releases
-            .iter()
-            .map(|one| &one.component)
-            .chain(heads.iter().map(|head| &head.component))
-            .collect();
-        let record = |number| JoinRecord {
-            device: false,
-            proxy: None,
-            token: token.clone(),
-            name: Some(name(number)),
-            labels: Labels::default(),
-            elector: true,
-            peers: Vec::new(),
-        };
-        (0..MACHINES)
-            .map(|number| {
-                self.scratch
-                    .start_agent(&record(number), &components)
-                    .map_err(|error| Problem::writing(&self.scratch.path, &error))
-            })
-            .collect()
+        let mut components = BTreeSet::new();
+        components.extend(self.contents.releases.iter().map(|release| &release.component));
+        components.extend(heads.iter().map(|head| &head.component));
+
+        let mut sockets = Vec::new();
+        for number in 0..MACHINES {
+            let record = JoinRecord {
+                device: false,
+                proxy: None,
+                token: token.clone(),
+                name: Some(machine_name(number)),
+                labels: Labels::default(),
+                elector: true,
+                peers: Vec::new(),
+            };
+            let started = self.scratch.start_agent(&record, &components);
+            sockets.push(started.map_err(|error| Problem::writing(&self.scratch.path, &error))?);
+        }
+        Ok(sockets)
     }
 
-    fn wait(&mut self, what: &str, holds: impl Fn() -> Result<bool, CliError>) -> Result<(), CliError> {
-        let _spinner = spinner(what, self.means.screen);
+    /// Polls a condition. Fails if an agent ends meanwhile, or the drill's time is up.
+    fn wait_until(&mut self, what: &str, holds: impl Fn() -> Result<bool, CliError>) -> Result<(), CliError> {
+        let _spinner = spinner(what, self.resources.screen);
         while !holds()? {
-            if let Some(why) = self
-                .scratch
-                .failure()
-                .or((self.began.elapsed() > RESTORE_MAX).then(|| format!("it is still {what} after 2 hours")))
-            {
+            if let Some(why) = self.scratch.failure() {
                 return Err(failure(why));
+            }
+            if self.began.elapsed() > RESTORE_MAX {
+                return Err(failure(format!("it is still {what} after 2 hours")));
             }
             std::thread::sleep(Duration::from_millis(100));
         }
         Ok(())
     }
 
-    fn done(&mut self, what: String) {
+    /// Records a step, with the time since the one before.
+    fn finish_step(&mut self, what: String) {
         let total = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.steps.push(Step { what, ms: total - self.steps.iter().map(|step| step.ms).sum::<u64>() });
     }
 }
 
-fn name(number: u32) -> String {
+fn machine_name(number: u32) -> String {
     format!("drill-{number}")
 }
 
@@ -284,28 +316,40 @@ fn failure(why: String) -> CliError {
     )
 }
 
+fn completed_rollouts(status: &Status) -> BTreeSet<RolloutId> {
+    let completed = status.rollouts.iter().filter(|rollout| rollout.ending == Some(Ending::Done));
+    completed.map(|rollout| rollout.rollout).collect()
+}
+
 /// Whether the node can vote, and has done all for its releases that comes before starting a program.
 fn is_ready(status: &Status) -> Result<bool, CliError> {
     let mut is_ready = status.signing == Signing::Yes;
-    for one in status.rollouts.iter().filter(|one| one.ending == Some(Ending::Done)) {
-        is_ready &= match (one.my_stage, &one.local_error) {
-            (Stage::Skipped, Some(error)) => {
-                return Err(failure(format!("{} {}: {}", one.component, one.version, error.what)));
-            }
-            (Stage::Staged, _) => {
-                // It starts only on the machines that get a replica.
-                let has_replicas =
-                    status.placement.groups.iter().any(|group| group.component == one.component);
-                has_replicas
-                    || one.trial_wait.is_some()
-                    || one.gates.my_wait.is_some()
-                    || !one.requires.is_empty()
-            }
-            // A switch that never ends is reverted.
-            (stage, _) => matches!(stage, Stage::NotMine | Stage::Activating | Stage::Reverting),
-        };
+    for rollout in status.rollouts.iter().filter(|rollout| rollout.ending == Some(Ending::Done)) {
+        if rollout.my_stage == Stage::Skipped
+            && let Some(error) = &rollout.local_error
+        {
+            return Err(failure(format!("{} {}: {}", rollout.component, rollout.version, error.what)));
+        }
+        is_ready &= has_only_start_left(rollout, status);
     }
     Ok(is_ready)
+}
+
+fn has_only_start_left(rollout: &RolloutStatus, status: &Status) -> bool {
+    match rollout.my_stage {
+        Stage::Staged => {
+            // It starts only on the machines that get a replica.
+            let has_replicas =
+                status.placement.groups.iter().any(|group| group.component == rollout.component);
+            has_replicas
+                || rollout.trial_wait.is_some()
+                || rollout.gates.my_wait.is_some()
+                || !rollout.requires.is_empty()
+        }
+        // A switch that never ends is reverted.
+        Stage::NotMine | Stage::Activating | Stage::Reverting => true,
+        _ => false,
+    }
 }
 
 fn render(report: &DrillReport, screen: Screen) -> String {
@@ -320,5 +364,6 @@ fn render(report: &DrillReport, screen: Screen) -> String {
         text += "hint: back up every 15 minutes, and see `copies` in `swell status` on that machine\n";
     }
     text.extend(report.gaps.iter().map(|gap| screen.bad(&format!("also lost   {gap}\n"))));
-    text + &if report.passed { screen.good("passed\n") } else { screen.bad("FAILED\n") }
+    let verdict = if report.passed { screen.good("passed\n") } else { screen.bad("FAILED\n") };
+    text + &verdict
 }

@@ -24,21 +24,23 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::disk::{read_json, write_json, write_many};
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
-use groundswell_storage::copies::CopyStore;
+use groundswell_storage::copies::{CopyStore, Head};
 use serde::{Deserialize, Serialize};
 
-use crate::copies::FoundCopy;
+use crate::copies::{FoundCopy, newest};
 
 const CONTENTS: &str = "backup.json";
-/// Keeps a run from pruning a folder that is something else. It is also what is locked.
+/// The file that marks a backup, and keeps a run from pruning a folder that is something else. It is also what is locked.
 const MARK: &str = groundswell_release::contents::BACKUP_MARK;
 
+/// An open backup, which is locked until this is dropped.
 pub(super) struct BackupFolder {
     path: PathBuf,
     pub(super) copies: CopyStore,
     _lock: File,
 }
 
+/// What `backup.json` holds. Each digest names a blob.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Contents {
     pub(super) unix_ms: u64,
@@ -46,7 +48,7 @@ pub(super) struct Contents {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) inventory: Option<Digest>,
     pub(super) releases: Vec<SavedRelease>,
-    /// The newest first.
+    /// The outcomes of rollouts, the newest first.
     pub(super) history: Vec<RolloutRecord>,
     pub(super) machines: Admitted,
     /// The sequences of releases that only files have carried.
@@ -67,34 +69,56 @@ pub(super) struct SavedRelease {
     /// The version of the census that it pins.
     pub(super) census: u32,
     pub(super) facts: Digest,
-    /// `None` for one that was stopped.
+    /// The index of its files, or `None` if its rollout was stopped.
     pub(super) tree: Option<Digest>,
     /// Its builds for further platforms.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) other_trees: Vec<Digest>,
 }
 
+impl SavedRelease {
+    /// Returns its component and version, like `web 1.4`.
+    pub(super) fn name(&self) -> String {
+        format!("{} {}", self.component, self.version)
+    }
+
+    pub(super) fn is_completed(&self) -> bool {
+        self.tree.is_some()
+    }
+}
+
+fn has_content(path: &Path) -> bool {
+    let Ok(entries) = fs::read_dir(path) else { return false };
+    entries.flatten().any(|entry| entry.file_name() != "lost+found")
+}
+
+/// Makes the folders of a backup, and returns its open mark.
+fn create_layout(path: &Path) -> std::io::Result<File> {
+    let mut folders = fs::DirBuilder::new();
+    folders.recursive(true).mode(0o700);
+    folders.create(path)?;
+    let mark = File::create(path.join(MARK))?;
+    folders.create(path.join("blobs"))?;
+    Ok(mark)
+}
+
 impl BackupFolder {
+    /// Opens an earlier backup, or begins one in a new or empty folder.
     pub(super) fn for_writing(path: &Path) -> Result<Self, Problem> {
-        if !path.join(MARK).exists()
-            && fs::read_dir(path)
-                .is_ok_and(|entries| entries.flatten().any(|entry| entry.file_name() != "lost+found"))
-        {
+        if !path.join(MARK).exists() && has_content(path) {
             return Err(Problem::usage(
                 format!("cannot back up to {}", path.display()),
                 "it holds something else",
                 "name a new folder, or an earlier backup",
             ));
         }
-        let make = |path: &Path| fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
-        let mark = make(path)
-            .and_then(|()| File::create(path.join(MARK)))
-            .and_then(|mark| make(&path.join("blobs")).map(|()| mark));
-        Self::lock(path, mark.map_err(|error| Problem::writing(path, &error))?, File::try_lock)
+        let mark = create_layout(path).map_err(|error| Problem::writing(path, &error))?;
+        Self::lock(path, mark, File::try_lock)
     }
 
+    /// Opens a finished backup.
     pub(super) fn for_reading(path: &Path) -> Result<(Self, Contents), Problem> {
-        let none = |why| {
+        let unusable = |why| {
             Problem::not_found(
                 format!("cannot use the backup {}", path.display()),
                 why,
@@ -103,19 +127,20 @@ impl BackupFolder {
         };
         let mark = File::open(path.join(MARK)).map_err(|error| match error.kind() {
             std::io::ErrorKind::PermissionDenied => Problem::reading(path, &error),
-            _ if !path.exists() => none("there is no such folder"),
-            _ => none("it is no backup, or one of a newer program"),
+            _ if !path.exists() => unusable("there is no such folder"),
+            _ => unusable("it is no backup, or one of a newer program"),
         })?;
         let folder = Self::lock(path, mark, File::try_lock_shared)?;
-        folder.contents()?.map(|contents| (folder, contents)).ok_or_else(|| none("it was never finished"))
+        let contents = folder.contents()?.ok_or_else(|| unusable("it was never finished"))?;
+        Ok((folder, contents))
     }
 
     fn lock(
         path: &Path,
         mark: File,
-        how: fn(&File) -> Result<(), fs::TryLockError>,
+        try_lock: fn(&File) -> Result<(), fs::TryLockError>,
     ) -> Result<Self, Problem> {
-        if matches!(how(&mark), Err(fs::TryLockError::WouldBlock)) {
+        if matches!(try_lock(&mark), Err(fs::TryLockError::WouldBlock)) {
             return Err(Problem::local(
                 format!("cannot use the backup {}", path.display()),
                 "another swell is using it",
@@ -129,43 +154,55 @@ impl BackupFolder {
         read_json(&self.path.join(CONTENTS))
     }
 
-    /// Also removes the blobs that it no longer needs. Returns the size of those that it does.
+    /// Writes `backup.json`, and removes the blobs that it no longer needs. Returns the size of those that it does.
     pub(super) fn finish(&self, contents: &Contents) -> Result<u64, Problem> {
         let mut needed = BTreeSet::from([contents.bundle]);
         needed.extend(contents.inventory);
         for release in &contents.releases {
-            needed.extend(self.files_of(release)?.into_iter().chain([release.facts]));
+            needed.extend(self.files_of(release)?);
+            needed.insert(release.facts);
         }
         write_json(&self.path.join(CONTENTS), contents, 0o600)?;
-        for entry in fs::read_dir(self.path.join("blobs")).into_iter().flatten().flatten() {
-            if entry
-                .file_name()
-                .to_string_lossy()
-                .parse()
-                .is_ok_and(|digest: Digest| !needed.contains(&digest))
-            {
+        self.remove_blobs_except(&needed);
+        Ok(needed.iter().filter_map(|digest| self.size(digest)).sum())
+    }
+
+    fn remove_blobs_except(&self, needed: &BTreeSet<Digest>) {
+        let Ok(entries) = fs::read_dir(self.path.join("blobs")) else { return };
+        for entry in entries.filter_map(Result::ok) {
+            let Ok(digest) = entry.file_name().to_string_lossy().parse::<Digest>() else { continue };
+            if !needed.contains(&digest) {
                 // The next run tries again.
                 let _ = fs::remove_file(entry.path());
             }
         }
-        Ok(needed.iter().filter_map(|digest| self.size(digest)).sum())
     }
 
     pub(super) fn size(&self, digest: &Digest) -> Option<u64> {
         Some(self.blob_path(digest).metadata().ok()?.len())
     }
 
-    pub(super) fn add<'a>(&self, blobs: impl IntoIterator<Item = &'a [u8]>) -> Result<Vec<Digest>, Problem> {
-        let (digests, files): (Vec<_>, Vec<_>) = blobs
-            .into_iter()
-            .map(|bytes| (Digest::of(bytes), bytes))
-            .map(|(digest, bytes)| (digest, (digest.to_string(), bytes)))
-            .unzip();
+    pub(super) fn add_blob(&self, bytes: &[u8]) -> Result<Digest, Problem> {
+        Ok(self.add_blobs([bytes])?[0])
+    }
+
+    /// Stores blobs, and returns their digests in the same order.
+    pub(super) fn add_blobs<'a>(
+        &self,
+        blobs: impl IntoIterator<Item = &'a [u8]>,
+    ) -> Result<Vec<Digest>, Problem> {
+        let mut digests = Vec::new();
+        let mut files = Vec::new();
+        for bytes in blobs {
+            let digest = Digest::of(bytes);
+            digests.push(digest);
+            files.push((digest.to_string(), bytes));
+        }
         write_many(&self.path.join("blobs"), &files).map_err(|error| Problem::writing(&self.path, &error))?;
         Ok(digests)
     }
 
-    /// A damaged blob is removed, so that the next run fetches it again.
+    /// Reads and verifies a blob. A damaged one is removed, so that the next run fetches it again.
     pub(super) fn read(&self, digest: &Digest) -> Result<Vec<u8>, Problem> {
         match fs::read(self.blob_path(digest)) {
             Ok(bytes) if Digest::of(&bytes) == *digest => Ok(bytes),
@@ -189,28 +226,41 @@ impl BackupFolder {
         codec::decode(&self.read(&release.facts)?).map_err(|why| self.damage(why.to_string()))
     }
 
-    /// With their sizes.
+    /// Returns the chunks of a tree's files, with their sizes.
     pub(super) fn chunks(&self, tree: &Digest) -> Result<BTreeMap<Digest, u64>, Problem> {
         let tree = Tree::decode(&self.read(tree)?).map_err(|why| self.damage(why.to_string()))?;
-        let files = tree.entries().iter().filter_map(|entry| {
-            if let EntryKind::File { chunks, .. } = &entry.kind { Some(chunks) } else { None }
-        });
-        Ok(files.flatten().map(|chunk| (Digest(*chunk.digest.as_bytes()), chunk.bytes.into())).collect())
-    }
-
-    /// Its index and its chunks.
-    pub(super) fn files_of(&self, release: &SavedRelease) -> Result<Vec<Digest>, Problem> {
-        let mut all = BTreeSet::new();
-        for tree in release.tree.iter().chain(&release.other_trees) {
-            all.extend(self.chunks(tree)?.into_keys().chain([*tree]));
+        let mut sizes = BTreeMap::new();
+        for entry in tree.entries() {
+            let EntryKind::File { chunks, .. } = &entry.kind else { continue };
+            for chunk in chunks {
+                sizes.insert(Digest(*chunk.digest.as_bytes()), chunk.bytes.into());
+            }
         }
-        Ok(all.into_iter().collect())
+        Ok(sizes)
     }
 
+    /// Returns the blobs that hold a release's files: its indexes and its chunks.
+    pub(super) fn files_of(&self, release: &SavedRelease) -> Result<Vec<Digest>, Problem> {
+        let mut blobs = BTreeSet::new();
+        for tree in release.tree.iter().chain(&release.other_trees) {
+            blobs.insert(*tree);
+            blobs.extend(self.chunks(tree)?.into_keys());
+        }
+        Ok(blobs.into_iter().collect())
+    }
+
+    /// Returns all copies of state in the backup.
     pub(super) fn state(&self) -> Vec<FoundCopy> {
         self.copies.copies().into_iter().map(|copy| FoundCopy { copy, holders: Vec::new() }).collect()
     }
 
+    /// Returns the newest copy of each component of `members`, which must be sorted.
+    pub(super) fn newest_state_of(&self, members: &[NodeId]) -> Vec<Head> {
+        let heads = newest(self.state()).into_iter().map(|found| found.copy.head);
+        heads.filter(|head| members.binary_search(&head.owner).is_ok()).collect()
+    }
+
+    /// Returns the error for a backup that is damaged.
     pub(super) fn damage(&self, why: String) -> Problem {
         Problem::bad_input(
             format!("cannot use the backup {}", self.path.display()),

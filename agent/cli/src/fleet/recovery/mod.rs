@@ -1,4 +1,13 @@
 //! Losing machines and going on: `swell fleet replace`, `backup`, `restore` and `drill`.
+//!
+//! Each of those has a module of its name. They share these:
+//!
+//! | module | job |
+//! |---|---|
+//! | `folder` | reads and writes a backup on a disk |
+//! | `plan` | puts new machines in the place of lost ones, with their state |
+//! | `upload` | hands a backup's releases and history to an agent |
+//! | `scratch` | runs the agents of a drill |
 
 pub(super) mod backup;
 pub(super) mod drill;
@@ -7,3 +16,4 @@ mod plan;
 pub(super) mod replace;
 pub(super) mod restore;
 mod scratch;
+mod upload;

@@ -35,7 +35,7 @@ use crate::copies::{FoundCopy, RecoveryKey};
 use crate::fleet::editor::{Applicant, Editor};
 use crate::members::{Named, fingerprint};
 
-/// For an admitted machine to learn of it and link.
+/// How long an admitted machine may take to learn of that, and to link.
 const LINK_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A machine that waits to be admitted, or for state.
@@ -43,33 +43,39 @@ const LINK_TIMEOUT: Duration = Duration::from_secs(90);
 pub(super) struct Newcomer {
     pub(super) named: Named,
     enrolment: Enrolment,
+    /// Its request to join, or `None` if an interrupted run has enrolled it already.
     applicant: Option<Applicant>,
 }
 
 impl Newcomer {
+    /// Lists the machines that wait with a good token, and the members that wait for state.
     pub(super) fn all(editor: &Editor) -> Result<Vec<Self>, CliError> {
-        let waiting = editor.applicants()?.into_iter().filter(|one| one.problem.is_none());
-        let waiting = waiting.map(|one| Self {
-            named: one.named(),
-            enrolment: one.request.machine.enrolment(),
-            applicant: Some(one),
-        });
-        let restoring = editor.members().into_iter().filter(|member| member.ring == RESTORING_RING);
-        Ok(waiting
-            .chain(restoring.map(|enrolment| Self {
-                named: editor.named(enrolment.node),
-                enrolment,
-                applicant: None,
-            }))
-            .collect())
+        let mut newcomers = Vec::new();
+        for applicant in editor.applicants()? {
+            if applicant.problem.is_none() {
+                newcomers.push(Self {
+                    named: applicant.named(),
+                    enrolment: applicant.request.machine.enrolment(),
+                    applicant: Some(applicant),
+                });
+            }
+        }
+        for enrolment in editor.members() {
+            if enrolment.ring == RESTORING_RING {
+                newcomers.push(Self { named: editor.named(enrolment.node), enrolment, applicant: None });
+            }
+        }
+        Ok(newcomers)
     }
 
     pub(super) fn is_enrolled(&self) -> bool {
         self.applicant.is_none()
     }
 
+    /// Fails if the machine has asked to join without this component.
     fn check_takes(&self, component: &ComponentName) -> Result<(), Problem> {
-        if self.applicant.as_ref().is_none_or(|one| one.request.machine.components.contains(component)) {
+        let Some(applicant) = &self.applicant else { return Ok(()) };
+        if applicant.request.machine.components.contains(component) {
             return Ok(());
         }
         let todo = format!("run `swell join --component {component}` there; nothing was changed");
@@ -89,6 +95,7 @@ impl Newcomer {
     }
 }
 
+/// A member that no longer answers.
 pub(super) struct Lost {
     pub(super) named: Named,
     pub(super) enrolment: Enrolment,
@@ -97,7 +104,7 @@ pub(super) struct Lost {
 }
 
 impl Lost {
-    /// `copies` are sorted by owner.
+    /// Finds a member's state among `copies`, which must be sorted by owner.
     pub(super) fn new(enrolment: Enrolment, copies: &[FoundCopy], editor: &Editor) -> Self {
         let mut state: Vec<FoundCopy> = Vec::new();
         // It may have been lost before it had copied the state that it took over.
@@ -109,12 +116,25 @@ impl Lost {
                 }
             }
         }
+
         let mut named = editor.named(enrolment.node);
-        named.name = named.name.or_else(|| Some(state.first()?.copy.head.name.clone()));
+        if named.name.is_none() {
+            named.name = state.first().map(|found| found.copy.head.name.clone());
+        }
         Self { named, enrolment, state }
+    }
+
+    fn has_copy_of(&self, component: &ComponentName) -> bool {
+        self.state.iter().any(|found| found.copy.head.component == *component)
+    }
+
+    /// Returns its entry for the census, without a seat on juries.
+    fn unseated(&self) -> Enrolment {
+        Enrolment { elector: false, ..self.enrolment.clone() }
     }
 }
 
+/// What becomes of each lost member and each new machine.
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) replaced: Vec<(Lost, Newcomer)>,
@@ -125,7 +145,7 @@ pub(super) struct Plan {
 }
 
 /// What carrying out a plan takes.
-pub(super) struct Means<'a> {
+pub(super) struct Resources<'a> {
     pub(super) keys: &'a [AnySigner],
     pub(super) recovery: &'a RecoveryKey<'a>,
     pub(super) backup: Option<&'a CopyStore>,
@@ -133,6 +153,7 @@ pub(super) struct Means<'a> {
 }
 
 impl Plan {
+    /// Returns the plan as lines for the operator to confirm.
     pub(super) fn describe(&self) -> String {
         let mut lines = Vec::new();
         for (lost, new) in &self.replaced {
@@ -142,15 +163,16 @@ impl Plan {
                 new.describe(),
                 if lost.state.is_empty() { ", without state" } else { "" }
             ));
-            lines.extend(lost.state.iter().map(|found| &found.copy.head).map(|head| {
-                format!(
+            for found in &lost.state {
+                let head = &found.copy.head;
+                lines.push(format!(
                     "        state of {} {} from {}, {}",
                     head.component,
                     head.version,
                     when(head.unix_ms / 1_000, unix_seconds()),
                     bytes(head.bytes)
-                )
-            }));
+                ));
+            }
         }
         lines.extend(self.admitted.iter().map(|new| format!("admit   {}", new.describe())));
         lines.extend(self.retired.iter().map(|lost| format!("retire  {}", lost.named)));
@@ -161,32 +183,37 @@ impl Plan {
     }
 
     pub(super) fn to_json(&self) -> Value {
-        let names = |all: &[Lost]| all.iter().map(|lost| lost.named.clone()).collect::<Vec<_>>();
+        let names = |members: &[Lost]| members.iter().map(|lost| lost.named.clone()).collect::<Vec<_>>();
         let pair = |(lost, new): &(Lost, Newcomer)| {
             let state: Vec<_> = lost.state.iter().map(|found| &found.copy.head).collect();
             json!({ "old": lost.named, "new": new.named, "state": state })
         };
         let replaced: Vec<_> = self.replaced.iter().map(pair).collect();
         let admitted: Vec<_> = self.admitted.iter().map(|new| &new.named).collect();
-        json!({ "replaced": replaced, "admitted": admitted, "retired": names(&self.retired), "kept": names(&self.kept) })
+        json!({
+            "replaced": replaced,
+            "admitted": admitted,
+            "retired": names(&self.retired),
+            "kept": names(&self.kept),
+        })
     }
 
     /// Checks that all state can be decrypted, and has a place to go.
     pub(super) fn check(&self, recovery: &RecoveryKey<'_>) -> Result<(), Problem> {
-        self.transfers().try_for_each(|(new, found)| {
-            new.check_takes(&found.copy.head.component)
-                .and_then(|()| recovery.secret(&found.copy.head))
-                .map(drop)
-        })
+        for (new, found) in self.transfers() {
+            new.check_takes(&found.copy.head.component)?;
+            recovery.secret(&found.copy.head)?;
+        }
+        Ok(())
     }
 
     /// Refuses if a machine had state of which there is no copy.
     pub(super) fn check_complete(&self, backup: &Contents) -> Result<(), Problem> {
         for (lost, _) in &self.replaced {
-            let mut uncopied = backup.uncopied.iter().filter(|(node, _)| *node == lost.named.node);
-            if let Some((_, component)) = uncopied
-                .find(|(_, component)| lost.state.iter().all(|found| found.copy.head.component != *component))
-            {
+            for (node, component) in &backup.uncopied {
+                if *node != lost.named.node || lost.has_copy_of(component) {
+                    continue;
+                }
                 let why = format!(
                     "the backup lacks the state of {component} on {}, so that would start empty",
                     lost.named
@@ -201,93 +228,121 @@ impl Plan {
         Ok(())
     }
 
+    /// Returns each copy of state with the machine that is to get it.
     fn transfers(&self) -> impl Iterator<Item = (&Newcomer, &FoundCopy)> {
         self.replaced.iter().flat_map(|(lost, new)| lost.state.iter().map(move |found| (new, found)))
     }
 
-    pub(super) fn carry_out(&self, editor: &mut Editor, means: &Means<'_>) -> Result<(), CliError> {
-        self.check(means.recovery)?;
-        let successors = || self.replaced.iter().map(|(_, new)| new);
-        successors()
-            .chain(&self.admitted)
-            .flat_map(|new| &new.applicant)
-            .try_for_each(|applicant| editor.use_token(applicant))?;
+    /// Changes the census and moves the state, in the order that the top of this file explains.
+    pub(super) fn carry_out(&self, editor: &mut Editor, resources: &Resources<'_>) -> Result<(), CliError> {
+        self.check(resources.recovery)?;
+        self.record_newcomers(editor)?;
+        if self.transfers().next().is_some() {
+            editor.change(&self.interim_entries(), &BTreeSet::new(), resources.keys)?;
+        }
+        for (new, found) in self.transfers() {
+            send_state(editor, &new.named, found, resources)?;
+        }
+        editor.change(&self.final_entries(), &self.leaving(), resources.keys)
+    }
+
+    /// Counts each new machine against its token, and records whose state it takes.
+    fn record_newcomers(&self, editor: &mut Editor) -> Result<(), Problem> {
+        let successors = self.replaced.iter().map(|(_, new)| new);
+        for new in successors.chain(&self.admitted) {
+            if let Some(applicant) = &new.applicant {
+                editor.use_token(applicant)?;
+            }
+        }
         for (lost, new) in self.replaced.iter().filter(|(lost, _)| !lost.state.is_empty()) {
             editor.admitted.record_replacement(lost.named.node, new.named.node);
         }
-        let admitted = || self.admitted.iter().map(|new| new.enrolment.clone());
-        let unseated = |lost: &Lost| Enrolment { elector: false, ..lost.enrolment.clone() };
-        let leaving = || self.replaced.iter().map(|(lost, _)| lost).chain(&self.retired);
-        if self.transfers().next().is_some() {
-            let restoring = successors()
-                .map(|new| Enrolment { ring: RESTORING_RING.to_owned(), ..new.enrolment.clone() });
-            editor.change(
-                &restoring
-                    .chain(admitted())
-                    .chain(self.replaced.iter().map(|(lost, _)| unseated(lost)))
-                    .collect::<Vec<_>>(),
-                &BTreeSet::new(),
-                means.keys,
-            )?;
+        Ok(())
+    }
+
+    /// Returns the entries of the census that change while state is on its way.
+    fn interim_entries(&self) -> Vec<Enrolment> {
+        let mut entries = Vec::new();
+        for (_, new) in &self.replaced {
+            entries.push(Enrolment { ring: RESTORING_RING.to_owned(), ..new.enrolment.clone() });
         }
-        for (new, found) in self.transfers() {
-            send_state(editor, &new.named, found, means)?;
+        entries.extend(self.admitted.iter().map(|new| new.enrolment.clone()));
+        entries.extend(self.replaced.iter().map(|(lost, _)| lost.unseated()));
+        entries
+    }
+
+    /// Returns the entries of the census that change in the end. A successor gets the labels of the machine that it replaces.
+    fn final_entries(&self) -> Vec<Enrolment> {
+        let mut entries = Vec::new();
+        for (lost, new) in &self.replaced {
+            entries.push(Enrolment {
+                node: new.named.node,
+                elector: new.enrolment.elector,
+                description: Description {
+                    name: new.named.name.clone(),
+                    ..lost.enrolment.description.clone()
+                },
+                ..lost.enrolment.clone()
+            });
         }
-        let heirs = self.replaced.iter().map(|(lost, new)| Enrolment {
-            node: new.named.node,
-            elector: new.enrolment.elector,
-            description: Description { name: new.named.name.clone(), ..lost.enrolment.description.clone() },
-            ..lost.enrolment.clone()
-        });
-        let kept = self.kept.iter().map(unseated);
-        let leaving = leaving().map(|lost| lost.named.node);
-        editor.change(
-            &heirs.chain(admitted()).chain(kept).collect::<Vec<_>>(),
-            &leaving.collect(),
-            means.keys,
-        )
+        entries.extend(self.admitted.iter().map(|new| new.enrolment.clone()));
+        entries.extend(self.kept.iter().map(Lost::unseated));
+        entries
+    }
+
+    fn leaving(&self) -> BTreeSet<NodeId> {
+        let replaced = self.replaced.iter().map(|(lost, _)| lost);
+        replaced.chain(&self.retired).map(|lost| lost.named.node).collect()
     }
 }
 
+/// Orders a machine to restore a copy of state. If only the backup has that copy, it is uploaded first.
 fn send_state(
     editor: &Editor,
     machine: &Named,
     found: &FoundCopy,
-    means: &Means<'_>,
+    resources: &Resources<'_>,
 ) -> Result<(), CliError> {
     let component = &found.copy.head.component;
     let node = machine.node;
     let what = format!("cannot bring the state of {component} to {machine}");
-    let failed = |error: io::Error| {
-        let first = if error.kind() == io::ErrorKind::NotFound {
-            format!("run `swell join --component {component}` there")
-        } else {
-            "remove the cause".to_owned()
-        };
-        CliError {
-            todo: format!("{first}, then this command again; until then that machine starts nothing"),
-            ..CliError::of_call(&what, &error)
-        }
-    };
+    let failed = |error: io::Error| transfer_error(&what, component, &error);
+
     let label = format!("bringing {} of {component} to {machine}", bytes(found.copy.head.bytes));
-    let shown = spinner(&label, means.screen);
-    if shown.is_none() && !means.screen.json {
+    let shown = spinner(&label, resources.screen);
+    if shown.is_none() && !resources.screen.json {
         print_note(&label);
     }
-    if let Some(store) = means.backup.filter(|_| found.holders.is_empty()) {
-        challenge_of(editor, node).and_then(|_| upload(editor, node, &found.copy, store)).map_err(failed)?;
+
+    if found.holders.is_empty()
+        && let Some(store) = resources.backup
+    {
+        wait_for_challenge(editor, node).map_err(failed)?;
+        upload(editor, node, &found.copy, store).map_err(failed)?;
     }
-    let order = means.recovery.order(found, &node)?;
-    let permit = Permit { node, challenge: challenge_of(editor, node).map_err(failed)?, order };
-    let permit = Signed::new(
-        &permit,
-        &choose_signers(editor.bundle.newest_policy(), RoleName::Enrol, means.keys, &what)?,
-    )?;
-    editor.daemon.call::<u64>(node, Call::Permitted { permit }).map(drop).map_err(failed)
+
+    let order = resources.recovery.order(found, &node)?;
+    let permit = Permit { node, challenge: wait_for_challenge(editor, node).map_err(failed)?, order };
+    let signers = choose_signers(editor.bundle.newest_policy(), RoleName::Enrol, resources.keys, &what)?;
+    let permit = Signed::new(&permit, &signers)?;
+    editor.daemon.call::<u64>(node, Call::Permitted { permit }).map_err(failed)?;
+    Ok(())
 }
 
-/// Waits until the machine answers.
-fn challenge_of(editor: &Editor, node: NodeId) -> io::Result<Digest> {
+fn transfer_error(what: &str, component: &ComponentName, error: &io::Error) -> CliError {
+    let first = if error.kind() == io::ErrorKind::NotFound {
+        format!("run `swell join --component {component}` there")
+    } else {
+        "remove the cause".to_owned()
+    };
+    CliError {
+        todo: format!("{first}, then this command again; until then that machine starts nothing"),
+        ..CliError::of_call(what, error)
+    }
+}
+
+/// Waits until the machine answers, and returns the challenge that a permit for it must have.
+fn wait_for_challenge(editor: &Editor, node: NodeId) -> io::Result<Digest> {
     let began = Instant::now();
     loop {
         match editor.daemon.call(node, Call::Challenge) {

@@ -10,14 +10,14 @@ use groundswell_terminal::prompt;
 use groundswell_terminal::screen::CommandOutput;
 
 use super::folder::BackupFolder;
-use super::plan::{Lost, Means, Newcomer, Plan};
+use super::plan::{Lost, Newcomer, Plan, Resources};
 use crate::agents::describe_members;
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, Survey, newest};
 use crate::fleet::editor::Editor;
 use crate::members::{find, list};
 
-/// Members that are asked for copies. A machine offers them to the first few, but the census may have grown since.
+/// How many members are asked for copies. A machine offers them to the first few, but the census may have grown since.
 const HOLDERS_ASKED: usize = 256;
 
 /// Puts a machine that waits in the place of a dead one, with its labels and its state
@@ -49,9 +49,10 @@ pub struct ReplaceArgs {
 
 pub(crate) fn run(args: &ReplaceArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let screen = context.screen;
-    let mut editor = Editor::of(context)?;
+    let mut editor = Editor::connect(context)?;
     let keys = context.keys(RoleName::Enrol)?;
     let backup = args.backup.as_deref().map(BackupFolder::for_reading).transpose()?.map(|(folder, _)| folder);
+
     let plan = {
         let _spinner = spinner("asking the members", screen);
         let lost = args.find_lost(&editor, backup.as_ref())?;
@@ -62,56 +63,61 @@ pub(crate) fn run(args: &ReplaceArgs, context: &Context) -> Result<CommandOutput
         prompt::print_note(plan.describe().trim_end());
         prompt::confirm("Go on?", "nothing was replaced")?;
     }
+
     let recovery = args.recovery.key(context);
-    plan.carry_out(
-        &mut editor,
-        &Means {
-            keys: &keys,
-            recovery: &recovery,
-            backup: backup.as_ref().map(|folder| &folder.copies),
-            screen,
-        },
-    )?;
+    let resources = Resources {
+        keys: &keys,
+        recovery: &recovery,
+        backup: backup.as_ref().map(|folder| &folder.copies),
+        screen,
+    };
+    plan.carry_out(&mut editor, &resources)?;
+
     let shown = if args.yes { plan.describe() } else { String::new() };
     Ok(CommandOutput::new(shown + "done: it now installs the completed releases\n", &plan.to_json()))
 }
 
 impl ReplaceArgs {
+    /// Finds the dead member and its state. Fails if it still answers, or if a member that may keep its state does not.
     fn find_lost(&self, editor: &Editor, backup: Option<&BackupFolder>) -> Result<Lost, Problem> {
         let mut members = editor.members();
         members.retain(|member| member.ring != RESTORING_RING);
         let dead = find(&self.dead, members.iter().map(|member| editor.named(member.node)), "member")?;
         let refuse = |why: String, todo| Err(Problem::refused(format!("cannot replace {dead}"), why, todo));
-        if editor.status.node.policy == 0 {
+        if !editor.agent_has_documents() {
             return refuse(
                 "this agent is not a member".to_owned(),
                 "name a member with --agent, or if none is left use `swell fleet restore`",
             );
         }
-        let holders: Vec<_> = editor
-            .bundle
-            .census()
-            .iter()
-            .flat_map(|census| holders_for(dead.node, census))
-            .take(HOLDERS_ASKED)
-            .collect();
-        let Survey { copies, mut silent } =
-            Survey::of(&editor.daemon, &[&[dead.node], &holders[..]].concat());
+
+        let holders: Vec<_> = match editor.bundle.census() {
+            Some(census) => holders_for(dead.node, census).into_iter().take(HOLDERS_ASKED).collect(),
+            None => Vec::new(),
+        };
+        let mut asked = vec![dead.node];
+        asked.extend(&holders);
+        let Survey { copies, mut silent } = Survey::of(&editor.daemon, &asked);
         if !silent.contains(&dead.node) {
             return refuse(
                 "it still answers".to_owned(),
                 "stop its services, run `swell snapshot create` there, wait for the copy, and shut it down",
             );
         }
-        let copies =
-            backup.into_iter().flat_map(BackupFolder::state).chain(copies).filter(|_| !self.without_state);
+
         let enrolment = members
             .into_iter()
             .find(|member| member.node == dead.node)
             .expect("BUG: it was found among them");
-        let lost = Lost::new(enrolment, &newest(copies.collect()), editor);
+        if self.without_state {
+            return Ok(Lost::new(enrolment, &[], editor));
+        }
+        let mut known_copies = backup.map(BackupFolder::state).unwrap_or_default();
+        known_copies.extend(copies);
+        let lost = Lost::new(enrolment, &newest(known_copies), editor);
+
         silent.retain(|node| holders.iter().take(2).any(|holder| holder == node));
-        if lost.state.is_empty() && !self.without_state && !silent.is_empty() {
+        if lost.state.is_empty() && !silent.is_empty() {
             return refuse(
                 format!(
                     "{} may keep its state, and did not answer",
@@ -123,16 +129,18 @@ impl ReplaceArgs {
         Ok(lost)
     }
 
-    fn find_new(&self, lost: &Lost, mut all: Vec<Newcomer>) -> Result<Newcomer, Problem> {
+    /// Chooses the successor: the one that is named, else the one with the dead member's name, else the only one.
+    fn find_new(&self, lost: &Lost, mut candidates: Vec<Newcomer>) -> Result<Newcomer, Problem> {
         if let Some(text) = &self.new {
-            let named = find(text, all.iter().map(|one| one.named.clone()), "waiting machine")?;
-            all.retain(|one| one.named == named);
-        } else if all.iter().any(|one| one.named.name == lost.named.name) {
-            all.retain(|one| one.named.name == lost.named.name);
+            let named = find(text, candidates.iter().map(|new| new.named.clone()), "waiting machine")?;
+            candidates.retain(|new| new.named == named);
+        } else if candidates.iter().any(|new| new.named.name == lost.named.name) {
+            candidates.retain(|new| new.named.name == lost.named.name);
         }
+
         let what = format!("cannot replace {}", lost.named);
-        match all.len() {
-            1 => Ok(all.remove(0)),
+        match candidates.len() {
+            1 => Ok(candidates.remove(0)),
             0 => Err(Problem::not_found(
                 what,
                 "no machine waits with a good token",
@@ -142,7 +150,7 @@ impl ReplaceArgs {
                 what,
                 format!(
                     "several machines wait: {}",
-                    list(&all.into_iter().map(|one| one.named).collect::<Vec<_>>())
+                    list(&candidates.into_iter().map(|new| new.named).collect::<Vec<_>>())
                 ),
                 "name the new one after the dead one",
             )),

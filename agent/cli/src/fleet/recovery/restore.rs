@@ -4,25 +4,23 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
-use groundswell_api::calls::{BATCH_BYTES, BATCH_ITEMS, Call};
-use groundswell_protocol::digest::Digest;
+use groundswell_protocol::node::status::Status;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
-use groundswell_release::publish::BATCHED_BYTES_MAX;
 use groundswell_storage::copies::RESTORING_RING;
-use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::progress::{ProgressDisplay, spinner};
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 
-use super::folder::{BackupFolder, Contents, SavedRelease};
-use super::plan::{Lost, Means, Newcomer, Plan};
+use super::folder::BackupFolder;
+use super::plan::{Lost, Newcomer, Plan, Resources};
+use super::upload::upload_releases;
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, Survey, newest};
-use crate::daemon::Daemon;
 use crate::fleet::agent;
 use crate::fleet::editor::Editor;
 use crate::members::{find, list};
@@ -65,6 +63,7 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
     let screen = context.screen;
     let directory = &context.directory;
     let backup = args.backup.as_deref().map(BackupFolder::for_reading).transpose()?;
+
     let was_lost = !directory.bundle_path().exists();
     match &backup {
         Some((folder, contents)) => {
@@ -78,67 +77,46 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
         )?,
     }
     if was_lost || !context.has_agent()? {
-        return Ok(first_step_done(directory)?);
+        return Ok(report_directory_only(directory)?);
     }
-    let mut editor = Editor::of(context)?;
+
+    let mut editor = Editor::connect(context)?;
     let folder = backup.as_ref().map(|(folder, _)| folder);
     let plan = make_plan(&editor, folder, &args.pair, screen)?;
-    let stateful: Vec<_> =
-        plan.kept.iter().filter(|lost| !lost.state.is_empty()).map(|lost| lost.named.clone()).collect();
-    if !stateful.is_empty() && !plan.admitted.is_empty() && !args.without_state {
-        let new: Vec<_> = plan.admitted.iter().map(|new| new.named.clone()).collect();
-        let why =
-            format!("nobody takes the state of {}, and {} would start empty", list(&stateful), list(&new));
-        return Err(Problem::usage(
-            "nothing was restored",
-            why,
-            "match them with --pair OLD=NEW, or say --without-state",
-        )
-        .into());
+    if !args.without_state {
+        check_state_is_taken(&plan)?;
+        if let Some((_, contents)) = &backup {
+            plan.check_complete(contents)?;
+        }
     }
-    backup
-        .iter()
-        .filter(|_| !args.without_state)
-        .try_for_each(|(_, contents)| plan.check_complete(contents))?;
     let recovery = args.recovery.key(context);
     plan.check(&recovery)?;
+
     let mut text = plan.describe();
     if args.dry_run {
         return Ok(CommandOutput::new(text + "nothing was changed\n", &plan.to_json()));
     }
     if !args.yes && !text.is_empty() {
-        prompt::print_note(std::mem::take(&mut text).trim_end());
+        prompt::print_note(text.trim_end());
+        text.clear();
         prompt::confirm("Are these machines really lost, and not only cut off?", "nothing was restored")?;
     }
-    editor.may_be_behind = editor.status.node.policy == 0;
 
-    plan.carry_out(
-        &mut editor,
-        &Means {
-            keys: &context.keys(RoleName::Enrol)?,
-            recovery: &recovery,
-            backup: folder.map(|folder| &folder.copies),
-            screen,
-        },
-    )?;
-    let mut notes: Vec<String> = editor
-        .status
-        .node
-        .rollouts
-        .iter()
-        .filter(|one| one.ending.is_none())
-        .map(|one| {
-            format!(
-                "{} {} keeps its old jury: if it is held, abort it and release it again",
-                one.component, one.version
-            )
-        })
-        .collect();
+    editor.may_be_behind = !editor.agent_has_documents();
+    let resources = Resources {
+        keys: &context.keys(RoleName::Enrol)?,
+        recovery: &recovery,
+        backup: folder.map(|folder| &folder.copies),
+        screen,
+    };
+    plan.carry_out(&mut editor, &resources)?;
+
+    let mut notes = notes_on_running_rollouts(&editor.status.node);
     if let Some((folder, contents)) = &backup {
         notes.extend(upload_releases(&editor, folder, contents, screen)?);
     }
     text.extend(notes.iter().map(|note| format!("note: {note}\n")));
-    // The one that was remembered may be among the lost.
+    // The agent that was remembered may be among the lost.
     text += &agent::remember(context);
     let mut report = plan.to_json();
     report["notes"] = notes.into();
@@ -148,7 +126,30 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
     ))
 }
 
-/// Adds to what is there, and never goes back.
+/// Fails if new machines would start empty while nobody takes the state of lost ones.
+fn check_state_is_taken(plan: &Plan) -> Result<(), Problem> {
+    let stateful: Vec<_> =
+        plan.kept.iter().filter(|lost| !lost.state.is_empty()).map(|lost| lost.named.clone()).collect();
+    if stateful.is_empty() || plan.admitted.is_empty() {
+        return Ok(());
+    }
+    let new: Vec<_> = plan.admitted.iter().map(|new| new.named.clone()).collect();
+    let why = format!("nobody takes the state of {}, and {} would start empty", list(&stateful), list(&new));
+    Err(Problem::usage("nothing was restored", why, "match them with --pair OLD=NEW, or say --without-state"))
+}
+
+fn notes_on_running_rollouts(status: &Status) -> Vec<String> {
+    let mut notes = Vec::new();
+    for rollout in status.rollouts.iter().filter(|rollout| rollout.ending.is_none()) {
+        notes.push(format!(
+            "{} {} keeps its old jury: if it is held, abort it and release it again",
+            rollout.component, rollout.version
+        ));
+    }
+    notes
+}
+
+/// Writes saved documents and names into a fleet directory. It adds to what is there, and never goes back.
 pub(super) fn restore_directory(
     directory: &FleetDirectory,
     saved: &FleetBundle,
@@ -170,7 +171,8 @@ pub(super) fn restore_directory(
     bundle.write(&directory.bundle_path())
 }
 
-fn first_step_done(directory: &FleetDirectory) -> Result<CommandOutput, Problem> {
+/// Reports a run that has restored only the fleet directory, and says how to go on.
+fn report_directory_only(directory: &FleetDirectory) -> Result<CommandOutput, Problem> {
     let bundle = directory.read_bundle()?;
     let text = format!(
         "{} has the documents of fleet {} {}; no machine was changed\nnext: put your keys in {}, run `swell fleet token`, join the new machines, and run this again with --agent\n",
@@ -182,6 +184,7 @@ fn first_step_done(directory: &FleetDirectory) -> Result<CommandOutput, Problem>
     Ok(CommandOutput::new(text, &serde_json::json!({ "fleet": bundle.fleet(), "directory_only": true })))
 }
 
+/// Matches the silent members with the machines that wait: first as `pairs` say, and then by name.
 pub(super) fn make_plan(
     editor: &Editor,
     backup: Option<&BackupFolder>,
@@ -191,10 +194,8 @@ pub(super) fn make_plan(
     let _spinner = spinner("asking the members", screen);
     let mut lost = find_lost(editor, backup);
     let mut new = Newcomer::all(editor)?;
-    let mut plan = Plan::default();
-    if !editor.is_member(&editor.status.node.node)
-        && new.iter().all(|one| one.named.node != editor.status.node.node)
-    {
+    let agent_waits = new.iter().any(|machine| machine.named.node == editor.agent());
+    if !editor.is_agent_a_member() && !agent_waits {
         return Err(Problem::refused(
             "cannot use this agent",
             "it is no member, and has no good token",
@@ -202,127 +203,79 @@ pub(super) fn make_plan(
         )
         .into());
     }
+
+    let mut plan = Plan::default();
     for (old, successor) in pairs {
-        let old = find(old, lost.iter().map(|one| one.named.clone()), "lost member")?;
-        let successor = find(successor, new.iter().map(|one| one.named.clone()), "waiting machine")?;
-        plan.replaced.extend(
-            lost.extract_if(.., |one| one.named == old).zip(new.extract_if(.., |one| one.named == successor)),
-        );
+        let old = find(old, lost.iter().map(|machine| machine.named.clone()), "lost member")?;
+        let successor = find(successor, new.iter().map(|machine| machine.named.clone()), "waiting machine")?;
+        let old = lost.extract_if(.., |machine| machine.named == old);
+        let successor = new.extract_if(.., |machine| machine.named == successor);
+        plan.replaced.extend(old.zip(successor));
     }
-    let mut by_name = BTreeMap::<_, (Vec<Lost>, Vec<Newcomer>)>::new();
-    for one in lost {
-        by_name.entry(one.named.name.clone()).or_default().0.push(one);
+    match_by_name(&mut plan, lost, new)?;
+    Ok(plan)
+}
+
+/// The lost and the new machines that have one name.
+#[derive(Default)]
+struct Namesakes {
+    lost: Vec<Lost>,
+    new: Vec<Newcomer>,
+}
+
+/// Lets a new machine replace the lost one of its name, if that is unambiguous. The others are admitted, retired or kept.
+fn match_by_name(plan: &mut Plan, lost: Vec<Lost>, new: Vec<Newcomer>) -> Result<(), Problem> {
+    let mut by_name = BTreeMap::<_, Namesakes>::new();
+    for machine in lost {
+        by_name.entry(machine.named.name.clone()).or_default().lost.push(machine);
     }
-    for one in new {
-        by_name.entry(one.named.name.clone()).or_default().1.push(one);
+    for machine in new {
+        by_name.entry(machine.named.name.clone()).or_default().new.push(machine);
     }
-    for (name, (lost, new)) in by_name {
+
+    for (name, Namesakes { lost, new }) in by_name {
         if name.is_some() && lost.len() == 1 && new.len() == 1 {
             plan.replaced.extend(lost.into_iter().zip(new));
             continue;
         }
-        if let Some(one) = new.iter().find(|one| one.is_enrolled()) {
+        if let Some(machine) = new.iter().find(|machine| machine.is_enrolled()) {
             return Err(Problem::usage(
                 "nothing was restored",
-                format!("{} still waits for state", one.named),
+                format!("{} still waits for state", machine.named),
                 "repeat --pair OLD=NEW for it, or retire it",
-            )
-            .into());
+            ));
         }
         plan.admitted.extend(new);
         // A machine that is no elector is expected to be off.
-        for one in lost {
-            if one.state.is_empty() && one.enrolment.elector {
-                plan.retired.push(one);
+        for machine in lost {
+            if machine.state.is_empty() && machine.enrolment.elector {
+                plan.retired.push(machine);
             } else {
-                plan.kept.push(one);
+                plan.kept.push(machine);
             }
         }
     }
-    Ok(plan)
+    Ok(())
 }
 
+/// Returns the members that do not answer, with their state. If the agent has no documents yet, all others count as lost.
 fn find_lost(editor: &Editor, backup: Option<&BackupFolder>) -> Vec<Lost> {
     let mut members = editor.members();
     members.retain(|member| member.ring != RESTORING_RING);
     let nodes: Vec<_> = members.iter().map(|member| member.node).collect();
-    let Survey { copies, silent } = match editor.status.node.policy {
-        0 => Survey {
-            silent: nodes.into_iter().filter(|node| *node != editor.status.node.node).collect(),
-            ..Survey::default()
-        },
-        _ => Survey::of(&editor.daemon, &nodes),
+    let Survey { copies, silent } = if editor.agent_has_documents() {
+        Survey::of(&editor.daemon, &nodes)
+    } else {
+        let silent = nodes.into_iter().filter(|node| *node != editor.agent()).collect();
+        Survey { silent, ..Survey::default() }
     };
-    let copies = newest(backup.into_iter().flat_map(BackupFolder::state).chain(copies).collect());
+
+    let mut known_copies = backup.map(BackupFolder::state).unwrap_or_default();
+    known_copies.extend(copies);
+    let copies = newest(known_copies);
     members
         .into_iter()
         .filter(|member| silent.binary_search(&member.node).is_ok())
         .map(|member| Lost::new(member, &copies, editor))
         .collect()
-}
-
-/// Returns what the fleet did not take, and what the backup lacks.
-pub(super) fn upload_releases(
-    editor: &Editor,
-    folder: &BackupFolder,
-    contents: &Contents,
-    screen: Screen,
-) -> Result<Vec<String>, CliError> {
-    let daemon = &editor.daemon;
-    daemon
-        .call::<()>(editor.status.node.node, Call::AddHistory { records: contents.history.clone() })
-        .map_err(|error| CliError::of_call("cannot restore the history", &error))?;
-    let mut releases: Vec<&SavedRelease> = contents.releases.iter().collect();
-    // An agent keeps only its newest censuses until a manifest pins them.
-    releases.sort_by_key(|release| release.census);
-    let mut notes: Vec<String> = contents.gaps.iter().map(|gap| format!("the backup lacks {gap}")).collect();
-    for release in releases {
-        let name = format!("{} {}", release.component, release.version);
-        let facts = folder.facts(release)?;
-        upload_files(daemon, folder, &folder.files_of(release)?, &name, screen)?;
-        for (index, fact) in facts.iter().enumerate() {
-            match daemon.submit_fact(fact) {
-                // The second is the manifest. A later policy may have voided it, or a command after it.
-                Err(error) if error.code == Code::Refused => notes.extend(
-                    (index == 1 && release.tree.is_some())
-                        .then(|| format!("the fleet did not take {name}: {}", error.why)),
-                ),
-                submitted => drop(submitted?),
-            }
-        }
-    }
-    Ok(notes)
-}
-
-fn upload_files(
-    daemon: &Daemon,
-    folder: &BackupFolder,
-    digests: &[Digest],
-    label: &str,
-    screen: Screen,
-) -> Result<(), CliError> {
-    let missing = daemon.request(async |client| client.missing(digests).await)?;
-    let progress = ProgressDisplay::new(screen);
-    let total = missing.iter().filter_map(|digest| folder.size(digest)).sum();
-    let mut batch = Vec::new();
-    let mut batch_bytes = 0;
-    let mut sent = 0;
-    for digest in missing {
-        let bytes = folder.read(&digest)?;
-        sent += bytes.len() as u64;
-        if bytes.len() > BATCHED_BYTES_MAX {
-            daemon.request(async |client| {
-                client.put_blob(digest, bytes.len() as u64, std::io::Cursor::new(bytes)).await
-            })?;
-        } else {
-            batch_bytes += bytes.len();
-            batch.push((digest, bytes));
-        }
-        if batch_bytes >= BATCH_BYTES || batch.len() >= BATCH_ITEMS {
-            daemon.request(async |client| client.put_blobs(std::mem::take(&mut batch)).await)?;
-            batch_bytes = 0;
-        }
-        progress.set_bytes(label, sent, Some(total));
-    }
-    daemon.request(async |client| client.put_blobs(batch).await)
 }

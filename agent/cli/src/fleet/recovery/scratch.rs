@@ -1,4 +1,4 @@
-//! The agents of a drill, on loopback, and their folder.
+//! Runs the agents of a drill on loopback, in a folder that is removed afterwards.
 
 #![cfg(target_os = "linux")]
 
@@ -13,11 +13,13 @@ use std::process::{Child, Command, Stdio};
 
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_storage::join_record::JoinRecord;
+use groundswell_terminal::failure::message_from_json;
 
-/// Reads process ids until its input ends, however the drill ends. The folder holds a census that real keys signed, so
-/// it must not outlive the drill.
+/// A script that reads process ids until its input ends, however the drill ends. It then kills them and removes the folder,
+/// which holds a census that real keys signed and so must not outlive the drill.
 const CLEANER: &str = r#"trap '' HUP INT TERM; kill -KILL $(cat); rm -rf "$0" || { sleep 2; rm -rf "$0"; }"#;
 
+/// A drill's folder and its agents. Both go when this is dropped.
 pub(super) struct Scratch {
     pub(super) path: PathBuf,
     /// Where the first agent listens.
@@ -45,7 +47,8 @@ impl Scratch {
         Ok(Self { path: folder.keep(), address, cleaner, agents: Vec::new() })
     }
 
-    /// Returns its socket. It learns no address of the real fleet: those are in beacons, which a backup does not hold.
+    /// Starts an agent and returns its socket. It learns no address of the real fleet: those are in beacons, which a backup
+    /// does not hold.
     pub(super) fn start_agent(
         &mut self,
         record: &JoinRecord,
@@ -53,6 +56,27 @@ impl Scratch {
     ) -> io::Result<PathBuf> {
         let data = self.path.join(self.agents.len().to_string());
         record.write(&data).map_err(io::Error::other)?;
+        fs::write(data.join("agent.toml"), self.next_config(components))?;
+
+        // With --json, an agent that fails leaves its error in the log as data.
+        let agent = Command::new(std::env::current_exe()?)
+            .args(["agent", "--drill", "--json", "--config"])
+            .arg(data.join("agent.toml"))
+            .env_remove("NOTIFY_SOCKET")
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(File::create(data.join("log"))?)
+            .process_group(0)
+            .spawn()?;
+        if let Some(input) = &mut self.cleaner.stdin {
+            writeln!(input, "{}", agent.id())?;
+        }
+        self.agents.push(agent);
+        Ok(data.join("agent.sock"))
+    }
+
+    /// Returns the `agent.toml` of the next agent.
+    fn next_config(&self, components: &BTreeSet<&ComponentName>) -> String {
         let ip = self.address.ip();
         let port = if self.agents.is_empty() { self.address.port() } else { 0 };
         let mut config = format!(
@@ -62,35 +86,17 @@ impl Scratch {
         config.extend(
             components.iter().map(|name| format!("[[component]]\nname = '{name}'\nallow.paths = ['/']\n")),
         );
-        fs::write(data.join("agent.toml"), config)?;
-        let mut command = Command::new(std::env::current_exe()?);
-        command
-            .args(["agent", "--drill", "--config"])
-            .arg(data.join("agent.toml"))
-            .env_remove("NOTIFY_SOCKET");
-        let agent = command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(File::create(data.join("log"))?)
-            .process_group(0)
-            .spawn()?;
-        self.cleaner.stdin.iter().try_for_each(|mut input| writeln!(input, "{}", agent.id()))?;
-        self.agents.push(agent);
-        Ok(data.join("agent.sock"))
+        config
     }
 
-    /// The last words of an agent that has ended, if one has.
+    /// Returns why an agent has ended, if one has.
     pub(super) fn failure(&mut self) -> Option<String> {
         let index =
             self.agents.iter_mut().position(|agent| agent.try_wait().is_ok_and(|status| status.is_some()))?;
         let log = fs::read_to_string(self.path.join(index.to_string()).join("log")).unwrap_or_default();
-        Some(
-            log.lines()
-                .rev()
-                .find_map(|line| line.strip_prefix("error: "))
-                .unwrap_or("an agent was killed")
-                .to_owned(),
-        )
+        let message = log.lines().rev().find_map(message_from_json);
+        let first_line = message.as_deref().and_then(|message| message.lines().next());
+        Some(first_line.unwrap_or("an agent was killed").to_owned())
     }
 }
 

@@ -1,0 +1,85 @@
+//! Hands the releases and the history of a backup to an agent, for `swell fleet restore` and `drill`.
+
+use groundswell_api::calls::{BATCH_BYTES, BATCH_ITEMS, Call};
+use groundswell_protocol::digest::Digest;
+use groundswell_release::publish::BATCHED_BYTES_MAX;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::screen::Screen;
+
+use super::folder::{BackupFolder, Contents, SavedRelease};
+use crate::daemon::Daemon;
+use crate::fleet::editor::Editor;
+
+/// The position of the manifest among a saved release's facts. The census comes before it.
+const MANIFEST_INDEX: usize = 1;
+
+/// Uploads everything. Returns notes on what the fleet did not take, and on what the backup lacks.
+pub(super) fn upload_releases(
+    editor: &Editor,
+    folder: &BackupFolder,
+    contents: &Contents,
+    screen: Screen,
+) -> Result<Vec<String>, CliError> {
+    let daemon = &editor.daemon;
+    daemon
+        .call::<()>(editor.agent(), Call::AddHistory { records: contents.history.clone() })
+        .map_err(|error| CliError::of_call("cannot restore the history", &error))?;
+
+    let mut releases: Vec<&SavedRelease> = contents.releases.iter().collect();
+    // An agent keeps only its newest censuses until a manifest pins them.
+    releases.sort_by_key(|release| release.census);
+
+    let mut notes: Vec<String> = contents.gaps.iter().map(|gap| format!("the backup lacks {gap}")).collect();
+    for release in releases {
+        let name = release.name();
+        let facts = folder.facts(release)?;
+        upload_files(daemon, folder, &folder.files_of(release)?, &name, screen)?;
+        for (index, fact) in facts.iter().enumerate() {
+            let Err(error) = daemon.submit_fact(fact) else { continue };
+            if error.code != Code::Refused {
+                return Err(error);
+            }
+            // A later policy may have voided the manifest, or a command after it.
+            if index == MANIFEST_INDEX && release.is_completed() {
+                notes.push(format!("the fleet did not take {name}: {}", error.why));
+            }
+        }
+    }
+    Ok(notes)
+}
+
+/// Uploads the blobs that the agent lacks: large ones singly, and small ones in batches.
+fn upload_files(
+    daemon: &Daemon,
+    folder: &BackupFolder,
+    digests: &[Digest],
+    label: &str,
+    screen: Screen,
+) -> Result<(), CliError> {
+    let missing = daemon.request(async |client| client.missing(digests).await)?;
+    let progress = ProgressDisplay::new(screen);
+    let total = missing.iter().filter_map(|digest| folder.size(digest)).sum();
+
+    let mut batch = Vec::new();
+    let mut batch_bytes = 0;
+    let mut sent = 0;
+    for digest in missing {
+        let bytes = folder.read(&digest)?;
+        sent += bytes.len() as u64;
+        if bytes.len() > BATCHED_BYTES_MAX {
+            daemon.request(async |client| {
+                client.put_blob(digest, bytes.len() as u64, std::io::Cursor::new(bytes)).await
+            })?;
+        } else {
+            batch_bytes += bytes.len();
+            batch.push((digest, bytes));
+        }
+        if batch_bytes >= BATCH_BYTES || batch.len() >= BATCH_ITEMS {
+            daemon.request(async |client| client.put_blobs(std::mem::take(&mut batch)).await)?;
+            batch_bytes = 0;
+        }
+        progress.set_bytes(label, sent, Some(total));
+    }
+    daemon.request(async |client| client.put_blobs(batch).await)
+}
