@@ -6,7 +6,7 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::formatting::count;
 
-/// Most members listed by name.
+/// How many members are listed by name.
 const NAMED_MAX: usize = 8;
 
 /// Members that may not meet a minimum agent version.
@@ -21,7 +21,12 @@ impl OutdatedAgents {
     pub(crate) fn of(status: &Status, needs: AgentVersion) -> Self {
         let mut agents = Self::default();
         for member in &status.members {
-            match member.agent.or(member.enrolment.is_device().then_some(AgentVersion::DEVICES)) {
+            let version = match member.agent {
+                // A device runs at least the first agent that can be one.
+                None if member.enrolment.is_device() => Some(AgentVersion::DEVICES),
+                reported => reported,
+            };
+            match version {
                 Some(version) if version < needs => agents.older.push(member.enrolment.node),
                 Some(_) => {}
                 None => agents.unknown.push(member.enrolment.node),
@@ -31,7 +36,7 @@ impl OutdatedAgents {
     }
 }
 
-/// `3 members (web-1, 1a2b3c4d, …)`.
+/// Counts and names members, as in `3 members (web-1, 1a2b3c4d, …)`.
 pub(crate) fn describe_members(nodes: &[NodeId], names: &Admitted) -> String {
     let shown: Vec<String> = nodes.iter().take(NAMED_MAX).map(|node| names.name_or_id(node)).collect();
     let more = if nodes.len() > NAMED_MAX { ", …" } else { "" };

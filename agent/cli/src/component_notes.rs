@@ -10,7 +10,7 @@ pub(crate) fn ports(ports: &[Port]) -> String {
     ports.iter().map(|port| format!("{}={}", port.name, port.address)).collect::<Vec<_>>().join(", ")
 }
 
-/// Lines on why a component does not simply run, and on its share of traffic.
+/// Returns lines on why a component does not simply run, and on its share of traffic.
 pub(crate) fn notes(view: &ComponentView, screen: Screen) -> String {
     let name = &view.component;
     let note = view.note.as_ref().map(|note| format!("{name}: {}", literal(note)));

@@ -5,6 +5,7 @@
 
 mod agents;
 mod busy;
+mod catalog;
 mod component;
 mod component_notes;
 mod console;
@@ -30,6 +31,7 @@ mod orders;
 mod own_bundle;
 pub mod picture;
 mod pin;
+mod publishing;
 mod release;
 mod reload;
 mod remote;

@@ -9,6 +9,7 @@ use crate::disk::{read_bounded, write_atomic};
 use crate::problem::Problem;
 
 const NOTE_BYTES_MAX: usize = 1_024;
+const RESTORE_DEFINITION: &str = "put component.toml back into the tree or name it with --definition";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Loss {
@@ -55,28 +56,29 @@ impl Loss {
         }
     }
 
-    /// `before` names the earlier release.
-    pub fn refusal(self, what: &str, before: &str, has_definition: bool) -> Problem {
+    /// Returns the error for a loss that nobody asked for. `before` names the earlier release, and `to_end_service` says
+    /// how the running command ends a service on purpose.
+    pub fn refusal(self, what: &str, before: &str, has_definition: bool, to_end_service: &str) -> Problem {
         let (why, todo) = match self {
             Self::Service if has_definition => (
                 format!(
                     "{before} runs a program, and this definition has no `run`, `unit` or `image`: the service would end"
                 ),
-                "put that line back, or build with --end-service",
+                format!("put that line back, or {to_end_service}"),
             ),
             Self::Service => (
                 format!("{before} runs a program, and this release has no definition: the service would end"),
-                "put component.toml back into the tree or name it with --definition, or build with --end-service",
+                format!("{RESTORE_DEFINITION}, or {to_end_service}"),
             ),
             Self::Definition => (
                 format!(
                     "{before} has a definition, and this release has none: machines would only copy its files"
                 ),
-                "put component.toml back into the tree or name it with --definition, or build with --no-definition",
+                format!("{RESTORE_DEFINITION}, or build with --no-definition"),
             ),
             Self::Encryption => (
                 format!("{before} is encrypted, and this release is not"),
-                "build it again and add --encrypt, or --force",
+                "build it again and add --encrypt, or --force".to_owned(),
             ),
         };
         Problem::refused(what, why, todo)

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use groundswell_delta::{EntryKind, Tree};
+use groundswell_delta::{Entry, EntryKind, Tree};
 use groundswell_release::contents::name_some;
 use groundswell_units::formatting::count;
 use serde::Serialize;
 
-/// Paths. A folder of packages counts as one.
+/// Each of these folders counts as one path.
+const PACKAGE_FOLDERS: [&str; 2] = [".packages/", "node_modules/"];
+
+/// The paths that differ between two versions.
 #[derive(Default, Serialize)]
 pub(super) struct Changes {
     added: Vec<String>,
@@ -17,44 +20,43 @@ pub(super) struct Changes {
 
 impl Changes {
     pub(super) fn between(old: &Tree, new: &Tree) -> Self {
-        fn files(tree: &Tree) -> BTreeMap<&str, Vec<&groundswell_delta::Entry>> {
-            let mut all: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-            for entry in tree.entries().iter().filter(|entry| entry.kind != EntryKind::Directory) {
-                let path = entry.path.as_str();
-                all.entry(
-                    [".packages/", "node_modules/"]
-                        .into_iter()
-                        .find(|folder| path.starts_with(folder))
-                        .unwrap_or(path),
-                )
-                .or_default()
-                .push(entry);
-            }
-            all
-        }
-        let old = files(old);
-        let new = files(new);
+        let old = entries_by_path(old);
+        let new = entries_by_path(new);
         let mut changes = Self::default();
-        for (path, entries) in &new {
+        for (&path, entries) in &new {
             match old.get(path) {
-                None => changes.added.push((*path).to_owned()),
-                Some(before) if before != entries => changes.changed.push((*path).to_owned()),
+                None => changes.added.push(path.to_owned()),
+                Some(before) if before != entries => changes.changed.push(path.to_owned()),
                 Some(_) => {}
             }
         }
-        changes
-            .removed
-            .extend(old.keys().filter(|path| !new.contains_key(*path)).map(|path| (*path).to_owned()));
+        for path in old.into_keys() {
+            if !new.contains_key(path) {
+                changes.removed.push(path.to_owned());
+            }
+        }
         changes
     }
 
-    pub(super) fn lines(&self) -> Vec<String> {
-        let all = [("changes", &self.changed), ("adds", &self.added), ("removes", &self.removed)];
-        let line = |(verb, paths): (&str, &Vec<String>)| match paths.len() {
-            0 => None,
-            1..=8 => Some(format!("{verb:8}{}", name_some(paths))),
-            many => Some(format!("{verb:8}{}: {}", count(many as u64, "file"), name_some(paths))),
-        };
-        all.into_iter().filter_map(line).collect()
+    pub(super) fn describe(&self) -> String {
+        let mut text = String::new();
+        for (verb, paths) in [("changes", &self.changed), ("adds", &self.added), ("removes", &self.removed)] {
+            match paths.len() {
+                0 => {}
+                1..=8 => text += &format!("{verb:8}{}\n", name_some(paths)),
+                many => text += &format!("{verb:8}{}: {}\n", count(many as u64, "file"), name_some(paths)),
+            }
+        }
+        text
     }
+}
+
+fn entries_by_path(tree: &Tree) -> BTreeMap<&str, Vec<&Entry>> {
+    let mut entries: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for entry in tree.entries().iter().filter(|entry| entry.kind != EntryKind::Directory) {
+        let path = entry.path.as_str();
+        let package_folder = PACKAGE_FOLDERS.into_iter().find(|folder| path.starts_with(folder));
+        entries.entry(package_folder.unwrap_or(path)).or_default().push(entry);
+    }
+    entries
 }

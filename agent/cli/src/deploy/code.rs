@@ -1,8 +1,11 @@
 //! The part of a deployment that is code or an image: whether it has changed, its version, and the base of its delta.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
 
 use groundswell_delta::Tree;
+use groundswell_project::image::Fetched;
 use groundswell_project::image::cache::Cache;
 use groundswell_project::{Made, git};
 use groundswell_protocol::digest::Digest;
@@ -17,205 +20,289 @@ use groundswell_terminal::failure::CliError;
 use groundswell_terminal::progress::ProgressDisplay;
 
 use super::changes::Changes;
-use super::parts::{Part, Parts, definition_of};
-use crate::release::build::report_progress;
+use super::parts::{Part, Parts};
+use crate::catalog::predecessors::Predecessors;
+use crate::catalog::released_files::{LocalFiles, ReleasedFiles, chunks_of, digest_of, files_by_digest};
+use crate::release::build::report::report_progress;
 use crate::release::build_args::BuildArgs;
-use crate::release::predecessors::Predecessors;
-use crate::release::released_files::{ReleasedFiles, chunks_of, digest_of};
 
 /// No delta is made if other components have brought all but this part of what is new.
 const SHARED_DIVISOR: u64 = 20;
 const TAG_BYTES_MAX: usize = 48;
 
-impl Parts<'_> {
-    /// What a project has made. Its version is `given`, else its image's tag, else that of its commit.
-    pub(super) fn add_made(
+/// Code that the fleet does not have yet, ready to be built.
+pub(super) struct ChangedCode<'a> {
+    /// The version is still to be set in these.
+    pub(super) args: BuildArgs,
+    /// Each of `args.trees` has its index here.
+    indexes: Vec<Tree>,
+    before: Predecessors<'a>,
+}
+
+impl ChangedCode<'_> {
+    /// Returns the digest of the first tree.
+    pub(super) fn digest(&self) -> Digest {
+        tree_digest(&self.indexes[0])
+    }
+}
+
+/// How much of a new tree its machines lack.
+struct MissingBytes {
+    /// This much is not in the version before.
+    from_predecessor: u64,
+    /// This much is in no other image either that all its machines run.
+    from_machine: u64,
+}
+
+impl<'a> Parts<'a> {
+    /// Adds what the project in `folder` has made, if that has changed. Its version is `given_version`, else its image's
+    /// tag, else that of its commit.
+    pub(super) fn add_project_output(
         &mut self,
         component: &ComponentName,
-        (made, project): (Made, &std::path::Path),
-        given: Option<&String>,
-        adjust: impl FnOnce(&mut BuildArgs),
+        output: Made,
+        folder: &Path,
+        given_version: Option<&str>,
     ) -> Result<(), CliError> {
-        let Made { set_aside, warnings, trees, image } = made;
+        let Made { set_aside, warnings, trees, image } = output;
         let text = read_text(&trees[0].path.join(DEFINITION_FILE))?;
         if let Ok(definition) = Definition::parse(&text) {
             self.refuse_taken_port(component, &definition)?;
             self.warn_of_unmounted(component, &definition);
         }
-        let used = self.session.predecessors(component, &Select::default()).in_force;
-        let tag = image
-            .as_ref()
-            .and_then(|image| image.tag.clone())
-            .filter(|tag| is_label(tag) && tag.len() <= TAG_BYTES_MAX);
-        let part = self.add_code(component, trees, |digest, build, own| {
-            adjust(build);
-            own.extend(warnings);
-            let of_tag =
-                tag.map(|version| git::Commit { version, subject: String::new(), has_changes: false });
-            let is_taken = |version: &str| {
-                let has_other_files = |one: &Manifest| match one.version.strip_prefix(version) {
-                    Some("") => one.tree != digest,
-                    rest => rest.is_some_and(|rest| rest.starts_with('+')),
-                };
-                version == "latest" || used.iter().any(|one| has_other_files(&one.manifest))
-            };
-            name_version(
-                build,
-                (given, of_tag.or_else(|| git::head(project, &set_aside))),
-                (digest, &is_taken),
-                own,
-            );
-            Ok(())
-        })?;
-        part.into_iter()
-            .for_each(|part| part.image = image.as_ref().map(|image| (image.name.clone(), image.origin)));
+        let Some(mut code) = self.scan_code(component, trees)? else { return Ok(()) };
+        self.warnings.extend(warnings);
+
+        let commit = image.as_ref().and_then(tag_as_commit).or_else(|| git::head(folder, &set_aside));
+        if let Some(commit) = &commit {
+            if commit.has_changes {
+                self.warnings.push("it has changes that are not committed".to_owned());
+            } else if code.args.note.is_empty() {
+                code.args.note.clone_from(&commit.subject);
+            }
+        }
+        code.args.release_version = match given_version {
+            Some(version) => version.to_owned(),
+            None => self.choose_version(component, commit, code.digest()),
+        };
+
+        let part = self.build_code(code)?;
+        part.image = image.map(|image| (image.name, image.origin));
         Ok(())
     }
 
-    /// Its data would seem to be gone.
-    fn warn_of_unmounted(&mut self, component: &ComponentName, new: &Definition) {
-        let named = |one: &Definition| -> Vec<String> {
-            let volumes = one.container().into_iter().flat_map(|own| &own.volumes);
-            volumes
-                .filter_map(
-                    |volume| if let Source::Own(name) = &volume.source { Some(name.clone()) } else { None },
-                )
-                .collect()
+    /// Names a version after its commit. Files that no commit stands for get a version of their own.
+    fn choose_version(
+        &mut self,
+        component: &ComponentName,
+        commit: Option<git::Commit>,
+        files: Digest,
+    ) -> String {
+        let Some(commit) = commit else {
+            let warning =
+                "git has no commit here, so its version is the time; --release-version gives another";
+            self.warnings.push(warning.to_owned());
+            return jiff::Timestamp::now().strftime("%Y.%m.%d-%H%M%S").to_string();
         };
-        let before = self.session.predecessors(component, &self.audience).in_force;
-        let before: BTreeSet<String> = before
-            .iter()
-            .filter_map(|one| definition_of(&one.manifest))
-            .flat_map(|one| named(&one))
-            .collect();
-        self.warnings.extend(before.iter().filter(|name| !named(new).contains(name)).map(|name| {
-            format!("{component} no longer mounts its volume {name}: that stays on its machines, and a new one starts empty")
-        }));
+        let digits = files.to_string();
+        if commit.has_changes {
+            format!("{}-dirty.{digits:.6}", commit.version)
+        } else if self.is_version_ambiguous(component, &commit.version, files) {
+            format!("{}+{digits:.6}", commit.version)
+        } else {
+            commit.version
+        }
     }
 
-    /// `adjust` gets the digest of the first tree, and must set the version. It is called only if the files have changed.
-    pub(super) fn add_code(
+    /// Whether `version` may also stand for other files than these.
+    fn is_version_ambiguous(&self, component: &ComponentName, version: &str, files: Digest) -> bool {
+        if version == "latest" {
+            return true;
+        }
+        let in_force = self.session.predecessors(component, &Select::default()).in_force;
+        in_force.iter().any(|release| match release.manifest.version.strip_prefix(version) {
+            Some("") => release.manifest.tree != files,
+            Some(suffix) => suffix.starts_with('+'),
+            None => false,
+        })
+    }
+
+    /// Warns of each volume that is no longer mounted, since its data would seem to be gone.
+    fn warn_of_unmounted(&mut self, component: &ComponentName, definition: &Definition) {
+        let earlier = self.definitions_in_force(component);
+        let mounted_before: BTreeSet<&str> = earlier.iter().flat_map(own_volumes).collect();
+        for name in mounted_before.difference(&own_volumes(definition)) {
+            self.warnings.push(format!(
+                "{component} no longer mounts its volume {name}: that stays on its machines, and a new one starts empty"
+            ));
+        }
+    }
+
+    /// Indexes the trees. If the fleet has them already, marks the component as unchanged and returns `None`.
+    pub(super) fn scan_code(
         &mut self,
         component: &ComponentName,
         mut trees: Vec<PlatformTree>,
-        adjust: impl FnOnce(Digest, &mut BuildArgs, &mut Vec<String>) -> Result<(), CliError>,
-    ) -> Result<Option<&mut Part>, CliError> {
+    ) -> Result<Option<ChangedCode<'a>>, CliError> {
         let session = self.session;
-        let progress = ProgressDisplay::new(self.session.context.screen);
-        let scan = |tree: &PlatformTree| {
-            scan_tree(&tree.path, &|at| report_progress(&progress, at))
-                .map_err(|problem| session.reword(problem.into()))
-        };
-        let mut new = trees.iter().map(scan).collect::<Result<Vec<Tree>, _>>()?;
-        if new.len() > 1 && new.iter().all(|one| *one == new[0]) && !trees[0].path.join(FOLDER).exists() {
-            trees[0].platform = String::new();
-            new = vec![new.swap_remove(0)];
-            trees.truncate(1);
+        let progress = ProgressDisplay::new(session.context.screen);
+        let mut indexes = Vec::new();
+        for tree in &trees {
+            let index = scan_tree(&tree.path, &|at| report_progress(&progress, at));
+            indexes.push(index.map_err(|problem| session.error_with_project_paths(problem.into()))?);
         }
-        let digest = |tree: &Tree| Digest(*tree.digest().as_bytes());
+
+        // Builds that are the same on every platform become one build for all machines.
+        let are_identical = indexes.len() > 1 && indexes.iter().all(|index| *index == indexes[0]);
+        if are_identical && !is_image(&trees[0]) {
+            indexes.truncate(1);
+            trees.truncate(1);
+            trees[0].platform.clear();
+        }
+
         let before = session.predecessors(component, &self.audience);
-        let has_all = |other: &Manifest| {
-            trees.iter().zip(&new).all(|(tree, new)| match tree.platform.as_str() {
-                "" => other.trees().any(|own| own == digest(new)),
-                platform => other.for_platform(platform).is_some_and(|own| own.tree == digest(new)),
-            })
+        let has_all_builds = |manifest: &Manifest| {
+            trees.iter().zip(&indexes).all(|(tree, index)| has_build(manifest, &tree.platform, index))
         };
-        if self.is_there(component, &before, has_all) {
+        if !self.args.force && self.fleet_already_has(component, &before, has_all_builds) {
+            self.mark_unchanged(component);
             return Ok(None);
         }
-        let mut args = BuildArgs {
-            trees: trees.clone(),
-            ..self.build_args(component, String::new(), &trees[0].path, &before)
-        };
-        adjust(digest(&new[0]), &mut args, &mut self.warnings)?;
+
+        let mut args = self.build_args(component, String::new(), &trees[0].path, &before);
+        args.trees = trees;
+        Ok(Some(ChangedCode { args, indexes, before }))
+    }
+
+    /// Fetches the version before as the base of a delta, where that pays, and builds the release.
+    pub(super) fn build_code(&mut self, code: ChangedCode<'_>) -> Result<&mut Part, CliError> {
+        let ChangedCode { mut args, indexes, before } = code;
+        // The overview shows these for one build, the first that has them.
         let mut changes = None;
         let mut new_bytes = None;
-        for (tree, new) in trees.iter().zip(&new) {
-            let old = before.in_force.first().and_then(|one| before.holders.open_for(one, &tree.platform));
+
+        for (tree, index) in args.trees.iter().zip(&indexes) {
+            let old =
+                before.in_force.first().and_then(|release| before.holders.open_for(release, &tree.platform));
             let old = old.filter(|old| !old.is_encrypted());
-            let [alone, beside_others] = self.bytes_missing((component, tree, new), old.as_ref(), &before);
-            new_bytes.get_or_insert(beside_others);
+            let missing = self.missing_bytes(&args.component, tree, index, old.as_ref());
+            new_bytes.get_or_insert(missing.from_machine);
+
             let Some(old) = old else { continue };
-            changes.get_or_insert_with(|| Changes::between(&old.tree, new));
-            if old.tree == *new || beside_others < alone / SHARED_DIVISOR {
+            changes.get_or_insert_with(|| Changes::between(&old.tree, index));
+            let is_mostly_shared = missing.from_machine < missing.from_predecessor / SHARED_DIVISOR;
+            if old.tree == *index || is_mostly_shared {
                 continue;
             }
-            let path = session.new_tree();
-            let show = |done| progress.set_bytes("fetching the version before", done, None);
-            match old.write(&path, Some((&tree.path, new)), &cached(&old), &show) {
-                Ok(()) => args.from_by_platform.push(PlatformTree { platform: tree.platform.clone(), path }),
+            match self.fetch_delta_base(&old, tree, index) {
+                Ok(base) => args.from_by_platform.push(base),
                 Err(error) => self.warnings.push(format!("it has no delta from the version before: {error}")),
             }
         }
-        drop(progress);
+
         let part = self.build(&args, &before)?;
         part.changes = changes;
         part.new_bytes = new_bytes;
-        Ok(Some(part))
+        Ok(part)
     }
 
-    /// Of the chunks of `new`: what `old` lacks, and what the images that all its machines run lack too.
-    fn bytes_missing(
+    /// Writes the files of `old` to disk. Those that the new tree has too are not fetched.
+    fn fetch_delta_base(
         &self,
-        (component, tree, new): (&ComponentName, &PlatformTree, &Tree),
+        old: &ReleasedFiles<'_>,
+        tree: &PlatformTree,
+        index: &Tree,
+    ) -> io::Result<PlatformTree> {
+        let progress = ProgressDisplay::new(self.session.context.screen);
+        let path = self.session.new_tree();
+        let local = LocalFiles { cached: cached_layers(old), by_digest: files_by_digest(&tree.path, index) };
+        old.write(&path, &local, &|done| progress.set_bytes("fetching the version before", done, None))?;
+        Ok(PlatformTree { platform: tree.platform.clone(), path })
+    }
+
+    fn missing_bytes(
+        &self,
+        component: &ComponentName,
+        tree: &PlatformTree,
+        index: &Tree,
         old: Option<&ReleasedFiles<'_>>,
-        before: &Predecessors<'_>,
-    ) -> [u64; 2] {
+    ) -> MissingBytes {
         let mut missing: BTreeMap<Digest, u64> =
-            chunks_of(new).map(|chunk| (digest_of(chunk), chunk.bytes.into())).collect();
-        old.into_iter().flat_map(ReleasedFiles::chunk_digests).for_each(|digest| _ = missing.remove(&digest));
-        let alone = missing.values().sum();
-        let done = self.session.node.rollouts.iter().filter(|one| {
-            one.component != *component
-                && one.ending == Some(Ending::Done)
-                && one.select.covers(&self.audience)
-        });
-        for other in done.filter(|_| tree.path.join(FOLDER).exists()) {
-            let in_force = self.session.predecessors(&other.component, &self.audience).in_force;
-            let with_image =
-                in_force.iter().find(|one| one.rollout == other.rollout && one.manifest.builds.is_some());
-            let files = with_image.and_then(|one| before.holders.open_for(one, &tree.platform));
-            files
-                .iter()
-                .flat_map(ReleasedFiles::chunk_digests)
-                .for_each(|digest| _ = missing.remove(&digest));
+            chunks_of(index).map(|chunk| (digest_of(chunk), chunk.bytes.into())).collect();
+        if let Some(old) = old {
+            for digest in old.chunk_digests() {
+                missing.remove(&digest);
+            }
         }
-        [alone, missing.values().sum()]
+        let from_predecessor = missing.values().sum();
+
+        if is_image(tree) {
+            for digest in self.chunks_of_other_images(component, &tree.platform) {
+                missing.remove(&digest);
+            }
+        }
+        MissingBytes { from_predecessor, from_machine: missing.values().sum() }
+    }
+
+    /// Returns the chunks of other components' images that every machine of the audience runs.
+    fn chunks_of_other_images(&self, component: &ComponentName, platform: &str) -> Vec<Digest> {
+        let mut chunks = Vec::new();
+        for other in &self.session.node.rollouts {
+            let runs_on_all = other.ending == Some(Ending::Done) && other.select.covers(&self.audience);
+            if other.component == *component || !runs_on_all {
+                continue;
+            }
+            let current = self.session.predecessors(&other.component, &self.audience);
+            if let Some(release) = current.in_force.iter().find(|release| release.rollout == other.rollout)
+                && release.manifest.builds.is_some()
+                && let Some(files) = current.holders.open_for(release, platform)
+            {
+                chunks.extend(files.chunk_digests());
+            }
+        }
+        chunks
     }
 }
 
-/// The layers of an earlier image that this machine still has.
-pub(super) fn cached(files: &ReleasedFiles<'_>) -> BTreeMap<String, std::path::PathBuf> {
-    let config =
-        files.read(&format!("{FOLDER}/{CONFIG_FILE}")).and_then(|bytes| ImageConfig::parse(bytes).ok());
-    config.and_then(|config| Some(Cache::open().ok()?.whole_files_of(&config))).unwrap_or_default()
+fn tree_digest(index: &Tree) -> Digest {
+    Digest(*index.digest().as_bytes())
 }
 
-/// Files that no commit stands for get a version of their own.
-fn name_version(
-    build: &mut BuildArgs,
-    (given, commit): (Option<&String>, Option<git::Commit>),
-    (files, is_taken): (Digest, &dyn Fn(&str) -> bool),
-    warnings: &mut Vec<String>,
-) {
-    if let Some(commit) = commit.as_ref().filter(|commit| !commit.has_changes && build.note.is_empty()) {
-        build.note.clone_from(&commit.subject);
+fn is_image(tree: &PlatformTree) -> bool {
+    tree.path.join(FOLDER).exists()
+}
+
+/// Whether a release has these files for the platform. Files without a platform may be any of its builds.
+fn has_build(manifest: &Manifest, platform: &str, index: &Tree) -> bool {
+    let digest = tree_digest(index);
+    if platform.is_empty() {
+        return manifest.trees().any(|tree| tree == digest);
     }
-    let has_changes = commit.as_ref().is_some_and(|commit| commit.has_changes);
-    warnings.extend(has_changes.then(|| "it has changes that are not committed".to_owned()));
-    build.release_version = match (given, commit) {
-        (Some(given), _) => given.clone(),
-        (None, Some(commit)) if has_changes => format!("{}-dirty.{:.6}", commit.version, files.to_string()),
-        (None, Some(commit)) if is_taken(&commit.version) => {
-            format!("{}+{:.6}", commit.version, files.to_string())
-        }
-        (None, Some(commit)) => commit.version,
-        (None, None) => {
-            warnings.push(
-                "git has no commit here, so its version is the time; --release-version gives another"
-                    .to_owned(),
-            );
-            jiff::Timestamp::now().strftime("%Y.%m.%d-%H%M%S").to_string()
-        }
-    };
+    manifest.for_platform(platform).is_some_and(|build| build.tree == digest)
+}
+
+/// Lets an image's tag name the version as a commit would, if it is fit for that.
+fn tag_as_commit(image: &Fetched) -> Option<git::Commit> {
+    let version = image.tag.clone().filter(|tag| is_label(tag) && tag.len() <= TAG_BYTES_MAX)?;
+    Some(git::Commit { version, subject: String::new(), has_changes: false })
+}
+
+fn own_volumes(definition: &Definition) -> BTreeSet<&str> {
+    let Some(container) = definition.container() else { return BTreeSet::new() };
+    let names = container.volumes.iter().filter_map(|volume| match &volume.source {
+        Source::Own(name) => Some(name.as_str()),
+        _ => None,
+    });
+    names.collect()
+}
+
+/// Returns the layers of an earlier image that this machine still has.
+pub(super) fn cached_layers(files: &ReleasedFiles<'_>) -> BTreeMap<String, PathBuf> {
+    if let Some(content) = files.read(&format!("{FOLDER}/{CONFIG_FILE}"))
+        && let Ok(config) = ImageConfig::parse(content)
+        && let Ok(cache) = Cache::open()
+    {
+        return cache.whole_files_of(&config);
+    }
+    BTreeMap::new()
 }

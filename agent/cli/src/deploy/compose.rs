@@ -1,7 +1,6 @@
 //! Deploys a Compose project: chooses each service's machines, and adds the services that have changed to one bundle.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -11,15 +10,19 @@ use groundswell_project::container::write_trees;
 use groundswell_project::image::{Fetched, Images};
 use groundswell_project::tools::Tools;
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences::{self, describe};
 use groundswell_release::definition::{Source, Volume};
+use groundswell_release::rollback::PastRelease;
 use groundswell_terminal::failure::{CliError, Code};
 
-use super::parts::{Parts, definition_of};
-use super::session::Session;
-use super::{DeployArgs, UNDEPLOYED, shipping};
+use super::parts::Parts;
+use super::publication::roll_out;
+use super::session::{ScratchLocation, Session, several_audiences};
+use super::{DeployArgs, FleetArgs, UNDEPLOYED};
+use crate::catalog::{definition_of, is_removal};
 use crate::context::Context;
 
 /// A release of one of the project's services that is in force.
@@ -28,260 +31,287 @@ struct Deployed {
     mark: Mark,
 }
 
-/// By the name of the service.
-type Audiences<'a> = BTreeMap<&'a str, Select>;
+/// A Compose project, and the machines that its services go to.
+struct Deployment<'a> {
+    args: &'a DeployArgs,
+    session: &'a Session,
+    project: &'a Compose,
+    /// This is the project's audience, which each service may narrow.
+    audience: Select,
+    audience_by_service: BTreeMap<&'a str, Select>,
+}
 
-pub(super) fn run(args: &DeployArgs, file: Option<&Path>, context: &Context) -> Result<ExitCode, CliError> {
-    let mut project = Compose::open(&args.folder, file, args.component.as_ref().map(ComponentName::as_str))?;
-    let session = &Session::open(&args.fleet, &args.folder, true, context)?;
-    let deployed = find_deployed(&project, session, args.fleet.force)?;
+/// A service with its image, and the definition that follows from both.
+struct Resolved<'a> {
+    service: &'a Service,
+    translated: Translated,
+    image: Fetched,
+}
+
+pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliError> {
+    let name = args.component.as_ref().map(ComponentName::as_str);
+    let mut project = Compose::open(&args.folder, args.definition.as_deref(), name)?;
+    let session = Session::open(&args.fleet, &args.folder, ScratchLocation::ImageCache, context)?;
+
+    let deployed = find_deployed(&project, &session, args.fleet.force)?;
     let owners = volume_owners(&deployed);
-    project.keep_components(
-        &deployed.iter().map(|one| (one.mark.service.clone(), one.manifest.component.clone())).collect(),
-        &owners,
-    );
-    let whole = whole_audience(args, &project, &deployed, session)?;
-    let mut parts = Parts::new(session, &args.fleet, whole.clone());
-    let audiences =
-        project.services.iter().map(|one| Ok((one.name.as_str(), audience_of(one, &whole, session)?)));
-    let audiences: Audiences<'_> = audiences.collect::<Result<_, CliError>>()?;
-    let members = |service: &str| -> BTreeSet<_> {
-        audiences::members(&session.node, &audiences[service]).map(|one| one.node).collect()
-    };
+    let component_by_service = deployed
+        .iter()
+        .map(|release| (release.mark.service.clone(), release.manifest.component.clone()))
+        .collect();
+    project.keep_components(&component_by_service, &owners);
+
+    let deployment = Deployment::new(args, &session, &project, &deployed)?;
     let fleet = Fleet {
-        machines: &|service| members(service).len(),
-        runs_beside: &|one, other| members(one).is_superset(&members(other)),
+        machines: &|service| deployment.machines(service).len(),
+        runs_beside: &|service, other| deployment.machines(service).is_superset(&deployment.machines(other)),
         owners: owners.clone().into(),
     };
+
+    // A translation without the images finds mistakes before anything is fetched. It must leave no owners behind.
     let rough: Vec<Translated> =
-        project.services.iter().map(|one| project.translate_roughly(one, &fleet)).collect();
+        project.services.iter().map(|service| project.translate_roughly(service, &fleet)).collect();
     project.check()?;
     fleet.owners.replace(owners);
+
+    let mut parts = Parts::new(&session, &args.fleet, &args.secrets_key, deployment.audience.clone());
     match &args.same_as {
-        Some(environment) => add_same(args, &mut parts, (&project, &audiences), &rough, environment)?,
-        None => add_new(args, &mut parts, (&project, &audiences), &fleet)?,
+        Some(environment) => deployment.add_same(&mut parts, &rough, environment)?,
+        None => deployment.add_new(&mut parts, &fleet)?,
     }
     parts.warnings.splice(..0, project.check()?);
-    parts.warnings.extend(left_behind(&deployed, (&project, &audiences), (&whole, session)));
-    parts.audience = whole;
-    shipping::ship(&parts, &project.name)
+    parts.warnings.extend(deployed.iter().filter_map(|release| deployment.describe_leftover(release)));
+    parts.audience = deployment.audience.clone();
+    roll_out(&parts, &project.name)
 }
 
-/// Refuses to take a component's name from something else.
+/// Finds the project's releases in the fleet. Refuses to take a component's name from something else.
 fn find_deployed(project: &Compose, session: &Session, force: bool) -> Result<Vec<Deployed>, CliError> {
     let prefix = format!("{}-", project.name);
-    let names: BTreeSet<_> = session
-        .node
-        .rollouts
-        .iter()
-        .map(|one| &one.component)
-        .filter(|name| name.as_str().starts_with(&prefix))
-        .collect();
-    let mut all = Vec::new();
-    for manifest in names
-        .into_iter()
-        .flat_map(|name| session.predecessors(name, &Select::default()).in_force)
-        .map(|one| one.manifest)
-    {
-        let is_wanted = project.services.iter().any(|one| one.component == manifest.component);
-        match manifest.definition.as_deref().and_then(Mark::of).filter(|mark| mark.project == project.name) {
-            Some(mark) => all.push(Deployed { manifest, mark }),
-            None if is_wanted && !force && !definition_of(&manifest).is_some_and(|one| one.is_removal()) => {
-                let why = format!(
-                    "the fleet has a component {} that is no service of this project",
-                    manifest.component
-                );
-                return Err(CliError::new(
-                    Code::Refused,
-                    UNDEPLOYED,
-                    why,
-                    "name the project with --component, or replace that one with --force",
-                ));
+    let mut deployed = Vec::new();
+    for name in session.components().into_iter().filter(|name| name.as_str().starts_with(&prefix)) {
+        let is_wanted = project.services.iter().any(|service| service.component == *name);
+        for PastRelease { manifest, .. } in session.predecessors(name, &Select::default()).in_force {
+            if let Some(mark) = manifest.definition.as_deref().and_then(Mark::of)
+                && mark.project == project.name
+            {
+                deployed.push(Deployed { manifest, mark });
+            } else if is_wanted && !force && !is_removal(&manifest) {
+                let why = format!("the fleet has a component {name} that is no service of this project");
+                let todo = "name the project with --component, or replace that one with --force";
+                return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
             }
-            None => {}
         }
     }
-    Ok(all)
+    Ok(deployed)
 }
 
-/// The project's, which each service may narrow: the one that is named, or else the one that it has.
-fn whole_audience(
-    args: &DeployArgs,
+impl Deployed {
+    /// Returns its audience without what the service's own constraints have added.
+    fn project_audience(&self) -> Select {
+        placement::without(self.manifest.select.clone(), &self.mark.placed_by)
+    }
+}
+
+/// Returns the audience that the options name, or else the one that the project has.
+fn project_audience(
+    args: &FleetArgs,
     project: &Compose,
     deployed: &[Deployed],
     session: &Session,
 ) -> Result<Select, CliError> {
-    let mut had: Vec<Select> = Vec::new();
-    for one in deployed.iter().map(|one| placement::without(one.manifest.select.clone(), &one.mark.placed_by))
-    {
-        had.extend((!had.contains(&one)).then_some(one));
+    if args.names_audience() || deployed.is_empty() {
+        return session.audience(args, &project.services[0].component);
     }
-    let is_named = args.fleet.everywhere || !args.fleet.audience.select().is_everybody();
-    match &had[..] {
-        [one] if !is_named => session.with_members(one.clone()),
-        [_, _, ..] if !is_named => {
-            let why = format!(
-                "{} has releases for {}",
-                project.name,
-                had.iter().map(describe).collect::<Vec<_>>().join(", and for ")
-            );
-            Err(CliError::new(
-                Code::Usage,
-                UNDEPLOYED,
-                why,
-                "choose with --ring, --zone, --class or --label, or add --everywhere",
-            ))
+    let mut current: Vec<Select> = Vec::new();
+    for audience in deployed.iter().map(Deployed::project_audience) {
+        if !current.contains(&audience) {
+            current.push(audience);
         }
-        _ => session.audience(&args.fleet, &project.services[0].component),
+    }
+    match &current[..] {
+        [only] => session.require_members(only.clone()),
+        several => Err(several_audiences(&project.name, several.iter())),
     }
 }
 
-fn audience_of(service: &Service, whole: &Select, session: &Session) -> Result<Select, CliError> {
-    let own = service.placement.narrow(whole.clone()).ok_or_else(|| {
+fn service_audience(service: &Service, whole: &Select, session: &Session) -> Result<Select, CliError> {
+    let Some(audience) = service.placement.narrow(whole.clone()) else {
         let why = format!("{} names machines that are not in {}", service.name, describe(whole));
-        CliError::new(
-            Code::Usage,
-            UNDEPLOYED,
-            why,
-            "change its constraints, or the options that choose machines",
-        )
-    })?;
+        let todo = "change its constraints, or the options that choose machines";
+        return Err(CliError::new(Code::Usage, UNDEPLOYED, why, todo));
+    };
     session
-        .with_members(own)
+        .require_members(audience)
         .map_err(|error| CliError { why: format!("{} has no machine: {}", service.name, error.why), ..error })
 }
 
-/// Data stays where it is, whoever mounts it later.
+/// Returns the component that holds each named volume. Data stays where it is, whoever mounts it later.
 fn volume_owners(deployed: &[Deployed]) -> BTreeMap<String, ComponentName> {
     let mut owners = BTreeMap::new();
     for Deployed { manifest, .. } in deployed {
-        let volumes = definition_of(manifest).and_then(|one| Some(one.container()?.volumes.clone()));
-        for volume in
-            volumes.into_iter().flatten().filter(|one| one.source != Volume::unnamed(&one.target).source)
-        {
-            match volume.source {
-                Source::Own(name) => owners.insert(name, manifest.component.clone()),
-                Source::Shared(owner, name) => owners.insert(name, owner),
-                _ => None,
+        let Some(definition) = definition_of(manifest) else { continue };
+        let Some(container) = definition.container() else { continue };
+        for volume in &container.volumes {
+            if volume.source == Volume::unnamed(&volume.target).source {
+                continue;
+            }
+            match &volume.source {
+                Source::Own(name) => owners.insert(name.clone(), manifest.component.clone()),
+                Source::Shared(owner, name) => owners.insert(name.clone(), owner.clone()),
+                _ => continue,
             };
         }
     }
     owners
 }
 
-fn add_new(
-    args: &DeployArgs,
-    parts: &mut Parts<'_>,
-    (project, audiences): (&Compose, &Audiences<'_>),
-    fleet: &Fleet<'_>,
-) -> Result<(), CliError> {
-    let session = parts.session;
-    let tools = Tools::new(parts.session.context.screen);
-    let images = Images::new(&tools, session.context.screen)?;
-    let mut fetched: BTreeMap<(String, Vec<String>), Fetched> = BTreeMap::new();
-    let mut all = Vec::new();
-    for service in &project.services {
-        // A service may run what another one builds.
-        let name = project.image_name(service);
-        let source = project
-            .services
-            .iter()
-            .find(|other| project.is_built(other) && project.image_name(other) == name)
-            .unwrap_or(service);
-        let wanted = session.targets(&service.component, &audiences[service.name.as_str()])?.platforms;
-        let key = (name, wanted.known.iter().cloned().collect());
-        let image = match fetched.get(&key) {
-            Some(image) => image.clone(),
-            None => project.fetch(source, wanted, &images).map_err(|error| CliError {
-                what: format!("{}, since {} has no image", error.what, service.name),
-                ..error
-            })?,
-        };
-        all.push((service, project.translate(service, &image, fleet), image.clone()));
-        fetched.insert(key, image);
+impl<'a> Deployment<'a> {
+    fn new(
+        args: &'a DeployArgs,
+        session: &'a Session,
+        project: &'a Compose,
+        deployed: &[Deployed],
+    ) -> Result<Self, CliError> {
+        let audience = project_audience(&args.fleet, project, deployed, session)?;
+        let mut audience_by_service = BTreeMap::new();
+        for service in &project.services {
+            audience_by_service.insert(service.name.as_str(), service_audience(service, &audience, session)?);
+        }
+        Ok(Self { args, session, project, audience, audience_by_service })
     }
-    project.check()?;
-    let mut digests: BTreeMap<&str, Digest> = BTreeMap::new();
-    for (service, mut own, mut image) in all {
-        // So that it changes with them.
-        own.definition.extend(own.follows.iter().filter_map(|other| {
-            Some(format!("# restarts with {other} {}\n", digests.get(other.as_str())?.short()))
-        }));
-        digests.insert(&service.name, Digest::of_parts("definition", &[own.definition.as_bytes()]));
-        parts.audience = audiences[service.name.as_str()].clone();
-        let is_open = parts.audience.classes.is_empty() && parts.audience.labels.is_empty();
-        if own.has_named_volume() && is_open && !service.placement.is_global {
+
+    fn audience_of(&self, service: &str) -> &Select {
+        &self.audience_by_service[service]
+    }
+
+    fn machines(&self, service: &str) -> BTreeSet<NodeId> {
+        audiences::members(&self.session.node, self.audience_of(service)).map(|member| member.node).collect()
+    }
+
+    /// Adds the services as the project has them now.
+    fn add_new(&self, parts: &mut Parts<'_>, fleet: &Fleet<'_>) -> Result<(), CliError> {
+        let screen = self.session.context.screen;
+        let tools = Tools::new(screen);
+        let images = Images::new(&tools, screen)?;
+        let mut services = self.resolve_services(&images, fleet)?;
+        self.project.check()?;
+
+        link_restarts(&mut services);
+        for resolved in services {
+            self.add_service(parts, resolved, &images)?;
+        }
+        Ok(())
+    }
+
+    /// Fetches or builds each image once, and translates the services.
+    fn resolve_services(
+        &self,
+        images: &Images<'_>,
+        fleet: &Fleet<'_>,
+    ) -> Result<Vec<Resolved<'a>>, CliError> {
+        let project = self.project;
+        let mut fetched: BTreeMap<_, Fetched> = BTreeMap::new();
+        let mut services = Vec::new();
+        for service in &project.services {
+            // A service may run what another one builds.
+            let name = project.image_name(service);
+            let builder = project
+                .services
+                .iter()
+                .find(|other| project.is_built(other) && project.image_name(other) == name);
+            let platforms =
+                self.session.targets(&service.component, self.audience_of(&service.name))?.platforms;
+
+            let key = (name, platforms.known.clone());
+            let image = match fetched.get(&key) {
+                Some(image) => image.clone(),
+                None => project.fetch(builder.unwrap_or(service), platforms, images).map_err(|error| {
+                    CliError { what: format!("{}, since {} has no image", error.what, service.name), ..error }
+                })?,
+            };
+            fetched.insert(key, image.clone());
+            services.push(Resolved { service, translated: project.translate(service, &image, fleet), image });
+        }
+        Ok(services)
+    }
+
+    fn add_service(
+        &self,
+        parts: &mut Parts<'_>,
+        resolved: Resolved<'_>,
+        images: &Images<'_>,
+    ) -> Result<(), CliError> {
+        let Resolved { service, translated, mut image } = resolved;
+        parts.audience = self.audience_of(&service.name).clone();
+        let takes_new_machines = parts.audience.classes.is_empty() && parts.audience.labels.is_empty();
+        if translated.has_named_volume() && takes_new_machines && !service.placement.is_global {
             parts.warnings.push(format!(
                 "a machine that joins later would run its own {}, with empty volumes: bind it to this one by a label in `deploy.placement.constraints`",
                 service.name
             ));
         }
-        if !own.values.is_empty() {
-            parts.add_values(&service.values, &own.values, &args.secrets_key)?;
+        if !translated.values.is_empty() {
+            parts.add_values(&service.values, &translated.values)?;
         }
+
+        let folder = &self.project.folder;
         let trees = write_trees(
-            (&image, &images),
-            &own.definition,
-            &project.folder,
-            &|_| session.new_tree(),
-            &|tree| project.copy_mounted(&own, tree),
+            (&image, images),
+            &translated.definition,
+            folder,
+            &|_| self.session.new_tree(),
+            &|tree| self.project.copy_mounted(&translated, tree),
         )?;
-        let made = Made {
+        let output = Made {
             set_aside: vec!["fleet".into(), ".env".into()],
             warnings: std::mem::take(&mut image.warnings),
             trees,
             image: Some(image),
         };
-        args.add_made(parts, &service.component, (made, &project.folder))?;
+        parts.add_project_output(&service.component, output, folder, self.args.release_version.as_deref())
     }
-    Ok(())
-}
 
-/// The services as they are done in another environment, with the values that the project has now.
-fn add_same(
-    args: &DeployArgs,
-    parts: &mut Parts<'_>,
-    (project, audiences): (&Compose, &Audiences<'_>),
-    rough: &[Translated],
-    environment: &str,
-) -> Result<(), CliError> {
-    for (service, own) in project.services.iter().zip(rough) {
-        parts.audience = audiences[service.name.as_str()].clone();
-        let there =
-            definition_of(&parts.done_in(&service.component, environment)?.0.manifest).unwrap_or_default();
-        if let Some(name) = there.all_secrets().into_iter().find(|name| !own.values.contains_key(*name)) {
-            let why = format!(
-                "{} in {environment} reads the sealed value {name}, which the project does not have now",
-                service.name
-            );
-            return Err(CliError::new(
-                Code::Refused,
-                UNDEPLOYED,
-                why,
-                "give it a value, or deploy without --same-as",
-            ));
+    /// Adds the services as they are done in another environment, with the values that the project has now.
+    fn add_same(
+        &self,
+        parts: &mut Parts<'_>,
+        rough: &[Translated],
+        environment: &str,
+    ) -> Result<(), CliError> {
+        for (service, translated) in self.project.services.iter().zip(rough) {
+            parts.audience = self.audience_of(&service.name).clone();
+            let original = parts.find_original(&service.component, environment)?;
+            let definition = definition_of(&original.manifest).unwrap_or_default();
+
+            let missing =
+                definition.all_secrets().into_iter().find(|name| !translated.values.contains_key(*name));
+            if let Some(name) = missing {
+                let why = format!(
+                    "{} in {environment} reads the sealed value {name}, which the project does not have now",
+                    service.name
+                );
+                let todo = "give it a value, or deploy without --same-as";
+                return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
+            }
+            if !definition.config.is_empty() {
+                parts.add_values(&service.values, &translated.values)?;
+            }
+            parts.add_same(&service.component, environment, self.args)?;
         }
-        if !there.config.is_empty() {
-            parts.add_values(&service.values, &own.values, &args.secrets_key)?;
-        }
-        args.add_same(parts, &service.component, environment)?;
+        Ok(())
     }
-    Ok(())
-}
 
-/// Nothing is removed unasked.
-fn left_behind(
-    deployed: &[Deployed],
-    (project, audiences): (&Compose, &Audiences<'_>),
-    (whole, session): (&Select, &Session),
-) -> Vec<String> {
-    let here = deployed
-        .iter()
-        .filter(|one| placement::without(one.manifest.select.clone(), &one.mark.placed_by) == *whole);
-    let warning = |Deployed { manifest, mark }: &Deployed| {
-        let Some(service) = project.services.iter().find(|one| one.component == manifest.component) else {
-            let values = definition_of(manifest)
-                .and_then(|one| one.config.first().map(|name| format!("; then remove {name}")));
+    /// Warns if a release keeps running where the project no longer wants it. Nothing is removed unasked.
+    fn describe_leftover(&self, deployed: &Deployed) -> Option<String> {
+        if deployed.project_audience() != self.audience {
+            return None;
+        }
+        let Deployed { manifest, mark } = deployed;
+        let service = self.project.services.iter().find(|service| service.component == manifest.component);
+        let Some(service) = service else {
+            let definition = definition_of(manifest).unwrap_or_default();
+            let values = definition.config.first().map(|name| format!("; then remove {name}"));
             return Some(format!(
                 "{} keeps running, although the project has no such service now. Once this is done, `swell component remove {}{}` ends it{}",
                 mark.service,
@@ -290,17 +320,30 @@ fn left_behind(
                 values.unwrap_or_default()
             ));
         };
-        let now = &audiences[service.name.as_str()];
-        let staying: BTreeSet<_> = audiences::members(&session.node, now).map(|one| one.node).collect();
-        let has_left =
-            audiences::members(&session.node, &manifest.select).any(|one| !staying.contains(&one.node));
-        has_left.then(|| {
-            format!(
-                "{} also keeps running on the other machines of {}, until it is removed there",
-                mark.service,
-                describe(&manifest.select)
-            )
-        })
-    };
-    here.filter_map(warning).collect()
+
+        let staying = self.machines(&service.name);
+        if audiences::members(&self.session.node, &manifest.select)
+            .all(|member| staying.contains(&member.node))
+        {
+            return None;
+        }
+        Some(format!(
+            "{} also keeps running on the other machines of {}, until it is removed there",
+            mark.service,
+            describe(&manifest.select)
+        ))
+    }
+}
+
+/// Writes into each definition the digests of the services that it restarts with, so that it changes when they do.
+fn link_restarts(services: &mut [Resolved<'_>]) {
+    let mut digests: BTreeMap<&str, Digest> = BTreeMap::new();
+    for Resolved { service, translated, .. } in services {
+        for other in &translated.follows {
+            if let Some(digest) = digests.get(other.as_str()) {
+                translated.definition += &format!("# restarts with {other} {}\n", digest.short());
+            }
+        }
+        digests.insert(&service.name, Digest::of_parts("definition", &[translated.definition.as_bytes()]));
+    }
 }

@@ -1,34 +1,35 @@
 //! `swell deploy`: builds a project, and signs, publishes and follows its release.
 //!
 //! It keeps nothing between runs. What has changed, the base for a delta and the audience all come from the fleet.
+//! A [`Session`] holds what is known of the fleet, [`Parts`] gathers a release for each component that has changed, and
+//! [`roll_out`] takes them to the machines.
 
 mod changes;
 mod code;
 mod compose;
 mod overview;
 mod parts;
+mod publication;
 pub(crate) mod removal;
+mod same_as;
 mod session;
-mod shipping;
+mod settings;
 mod values;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use groundswell_project::{Made, Project, Targets};
+use groundswell_project::{Project, Targets};
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
-use groundswell_release::build::PlatformTree;
-use groundswell_release::definition::Definition;
-use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::progress::ProgressDisplay;
 
-use self::parts::{Parts, definition_of, version_of};
-use self::session::{Session, parse_fleet};
+use self::parts::Parts;
+use self::publication::roll_out;
+use self::session::{ScratchLocation, Session, parse_fleet};
 use crate::context::Context;
 use crate::options::{AudienceArgs, parse_note};
 use crate::release::build_args::{parse_lane, parse_version};
@@ -108,61 +109,68 @@ struct FleetArgs {
     fleet: Option<FleetId>,
 }
 
+impl FleetArgs {
+    fn names_audience(&self) -> bool {
+        self.everywhere || !self.audience.select().is_everybody()
+    }
+}
+
 pub(crate) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliError> {
     if args.same_as.is_some() && args.fleet.audience.select().rings.is_empty() {
-        let todo = "name that with --ring";
-        return Err(CliError::new(
-            Code::Usage,
-            UNDEPLOYED,
-            "--same-as does not say where it should go",
-            todo,
-        ));
+        let why = "--same-as does not say where it should go";
+        return Err(CliError::new(Code::Usage, UNDEPLOYED, why, "name that with --ring"));
     }
-    if let Some(file) = args.compose_file() {
-        return compose::run(args, file.as_deref(), context);
+    if args.is_compose_project() {
+        return compose::run(args, context);
     }
-    // Releasing again what the fleet has takes no project.
-    let needs_none =
-        args.same_as.is_some() && args.component.is_some() && !args.folder.join(DEFINITION_FILE).exists();
-    let project =
-        (!needs_none).then(|| Project::open(&args.folder, args.definition.as_deref())).transpose()?;
-    let name = args.component.clone().or_else(|| project.as_ref()?.definition.name.clone());
-    let name = &name.ok_or_else(|| {
-        CliError::new(
-            Code::BadInput,
-            UNDEPLOYED,
-            "the definition has no name",
-            "write name = \"web\" at its top, or add --component",
-        )
-    })?;
-    let has_images = project.as_ref().is_some_and(|project| project.definition.container().is_some());
-    let session = &Session::open(&args.fleet, &args.folder, has_images, context)?;
-    let mut parts = Parts::new(session, &args.fleet, session.audience(&args.fleet, name)?);
-    match (&args.same_as, &project) {
-        (Some(environment), _) => args.add_same(&mut parts, name, environment)?,
-        (None, Some(project)) if project.definition.is_settings() => {
-            let settings = FolderArgs::at(&args.folder, Some(name.clone())).open(&session.context)?;
-            parts.add_settings(&settings, |build| build.secrets_key = args.secrets_key.clone())?;
-        }
-        (None, Some(project)) => args.add_project(&mut parts, name, project)?,
-        (None, None) => {}
+
+    let project = args.open_project()?;
+    let name = args.component_name(project.as_ref())?;
+    let has_image = project.as_ref().is_some_and(|project| project.definition.container().is_some());
+    let scratch = if has_image { ScratchLocation::ImageCache } else { ScratchLocation::Temporary };
+    let session = Session::open(&args.fleet, &args.folder, scratch, context)?;
+    let audience = session.audience(&args.fleet, &name)?;
+
+    let mut parts = Parts::new(&session, &args.fleet, &args.secrets_key, audience);
+    if let Some(environment) = &args.same_as {
+        parts.add_same(&name, environment, args)?;
+    } else if let Some(project) = &project {
+        args.add_project(&mut parts, &name, project)?;
     }
-    shipping::ship(&parts, name.as_str())
+    roll_out(&parts, name.as_str())
 }
 
 impl DeployArgs {
-    /// Set if it is a Compose project: to the file that is named, if one is.
-    fn compose_file(&self) -> Option<Option<PathBuf>> {
+    fn is_compose_project(&self) -> bool {
         match &self.definition {
-            Some(file) => file
-                .extension()
-                .is_some_and(|ending| ending == "yaml" || ending == "yml")
-                .then(|| Some(file.clone())),
-            None if self.folder.join(DEFINITION_FILE).exists() => None,
-            None => groundswell_project::compose::file_in(&self.folder).map(|_| None),
+            Some(file) => file.extension().is_some_and(|ending| ending == "yaml" || ending == "yml"),
+            None => {
+                !self.has_definition_file() && groundswell_project::compose::file_in(&self.folder).is_some()
+            }
         }
     }
 
+    fn has_definition_file(&self) -> bool {
+        self.folder.join(DEFINITION_FILE).exists()
+    }
+
+    fn open_project(&self) -> Result<Option<Project>, CliError> {
+        // Releasing again what the fleet has takes no project.
+        if self.same_as.is_some() && self.component.is_some() && !self.has_definition_file() {
+            return Ok(None);
+        }
+        Ok(Some(Project::open(&self.folder, self.definition.as_deref())?))
+    }
+
+    fn component_name(&self, project: Option<&Project>) -> Result<ComponentName, CliError> {
+        let defined = project.and_then(|project| project.definition.name.clone());
+        self.component.clone().or(defined).ok_or_else(|| {
+            let todo = "write name = \"web\" at its top, or add --component";
+            CliError::new(Code::BadInput, UNDEPLOYED, "the definition has no name", todo)
+        })
+    }
+
+    /// Builds the project, and adds its settings and its code as far as they have changed.
     fn add_project(
         &self,
         parts: &mut Parts<'_>,
@@ -170,96 +178,20 @@ impl DeployArgs {
         project: &Project,
     ) -> Result<(), CliError> {
         let session = parts.session;
+        if project.definition.is_settings() {
+            let settings = FolderArgs::at(&self.folder, Some(name.clone())).open(&session.context)?;
+            return parts.add_settings(&settings);
+        }
+
         parts.refuse_taken_port(name, &project.definition)?;
         let targets = if project.needs_platforms() {
             session.targets(name, &parts.audience)?
         } else {
             Targets::default()
         };
-        self.add_settings(parts, &project.definition)?;
-        let made = project.make(name.as_str(), targets, &|_| session.new_tree(), session.context.screen)?;
-        self.add_made(parts, name, (made, &project.folder))
-    }
+        parts.add_project_settings(&project.definition, self)?;
 
-    fn add_made(
-        &self,
-        parts: &mut Parts<'_>,
-        name: &ComponentName,
-        made: (Made, &Path),
-    ) -> Result<(), CliError> {
-        parts.add_made(name, made, self.release_version.as_ref(), |build| {
-            build.secrets_key = self.secrets_key.clone();
-        })
-    }
-
-    fn add_same(
-        &self,
-        parts: &mut Parts<'_>,
-        name: &ComponentName,
-        environment: &str,
-    ) -> Result<(), CliError> {
-        let (release, builds) = parts.done_in(name, environment)?;
-        let progress = ProgressDisplay::new(parts.session.context.screen);
-        let manifest = &release.manifest;
-        let mut trees = Vec::new();
-        for (platform, files) in builds {
-            let path = parts.session.new_tree();
-            let show = |done| {
-                progress.set_bytes("fetching its files", done, Some(files.tree.bytes()));
-            };
-            files.write(&path, None, &code::cached(&files), &show).map_err(|error| {
-                Problem::local(
-                    UNDEPLOYED,
-                    format!("{name} {} was not fetched: {error}", manifest.version),
-                    "try again",
-                )
-            })?;
-            trees.push(PlatformTree { platform, path });
-        }
-        drop(progress);
-        let definition = definition_of(manifest).unwrap_or_default();
-        parts.refuse_taken_port(name, &definition)?;
-        self.add_settings(parts, &definition)?;
-        let added = parts.add_code(name, trees, |digest, build, _| {
-            build.release_version = manifest.version.clone();
-            build.kind = Some(manifest.kind);
-            build.no_definition = manifest.definition.is_none();
-            build.note = self.fleet.note.clone().unwrap_or_else(|| manifest.note.clone());
-            let other = || {
-                CliError::new(
-                    Code::Local,
-                    UNDEPLOYED,
-                    "this disk does not keep its files as they were",
-                    "set $TMPDIR to one that tells upper case from lower",
-                )
-            };
-            (digest == manifest.tree).then_some(()).ok_or_else(other)
-        });
-        added.map(drop)
-    }
-
-    /// Those in the project's folder that the definition reads.
-    fn add_settings(&self, parts: &mut Parts<'_>, definition: &Definition) -> Result<(), CliError> {
-        let session = parts.session;
-        for folder in FolderArgs::inside(&self.folder) {
-            let settings = folder.open(&session.context)?;
-            let name = settings.component()?;
-            if !definition.config.contains(&name) {
-                let path = settings.path.display();
-                parts.warnings.push(format!("the settings in {path} stay here: they go with it once its definition has config = [\"{name}\"]"));
-                continue;
-            }
-            let count = parts.built.len();
-            let version = version_of(&settings);
-            parts.add_settings(&settings, |build| build.secrets_key = self.secrets_key.clone())?;
-            let is_tried =
-                session.node.rollouts.iter().any(|one| one.component == name && one.version == version);
-            if let Some(environment) =
-                self.same_as.as_ref().filter(|_| parts.built.len() > count && !is_tried)
-            {
-                parts.warnings.push(format!("{name} has changed since it was deployed to {environment}"));
-            }
-        }
-        Ok(())
+        let output = project.make(name.as_str(), targets, &|_| session.new_tree(), session.context.screen)?;
+        parts.add_project_output(name, output, &project.folder, self.release_version.as_deref())
     }
 }

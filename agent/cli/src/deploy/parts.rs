@@ -1,19 +1,17 @@
-//! Builds the releases that a deployment needs: of the project's code and of its settings, each only if it has changed.
+//! Gathers the releases that a deployment needs, each only if it has changed.
+//!
+//! This file has what all parts share. `code.rs`, `settings.rs`, `values.rs` and `same_as.rs` each add one kind of part.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::rollout::gate::Hold;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::audiences::{self, describe};
+use groundswell_release::audiences;
 use groundswell_release::definition::Definition;
-use groundswell_release::dependencies::PUBLISH_BOTH;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::rollback::PastRelease;
 use groundswell_terminal::failure::{CliError, Code};
@@ -22,162 +20,99 @@ use serde::Serialize;
 use super::changes::Changes;
 use super::session::Session;
 use super::{FleetArgs, UNDEPLOYED};
+use crate::catalog::predecessors::{Encrypted, Predecessors};
+use crate::catalog::{definition_of, is_removal, tracked_rollout};
 use crate::following::{has_only_failed, is_failing};
 use crate::options::AudienceArgs;
-use crate::release::build::{QUICKER_DELTA, build_release};
-use crate::release::build_args::{BuildArgs, DefaultPlan};
-use crate::release::predecessors::{Encrypted, Predecessors};
-use crate::release::released_files::ReleasedFiles;
-use crate::settings::folder::Settings;
-use crate::settings::publish::{Published, check_base};
+use crate::release::build::build_release;
+use crate::release::build_args::{BuildArgs, Purpose};
+use crate::secrets_key::SecretsKeyArgs;
 
-/// Begins the version of settings that were deployed. The digest of their folder follows, so that any checkout can tell
-/// whether they have changed: sealed secrets differ with each build.
-pub(super) const SETTINGS_MARK: &str = "s-";
 /// A deployment should not wait long for a smaller delta. The quick one saves most of the bytes, and is waited for.
 const SMALLEST_DELTA_SECONDS: u32 = 20;
 
+/// The unsigned release of one component, and what the overview says of it.
 #[derive(Serialize)]
 pub(super) struct Part {
     #[serde(skip)]
     pub(super) release: ReleaseDirectory,
-    /// The version that it replaces.
+    /// It replaces this version.
     pub(super) before: Option<String>,
     pub(super) changes: Option<Changes>,
-    /// With its digest, and where it comes from.
+    /// This is the image's name with its digest, and where it comes from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) image: Option<(String, &'static str)>,
-    /// Of a release without a delta: what its machines lack of it.
+    /// How much its machines must fetch if it has no delta.
     #[serde(skip)]
     pub(super) new_bytes: Option<u64>,
-    /// For settings: their folder's note of its last publication, and whether they are encrypted.
     #[serde(skip)]
-    pub(super) note: Option<(PathBuf, bool)>,
+    pub(super) is_encrypted: bool,
+    /// A folder of settings notes its last publication in this file.
+    #[serde(skip)]
+    pub(super) published_note: Option<PathBuf>,
 }
 
 /// The parts so far, in the order in which they go live.
 pub(super) struct Parts<'a> {
     pub(super) session: &'a Session,
     pub(super) args: &'a FleetArgs,
+    pub(super) secrets_key: &'a SecretsKeyArgs,
+    /// The next part is for these machines.
     pub(super) audience: Select,
     pub(super) built: Vec<Part>,
-    /// Of what is unchanged, and still on its way.
+    pub(super) unchanged: Vec<ComponentName>,
+    /// These rollouts of unchanged components have not ended. They are followed if nothing is built.
     pub(super) under_way: Vec<RolloutId>,
     pub(super) warnings: Vec<String>,
-    pub(super) unchanged: Vec<ComponentName>,
 }
 
 impl<'a> Parts<'a> {
-    pub(super) fn new(session: &'a Session, args: &'a FleetArgs, audience: Select) -> Self {
+    pub(super) fn new(
+        session: &'a Session,
+        args: &'a FleetArgs,
+        secrets_key: &'a SecretsKeyArgs,
+        audience: Select,
+    ) -> Self {
         Self {
             session,
             args,
+            secrets_key,
             audience,
             built: Vec::new(),
+            unchanged: Vec::new(),
             under_way: Vec::new(),
             warnings: Vec::new(),
-            unchanged: Vec::new(),
         }
     }
 
-    fn present(&self, component: &ComponentName) -> Vec<&'a RolloutStatus> {
-        audiences::present(&self.session.node, component, &self.audience)
-    }
-
-    /// Whether it cannot end well, by its own fault or by that of another part of its bundle.
-    fn is_stuck(&self, rollout: &RolloutStatus) -> bool {
-        let is_part = |other: &&RolloutStatus| {
-            rollout.gates.bundle.iter().any(|part| part.rollout == Some(other.rollout))
-        };
-        is_failing(rollout)
-            || rollout.ending.is_none() && self.session.node.rollouts.iter().filter(is_part).any(is_failing)
-    }
-
     /// Whether every machine has, or is getting, a release for which `is_same` holds.
-    pub(super) fn is_there(
-        &mut self,
+    pub(super) fn fleet_already_has(
+        &self,
         component: &ComponentName,
         before: &Predecessors<'_>,
         is_same: impl Fn(&Manifest) -> bool,
     ) -> bool {
-        let present = self.present(component);
-        let reaches = |member| before.in_force.iter().any(|one| one.manifest.select.selects(member));
-        let is_there = !self.args.force
-            && before.in_force.iter().all(|one| is_same(&one.manifest))
-            && audiences::members(&self.session.node, &self.audience).all(reaches)
-            && !present.iter().any(|one| self.is_stuck(one));
-        self.unchanged.extend(is_there.then(|| component.clone()));
-        self.under_way
-            .extend(present.iter().filter(|one| is_there && one.ending.is_none()).map(|one| one.rollout));
-        is_there
+        let has_release =
+            |member| before.in_force.iter().any(|release| release.manifest.select.selects(member));
+        before.in_force.iter().all(|release| is_same(&release.manifest))
+            && audiences::members(&self.session.node, &self.audience).all(has_release)
+            && !self.present(component).iter().any(|rollout| self.is_stuck(rollout))
     }
 
-    /// A second release would take the place of one that somebody is watching.
-    fn refuse_second(&self, component: &ComponentName) -> Result<(), CliError> {
-        let is_at_work = |one: &&RolloutStatus| {
-            let is_usual = matches!(
-                one.hold,
-                Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader | Hold::Bundle
-            );
-            one.ending.is_none()
-                && one.stopped_why.is_none()
-                && is_usual
-                && !has_only_failed(one)
-                && !self.is_stuck(one)
-        };
-        let Some(other) = self.present(component).into_iter().find(is_at_work).filter(|_| !self.args.force)
-        else {
-            return Ok(());
-        };
-        let id = other.rollout.0.short();
-        let todo = format!(
-            "wait for it with `swell rollout wait {id}`, stop it with `swell rollout abort {id}`, or overtake it with --force"
-        );
-        Err(CliError::new(
-            Code::Refused,
-            UNDEPLOYED,
-            format!("{component} {} is being rolled out", other.version),
-            todo,
-        ))
+    pub(super) fn mark_unchanged(&mut self, component: &ComponentName) {
+        self.unchanged.push(component.clone());
+        self.note_running_rollouts(component);
     }
 
-    /// A machine would refuse it only after the signing, and could not say whose the port is.
-    pub(super) fn refuse_taken_port(
-        &self,
-        component: &ComponentName,
-        own: &Definition,
-    ) -> Result<(), CliError> {
-        let ports_of = |name: &ComponentName| -> Vec<SocketAddr> {
-            let in_force = self.session.predecessors(name, &self.audience).in_force;
-            let definitions = in_force.iter().filter_map(|one| definition_of(&one.manifest));
-            definitions.flat_map(|one| one.ports).map(|port| port.address).collect()
-        };
-        let had = ports_of(component);
-        let new: Vec<_> =
-            own.ports.iter().map(|port| port.address).filter(|address| !had.contains(address)).collect();
-        let clashes = |other: &SocketAddr| {
-            new.iter().any(|own| {
-                own.port() == other.port()
-                    && (own.ip() == other.ip() || own.ip().is_unspecified() || other.ip().is_unspecified())
-            })
-        };
-        let others: BTreeSet<_> = self.session.node.rollouts.iter().map(|one| &one.component).collect();
-        let others =
-            others.into_iter().filter(|other| *other != component && !new.is_empty() && !self.args.force);
-        let holds =
-            |other: &'a ComponentName| Some((other, ports_of(other).into_iter().find(clashes)?.port()));
-        others.into_iter().find_map(holds).map_or(Ok(()), |(other, port)| {
-            let todo = "give it another port; or add --force, if each machine's agent.toml moves one of them";
-            Err(CliError::new(
-                Code::Refused,
-                UNDEPLOYED,
-                format!("{other} has the port {port} on these machines"),
-                todo,
-            ))
-        })
+    pub(super) fn note_running_rollouts(&mut self, component: &ComponentName) {
+        for rollout in self.present(component) {
+            if rollout.ending.is_none() {
+                self.under_way.push(rollout.rollout);
+            }
+        }
     }
 
-    /// With all that the options and the fleet decide.
+    /// Returns the arguments for a build, with all that the options and the fleet decide.
     pub(super) fn build_args(
         &self,
         component: &ComponentName,
@@ -185,17 +120,6 @@ impl<'a> Parts<'a> {
         tree: &Path,
         before: &Predecessors<'_>,
     ) -> BuildArgs {
-        let runs = |one: &PastRelease| {
-            let is_removal = definition_of(&one.manifest).is_some_and(|definition| definition.is_removal());
-            !is_removal
-                && !self
-                    .present(component)
-                    .iter()
-                    .any(|known| known.rollout == one.rollout && has_only_failed(known))
-        };
-        let has_done = !audiences::done(&self.session.node, component, &self.audience).is_empty();
-        let is_first = !before.in_force.iter().any(runs)
-            && (!has_done || before.in_force.iter().all(|one| one.completed));
         BuildArgs {
             plan: self.args.plan.clone(),
             lane: self.args.lane,
@@ -206,139 +130,144 @@ impl<'a> Parts<'a> {
             force: self.args.force,
             allow_refusals: self.args.allow_refusals,
             encrypt: matches!(before.encrypted(|_| None), Encrypted::Yes(_)),
-            default_plan: DefaultPlan::OfDeploy { is_first },
+            secrets_key: self.secrets_key.clone(),
+            purpose: Purpose::Deploy { is_first: self.runs_nowhere(component, before) },
             ..BuildArgs::new(component.clone(), version, tree.to_owned())
         }
     }
 
+    /// Builds a release, and adds it as the last part.
     pub(super) fn build(
         &mut self,
         args: &BuildArgs,
         before: &Predecessors<'_>,
     ) -> Result<&mut Part, CliError> {
-        self.refuse_second(&args.component)?;
-        let built = build_release(args, Some(&self.session.daemon), &self.session.context)
-            .map_err(|error| self.session.reword(error))?;
-        // The overview says what is sent, and nothing here could make that less. All parts go out together.
-        let warnings = built
-            .warnings
-            .iter()
-            .filter(|warning| !warning.starts_with(QUICKER_DELTA) && !warning.ends_with(PUBLISH_BOTH));
-        self.warnings.extend(warnings.map(|warning| self.session.with_project_paths(warning)));
-        let present = self.present(&args.component);
-        let has_run = |one: &&PastRelease| {
-            !present.iter().any(|known| known.rollout == one.rollout && has_only_failed(known))
-        };
-        let before = before.in_force.iter().find(has_run).map(|one| one.manifest.version.clone());
+        self.refuse_second_rollout(&args.component)?;
+        let session = self.session;
+        let built = build_release(args, Some(&session.daemon), &session.context)
+            .map_err(|error| session.error_with_project_paths(error))?;
+        self.warnings.extend(built.warnings.iter().map(|warning| session.with_project_paths(warning)));
+
+        let replaced = before.in_force.iter().find(|release| !self.has_only_failed(release));
         let index = self.built.len();
         self.built.push(Part {
-            release: built.release.release,
-            before,
+            release: built.output.release,
+            before: replaced.map(|release| release.manifest.version.clone()),
             changes: None,
             image: None,
             new_bytes: None,
-            note: None,
+            is_encrypted: args.encrypt,
+            published_note: None,
         });
         Ok(&mut self.built[index])
     }
 
-    pub(super) fn add_settings(
-        &mut self,
-        settings: &Settings,
-        adjust: impl FnOnce(&mut BuildArgs),
-    ) -> Result<(), CliError> {
-        let session = self.session;
-        let component = settings.component()?;
-        let version = version_of(settings);
-        let before = session.predecessors(&component, &self.audience);
-        if self.is_there(&component, &before, |other| other.version == version) {
+    /// Refuses to take the place of a rollout that somebody may be watching.
+    fn refuse_second_rollout(&self, component: &ComponentName) -> Result<(), CliError> {
+        if self.args.force {
             return Ok(());
         }
-        let is_deployed = |one: &PastRelease| one.manifest.version.starts_with(SETTINGS_MARK);
-        if !self.args.force && !before.in_force.iter().all(is_deployed) {
-            // Somebody has published them by hand, perhaps from another checkout.
-            let base = Published::read(&settings.published_path())?;
-            check_base(base.as_ref(), &session.daemon, &session.node, (&component, &self.audience))
-                .map_err(|error| CliError { todo: error.todo.replace("--replace", "--force"), ..error })?;
+        let Some(other) = self.present(component).into_iter().find(|rollout| self.is_advancing(rollout))
+        else {
+            return Ok(());
+        };
+        let id = other.rollout.0.short();
+        let why = format!("{component} {} is being rolled out", other.version);
+        let todo = format!(
+            "wait for it with `swell rollout wait {id}`, stop it with `swell rollout abort {id}`, or overtake it with --force"
+        );
+        Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo))
+    }
+
+    /// Refuses a new port that another component has. A machine would refuse it only after the signing, and could not say
+    /// whose the port is.
+    pub(super) fn refuse_taken_port(
+        &self,
+        component: &ComponentName,
+        definition: &Definition,
+    ) -> Result<(), CliError> {
+        if self.args.force {
+            return Ok(());
         }
-        let mut args = self.build_args(&component, version, &settings.path, &before);
-        adjust(&mut args);
-        self.build(&args, &before)?.note = Some((settings.published_path(), args.encrypt));
+        let current = self.ports_in_force(component);
+        let added: Vec<_> = definition
+            .ports
+            .iter()
+            .map(|port| port.address)
+            .filter(|address| !current.contains(address))
+            .collect();
+        if added.is_empty() {
+            return Ok(());
+        }
+
+        for other in self.session.components().into_iter().filter(|other| *other != component) {
+            for taken in self.ports_in_force(other) {
+                if added.iter().any(|address| addresses_clash(*address, taken)) {
+                    let why = format!("{other} has the port {} on these machines", taken.port());
+                    let todo = "give it another port; or add --force, if each machine's agent.toml moves one of them";
+                    return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
+                }
+            }
+        }
         Ok(())
     }
 
-    /// The release that is done in another environment, and its files for each platform.
-    pub(super) fn done_in(
-        &mut self,
-        component: &ComponentName,
-        environment: &str,
-    ) -> Result<(PastRelease, Vec<(String, ReleasedFiles<'a>)>), CliError> {
-        let session = self.session;
-        let there = Select { rings: vec![environment.to_owned()], ..self.audience.clone() };
-        let refuse = |why: String, todo: &str| CliError::new(Code::Refused, UNDEPLOYED, why, todo);
-        let present = audiences::present(&session.node, component, &there);
-        let rollout = match &present[..] {
-            [one] if one.ending == Some(Ending::Done) && !is_failing(one) => one.rollout,
-            [one] => {
-                return Err(refuse(
-                    format!("{component} {} is not done in {environment}", one.version),
-                    "see `swell rollout wait`",
-                ));
-            }
-            [] => {
-                return Err(refuse(
-                    format!("{component} has no release for {}", describe(&there)),
-                    "deploy it there first",
-                ));
-            }
-            _ => {
-                return Err(refuse(
-                    format!("{component} has several versions in {environment}"),
-                    "narrow it with --zone or --class",
-                ));
-            }
-        };
-        let newest = audiences::newest_for_members(&session.node, component, &there, |_| true);
-        self.warnings.extend(newest.iter().filter(|one| one.rollout != rollout).map(|one| {
-            format!(
-                "{component} {} was stopped in {environment}, so this is the version before it",
-                one.version
-            )
-        }));
-        let before = session.predecessors(component, &there);
-        let release = before.in_force.iter().find(|one| one.rollout == rollout && !one.withdrawn);
-        let open = |release: &PastRelease| -> Option<Vec<_>> {
-            let builds = release.manifest.all_builds().into_iter();
-            builds
-                .map(|one| before.holders.open_for(release, &one.platform).map(|files| (one.platform, files)))
-                .collect()
-        };
-        match release.and_then(|release| Some((release.clone(), open(release)?))) {
-            Some((_, files)) if files[0].1.is_encrypted() => Err(refuse(
-                format!("{component} is encrypted for {environment}"),
-                "deploy it from its project",
-            )),
-            Some(found) => Ok(found),
-            None => Err(refuse(
-                format!("no machine that answers has the files of {component} in {environment}"),
-                "start one, or deploy it from its project",
-            )),
+    fn ports_in_force(&self, component: &ComponentName) -> Vec<SocketAddr> {
+        let definitions = self.definitions_in_force(component);
+        definitions.iter().flat_map(|definition| &definition.ports).map(|port| port.address).collect()
+    }
+
+    pub(super) fn definitions_in_force(&self, component: &ComponentName) -> Vec<Definition> {
+        let in_force = self.session.predecessors(component, &self.audience).in_force;
+        in_force.iter().filter_map(|release| definition_of(&release.manifest)).collect()
+    }
+
+    /// Returns the rollouts that the audience runs, or is on its way to.
+    fn present(&self, component: &ComponentName) -> Vec<&'a RolloutStatus> {
+        audiences::present(&self.session.node, component, &self.audience)
+    }
+
+    /// Whether no machine of the audience runs any version of the component.
+    fn runs_nowhere(&self, component: &ComponentName, before: &Predecessors<'_>) -> bool {
+        if before
+            .in_force
+            .iter()
+            .any(|release| !is_removal(&release.manifest) && !self.has_only_failed(release))
+        {
+            return false;
         }
+        // Until the release in force has completed, machines may still run one that was done before it.
+        let none_was_done = audiences::done(&self.session.node, component, &self.audience).is_empty();
+        none_was_done || before.in_force.iter().all(|release| release.completed)
+    }
+
+    fn has_only_failed(&self, release: &PastRelease) -> bool {
+        let present = self.present(&release.manifest.component);
+        present.iter().any(|rollout| rollout.rollout == release.rollout && has_only_failed(rollout))
+    }
+
+    fn is_advancing(&self, rollout: &RolloutStatus) -> bool {
+        let is_running = rollout.ending.is_none() && rollout.stopped_why.is_none();
+        let has_usual_hold = matches!(
+            rollout.hold,
+            Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader | Hold::Bundle
+        );
+        is_running && has_usual_hold && !has_only_failed(rollout) && !self.is_stuck(rollout)
+    }
+
+    /// Whether a rollout cannot end well, by its own fault or by that of another part of its bundle.
+    fn is_stuck(&self, rollout: &RolloutStatus) -> bool {
+        if is_failing(rollout) {
+            return true;
+        }
+        let mut bundled =
+            rollout.gates.bundle.iter().filter_map(|part| tracked_rollout(&self.session.node, part.rollout?));
+        rollout.ending.is_none() && bundled.any(is_failing)
     }
 }
 
-pub(super) fn definition_of(manifest: &Manifest) -> Option<Definition> {
-    Definition::parse(manifest.definition.as_deref()?).ok()
-}
-
-pub(super) fn version_of(settings: &Settings) -> String {
-    let definition = std::fs::read(settings.path.join(groundswell_release::tree_files::DEFINITION_FILE))
-        .unwrap_or_default();
-    let files: BTreeMap<_, _> = settings.folder.files().map(|(.., file)| (&file.origin, file)).collect();
-    let each = files.iter().map(|(origin, file)| {
-        Digest::of_parts("file", &[origin.as_bytes(), &[0, file.is_executable.into()], &file.bytes]).0
-    });
-    let digest =
-        Digest::of_parts("groundswell settings", &[&definition, &each.flatten().collect::<Vec<u8>>()]);
-    format!("{SETTINGS_MARK}{:.12}", digest.to_string())
+fn addresses_clash(first: SocketAddr, second: SocketAddr) -> bool {
+    let share_interface =
+        first.ip() == second.ip() || first.ip().is_unspecified() || second.ip().is_unspecified();
+    first.port() == second.port() && share_interface
 }

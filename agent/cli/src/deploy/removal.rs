@@ -1,23 +1,28 @@
 //! `swell component remove`: releases a version that installs and runs nothing.
 
+use std::fs;
+use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Args;
 use groundswell_protocol::trust::manifest::Select;
-use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::{Definition, needs_of};
+use groundswell_protocol::trust::names::{ComponentName, to_note};
+use groundswell_release::definition::needs_of;
 use groundswell_release::problem::Problem;
 use groundswell_release::rollback::PastRelease;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::clock::unix_ms;
 
-use super::parts::{Parts, definition_of};
-use super::session::Session;
-use super::{FleetArgs, shipping};
+use super::FleetArgs;
+use super::parts::Parts;
+use super::publication::roll_out;
+use super::session::{ScratchLocation, Session};
+use crate::catalog::{definition_of, is_removal};
 use crate::context::Context;
-use crate::release::build_args::{BuildArgs, DefaultPlan};
+use crate::release::build_args::{BuildArgs, Purpose};
+use crate::secrets_key::SecretsKeyArgs;
 
 /// Takes a component off its machines, in waves
 #[derive(Args, Debug)]
@@ -40,91 +45,92 @@ pub struct RemoveArgs {
 }
 
 pub(crate) fn run(args: &RemoveArgs, context: &Context) -> Result<ExitCode, CliError> {
-    let session = &Session::open(&args.fleet, Path::new("."), false, context)?;
+    let session = Session::open(&args.fleet, Path::new("."), ScratchLocation::Temporary, context)?;
     let name = &args.component;
-    if !session.node.rollouts.iter().any(|one| one.component == *name) {
-        let what = format!("cannot remove {name}");
-        let why = "the fleet has no release of it";
-        return Err(CliError::new(Code::NotFound, what, why, "see `swell status`"));
+    if !session.components().contains(name) {
+        return Err(args.error(Code::NotFound, "the fleet has no release of it", "see `swell status`"));
     }
-    let mut parts = Parts::new(session, &args.fleet, session.audience(&args.fleet, name)?);
-    let before = session.predecessors(name, &parts.audience);
-    args.check(session, &before.in_force, &parts.audience)?;
+    let audience = session.audience(&args.fleet, name)?;
+    let before = session.predecessors(name, &audience);
+    args.check_removable(&before.in_force)?;
+    args.check_unneeded(&session, &audience)?;
+
     let tree = session.new_tree();
-    let how = if args.purge { "purge" } else { "keep_state" };
-    // Machines tell versions apart by their files, and each removal must purge.
-    let text = format!("# {}\nremoved = \"{how}\"\n", unix_ms());
-    std::fs::create_dir(&tree)
-        .and_then(|()| std::fs::write(tree.join(DEFINITION_FILE), text))
-        .map_err(|error| Problem::writing(&tree, &error))?;
-    let note = if args.purge {
-        "removes it, and DELETES its state and snapshots"
-    } else {
-        "removes it, and keeps its state"
-    };
+    args.write_tree(&tree).map_err(|error| Problem::writing(&tree, &error))?;
+
+    let secrets_key = SecretsKeyArgs::default();
+    let mut parts = Parts::new(&session, &args.fleet, &secrets_key, audience);
     let build = BuildArgs {
         end_service: true,
-        kind: before.in_force.first().map(|one| one.manifest.kind),
-        note: args.fleet.note.as_ref().map_or_else(
-            || note.to_owned(),
-            |own| groundswell_protocol::trust::names::to_note(&format!("{note}: {own}")),
-        ),
-        default_plan: DefaultPlan::OfDeploy { is_first: false },
+        kind: before.in_force.first().map(|release| release.manifest.kind),
+        note: args.note(),
+        purpose: Purpose::Deploy { is_first: false },
         ..parts.build_args(name, "removed".to_owned(), &tree, &before)
     };
     parts.build(&build, &before)?;
-    // They say what a removal is: that the service ends, and that no rule has data.
+    // The warnings only say what a removal is: that the service ends, and that no rule has data.
     parts.warnings.clear();
-    shipping::ship(&parts, name.as_str())
+    roll_out(&parts, name.as_str())
 }
 
 impl RemoveArgs {
-    fn check(&self, session: &Session, in_force: &[PastRelease], audience: &Select) -> Result<(), CliError> {
-        let name = &self.component;
-        let refuse = |code, why: String, todo: &str| {
-            Err(CliError::new(code, format!("cannot remove {name}"), why, todo))
-        };
-        let definitions: Vec<_> =
-            in_force.iter().map(|one| definition_of(&one.manifest).unwrap_or_default()).collect();
+    fn check_removable(&self, in_force: &[PastRelease]) -> Result<(), CliError> {
         if in_force.is_empty() {
-            return refuse(
+            return Err(self.error(
                 Code::NotFound,
-                "these machines have no release of it".to_owned(),
+                "these machines have no release of it",
                 "see `swell status`",
-            );
+            ));
         }
-        if definitions.iter().all(Definition::is_removal) && !self.purge {
-            return refuse(
-                Code::Refused,
-                "it is removed already".to_owned(),
-                "--purge deletes its state, and `swell rollback` brings it back",
-            );
+        if !self.purge && in_force.iter().all(|release| is_removal(&release.manifest)) {
+            let todo = "--purge deletes its state, and `swell rollback` brings it back";
+            return Err(self.error(Code::Refused, "it is removed already", todo));
         }
-        if name.as_str() == "swell"
-            || definitions.iter().any(|one| one.installs.needs_reboot() || one.installs.is_machine_wide())
-        {
-            return refuse(
-                Code::Refused,
-                "it is installed outside its own folders".to_owned(),
-                "remove it with each machine's own tools",
-            );
+
+        let mut definitions = in_force.iter().filter_map(|release| definition_of(&release.manifest));
+        let changes_machine = definitions
+            .any(|definition| definition.installs.needs_reboot() || definition.installs.is_machine_wide());
+        if changes_machine || self.component.as_str() == "swell" {
+            let todo = "remove it with each machine's own tools";
+            return Err(self.error(Code::Refused, "it is installed outside its own folders", todo));
         }
-        let others: std::collections::BTreeSet<_> =
-            session.node.rollouts.iter().map(|one| &one.component).collect();
-        for other in others {
-            let needs = session
-                .predecessors(other, audience)
-                .in_force
-                .into_iter()
-                .flat_map(|one| needs_of(&one.manifest));
-            if needs.into_iter().any(|need| need.component == *name && !need.optional) {
-                return refuse(
-                    Code::Refused,
-                    format!("{other} needs it"),
-                    &format!("remove {other} first, or deploy it without that need"),
-                );
+        Ok(())
+    }
+
+    fn check_unneeded(&self, session: &Session, audience: &Select) -> Result<(), CliError> {
+        for other in session.components() {
+            let in_force = session.predecessors(other, audience).in_force;
+            let mut needs = in_force.iter().flat_map(|release| needs_of(&release.manifest));
+            if needs.any(|need| need.component == self.component && !need.optional) {
+                let todo = format!("remove {other} first, or deploy it without that need");
+                return Err(self.error(Code::Refused, &format!("{other} needs it"), &todo));
             }
         }
         Ok(())
+    }
+
+    /// Writes a tree that has nothing but the definition of a removal.
+    fn write_tree(&self, tree: &Path) -> io::Result<()> {
+        let how = if self.purge { "purge" } else { "keep_state" };
+        // The time makes it unique: machines tell versions apart by their files, and each removal must purge.
+        let text = format!("# {}\nremoved = \"{how}\"\n", unix_ms());
+        fs::create_dir(tree)?;
+        fs::write(tree.join(DEFINITION_FILE), text)
+    }
+
+    fn note(&self) -> String {
+        let effect = if self.purge {
+            "removes it, and DELETES its state and snapshots"
+        } else {
+            "removes it, and keeps its state"
+        };
+        match &self.fleet.note {
+            Some(note) => to_note(&format!("{effect}: {note}")),
+            None => effect.to_owned(),
+        }
+    }
+
+    fn error(&self, code: Code, why: &str, todo: &str) -> CliError {
+        CliError::new(code, format!("cannot remove {}", self.component), why, todo)
     }
 }

@@ -24,12 +24,11 @@ use groundswell_units::formatting::truncated_list;
 use tempfile::TempDir;
 
 use super::{FleetArgs, UNDEPLOYED};
+use crate::catalog::predecessors::Predecessors;
+use crate::catalog::{Agent, newest_documents};
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::release::acceptance::machines_to_ask;
-use crate::release::newest_documents;
-use crate::release::predecessors::Predecessors;
-use crate::release::released_files::Holders;
+use crate::publishing::acceptance::machines_to_ask;
 
 const FLEET_VARIABLE: &str = "SWELL_FLEET";
 const LABELS_SHOWN: usize = 8;
@@ -38,13 +37,26 @@ pub(super) struct Session {
     pub(super) context: Context,
     pub(super) daemon: Daemon,
     pub(super) fleet: FleetBundle,
-    /// As it was at the start.
+    /// This is the agent's status at the start of the command.
     pub(super) node: Status,
     project: PathBuf,
-    scratch: TempDir,
-    _in_use: Option<File>,
-    /// The copies of the project.
+    scratch: Scratch,
+    /// These copies of the project lie in the scratch folder.
     trees: RefCell<Vec<PathBuf>>,
+}
+
+/// Where a session keeps what it makes.
+#[derive(Clone, Copy)]
+pub(super) enum ScratchLocation {
+    Temporary,
+    /// Beside the cache of images, their files are only linked.
+    ImageCache,
+}
+
+struct Scratch {
+    folder: TempDir,
+    /// Without this lock, another command would remove the folder as abandoned.
+    _in_use: Option<File>,
 }
 
 pub(super) fn parse_fleet(text: &str) -> Result<FleetId, &'static str> {
@@ -53,68 +65,53 @@ pub(super) fn parse_fleet(text: &str) -> Result<FleetId, &'static str> {
 }
 
 impl Session {
-    /// The fleet directory may also be in the `project`, or beside it.
+    /// Finds the fleet, and asks its agent for the status.
     pub(super) fn open(
         args: &FleetArgs,
         project: &Path,
-        has_images: bool,
+        scratch: ScratchLocation,
         context: &Context,
     ) -> Result<Self, CliError> {
-        let parent = if has_images { cache::folder()? } else { std::env::temp_dir() };
-        let scratch = match has_images {
-            // Beside the cache, its files are only linked.
-            true => unfinished::folder(&parent).map(|(folder, lock)| (folder, Some(lock))),
-            false => tempfile::Builder::new().prefix("swell-deploy-").tempdir().map(|folder| (folder, None)),
-        };
-        let (scratch, in_use) = scratch.map_err(|error| Problem::writing(&parent, &error))?;
-        let of_variable =
-            std::env::var(FLEET_VARIABLE).ok().filter(|text| !text.is_empty()).map(|text| parse_fleet(&text));
-        let id = args.fleet.map(Ok).or(of_variable).transpose().map_err(|why| {
-            CliError::new(Code::Usage, format!("cannot use ${FLEET_VARIABLE}"), why, "correct it")
-        })?;
-        let inside = FleetDirectory::at(&project.join("fleet"));
-        let mut context = match !context.has_directory() && inside.bundle_path().exists() {
-            true => context.with_directory(inside),
-            false => context.beside(project),
-        };
+        let scratch = Scratch::create(scratch)?;
+        let id = named_fleet(args)?;
+        let mut context = with_project_directory(context, project);
         if !context.has_directory() && id.is_none() {
             let todo = "name the fleet directory with --dir, or the fleet's id with --fleet; `swell fleet init` founds a fleet";
             return Err(CliError::new(Code::NotFound, UNDEPLOYED, "no fleet is known here", todo));
         }
+
         let daemon = context.daemon()?;
-        let of_agent = daemon.bundle()?;
-        if id.is_some_and(|id| id != of_agent.fleet()) {
-            let why = format!("the agent belongs to the fleet {}", of_agent.fleet().0);
-            return Err(CliError::new(
-                Code::Refused,
-                UNDEPLOYED,
-                why,
-                "check the fleet's id, and the agent's address",
-            ));
+        let agent_documents = daemon.bundle()?;
+        if id.is_some_and(|id| id != agent_documents.fleet()) {
+            let why = format!("the agent belongs to the fleet {}", agent_documents.fleet().0);
+            let todo = "check the fleet's id, and the agent's address";
+            return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
         }
         if !context.has_directory() {
             // The id is the digest of the first policy, from which all later documents are verified.
-            context = context.with_directory(FleetDirectory::at(scratch.path()));
-            of_agent.write(&context.directory.bundle_path())?;
+            context = context.with_directory(FleetDirectory::at(scratch.folder.path()));
+            agent_documents.write(&context.directory.bundle_path())?;
         }
+
         let fleet = newest_documents(context.directory.read_bundle()?, &daemon)?;
+        let node = daemon.settled_status()?.node;
         Ok(Self {
-            node: daemon.settled_status()?.node,
             context,
             daemon,
             fleet,
+            node,
             project: project.to_owned(),
             scratch,
-            _in_use: in_use,
             trees: RefCell::default(),
         })
     }
 
+    /// Returns a path in the scratch folder.
     pub(super) fn path(&self, name: &str) -> PathBuf {
-        self.scratch.path().join(name)
+        self.scratch.folder.path().join(name)
     }
 
-    /// A new one with each call.
+    /// Returns a new path for a copy of the project.
     pub(super) fn new_tree(&self) -> PathBuf {
         let mut trees = self.trees.borrow_mut();
         let path = self.path(&format!("{}-tree", trees.len()));
@@ -124,133 +121,189 @@ impl Session {
 
     /// Whether the fleet directory is only a copy for this run.
     pub(super) fn has_no_directory(&self) -> bool {
-        self.context.directory.bundle_path().starts_with(self.scratch.path())
+        self.context.directory.bundle_path().starts_with(self.scratch.folder.path())
     }
 
-    /// The copy of the project is gone by the time that anybody reads it.
+    /// Names the project in the place of its copies, which are gone by the time that anybody reads the text.
     pub(super) fn with_project_paths(&self, text: &str) -> String {
         let project = self.project.display().to_string();
-        self.trees
-            .borrow()
-            .iter()
-            .fold(text.to_owned(), |text, tree| text.replace(&tree.display().to_string(), &project))
+        let mut text = text.to_owned();
+        for tree in self.trees.borrow().iter() {
+            text = text.replace(&tree.display().to_string(), &project);
+        }
+        text
     }
 
-    /// For what `swell release build` would say.
-    pub(super) fn reword(&self, CliError { what, why, todo, code }: CliError) -> CliError {
-        let todo = todo.replace("build with --end-service", "use `swell component remove`");
-        let [what, why, todo] = [what, why, todo].map(|text| self.with_project_paths(&text));
-        CliError { what, why, todo, code }
+    pub(super) fn error_with_project_paths(&self, mut error: CliError) -> CliError {
+        for text in [&mut error.what, &mut error.why, &mut error.todo] {
+            *text = self.with_project_paths(text);
+        }
+        error
+    }
+
+    pub(super) fn agent(&self) -> Agent<'_> {
+        Agent { daemon: &self.daemon, node: &self.node }
+    }
+
+    /// Returns the components that the fleet has releases of.
+    pub(super) fn components(&self) -> BTreeSet<&ComponentName> {
+        self.node.rollouts.iter().map(|rollout| &rollout.component).collect()
     }
 
     pub(super) fn predecessors(&self, component: &ComponentName, audience: &Select) -> Predecessors<'_> {
-        let holders = Holders { local: &[], agent: Some((&self.daemon, &self.node)) };
-        Predecessors::find((component, audience), &self.fleet, holders, &[])
+        Predecessors::at(self.agent(), component, audience, &self.fleet)
     }
 
-    /// The one that is named, or else the one that the component has. A forgotten option must not reach production.
+    /// Returns the audience that the options name, or else the one that the component has. In doubt it fails, since a
+    /// forgotten option must not reach production.
     pub(super) fn audience(&self, args: &FleetArgs, component: &ComponentName) -> Result<Select, CliError> {
-        let mut audience = args.audience.select();
-        if audience.is_everybody() && !args.everywhere {
-            // One that was stopped shows as well whom the component is meant for.
-            let all = audiences::newest_for_members(&self.node, component, &audience, |_| true);
-            let rings = self.values_of(|one| Some(&one.ring));
-            let doubt = match &all[..] {
-                [] if rings.len() > 1 => Some(format!(
-                    "{component} is new, and the fleet has the environments {}",
-                    truncated_list(&rings, LABELS_SHOWN)
-                )),
-                [] | [_] => None,
-                _ => {
-                    let names: Vec<String> = all.iter().map(|one| describe(&one.select)).collect();
-                    Some(format!("{component} has releases for {}", names.join(", and for ")))
-                }
-            };
-            if let Some(why) = doubt {
-                return Err(CliError::new(
-                    Code::Usage,
-                    UNDEPLOYED,
-                    why,
-                    "choose with --ring, --zone, --class or --label, or add --everywhere",
-                ));
-            }
-            audience = all.first().map(|one| one.select.clone()).unwrap_or_default();
+        if args.names_audience() {
+            return self.require_members(args.audience.select());
         }
-        self.with_members(audience)
+        let everybody = Select::default();
+        // A release that was stopped shows as well whom the component is meant for.
+        let newest = audiences::newest_for_members(&self.node, component, &everybody, |_| true);
+        let rings = self.label_values(|member| Some(&member.ring));
+        match &newest[..] {
+            [] if rings.len() > 1 => {
+                let rings = truncated_list(&rings, LABELS_SHOWN);
+                Err(unclear_audience(format!(
+                    "{component} is new, and the fleet has the environments {rings}"
+                )))
+            }
+            [] => self.require_members(everybody),
+            [only] => self.require_members(only.select.clone()),
+            several => {
+                Err(several_audiences(component.as_str(), several.iter().map(|rollout| &rollout.select)))
+            }
+        }
     }
 
-    /// Refuses one that no machine is in.
-    pub(super) fn with_members(&self, audience: Select) -> Result<Select, CliError> {
+    /// Refuses an audience that no machine is in, and says which labels the machines have.
+    pub(super) fn require_members(&self, audience: Select) -> Result<Select, CliError> {
         if audiences::members(&self.node, &audience).next().is_some() {
             return Ok(audience);
         }
-        let named = |is_named: &[String], what: &str, values: Vec<&String>| {
-            (!is_named.is_empty()).then(|| match &values[..] {
-                [] => format!("none has the label {what}"),
-                _ => format!("their {what} is {}", truncated_list(&values, LABELS_SHOWN)),
-            })
-        };
-        let own = audience
-            .labels
-            .iter()
-            .map(|(key, wanted)| named(wanted, key, self.values_of(|one| one.description.labels.get(key))));
-        let there_are: Vec<String> = [
-            named(&audience.rings, "environment", self.values_of(|one| Some(&one.ring))),
-            named(&audience.zones, "zone", self.values_of(|one| Some(&one.zone))),
-            named(&audience.classes, "class", self.values_of(|one| Some(&one.class))),
-        ]
-        .into_iter()
-        .chain(own)
-        .flatten()
-        .collect();
-        let why = format!("no machine is in {}; {}", describe(&audience), there_are.join("; "));
-        Err(CliError::new(
-            Code::NotFound,
-            UNDEPLOYED,
-            why,
-            "check the spelling, or label machines with `swell fleet enrol MACHINE --labels KEY=VALUE`",
-        ))
+
+        let mut labels = Vec::new();
+        if !audience.rings.is_empty() {
+            labels.push(self.describe_label("environment", |member| Some(&member.ring)));
+        }
+        if !audience.zones.is_empty() {
+            labels.push(self.describe_label("zone", |member| Some(&member.zone)));
+        }
+        if !audience.classes.is_empty() {
+            labels.push(self.describe_label("class", |member| Some(&member.class)));
+        }
+        for (key, wanted) in &audience.labels {
+            if !wanted.is_empty() {
+                labels.push(self.describe_label(key, |member| member.description.labels.get(key)));
+            }
+        }
+        let why = format!("no machine is in {}; {}", describe(&audience), labels.join("; "));
+        let todo =
+            "check the spelling, or label machines with `swell fleet enrol MACHINE --labels KEY=VALUE`";
+        Err(CliError::new(Code::NotFound, UNDEPLOYED, why, todo))
     }
 
-    /// Those of one label among the members, each once.
-    fn values_of(&self, label: impl Fn(&Enrolment) -> Option<&String>) -> Vec<&String> {
-        let all: BTreeSet<_> =
+    fn describe_label(&self, name: &str, label: impl Fn(&Enrolment) -> Option<&String>) -> String {
+        let values = self.label_values(label);
+        if values.is_empty() {
+            return format!("none has the label {name}");
+        }
+        format!("their {name} is {}", truncated_list(&values, LABELS_SHOWN))
+    }
+
+    /// Returns the values of one label among the members, each once.
+    fn label_values(&self, label: impl Fn(&Enrolment) -> Option<&String>) -> Vec<&String> {
+        let values: BTreeSet<_> =
             self.node.members.iter().filter_map(|member| label(&member.enrolment)).collect();
-        all.into_iter().collect()
+        values.into_iter().collect()
     }
 
-    /// In a large fleet, as far as a sample of each class shows them. While a machine is silent, the platforms of the
-    /// release before count too.
+    /// Asks the machines which platforms to build for. In a large fleet a sample of each class is asked.
     pub(super) fn targets(&self, component: &ComponentName, audience: &Select) -> Result<Targets, CliError> {
         let nodes = machines_to_ask(&self.node, audience);
-        let answers = self.daemon.call_each::<Platform>(&nodes, &Call::Platform);
-        let found: BTreeSet<&Platform> =
-            answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()).collect();
-        if found.is_empty() {
-            let why = answers
-                .iter()
-                .find_map(|(_, answer)| answer.as_ref().err())
-                .map_or("all are off".to_owned(), ToString::to_string);
-            let why = format!("it must be built for its machines, and none says what it is: {why}");
-            return Err(CliError::new(
-                Code::Unreachable,
-                UNDEPLOYED,
-                why,
-                "start one, or update its agent; `swell status` shows them",
-            ));
+        let mut answers = Vec::new();
+        let mut errors = Vec::new();
+        for (_, answer) in self.daemon.call_each::<Platform>(&nodes, &Call::Platform) {
+            match answer {
+                Ok(platform) => answers.push(platform),
+                Err(error) => errors.push(error),
+            }
         }
-        let has_unknown = answers.iter().filter(|(_, answer)| answer.is_ok()).count()
-            < audiences::members(&self.node, audience).count();
-        let before = self.predecessors(component, audience).in_force;
-        let had = before
-            .iter()
-            .filter(|_| has_unknown)
-            .flat_map(|one| &one.manifest.builds)
-            .flat_map(Builds::platforms);
-        let known = found.iter().map(|one| one.name()).chain(had.cloned()).collect();
-        Ok(Targets {
-            machines: found.into_iter().cloned().collect(),
-            platforms: Wanted { known, has_unknown },
-        })
+        if answers.is_empty() {
+            let cause = errors.first().map_or("all are off".to_owned(), ToString::to_string);
+            let why = format!("it must be built for its machines, and none says what it is: {cause}");
+            let todo = "start one, or update its agent; `swell status` shows them";
+            return Err(CliError::new(Code::Unreachable, UNDEPLOYED, why, todo));
+        }
+
+        let has_unknown = answers.len() < audiences::members(&self.node, audience).count();
+        let machines = BTreeSet::from_iter(answers);
+        let mut platforms = Wanted { known: machines.iter().map(Platform::name).collect(), has_unknown };
+        if has_unknown {
+            // While a machine is silent, the platforms of the release before count too.
+            for release in self.predecessors(component, audience).in_force {
+                platforms.known.extend(release.manifest.builds.iter().flat_map(Builds::platforms).cloned());
+            }
+        }
+        Ok(Targets { machines: machines.into_iter().collect(), platforms })
     }
+}
+
+impl Scratch {
+    fn create(location: ScratchLocation) -> Result<Self, CliError> {
+        match location {
+            ScratchLocation::Temporary => {
+                let folder = tempfile::Builder::new().prefix("swell-deploy-").tempdir();
+                let folder = folder.map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
+                Ok(Self { folder, _in_use: None })
+            }
+            ScratchLocation::ImageCache => {
+                let parent = cache::folder()?;
+                let (folder, lock) =
+                    unfinished::folder(&parent).map_err(|error| Problem::writing(&parent, &error))?;
+                Ok(Self { folder, _in_use: Some(lock) })
+            }
+        }
+    }
+}
+
+/// Returns the fleet's id from `--fleet`, or else from the environment.
+fn named_fleet(args: &FleetArgs) -> Result<Option<FleetId>, CliError> {
+    if args.fleet.is_some() {
+        return Ok(args.fleet);
+    }
+    let text = std::env::var(FLEET_VARIABLE).unwrap_or_default();
+    if text.is_empty() {
+        return Ok(None);
+    }
+    match parse_fleet(&text) {
+        Ok(id) => Ok(Some(id)),
+        Err(why) => {
+            Err(CliError::new(Code::Usage, format!("cannot use ${FLEET_VARIABLE}"), why, "correct it"))
+        }
+    }
+}
+
+/// Looks for a fleet directory in the project and then beside it, unless the context has one.
+fn with_project_directory(context: &Context, project: &Path) -> Context {
+    let inside = FleetDirectory::at(&project.join("fleet"));
+    if !context.has_directory() && inside.bundle_path().exists() {
+        context.with_directory(inside)
+    } else {
+        context.beside(project)
+    }
+}
+
+/// Returns the error for a component or project with several audiences, of which the options name none.
+pub(super) fn several_audiences<'a>(name: &str, audiences: impl Iterator<Item = &'a Select>) -> CliError {
+    let described: Vec<String> = audiences.map(describe).collect();
+    unclear_audience(format!("{name} has releases for {}", described.join(", and for ")))
+}
+
+fn unclear_audience(why: String) -> CliError {
+    let todo = "choose with --ring, --zone, --class or --label, or add --everywhere";
+    CliError::new(Code::Usage, UNDEPLOYED, why, todo)
 }

@@ -18,13 +18,16 @@ use groundswell_terminal::screen::{Screen, literal};
 use groundswell_units::formatting::{bar, span};
 use indicatif::ProgressBar;
 
+use super::verdict::passed;
+
 /// In a larger rollout only waves and failures get a line.
 const MACHINES_NAMED_MAX: u32 = 20;
 const MIGRATION_NOTE_EVERY: Duration = Duration::from_secs(30);
-/// Three beacons of a rollout.
+/// A machine counts as silent after the time of three beacons of a rollout.
 const SILENT_NOTE_AFTER_MS: u64 = 6_000;
 const HELD_NOTE_AFTER: Duration = Duration::from_secs(20);
 
+/// The display of one rollout or bundle. It remembers what it has said, so that each change gets one line.
 pub(super) struct Progress {
     screen: Screen,
     bar: Option<ProgressBar>,
@@ -35,27 +38,18 @@ pub(super) struct Progress {
     /// When it was last said that the migration runs.
     migration: Option<Instant>,
     open: BTreeMap<RolloutId, u32>,
-    hold: Option<(Hold, Instant, bool)>,
-    /// How many machines have passed after each step.
-    steps: Vec<u32>,
-    /// By the plan at first, and then as the last step took.
-    step_time: Duration,
-    /// The steps that are over, and since when.
-    step: Option<(usize, Instant)>,
+    hold: Option<OngoingHold>,
+    countdown: Countdown,
 }
 
-pub(super) fn passed(rollout: &RolloutStatus) -> u32 {
-    rollout.votes.iter().map(|vote| u32::from(vote.state == Some(VoteState::Healthy))).sum()
+struct OngoingHold {
+    hold: Hold,
+    since: Instant,
+    is_reported: bool,
 }
 
 impl Progress {
     pub(super) fn new(estimate: Option<Estimate>, screen: Screen) -> Self {
-        let mut steps: Vec<u32> = Vec::new();
-        for ring in estimate.iter().flat_map(|estimate| &estimate.rings) {
-            let before = steps.last().copied().unwrap_or(0);
-            steps.extend(ring.steps.iter().map(|step| before + step));
-        }
-        let seconds = estimate.map_or(0, |estimate| estimate.likeliest_end.saturating_sub(estimate.begins));
         Self {
             screen,
             bar: spinner("rolling out", screen),
@@ -65,9 +59,7 @@ impl Progress {
             migration: None,
             open: BTreeMap::new(),
             hold: None,
-            step_time: Duration::from_secs(seconds / steps.len().max(1) as u64),
-            steps,
-            step: None,
+            countdown: Countdown::new(estimate),
         }
     }
 
@@ -84,60 +76,73 @@ impl Progress {
         }
     }
 
-    /// `parts` has the one that ends last at its end.
+    /// Says what has changed since the last call. `parts` has the one that ends last at its end.
     pub(super) fn show(&mut self, parts: &[&RolloutStatus], status: &Status, names: &Admitted) {
         let Some(last) = parts.last() else { return };
-        let left = self.time_left(last);
+        let done = passed(last);
+        let time_left = match self.countdown.update(done).as_secs() {
+            0 => String::new(),
+            seconds => format!("; about {} left", span(seconds.next_multiple_of(5) * 1000)),
+        };
+
         for part in parts {
-            let of = if parts.len() > 1 { format!("{}: ", part.component) } else { String::new() };
-            let open = machines_reached(part);
-            let is_small = part.members <= MACHINES_NAMED_MAX;
-            if self.open.insert(part.rollout, open).unwrap_or(0) < open && !is_small {
-                self.say(&format!("{of}open on {open} of {} machines{left}", part.members));
-            }
-            for (vote, state) in part.votes.iter().filter_map(|vote| Some((vote, vote.state?))) {
-                let is_news = self.votes.insert((part.rollout, vote.node), discriminant(&state))
-                    != Some(discriminant(&state));
-                let what = match state {
-                    VoteState::Trying if is_small => "tries it",
-                    VoteState::Healthy if is_small => &format!("has passed{left}"),
-                    VoteState::Failed(_) => "has failed",
-                    _ => continue,
-                };
-                if is_news {
-                    self.say(&format!("{of}{} {what}", names.name_or_id(&vote.node)));
-                }
-            }
-            if is_small && self.began.elapsed() >= Duration::from_millis(SILENT_NOTE_AFTER_MS) {
-                self.note_silent(part, status, names);
-            }
+            let prefix = if parts.len() > 1 { format!("{}: ", part.component) } else { String::new() };
+            self.note_wave(part, &prefix, &time_left);
+            self.note_votes(part, &prefix, &time_left, names);
+            self.note_silent(part, status, names);
         }
         self.note_migration(parts);
         self.note_hold(parts);
+
         if let Some(progress) = &self.bar {
-            progress.set_message(format!(
-                "{} {} of {}{left}",
-                bar(passed(last), last.members, 20),
-                passed(last),
-                last.members
-            ));
+            let total = last.members;
+            progress.set_message(format!("{} {done} of {total}{time_left}", bar(done, total, 20)));
+        }
+    }
+
+    fn note_wave(&mut self, part: &RolloutStatus, prefix: &str, time_left: &str) {
+        let open = machines_reached(part);
+        let open_before = self.open.insert(part.rollout, open).unwrap_or(0);
+        if open > open_before && !is_small(part) {
+            self.say(&format!("{prefix}open on {open} of {} machines{time_left}", part.members));
+        }
+    }
+
+    fn note_votes(&mut self, part: &RolloutStatus, prefix: &str, time_left: &str, names: &Admitted) {
+        for vote in &part.votes {
+            let Some(state) = vote.state else { continue };
+            let before = self.votes.insert((part.rollout, vote.node), discriminant(&state));
+            if before == Some(discriminant(&state)) {
+                continue;
+            }
+            let what = match state {
+                VoteState::Trying if is_small(part) => "tries it",
+                VoteState::Healthy if is_small(part) => &format!("has passed{time_left}"),
+                VoteState::Failed(_) => "has failed",
+                _ => continue,
+            };
+            self.say(&format!("{prefix}{} {what}", names.name_or_id(&vote.node)));
         }
     }
 
     fn note_silent(&mut self, part: &RolloutStatus, status: &Status, names: &Admitted) {
-        let is_awaited = |node| {
-            part.votes.iter().any(|vote| vote.node == node && vote.rank < part.open && vote.state.is_none())
-        };
-        for member in status.members.iter().filter(|member| {
-            !member.enrolment.is_device() && member.silent_ms.is_none_or(|ms| ms >= SILENT_NOTE_AFTER_MS)
-        }) {
+        if !is_small(part) || self.began.elapsed() < Duration::from_millis(SILENT_NOTE_AFTER_MS) {
+            return;
+        }
+        for member in &status.members {
+            let is_silent = member.silent_ms.is_none_or(|ms| ms >= SILENT_NOTE_AFTER_MS);
+            if !is_silent || member.enrolment.is_device() {
+                continue;
+            }
             let node = member.enrolment.node;
-            if is_awaited(node) && self.silent.insert(node) {
-                let most = span(u64::from(part.plan.stage_s) * 1000);
-                self.say(&format!(
-                    "{} does not answer: it is waited for at most {most}",
-                    names.name_or_id(&node)
-                ));
+            let is_awaited = part
+                .votes
+                .iter()
+                .any(|vote| vote.node == node && vote.rank < part.open && vote.state.is_none());
+            if is_awaited && self.silent.insert(node) {
+                let machine = names.name_or_id(&node);
+                let timeout = span(u64::from(part.plan.stage_s) * 1000);
+                self.say(&format!("{machine} does not answer: it is waited for at most {timeout}"));
             }
         }
     }
@@ -154,39 +159,71 @@ impl Progress {
         }
     }
 
+    /// Says once why the rollout stands still, if an unusual hold lasts.
     fn note_hold(&mut self, parts: &[&RolloutStatus]) {
-        let is_usual = |hold| {
-            matches!(
-                hold,
-                Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader | Hold::Bundle | Hold::Ended
-            )
+        let Some(held) = parts.iter().find(|part| !is_usual(part.hold)) else {
+            self.hold = None;
+            return;
         };
-        let Some(held) = parts.iter().find(|part| !is_usual(part.hold)) else { return self.hold = None };
-        let (_, since, is_said) =
-            self.hold.filter(|(hold, ..)| *hold == held.hold).unwrap_or((held.hold, Instant::now(), false));
-        let is_due = since.elapsed() >= HELD_NOTE_AFTER;
-        if is_due && !is_said {
+        let mut ongoing = match self.hold.take() {
+            Some(ongoing) if ongoing.hold == held.hold => ongoing,
+            _ => OngoingHold { hold: held.hold, since: Instant::now(), is_reported: false },
+        };
+        if !ongoing.is_reported && ongoing.since.elapsed() >= HELD_NOTE_AFTER {
             let state = describe_waiting_after_name(held);
             let id = held.rollout.0.short();
             self.say(&format!(
                 "it {state}; `swell rollout explain {id}` says more, and Ctrl-C only ends this wait"
             ));
+            ongoing.is_reported = true;
         }
-        self.hold = Some((held.hold, since, is_due));
+        self.hold = Some(ongoing);
+    }
+}
+
+fn is_small(part: &RolloutStatus) -> bool {
+    part.members <= MACHINES_NAMED_MAX
+}
+
+fn is_usual(hold: Hold) -> bool {
+    matches!(hold, Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader | Hold::Bundle | Hold::Ended)
+}
+
+/// Estimates the time that a rollout still needs.
+struct Countdown {
+    /// How many machines have passed after each step.
+    steps: Vec<u32>,
+    /// How long a step takes: by the plan at first, and then as long as the last one took.
+    step_time: Duration,
+    /// How many steps are finished, and since when.
+    finished: Option<(usize, Instant)>,
+}
+
+impl Countdown {
+    fn new(estimate: Option<Estimate>) -> Self {
+        let mut steps: Vec<u32> = Vec::new();
+        let mut seconds = 0;
+        if let Some(estimate) = estimate {
+            for ring in &estimate.rings {
+                let before = steps.last().copied().unwrap_or(0);
+                steps.extend(ring.steps.iter().map(|step| before + step));
+            }
+            seconds = estimate.likeliest_end.saturating_sub(estimate.begins);
+        }
+        let step_time = Duration::from_secs(seconds / steps.len().max(1) as u64);
+        Self { steps, step_time, finished: None }
     }
 
-    /// Goes on a line, or is empty.
-    fn time_left(&mut self, rollout: &RolloutStatus) -> String {
-        let over = self.steps.iter().filter(|step| **step <= passed(rollout)).count();
-        let (before, since) = *self.step.get_or_insert((over, Instant::now()));
-        if over > before {
-            self.step_time = since.elapsed() / u32::try_from(over - before).unwrap_or(1);
-            self.step = Some((over, Instant::now()));
+    /// Takes in how many machines have passed, and returns the time that is left.
+    fn update(&mut self, passed: u32) -> Duration {
+        let finished = self.steps.iter().filter(|step| **step <= passed).count();
+        let (known, since) = self.finished.get_or_insert((finished, Instant::now()));
+        if finished > *known {
+            self.step_time = since.elapsed() / u32::try_from(finished - *known).unwrap_or(1);
+            *known = finished;
+            *since = Instant::now();
         }
-        let whole = self.step_time * u32::try_from(self.steps.len() - over).unwrap_or(0);
-        match whole.saturating_sub(self.step.map_or(Duration::ZERO, |(_, since)| since.elapsed())).as_secs() {
-            0 => String::new(),
-            seconds => format!("; about {} left", span(seconds.next_multiple_of(5) * 1000)),
-        }
+        let steps_left = u32::try_from(self.steps.len() - finished).unwrap_or(0);
+        (self.step_time * steps_left).saturating_sub(since.elapsed())
     }
 }

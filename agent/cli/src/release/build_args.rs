@@ -14,6 +14,7 @@ use groundswell_release::nearest::nearest;
 use groundswell_release::platforms;
 
 use crate::agents::parse_agent;
+use crate::catalog::predecessors::END_SERVICE_OPTION;
 use crate::options::{AudienceArgs, parse_days, parse_note};
 use crate::secrets_key::SecretsKeyArgs;
 
@@ -113,19 +114,36 @@ pub struct BuildArgs {
     #[arg(skip)]
     pub(crate) from_by_platform: Vec<PlatformTree>,
     #[arg(skip)]
-    pub(crate) default_plan: DefaultPlan,
+    pub(crate) purpose: Purpose,
 }
 
+/// What a release is built for. That decides its default plan, and which advice makes sense.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) enum DefaultPlan {
+pub(crate) enum Purpose {
     #[default]
-    OfBuild,
-    /// `is_first`: no machine runs a version that could be protected.
-    OfDeploy { is_first: bool },
+    Release,
+    Deploy {
+        /// No machine runs a version that could be protected.
+        is_first: bool,
+    },
+}
+
+impl Purpose {
+    pub(super) fn is_deploy(self) -> bool {
+        matches!(self, Self::Deploy { .. })
+    }
+
+    /// Says how this command's user ends a service on purpose.
+    pub(super) fn how_to_end_service(self) -> &'static str {
+        match self {
+            Self::Release => END_SERVICE_OPTION,
+            Self::Deploy { .. } => "use `swell component remove`",
+        }
+    }
 }
 
 impl BuildArgs {
-    /// As with no other option, for commands that build on their way.
+    /// Returns the defaults of all other options, for commands that build on their way.
     pub(crate) fn new(component: ComponentName, release_version: String, tree: PathBuf) -> Self {
         Self {
             component,
@@ -153,22 +171,25 @@ impl BuildArgs {
             allow_refusals: false,
             encrypt: false,
             secrets_key: SecretsKeyArgs::default(),
-            default_plan: DefaultPlan::OfBuild,
+            purpose: Purpose::Release,
         }
     }
 
-    /// The first. It has the definition.
+    /// Returns the first tree, which has the definition.
     pub(crate) fn tree(&self) -> &Path {
         &self.trees[0].path
     }
 }
 
-/// A folder may have `=` in its name.
+/// Reads `DIR` or `PLATFORM=DIR`.
 fn parse_tree(text: &str) -> Result<PlatformTree, String> {
-    Ok(match text.split_once('=').filter(|_| !Path::new(text).exists()) {
-        Some((platform, path)) => PlatformTree { platform: platforms::parse(platform)?, path: path.into() },
-        None => PlatformTree { platform: String::new(), path: text.into() },
-    })
+    // A folder may have `=` in its name.
+    if let Some((platform, path)) = text.split_once('=')
+        && !Path::new(text).exists()
+    {
+        return Ok(PlatformTree { platform: platforms::parse(platform)?, path: path.into() });
+    }
+    Ok(PlatformTree { platform: String::new(), path: text.into() })
 }
 
 pub(crate) fn parse_component(text: &str) -> Result<ComponentName, String> {
@@ -184,21 +205,24 @@ pub(crate) fn parse_version(text: &str) -> Result<String, String> {
 }
 
 fn parse_kind(text: &str) -> Result<ComponentKind, String> {
+    if let Some((_, kind)) = KINDS.into_iter().find(|(name, _)| *name == text) {
+        return Ok(kind);
+    }
     let names = KINDS.map(|(name, _)| name);
-    KINDS.into_iter().find(|(name, _)| *name == text).map(|(_, kind)| kind).ok_or_else(|| {
-        let hint = nearest(text, &names).map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
-        format!("the kinds are {}{hint}", names.join(", "))
-    })
+    Err(format!("the kinds are {}{}", names.join(", "), suggestion(nearest(text, &names))))
 }
 
 pub(crate) fn parse_lane(text: &str) -> Result<Lane, String> {
+    if let Some(lane) = Lane::ALL.into_iter().find(|lane| lane.as_str().eq_ignore_ascii_case(text.trim())) {
+        return Ok(lane);
+    }
     let names = Lane::ALL.map(Lane::as_str);
-    Lane::ALL.into_iter().find(|lane| lane.as_str().eq_ignore_ascii_case(text.trim())).ok_or_else(|| {
-        let near =
-            if text.eq_ignore_ascii_case("emergency") { Some("critical") } else { nearest(text, &names) };
-        let hint = near.map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
-        format!("the lanes are {}{hint}", names.join(", "))
-    })
+    let near = if text.eq_ignore_ascii_case("emergency") { Some("critical") } else { nearest(text, &names) };
+    Err(format!("the lanes are {}{}", names.join(", "), suggestion(near)))
+}
+
+fn suggestion(near: Option<&str>) -> String {
+    near.map(|near| format!("; did you mean `{near}`?")).unwrap_or_default()
 }
 
 /// What `--requires` names.
@@ -219,20 +243,17 @@ impl Required {
 
 fn parse_requirement(text: &str) -> Result<Required, String> {
     const FORMS: &str = "write 'database >= 1.4' for a version, in quotes, or database=7 for a sequence";
-    match text.split_once('=').filter(|_| !text.contains(['>', '<', '≥'])) {
-        Some((component, sequence)) => Ok(Required::Sequence(Requirement {
-            component: parse_component(component.trim())?,
-            min_sequence: sequence
-                .trim()
-                .parse()
-                .map_err(|_| format!("{sequence:?} is not a sequence number: {FORMS}"))?,
-        })),
-        None => text
-            .parse()
-            .ok()
-            .filter(|need: &Need| need.min_version.is_some())
-            .map(Required::Version)
-            .ok_or_else(|| FORMS.to_owned()),
+    let is_comparison = text.contains(['>', '<', '≥']);
+    if !is_comparison && let Some((component, sequence)) = text.split_once('=') {
+        let component = parse_component(component.trim())?;
+        let Ok(min_sequence) = sequence.trim().parse() else {
+            return Err(format!("{sequence:?} is not a sequence number: {FORMS}"));
+        };
+        return Ok(Required::Sequence(Requirement { component, min_sequence }));
+    }
+    match text.parse::<Need>() {
+        Ok(need) if need.min_version.is_some() => Ok(Required::Version(need)),
+        _ => Err(FORMS.to_owned()),
     }
 }
 

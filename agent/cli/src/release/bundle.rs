@@ -17,11 +17,12 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
-use super::audience::is_overtaken;
-use super::build::{check_jury, describe_min_agent, find_left_out};
-use super::surroundings::Surroundings;
-use super::{known_releases, render_warnings};
+use super::build::participants::{check_jury, describe_min_agent, find_left_out};
+use super::{fleet_documents, render_warnings};
 use crate::agents::OutdatedAgents;
+use crate::catalog::audience::is_overtaken;
+use crate::catalog::surroundings::Surroundings;
+use crate::catalog::{Agent, file_stem, known_releases};
 use crate::context::{AgentSource, Context, path_word};
 use crate::daemon::Daemon;
 
@@ -82,33 +83,38 @@ impl PartReport {
 
 pub(crate) fn run(args: &BundleArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let screen = context.screen;
-    let mut given = Vec::new();
+    let mut parts = Vec::new();
     for path in &args.releases {
-        given.extend_from_slice(ReleaseSet::open(path)?.releases());
+        parts.extend_from_slice(ReleaseSet::open(path)?.releases());
     }
     let daemon = context.daemon_if_any(AgentSource::SocketVariable)?;
-    let fleet = super::documents(&context.directory, daemon.as_ref())?;
+    let fleet = fleet_documents(&context.directory, daemon.as_ref())?;
     let node = daemon.as_ref().map(Daemon::settled_status).transpose()?.map(|status| status.node);
-    for release in &given {
+    for release in &parts {
         policy_of(release, &fleet)?;
-        node.iter().try_for_each(|node| check_unpublished(release, node))?;
+        if let Some(node) = &node {
+            check_unpublished(release, node)?;
+        }
     }
+
     let mut left_out = find_left_out(&args.leave_out, &fleet, &context.directory)?;
     let needs_agent =
-        given.iter().map(|one| one.manifest().needs_agent).fold(AgentVersion::EXTENSIBLE, Ord::max);
+        parts.iter().map(|part| part.manifest().needs_agent).fold(AgentVersion::EXTENSIBLE, Ord::max);
     let agents = node.as_ref().map(|node| OutdatedAgents::of(node, needs_agent));
 
     if let (Some(agents), Some(census)) = (&agents, fleet.census()) {
-        let indexes = given.iter().flat_map(|one| one.manifest().left_out.indexes());
-        let of_parts = indexes.filter_map(|index| Some(census.members.get(index)?.node));
-        let absent: Vec<NodeId> = of_parts.chain(left_out.iter().copied()).collect();
+        // A member that one part leaves out is no juror of the bundle.
+        let indexes = parts.iter().flat_map(|part| part.manifest().left_out.indexes());
+        let left_out_by_parts = indexes.filter_map(|index| Some(census.members.get(index)?.node));
+        let absent: Vec<NodeId> = left_out_by_parts.chain(left_out.iter().copied()).collect();
         check_jury(&fleet, agents, &absent, needs_agent, &context.names())
             .map_err(|error| CliError { what: WHAT.to_owned(), ..error })?;
         left_out.extend(&agents.older);
     }
-    let out = args.out.clone().unwrap_or_else(|| default_name(&given));
-    let Combined { bundle, notes } = combine(&given, &left_out, &out)?;
-    let surroundings = Surroundings::new(&fleet, daemon.as_ref().zip(node.as_ref())).beside(&out);
+
+    let out = args.out.clone().unwrap_or_else(|| default_name(&parts));
+    let Combined { bundle, notes } = combine(&parts, &left_out, &out)?;
+    let surroundings = Surroundings::new(&fleet, Agent::if_any(daemon.as_ref(), node.as_ref())).beside(&out);
     let report = BundleReport {
         bundle: bundle.bundle().map(|bundle| bundle.id),
         parts: bundle.releases().iter().map(PartReport::of).collect(),
@@ -118,6 +124,7 @@ pub(crate) fn run(args: &BundleArgs, context: &Context) -> Result<CommandOutput,
         warnings: surroundings.check(bundle.manifests()).iter().map(ToString::to_string).collect(),
         directory: out,
     };
+
     let path = report.directory.display();
     let mut text = format!("bundled {} in {path}\n", screen.strong(&bundle.name()));
     for note in &report.notes {
@@ -131,7 +138,7 @@ pub(crate) fn run(args: &BundleArgs, context: &Context) -> Result<CommandOutput,
     Ok(CommandOutput::new(text, &report))
 }
 
-/// A part gets a new manifest, and two of one sequence stop each other.
+/// Refuses a part whose sequence the fleet has seen. It gets a new manifest, and two of one sequence stop each other.
 fn check_unpublished(release: &ReleaseDirectory, node: &Status) -> Result<(), CliError> {
     let manifest = release.manifest();
     if !is_overtaken(node, release.rollout(), manifest) {
@@ -153,13 +160,13 @@ fn check_unpublished(release: &ReleaseDirectory, node: &Status) -> Result<(), Cl
     ))
 }
 
-fn default_name(given: &[ReleaseDirectory]) -> PathBuf {
-    let name = |one: &ReleaseDirectory| {
-        format!("{}-{}", one.manifest().component, one.manifest().version.replace('/', "_"))
-    };
-    let names: Vec<String> = given.iter().map(name).collect();
-    match names.join("+") {
-        all if all.len() <= NAME_BYTES_MAX && names.len() > 1 => format!("{all}.release").into(),
-        _ => format!("{}+{}-more.release", names[0], names.len() - 1).into(),
+fn default_name(parts: &[ReleaseDirectory]) -> PathBuf {
+    let names: Vec<String> =
+        parts.iter().map(|part| file_stem(&part.manifest().component, &part.manifest().version)).collect();
+    let joined = names.join("+");
+    if joined.len() <= NAME_BYTES_MAX && names.len() > 1 {
+        format!("{joined}.release").into()
+    } else {
+        format!("{}+{}-more.release", names[0], names.len() - 1).into()
     }
 }

@@ -9,9 +9,10 @@ use groundswell_api::calls::{Call, Caller};
 use groundswell_api::command;
 use groundswell_delta::Tree;
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::facts::{RolloutId, SignedFact, Statement};
+use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::wire::codec;
@@ -27,11 +28,13 @@ use groundswell_release::signers::choose_signers;
 use groundswell_release::{audiences, keys, platforms};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::ProgressDisplay;
-use groundswell_terminal::screen::CommandOutput;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::bytes;
 use serde_json::json;
 
-use super::released_files::{Blobs, Holders, chunks_of, digest_of};
+use super::fleet_documents;
+use crate::catalog::released_files::{Blobs, Holders, chunks_of, digest_of};
+use crate::catalog::{Agent, title_of, tracked_rollout};
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::rollout::find::{RolloutMatch, RolloutSelector};
@@ -73,106 +76,118 @@ struct Chosen {
     facts: Vec<SignedFact>,
 }
 
-type Agent<'a> = Option<(&'a Daemon, &'a Status)>;
-
-fn refused(release: &PastRelease, why: impl Into<String>, todo: &str) -> CliError {
-    CliError::new(
-        Code::Refused,
-        format!("cannot export {} {}", release.manifest.component, release.manifest.version),
-        why,
-        todo,
-    )
+/// The blobs that one release adds to the file, and where they come from.
+struct Payload<'a> {
+    release: &'a PastRelease,
+    source: Blobs<'a>,
+    /// Each digest comes with the blob's size.
+    blobs: Vec<(Digest, u64)>,
 }
 
 pub(super) fn run(args: &ExportArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let (folders, names): (Vec<&String>, Vec<&String>) = args
-        .releases
-        .iter()
-        .partition(|text| ReleaseSet::open(Path::new(text)).is_ok() || text.contains('/'));
-    let sets = folders.iter().map(|path| ReleaseSet::open(Path::new(path))).collect::<Result<Vec<_>, _>>()?;
-    let local: Vec<ReleaseDirectory> = sets.iter().flat_map(ReleaseSet::releases).cloned().collect();
-    let connected = context.daemon().and_then(|daemon| Ok((daemon.status()?.node, daemon)));
-    let connected = if names.is_empty() && args.approve { connected.ok() } else { Some(connected?) };
-    let agent = connected.as_ref().map(|(status, daemon)| (daemon, status));
-    let fleet = super::documents(&context.directory, agent.map(|(daemon, _)| daemon))?;
-    let mut rollouts: Vec<RolloutId> = local.iter().map(ReleaseDirectory::rollout).collect();
-    for (name, (_, status)) in names.iter().flat_map(|name| Some(name).zip(agent)) {
-        rollouts.extend(find(name, status, args.approve)?);
+    let mut local = Vec::new();
+    let mut names = Vec::new();
+    for text in &args.releases {
+        match ReleaseSet::open(Path::new(text)) {
+            Ok(set) => local.extend_from_slice(set.releases()),
+            Err(problem) if text.contains('/') => return Err(problem.into()),
+            Err(_) => names.push(text.as_str()),
+        }
     }
-    let mut seen = BTreeSet::new();
-    rollouts.retain(|rollout| seen.insert(*rollout));
-    let chosen = rollouts
-        .iter()
-        .map(|rollout| args.choose(*rollout, &local, agent, &fleet, context))
-        .collect::<Result<Vec<_>, _>>()?;
+
+    let needs_agent = !names.is_empty() || !args.approve;
+    let connection = if needs_agent { Some(connect(context)?) } else { connect(context).ok() };
+    let agent = connection.as_ref().map(|(daemon, node)| Agent { daemon, node });
+    let fleet = fleet_documents(&context.directory, agent.map(|agent| agent.daemon))?;
     let holders = Holders { local: &local, agent };
-    let mut listed = BTreeSet::new();
-    let mut parts = Vec::new();
-    for Chosen { release, .. } in &chosen {
-        let source = holders.blobs(release, release.manifest.tree);
-        let mut blobs = args.blobs_of(release, &source)?;
-        blobs.retain(|(digest, _)| listed.insert(*digest));
-        parts.push((release, source, blobs));
+
+    let rollouts = args.rollouts(&names, holders)?;
+    let mut chosen = Vec::new();
+    for rollout in &rollouts {
+        chosen.push(args.choose(*rollout, holders, &fleet, context)?);
     }
-    let documents = fleet.facts().into_iter().chain(fleet.inventory().map(|(_, fact)| fact.signed.clone()));
-    let facts = documents.chain(chosen.iter().flat_map(|one| one.facts.clone())).collect();
-    let blobs: Vec<_> = parts.iter().flat_map(|(.., blobs)| blobs.iter().copied()).collect();
-    let of_first =
-        chosen.iter().filter(|one| one.release.manifest.component == chosen[0].release.manifest.component);
-    let path =
-        args.path(&of_first.max_by_key(|one| one.release.manifest.order).unwrap_or(&chosen[0]).release);
-    if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty() && !folder.is_dir()) {
-        let what = format!("cannot write {}", path.display());
-        let why = format!("there is no folder {}", folder.display());
-        return Err(CliError::new(Code::BadInput, what, why, "make the folder, or mount the stick"));
+    let payloads = args.payloads(&chosen, holders)?;
+
+    let path = args.path(&chosen);
+    check_folder_exists(&path)?;
+    let blobs: Vec<_> = payloads.iter().flat_map(|payload| payload.blobs.iter().copied()).collect();
+    let head = Head::new(fleet.fleet(), all_facts(&fleet, &chosen), rollouts.clone(), &blobs);
+    let size = write_file(Writer::begin(&path, &head)?, &payloads, &local, context.screen)?;
+
+    let text = args.describe(&path, &chosen, size, context.screen);
+    let report = json!({ "file": path, "bytes": size, "rollouts": rollouts, "delta": args.delta });
+    Ok(CommandOutput::new(text, &report))
+}
+
+fn connect(context: &Context) -> Result<(Daemon, Status), CliError> {
+    let daemon = context.daemon()?;
+    let node = daemon.status()?.node;
+    Ok((daemon, node))
+}
+
+/// Returns the fleet's documents, and then the facts of each release.
+fn all_facts(fleet: &FleetBundle, chosen: &[Chosen]) -> Vec<SignedFact> {
+    let mut facts = fleet.facts();
+    if let Some((_, inventory)) = fleet.inventory() {
+        facts.push(inventory.signed.clone());
     }
-    let mut writer = Writer::begin(&path, &Head::new(fleet.fleet(), facts, rollouts.clone(), &blobs))?;
-    let progress = ProgressDisplay::new(context.screen);
-    let total = blobs.iter().map(|(_, bytes)| bytes).sum();
+    for choice in chosen {
+        facts.extend_from_slice(&choice.facts);
+    }
+    facts
+}
+
+fn check_folder_exists(file: &Path) -> Result<(), CliError> {
+    let Some(folder) = file.parent() else { return Ok(()) };
+    if folder.as_os_str().is_empty() || folder.is_dir() {
+        return Ok(());
+    }
+    let what = format!("cannot write {}", file.display());
+    let why = format!("there is no folder {}", folder.display());
+    Err(CliError::new(Code::BadInput, what, why, "make the folder, or mount the stick"))
+}
+
+/// Writes all blobs, and returns the size of the file.
+fn write_file(
+    mut writer: Writer,
+    payloads: &[Payload<'_>],
+    local: &[ReleaseDirectory],
+    screen: Screen,
+) -> Result<u64, CliError> {
+    let progress = ProgressDisplay::new(screen);
+    let total = payloads.iter().flat_map(|payload| &payload.blobs).map(|(_, size)| size).sum();
     let mut done = 0;
-    for (release, source, blobs) in &parts {
-        let is_small = |(_, bytes): &(Digest, u64)| *bytes <= BATCHED_BYTES_MAX as u64;
-        for batch in blobs
-            .chunk_by(|one, next| is_small(one) && is_small(next))
-            .flat_map(|run| run.chunks(BLOBS_AT_ONCE))
-        {
-            match local
-                .iter()
-                .map(|one| one.blob_path(&batch[0].0))
-                .find(|path| !is_small(&batch[0]) && path.exists())
+    for payload in payloads {
+        // Small blobs are fetched together. A large one is a batch of its own.
+        let runs = payload.blobs.chunk_by(|(_, size), (_, next)| is_small(*size) && is_small(*next));
+        for batch in runs.flat_map(|run| run.chunks(BLOBS_AT_ONCE)) {
+            let (first, size) = batch[0];
+            if !is_small(size)
+                && let Some(path) = local_blob(local, &first)
             {
-                Some(path) => copy(&path, batch[0].0, &mut writer)?,
-                None => writer.add(
-                    &source
-                        .join(&batch.iter().map(|(digest, _)| *digest).collect::<Vec<_>>())
-                        .ok_or_else(|| lacks_files(release))?,
-                )?,
+                copy_verified(&path, first, &mut writer)?;
+            } else {
+                let digests: Vec<_> = batch.iter().map(|(digest, _)| *digest).collect();
+                let content = payload.source.join(&digests).ok_or_else(|| lacks_files(payload.release))?;
+                writer.add(&content)?;
             }
-            done += batch.iter().map(|(_, bytes)| bytes).sum::<u64>();
+            done += batch.iter().map(|(_, size)| size).sum::<u64>();
             progress.set_bytes("writing", done, Some(total));
         }
     }
-    let size = writer.finish()?;
-    drop(progress);
-    let titles: Vec<String> = chosen
-        .iter()
-        .map(|one| format!("{} {}", one.release.manifest.component, one.release.manifest.version))
-        .collect();
-    let mut text = format!(
-        "wrote {} with {}: {}{}\n",
-        path.display(),
-        titles.join(", "),
-        bytes(size),
-        if args.delta { ", deltas only" } else { "" }
-    );
-    if path.extension().is_none_or(|extension| !extension.eq_ignore_ascii_case(EXTENSION)) {
-        text += &format!("note: a watched folder finds only names that end in .{EXTENSION}\n");
-    }
-    text += &context.screen.faint("next, on the machine: swell release import FILE\n");
-    Ok(CommandOutput::new(
-        text,
-        &json!({ "file": path, "bytes": size, "rollouts": rollouts, "delta": args.delta }),
-    ))
+    Ok(writer.finish()?)
+}
+
+fn is_small(size: u64) -> bool {
+    size <= BATCHED_BYTES_MAX as u64
+}
+
+fn local_blob(local: &[ReleaseDirectory], digest: &Digest) -> Option<PathBuf> {
+    local.iter().map(|release| release.blob_path(digest)).find(|path| path.exists())
+}
+
+fn refused(release: &PastRelease, why: impl Into<String>, todo: &str) -> CliError {
+    CliError::new(Code::Refused, format!("cannot export {}", title_of(&release.manifest)), why, todo)
 }
 
 fn lacks_files(release: &PastRelease) -> CliError {
@@ -183,110 +198,89 @@ fn lacks_files(release: &PastRelease) -> CliError {
     )
 }
 
-/// A component stands for its newest release of each audience, and a part for its whole bundle.
-fn find(name: &str, status: &Status, may_be_unfinished: bool) -> Result<Vec<RolloutId>, CliError> {
-    let all = status.rollouts.iter().filter(|one| one.component.as_str() == name.trim());
-    let all: Vec<_> = all
-        .filter(|one| one.ending == Some(Ending::Done) || may_be_unfinished && one.ending.is_none())
-        .collect();
-    let found = match all.is_empty() {
-        false => audiences::meant_by_component(&all),
-        true => match RolloutSelector::named(name).find(status, || Ok(Vec::new()))? {
-            RolloutMatch::Tracked(one) => vec![one],
-            RolloutMatch::Past(_) => Vec::new(),
-        },
-    };
-    Ok(found
-        .iter()
-        .flat_map(|one| one.gates.bundle.iter().filter_map(|part| part.rollout).chain([one.rollout]))
-        .collect())
-}
-
-fn copy(path: &Path, digest: Digest, writer: &mut Writer) -> Result<(), Problem> {
+/// Streams a large blob into the file, and checks its digest on the way.
+fn copy_verified(path: &Path, digest: Digest, writer: &mut Writer) -> Result<(), Problem> {
     let mut file = open_regular(path)?;
     let mut hasher = blake3::Hasher::new();
     let mut buffer = vec![0; 1 << 20];
-    while let read @ 1.. = file.read(&mut buffer).map_err(|error| Problem::reading(path, &error))? {
+    loop {
+        let read = file.read(&mut buffer).map_err(|error| Problem::reading(path, &error))?;
+        if read == 0 {
+            break;
+        }
         hasher.update(&buffer[..read]);
         writer.add(&buffer[..read])?;
     }
-    match Digest(*hasher.finalize().as_bytes()) == digest {
-        true => Ok(()),
-        false => Err(Problem::bad_input(
-            format!("cannot export {}", path.display()),
-            "it is damaged",
-            "build the release again",
-        )),
+    if Digest(*hasher.finalize().as_bytes()) != digest {
+        let what = format!("cannot export {}", path.display());
+        return Err(Problem::bad_input(what, "it is damaged", "build the release again"));
     }
+    Ok(())
 }
 
 impl ExportArgs {
-    fn path(&self, first: &PastRelease) -> PathBuf {
-        let version = first
-            .manifest
-            .version
-            .replace(|letter: char| !letter.is_ascii_alphanumeric() && !".-_".contains(letter), "_");
-        let name = format!(
-            "{}-{version}{}.{EXTENSION}",
-            first.manifest.component,
-            if self.delta { "-delta" } else { "" }
-        );
-        match &self.out {
-            Some(out) if !out.is_dir() && !out.as_os_str().as_encoded_bytes().ends_with(b"/") => out.clone(),
-            folder => folder.clone().unwrap_or_default().join(name),
+    /// Returns the rollouts of the release directories and of `names`, each once. A part stands for its whole bundle.
+    fn rollouts(&self, names: &[&str], holders: Holders<'_>) -> Result<Vec<RolloutId>, CliError> {
+        let mut rollouts: Vec<RolloutId> = holders.local.iter().map(ReleaseDirectory::rollout).collect();
+        if let Some(agent) = holders.agent {
+            for name in names {
+                for found in self.find(name, agent.node)? {
+                    rollouts.extend(found.gates.bundle.iter().filter_map(|part| part.rollout));
+                    rollouts.push(found.rollout);
+                }
+            }
+        }
+        let mut seen = BTreeSet::new();
+        rollouts.retain(|rollout| seen.insert(*rollout));
+        Ok(rollouts)
+    }
+
+    /// Finds what a name means. A component stands for its newest release of each audience.
+    fn find<'a>(&self, name: &str, status: &'a Status) -> Result<Vec<&'a RolloutStatus>, CliError> {
+        let exportable: Vec<_> = status
+            .rollouts
+            .iter()
+            .filter(|rollout| rollout.component.as_str() == name.trim())
+            .filter(|rollout| {
+                rollout.ending == Some(Ending::Done) || (self.approve && rollout.ending.is_none())
+            })
+            .collect();
+        if !exportable.is_empty() {
+            return Ok(audiences::meant_by_component(&exportable));
+        }
+        match RolloutSelector::named(name).find(status, || Ok(Vec::new()))? {
+            RolloutMatch::Tracked(rollout) => Ok(vec![rollout]),
+            RolloutMatch::Past(_) => Ok(Vec::new()),
         }
     }
 
+    /// Gathers the proof that a release is done, or with `--approve` signs for that.
     fn choose(
         &self,
         rollout: RolloutId,
-        local: &[ReleaseDirectory],
-        agent: Agent<'_>,
+        holders: Holders<'_>,
         fleet: &FleetBundle,
         context: &Context,
     ) -> Result<Chosen, CliError> {
-        let tracked = agent.and_then(|(daemon, status)| {
-            Some((daemon, status.node, status.rollouts.iter().find(|one| one.rollout == rollout)?))
-        });
-        let mut facts = match (tracked, local.iter().find(|one| one.rollout() == rollout)) {
-            (Some((daemon, node, _)), _) => {
-                let answer = daemon
-                    .run(async |client| client.call_with::<()>(node, Call::Outcome { rollout }, &[]).await);
-                codec::decode(
-                    &answer.map_err(|error| CliError::of_call("cannot export the release", &error))?.1,
-                )
-                .unwrap_or_default()
-            }
-            (None, Some(folder)) => vec![folder.pinned_census()?.signed, folder.signed().clone()],
-            (None, None) => Vec::new(),
+        let mut facts = facts_of(rollout, holders)?;
+        let Some(release) = facts.iter().find_map(|fact| PastRelease::of(fact.clone(), fleet)) else {
+            let what = format!("cannot export {}", rollout.0.short());
+            let why = "this fleet's keys have not signed it";
+            return Err(CliError::new(Code::BadInput, what, why, "sign it with `swell release sign`"));
         };
-        let release =
-            facts.iter().find_map(|fact| PastRelease::of(fact.clone(), fleet)).ok_or_else(|| {
-                CliError::new(
-                    Code::BadInput,
-                    format!("cannot export {}", rollout.0.short()),
-                    "this fleet's keys have not signed it",
-                    "sign it with `swell release sign`",
-                )
-            })?;
-        match tracked.and_then(|(.., one)| one.ending) {
-            _ if release.manifest.placement.is_some() => {
-                return Err(refused(
-                    &release,
-                    "the fleet places its replicas",
-                    "release it without replicas",
-                ));
-            }
+        if release.manifest.placement.is_some() {
+            return Err(refused(&release, "the fleet places its replicas", "release it without replicas"));
+        }
+
+        let tracked = holders.agent.and_then(|agent| tracked_rollout(agent.node, rollout));
+        match tracked.and_then(|status| status.ending) {
             Some(Ending::Done) => {}
             Some(Ending::Stopped | Ending::Superseded) => {
                 return Err(refused(&release, "it was stopped or superseded", "export a later release"));
             }
             None if !self.approve => {
-                return Err(refused(
-                    &release,
-                    "the fleet has not finished it",
-                    "wait for that, or sign for it as an operator with --approve",
-                ));
+                let todo = "wait for that, or sign for it as an operator with --approve";
+                return Err(refused(&release, "the fleet has not finished it", todo));
             }
             None => {
                 facts.push(approve(&release, &facts, fleet, context)?);
@@ -298,48 +292,106 @@ impl ExportArgs {
         Ok(Chosen { release, facts })
     }
 
-    /// A machine uses a delta if it can, so a whole file has those too.
+    /// Lists the blobs of each release. One that several share goes with the first.
+    fn payloads<'a>(&self, chosen: &'a [Chosen], holders: Holders<'a>) -> Result<Vec<Payload<'a>>, CliError> {
+        let mut listed = BTreeSet::new();
+        let mut payloads = Vec::new();
+        for Chosen { release, .. } in chosen {
+            let source = holders.blobs(release, release.manifest.tree);
+            let mut blobs = self.blobs_of(release, &source)?;
+            blobs.retain(|(digest, _)| listed.insert(*digest));
+            payloads.push(Payload { release, source, blobs });
+        }
+        Ok(payloads)
+    }
+
     fn blobs_of(&self, release: &PastRelease, source: &Blobs<'_>) -> Result<Vec<(Digest, u64)>, CliError> {
         let mut builds = release.manifest.all_builds();
-        builds.retain(|one| {
-            self.platform.is_empty() || one.platform.is_empty() || self.platform.contains(&one.platform)
-        });
+        if !self.platform.is_empty() {
+            builds.retain(|build| build.platform.is_empty() || self.platform.contains(&build.platform));
+        }
         if builds.is_empty() {
-            return Err(refused(
-                release,
-                format!("it has no build for {}", self.platform.join(" or ")),
-                "leave --platform out",
-            ));
+            let why = format!("it has no build for {}", self.platform.join(" or "));
+            return Err(refused(release, why, "leave --platform out"));
         }
+
+        // A machine uses a delta if it can, so a whole file has those too.
         let mut blobs: Vec<_> =
-            builds.iter().flat_map(|one| &one.deltas).map(|delta| (delta.blob, delta.bytes)).collect();
-        if self.delta && blobs.is_empty() {
-            return Err(refused(release, "it has no delta", "leave --delta out"));
+            builds.iter().flat_map(|build| &build.deltas).map(|delta| (delta.blob, delta.bytes)).collect();
+        if self.delta {
+            if blobs.is_empty() {
+                return Err(refused(release, "it has no delta", "leave --delta out"));
+            }
+            return Ok(blobs);
         }
-        for build in builds.iter().filter(|_| !self.delta) {
-            let tree = source
-                .join(&[build.tree])
-                .and_then(|index| Tree::decode(&index).ok())
-                .ok_or_else(|| lacks_files(release))?;
+
+        for build in &builds {
+            let index = source.join(&[build.tree]).ok_or_else(|| lacks_files(release))?;
+            let tree = Tree::decode(&index).map_err(|_| lacks_files(release))?;
             blobs.push((build.tree, build.index_bytes));
             blobs.extend(chunks_of(&tree).map(|chunk| (digest_of(chunk), u64::from(chunk.bytes))));
         }
         Ok(blobs)
     }
+
+    /// Returns the file to write. By default it is named after the newest release of the first component.
+    fn path(&self, chosen: &[Chosen]) -> PathBuf {
+        let first = &chosen[0].release.manifest;
+        let newest = chosen
+            .iter()
+            .map(|choice| &choice.release.manifest)
+            .filter(|manifest| manifest.component == first.component)
+            .max_by_key(|manifest| manifest.order)
+            .unwrap_or(first);
+        let is_unsafe = |letter: char| !letter.is_ascii_alphanumeric() && !".-_".contains(letter);
+        let version = newest.version.replace(is_unsafe, "_");
+        let suffix = if self.delta { "-delta" } else { "" };
+        let name = format!("{}-{version}{suffix}.{EXTENSION}", newest.component);
+
+        let Some(out) = &self.out else { return name.into() };
+        let is_folder = out.is_dir() || out.as_os_str().as_encoded_bytes().ends_with(b"/");
+        if is_folder { out.join(name) } else { out.clone() }
+    }
+
+    fn describe(&self, path: &Path, chosen: &[Chosen], size: u64, screen: Screen) -> String {
+        let titles: Vec<String> = chosen.iter().map(|choice| title_of(&choice.release.manifest)).collect();
+        let suffix = if self.delta { ", deltas only" } else { "" };
+        let mut text =
+            format!("wrote {} with {}: {}{suffix}\n", path.display(), titles.join(", "), bytes(size));
+        if path.extension().is_none_or(|extension| !extension.eq_ignore_ascii_case(EXTENSION)) {
+            text += &format!("note: a watched folder finds only names that end in .{EXTENSION}\n");
+        }
+        text + &screen.faint("next, on the machine: swell release import FILE\n")
+    }
 }
 
-/// A promotion to done.
+/// Returns the facts of a rollout from the agent, if that tracks it, or else from its release directory.
+fn facts_of(rollout: RolloutId, holders: Holders<'_>) -> Result<Vec<SignedFact>, CliError> {
+    if let Some(Agent { daemon, node }) = holders.agent
+        && tracked_rollout(node, rollout).is_some()
+    {
+        let call = Call::Outcome { rollout };
+        let answer = daemon.run(async |client| client.call_with(node.node, call, &[]).await);
+        let ((), encoded) = answer.map_err(|error| CliError::of_call("cannot export the release", &error))?;
+        return Ok(codec::decode(&encoded).unwrap_or_default());
+    }
+    match holders.local.iter().find(|release| release.rollout() == rollout) {
+        Some(release) => Ok(vec![release.pinned_census()?.signed, release.signed().clone()]),
+        None => Ok(Vec::new()),
+    }
+}
+
+/// Signs an operator's promotion past the last member, which makes the release done.
 fn approve(
     release: &PastRelease,
     facts: &[SignedFact],
     fleet: &FleetBundle,
     context: &Context,
 ) -> Result<SignedFact, CliError> {
-    let pinned =
-        facts.iter().find_map(|fact| match groundswell_protocol::facts::Fact::read_body(&fact.body, None) {
-            Ok((_, Statement::Census(census))) => Some(census),
-            _ => None,
-        });
+    let pinned = facts.iter().find_map(|fact| match Fact::read_body(&fact.body, None) {
+        Ok((_, Statement::Census(census))) => Some(census),
+        _ => None,
+    });
     let members = pinned.map_or(0, |census| release.manifest.members(&census).count());
     let done = Instruction::Promote(u32::try_from(members + 1).unwrap_or(u32::MAX));
     let policy = fleet.newest_policy();

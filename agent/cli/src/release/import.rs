@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use groundswell_api::calls::{Call, Platform};
 use groundswell_api::client::ClientErrorKind;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
@@ -17,6 +18,7 @@ use groundswell_protocol::node::record::SlotRecord;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::export::{Exported, damaged};
 use groundswell_release::platforms;
+use groundswell_release::problem::Problem;
 use groundswell_release::publish::BATCHED_BYTES_MAX;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::ProgressDisplay;
@@ -25,6 +27,7 @@ use groundswell_units::formatting::bytes;
 use serde::Serialize;
 use tokio::io::AsyncReadExt as _;
 
+use crate::catalog::{title_of, tracked_rollout};
 use crate::context::Context;
 use crate::daemon::Daemon;
 
@@ -60,92 +63,122 @@ struct Entry {
     outcome: Outcome,
 }
 
+impl Entry {
+    fn describe(&self) -> String {
+        match &self.outcome {
+            Outcome::Imported => format!("{} is imported, and goes on trial\n", literal(&self.name)),
+            Outcome::RunsAlready => format!("{} runs here already\n", literal(&self.name)),
+            Outcome::Refused(why) => literal(&format!("{} is left out: it {why}", self.name)) + "\n",
+        }
+    }
+}
+
 pub(super) fn run(args: &ImportArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let path = &args.file;
     let daemon = context.machine_daemon()?;
     let exported = Exported::open(path)?;
     let status = daemon.status()?.node;
-    let refuse = |why: String, todo: &str| {
-        CliError::new(Code::Refused, format!("cannot import {}", path.display()), why, todo)
-    };
     if exported.head.fleet != status.fleet {
         let why = format!(
             "it is for fleet {}, and this machine belongs to {}",
             exported.head.fleet.0.short(),
             status.fleet.0.short()
         );
-        return Err(refuse(why, "export the release from this machine's fleet"));
+        return Err(refused(path, why, "export the release from this machine's fleet"));
     }
-    let platform = daemon
-        .call::<groundswell_api::calls::Platform>(status.node, groundswell_api::calls::Call::Platform)
-        .ok()
-        .and_then(|own| own.name);
-    let in_file = exported.head.blobs().map(|(digest, _)| digest).collect();
-    let platform = platform.unwrap_or_else(platforms::own);
-    let mut entries = Vec::new();
-    let mut facts = exported.head.facts.clone();
-    for rollout in &exported.head.rollouts {
-        let manifest = manifest_of(*rollout, &exported)
-            .map_err(|why| refuse(why, "update this agent first, or export it again"))?;
-        let name = format!("{} {}", manifest.component, manifest.version);
-        let outcome = match is_for_others(&manifest, &exported, &status) {
-            true => Outcome::Refused("is for other labels".to_owned()),
-            false => judge(*rollout, &manifest, &status, &platform, &in_file),
-        };
-        // An always-on member would pass it on to the fleet. The parts of a bundle need each other's manifests.
-        if matches!(outcome, Outcome::Refused(_)) && manifest.bundle.is_none() {
-            facts.retain(|fact| body_id(&fact.body) != rollout.0);
-        }
-        entries.push(Entry { rollout: *rollout, name, outcome });
-    }
-    let check = |entries: &[Entry]| {
-        let why = |one: &Entry| {
-            if let Outcome::Refused(why) = &one.outcome {
-                Some(literal(&format!("{} {why}", one.name)))
-            } else {
-                None
-            }
-        };
-        let all = entries.iter().map(why).collect::<Option<Vec<_>>>();
-        all.map_or(Ok(()), |all| {
-            Err(refuse(all.join("; "), "export the newest release for this machine, whole"))
-        })
-    };
-    check(&entries)?;
-    let wanted: Vec<RolloutId> =
-        entries.iter().filter(|one| one.outcome == Outcome::Imported).map(|one| one.rollout).collect();
+
+    let platform = platform_of(&daemon, &status);
+    let Selection { mut entries, facts } = select_releases(&exported, path, &status, &platform)?;
+    fail_if_all_refused(&entries, path)?;
+
+    let wanted: Vec<RolloutId> = entries
+        .iter()
+        .filter(|entry| entry.outcome == Outcome::Imported)
+        .map(|entry| entry.rollout)
+        .collect();
     let mut read = 0;
     if !wanted.is_empty() {
         read = upload(&exported, path, &daemon, context.screen)?;
         daemon.request(async |client| client.import(facts, wanted).await)?;
     }
-    let status = daemon.status()?.node;
-    for entry in entries.iter_mut().filter(|one| one.outcome == Outcome::Imported) {
-        if status.members.iter().all(|member| member.enrolment.node != status.node) {
-            return Err(refuse(
-                "this machine is not in the census that it holds".to_owned(),
-                &format!("run `swell fleet enrol {} --device`, and export again", status.node),
-            ));
-        }
-        if status.rollouts.iter().any(|one| one.rollout == entry.rollout && one.my_stage == Stage::NotMine) {
-            entry.outcome = Outcome::Refused(
-                "is for other labels, or this machine does not take that component".to_owned(),
-            );
-        }
-    }
-    check(&entries)?;
-    let line = |one: &Entry| match &one.outcome {
-        Outcome::Imported => format!("{} is imported, and goes on trial\n", literal(&one.name)),
-        Outcome::RunsAlready => format!("{} runs here already\n", literal(&one.name)),
-        Outcome::Refused(why) => literal(&format!("{} is left out: it {why}", one.name)) + "\n",
-    };
-    let text = entries.iter().map(line).collect::<String>()
-        + &format!("read {}; the file can be removed\n", bytes(read))
-        + &context.next("status");
+
+    note_agent_refusals(&mut entries, &daemon.status()?.node, path)?;
+    fail_if_all_refused(&entries, path)?;
+
+    let mut text: String = entries.iter().map(Entry::describe).collect();
+    text += &format!("read {}; the file can be removed\n", bytes(read));
+    text += &context.next("status");
     Ok(CommandOutput::new(text, &serde_json::json!({ "releases": entries, "read_bytes": read })))
 }
 
-/// Not verified: the agent does that.
+fn refused(path: &Path, why: impl Into<String>, todo: &str) -> CliError {
+    CliError::new(Code::Refused, format!("cannot import {}", path.display()), why, todo)
+}
+
+/// Returns the agent's platform, or this program's if the agent does not say it.
+fn platform_of(daemon: &Daemon, status: &Status) -> String {
+    let answer = daemon.call::<Platform>(status.node, Call::Platform).ok();
+    answer.and_then(|platform| platform.name).unwrap_or_else(platforms::own)
+}
+
+/// What becomes of each release in a file, and the facts that the agent gets.
+struct Selection {
+    entries: Vec<Entry>,
+    facts: Vec<SignedFact>,
+}
+
+fn select_releases(
+    exported: &Exported,
+    path: &Path,
+    status: &Status,
+    platform: &str,
+) -> Result<Selection, CliError> {
+    let in_file = exported.head.blobs().map(|(digest, _)| digest).collect();
+    let mut entries = Vec::new();
+    let mut facts = exported.head.facts.clone();
+    for &rollout in &exported.head.rollouts {
+        let manifest = manifest_of(rollout, exported)
+            .map_err(|why| refused(path, why, "update this agent first, or export it again"))?;
+        let outcome = if is_for_others(&manifest, exported, status) {
+            Outcome::Refused("is for other labels".to_owned())
+        } else {
+            judge(rollout, &manifest, status, platform, &in_file)
+        };
+        // An always-on member would pass it on to the fleet. The parts of a bundle need each other's manifests.
+        if matches!(outcome, Outcome::Refused(_)) && manifest.bundle.is_none() {
+            facts.retain(|fact| body_id(&fact.body) != rollout.0);
+        }
+        entries.push(Entry { rollout, name: title_of(&manifest), outcome });
+    }
+    Ok(Selection { entries, facts })
+}
+
+fn fail_if_all_refused(entries: &[Entry], path: &Path) -> Result<(), CliError> {
+    let mut reasons = Vec::new();
+    for entry in entries {
+        let Outcome::Refused(why) = &entry.outcome else { return Ok(()) };
+        reasons.push(literal(&format!("{} {why}", entry.name)));
+    }
+    Err(refused(path, reasons.join("; "), "export the newest release for this machine, whole"))
+}
+
+/// Corrects the entries by what the agent has made of the import.
+fn note_agent_refusals(entries: &mut [Entry], status: &Status, path: &Path) -> Result<(), CliError> {
+    let is_member = status.members.iter().any(|member| member.enrolment.node == status.node);
+    for entry in entries.iter_mut().filter(|entry| entry.outcome == Outcome::Imported) {
+        if !is_member {
+            let todo = format!("run `swell fleet enrol {} --device`, and export again", status.node);
+            return Err(refused(path, "this machine is not in the census that it holds", &todo));
+        }
+        if tracked_rollout(status, entry.rollout).is_some_and(|rollout| rollout.my_stage == Stage::NotMine) {
+            let why = "is for other labels, or this machine does not take that component";
+            entry.outcome = Outcome::Refused(why.to_owned());
+        }
+    }
+    Ok(())
+}
+
+/// Reads a manifest from the file without verifying it. The agent does that.
 fn manifest_of(rollout: RolloutId, exported: &Exported) -> Result<Arc<Manifest>, String> {
     let signed = exported.head.facts.iter().find(|fact| body_id(&fact.body) == rollout.0);
     match signed.map(|fact| Fact::read_body(&fact.body, None)) {
@@ -155,23 +188,29 @@ fn manifest_of(rollout: RolloutId, exported: &Exported) -> Result<Arc<Manifest>,
     }
 }
 
-/// By the labels that the machine knows of, and those that the file may bring.
+/// Whether the release leaves this machine out, both by the labels that it knows and by those that the file may bring.
 fn is_for_others(manifest: &Manifest, exported: &Exported, status: &Status) -> bool {
-    let known = status.members.iter().map(|member| &member.enrolment).find(|one| one.node == status.node);
-    let may_change_that = |fact: &SignedFact| match Fact::read_body(&fact.body, None) {
+    let Some(machine) = status.members.iter().find(|member| member.enrolment.node == status.node) else {
+        return false;
+    };
+    if manifest.select.selects(&machine.enrolment) {
+        return false;
+    }
+    let selects_machine = |fact: &SignedFact| match Fact::read_body(&fact.body, None) {
         Ok((_, Statement::Census(census))) => {
             census.member(&status.node).is_some_and(|member| manifest.select.includes(&census, member))
         }
-        Ok((_, Statement::Inventory(inventory))) => known.is_some_and(|one| {
-            let mut relabelled = one.clone();
+        Ok((_, Statement::Inventory(inventory))) => {
+            let mut relabelled = machine.enrolment.clone();
             relabelled.description.labels = inventory.labels(&status.node).iter().cloned().collect();
             manifest.select.selects(&relabelled)
-        }),
+        }
         _ => false,
     };
-    known.is_some_and(|one| !manifest.select.selects(one)) && !exported.head.facts.iter().any(may_change_that)
+    !exported.head.facts.iter().any(selects_machine)
 }
 
+/// Decides whether the release is new to this machine, and can be built from the blobs in the file.
 fn judge(
     rollout: RolloutId,
     manifest: &Manifest,
@@ -179,11 +218,17 @@ fn judge(
     platform: &str,
     in_file: &BTreeSet<Digest>,
 ) -> Outcome {
-    let installed =
-        status.components.iter().find(|one| one.component == manifest.component).map(|one| &one.installed);
-    let slots: Vec<&SlotRecord> =
-        installed.iter().flat_map(|all| [&all.active, &all.previous, &all.anchor]).flatten().collect();
-    let active = installed.and_then(|all| all.active.as_ref());
+    let installed = status
+        .components
+        .iter()
+        .find(|local| local.component == manifest.component)
+        .map(|local| &local.installed);
+    let slots: Vec<&SlotRecord> = installed
+        .iter()
+        .flat_map(|slots| [&slots.active, &slots.previous, &slots.anchor])
+        .flatten()
+        .collect();
+    let active = installed.and_then(|slots| slots.active.as_ref());
     let Some(build) = manifest.for_platform(platform) else {
         return Outcome::Refused(format!("has no build for {platform}"));
     };
@@ -204,48 +249,34 @@ fn judge(
     }
 }
 
+/// Where a blob lies in the exported file.
+struct Extent {
+    digest: Digest,
+    offset: u64,
+    bytes: u64,
+}
+
 /// Sends the blobs that the agent lacks, and returns their size.
 fn upload(exported: &Exported, path: &Path, daemon: &Daemon, screen: Screen) -> Result<u64, CliError> {
-    let digests: Vec<Digest> = exported.head.blobs().map(|(digest, _)| digest).collect();
-    let missing = BTreeSet::from_iter(daemon.request(async |client| client.missing(&digests).await)?);
-    let placed = exported.head.blobs().scan(exported.start, |end, (digest, bytes)| {
-        Some((digest, std::mem::replace(end, *end + bytes), bytes))
-    });
-    let wanted: Vec<(Digest, u64, u64)> = placed.filter(|(digest, ..)| missing.contains(digest)).collect();
-    let total = wanted.iter().map(|(.., bytes)| bytes).sum();
+    let missing = missing_blobs(exported, daemon)?;
+    let total = missing.iter().map(|blob| blob.bytes).sum();
     let progress = ProgressDisplay::new(screen);
-    let unreadable = |error: std::io::Error| {
-        damaged(
-            path,
-            format!("it cannot be read to its end ({error}); what has arrived is kept for the next try"),
-        )
-    };
+
     let mut batch = Vec::new();
     let mut sent = 0;
     let mut done = 0;
-    for (number, (digest, offset, bytes)) in (1..).zip(wanted.iter().copied()) {
-        let is_damaged = || damaged(path, format!("it is damaged after byte {offset}"));
-        if let Some(size) = usize::try_from(bytes).ok().filter(|size| *size <= BATCHED_BYTES_MAX) {
-            let mut content = vec![0; size];
-            exported.file.read_exact_at(&mut content, offset).map_err(unreadable)?;
-            batch.push((
-                digest,
-                Some(content).filter(|content| Digest::of(content) == digest).ok_or_else(is_damaged)?,
-            ));
-        } else {
-            let mut file = exported.file.try_clone().map_err(unreadable)?;
-            file.seek(SeekFrom::Start(offset)).map_err(unreadable)?;
-            match daemon.run(async |client| {
-                client.put_blob(digest, bytes, tokio::fs::File::from_std(file).take(bytes)).await
-            }) {
-                Err(error) if error.kind == ClientErrorKind::BadInput => return Err(is_damaged().into()),
-                other => other?,
+    for (index, blob) in missing.iter().enumerate() {
+        match usize::try_from(blob.bytes) {
+            Ok(size) if size <= BATCHED_BYTES_MAX => {
+                batch.push((blob.digest, blob.read(size, exported, path)?));
             }
+            _ => blob.stream(exported, path, daemon)?,
         }
-        done += bytes;
-        if !batch.is_empty()
-            && (done - sent >= BATCH_BYTES || batch.len() == BATCH_BLOBS || number == wanted.len())
-        {
+        done += blob.bytes;
+
+        let is_full = done - sent >= BATCH_BYTES || batch.len() == BATCH_BLOBS;
+        let is_last = index + 1 == missing.len();
+        if !batch.is_empty() && (is_full || is_last) {
             let blobs = std::mem::take(&mut batch);
             daemon.request(async |client| client.put_blobs(blobs).await)?;
             sent = done;
@@ -253,4 +284,54 @@ fn upload(exported: &Exported, path: &Path, daemon: &Daemon, screen: Screen) -> 
         progress.set_bytes("reading", done, Some(total));
     }
     Ok(total)
+}
+
+fn missing_blobs(exported: &Exported, daemon: &Daemon) -> Result<Vec<Extent>, CliError> {
+    let digests: Vec<Digest> = exported.head.blobs().map(|(digest, _)| digest).collect();
+    let missing = BTreeSet::from_iter(daemon.request(async |client| client.missing(&digests).await)?);
+    let mut extents = Vec::new();
+    let mut offset = exported.start;
+    for (digest, bytes) in exported.head.blobs() {
+        if missing.contains(&digest) {
+            extents.push(Extent { digest, offset, bytes });
+        }
+        offset += bytes;
+    }
+    Ok(extents)
+}
+
+impl Extent {
+    /// Reads a small blob, and verifies it.
+    fn read(&self, size: usize, exported: &Exported, path: &Path) -> Result<Vec<u8>, Problem> {
+        let mut content = vec![0; size];
+        exported.file.read_exact_at(&mut content, self.offset).map_err(|error| unreadable(path, &error))?;
+        if Digest::of(&content) != self.digest {
+            return Err(self.damage(path));
+        }
+        Ok(content)
+    }
+
+    /// Streams a large blob to the agent, which verifies it.
+    fn stream(&self, exported: &Exported, path: &Path, daemon: &Daemon) -> Result<(), CliError> {
+        let mut file = exported.file.try_clone().map_err(|error| unreadable(path, &error))?;
+        file.seek(SeekFrom::Start(self.offset)).map_err(|error| unreadable(path, &error))?;
+        let answer = daemon.run(async |client| {
+            let content = tokio::fs::File::from_std(file).take(self.bytes);
+            client.put_blob(self.digest, self.bytes, content).await
+        });
+        match answer {
+            Ok(()) => Ok(()),
+            Err(error) if error.kind == ClientErrorKind::BadInput => Err(self.damage(path).into()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn damage(&self, path: &Path) -> Problem {
+        damaged(path, format!("it is damaged after byte {}", self.offset))
+    }
+}
+
+fn unreadable(path: &Path, error: &std::io::Error) -> Problem {
+    let why = format!("it cannot be read to its end ({error}); what has arrived is kept for the next try");
+    damaged(path, why)
 }

@@ -58,7 +58,7 @@ pub struct PlanArgs {
 pub(super) fn run(args: &PlanArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let usage = |why| CliError::new(Code::Usage, "cannot try the plan", why, "write --try plan.toml");
     match (&args.check, &args.rehearse) {
-        (Some(one), Some(Some(other))) if one != other => {
+        (Some(checked), Some(Some(tried))) if checked != tried => {
             Err(usage("--check and --try name different files"))
         }
         (Some(path), _) | (None, Some(Some(path))) => check(path, args, context),
@@ -68,49 +68,50 @@ pub(super) fn run(args: &PlanArgs, context: &Context) -> Result<CommandOutput, C
 }
 
 fn print_template(args: &PlanArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let (plan, text) = match args.preset {
-        Some(preset) => (preset.plan(), template::of_preset(preset)),
-        None => {
-            let (plan, fleet) = match KnownFleet::find(args, context)? {
-                Some(KnownFleet { fleet, .. }) => {
-                    (default_plan(&fleet, true), count(fleet.machines(), "machine"))
-                }
-                None => (measured_plan(), "a large fleet".to_owned()),
-            };
-            let text =
-                template::of_default(&plan, &format!("Its waves and times are the default for {fleet}."));
-            (plan, text)
-        }
+    if let Some(preset) = args.preset {
+        let report = PlanReport { plan: preset.plan(), ..PlanReport::default() };
+        return Ok(CommandOutput::new(template::of_preset(preset), &report));
+    }
+    let (plan, size) = match KnownFleet::find(args, context)? {
+        Some(KnownFleet { fleet, .. }) => (default_plan(&fleet, true), count(fleet.machines(), "machine")),
+        None => (measured_plan(), "a large fleet".to_owned()),
     };
+    let text = template::of_default(&plan, &format!("Its waves and times are the default for {size}."));
     Ok(CommandOutput::new(text, &PlanReport { plan, ..PlanReport::default() }))
 }
 
 fn check(path: &Path, args: &PlanArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let file = read_file(path)?;
-    let known = KnownFleet::find(args, context)?;
-    let now = unix_seconds();
-    let open = "it has no `judge`, so the usual rules apply only if the release has a component.toml\n";
     let plan = &file.plan;
+    let known = KnownFleet::find(args, context)?;
     let fleet = known.as_ref().map(|known| &known.fleet);
-    let fitting = || fitting_expiry(plan, fleet.unwrap_or(&Fleet::of_size(1)), now);
-    let expires = args.expires_days.map_or_else(fitting, clock::in_days);
+    let now = unix_seconds();
+    let expires = match args.expires_days {
+        Some(days) => clock::in_days(days),
+        None => fitting_expiry(plan, fleet.unwrap_or(&Fleet::of_size(1)), now),
+    };
+
     let mut warnings = match &known {
         Some(known) => known.check(&file, now, expires)?,
         None => file.check_calendar(now, expires)?,
     };
     warnings.extend(rules::warnings(plan));
-    let mut report = PlanReport::of(plan, fleet, fleet.and_then(|fleet| estimate(plan, fleet, now)), now);
-    report.warnings = warnings;
+
+    let times = fleet.and_then(|fleet| estimate(plan, fleet, now));
+    let mut report = PlanReport { warnings, ..PlanReport::of(plan, fleet, times, now) };
     if args.rehearse.is_some() {
         report.tried = Some(rehearsal::run(plan, known.as_ref(), args.runs, now..expires, context.screen)?);
     }
-    let text = report.describe(path, known.as_ref(), now, context.screen)
-        + if file.leaves_rules_open() { open } else { "" };
+
+    let mut text = report.describe(path, known.as_ref(), now, context.screen);
+    if file.leaves_rules_open() {
+        text += "it has no `judge`, so the usual rules apply only if the release has a component.toml\n";
+    }
     let has_failed = report.tried.is_some_and(|tried| tried.breached > 0 || tried.completed == 0);
     Ok(CommandOutput::new(text, &report).with_success(!has_failed))
 }
 
-/// Also checks selectors, whose syntax only the agent knows.
+/// Reads a plan file, and also checks its selectors, whose syntax only the agent knows.
 pub(super) fn read_file(path: &Path) -> Result<PlanFile, Problem> {
     let file = PlanFile::read(path)?;
     for (rule, number) in file.plan.rules.iter().zip(1..) {

@@ -3,31 +3,24 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use groundswell_api::messages::AgentStatus;
-use groundswell_protocol::facts::{RolloutId, Statement};
-use groundswell_protocol::node::Status;
+use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::transfer::egress::{PERMILLE_MAX, PERMILLE_MIN};
+use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::pin::Pin;
-use groundswell_protocol::version::AgentVersion;
-use groundswell_release::bundle::FleetBundle;
-use groundswell_release::definition::Definition;
-use groundswell_release::directory::ReleaseDirectory;
-use groundswell_release::joining::admitted::Admitted;
-use groundswell_release::publish::{PublishSummary, publish_set};
+use groundswell_release::exposure;
+use groundswell_release::publish::PublishSummary;
 use groundswell_release::release_set::ReleaseSet;
-use groundswell_release::{contents, exposure, limits};
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::formatting::{bytes, count};
 use serde::Serialize;
 
+use super::review::output;
+use super::{render_unwatched, render_warnings};
+use crate::catalog::title_of;
 use crate::context::Context;
-use crate::release::component_checks::{check_component, check_written, is_named_by};
-use crate::release::predecessors::check_losses;
-use crate::release::review::output;
-use crate::release::surroundings::{Surroundings, refuse_fatal};
-use crate::release::{audience, check_agent_knows_all_releases, obstacles, render_warnings};
+use crate::publishing::obstacles::blocking_pins;
+use crate::publishing::{Publisher, UNPUBLISHED, procedure};
 
 /// Uploads a signed release or bundle to an agent, which spreads it; this machine may then go offline
 #[derive(Args, Debug)]
@@ -76,105 +69,66 @@ struct PublishReport {
     rollout: RolloutId,
     #[serde(flatten)]
     published: PublishSummary,
-    /// Those that keep it from some of its machines.
+    /// These pins keep it from some of its machines.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pins: Vec<Pin>,
-    /// Failures that its rollout would not notice.
+    /// Its rollout would not notice these failures.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unwatched: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
 
-const UNPUBLISHED: &str = "the release was not published";
-
-pub(crate) fn run(args: &PublishArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let screen = context.screen;
+pub(super) fn run(args: &PublishArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let set = ReleaseSet::open(&args.release)?;
     reject_single_part(&set, args.force)?;
     let mut daemon = context.daemon()?;
     let status = daemon.status()?;
     let fleet = daemon.bundle()?;
-    let check = |release| check_release(release, &status, &fleet, args.force, &context.names());
-    let mut warnings = set.releases().iter().map(check).collect::<Result<Vec<_>, _>>()?;
-    let surroundings = Surroundings::new(&fleet, Some((&daemon, &status.node))).beside(set.path());
-    for (release, warnings) in set.releases().iter().zip(&mut warnings) {
-        let asked = (&daemon, &status.node);
-        warnings.extend(super::acceptance::check(
-            release.manifest(),
-            asked,
-            &context.names(),
-            (UNPUBLISHED, args.force),
-        )?);
-        contents::check_built(release)?;
-        check_losses(release, &fleet, surroundings.holders(), UNPUBLISHED)?;
+
+    let publisher = Publisher { procedure: &procedure::RELEASE, context, fleet: &fleet, force: args.force };
+    let mut publication = publisher.check(set, &daemon, &status, UNPUBLISHED)?;
+    if let Some(permille) = args.egress {
+        publication.limit_egress(permille);
     }
-    let of_needs = refuse_fatal(&surroundings.check(set.manifests()), UNPUBLISHED, args.force)?;
-    warnings.last_mut().into_iter().for_each(|last| last.extend_from_slice(&of_needs));
-    let progress = ProgressDisplay::new(screen);
-    let summaries = publish_set(&set, &mut daemon, args.egress, &|done, total| {
-        progress.set_bytes("sending", done, Some(total));
-    })?;
-    drop(progress);
-    let news = set.releases().iter().zip(&summaries).filter(|(_, summary)| summary.news);
-    let news: Vec<_> = news.map(|(one, _)| (one.rollout(), one.manifest().as_ref())).collect();
-    if !news.is_empty() {
-        audience::watch_for_twin(&daemon, &news)?;
-    }
+    let summaries = publication.publish(&mut daemon)?;
+
+    let set = publication.set();
     let mut text = String::new();
     let mut reports = Vec::new();
-    for ((release, published), warnings) in set.releases().iter().zip(summaries).zip(warnings) {
+    for (index, release) in set.releases().iter().enumerate() {
         let manifest = release.manifest();
-        text += &format!(
-            "{} {}: sent {} in {}; the agent already had {} of {}\n{}",
-            screen.strong(&format!("{} {}", manifest.component, manifest.version)),
+        let report = PublishReport {
+            rollout: release.rollout(),
+            published: summaries[index],
+            pins: blocking_pins(&status.node, manifest).into_iter().cloned().collect(),
+            unwatched: exposure::unwatched(manifest),
+            warnings: publication.warnings()[index].clone(),
+        };
+        text += &report.render(manifest, context.screen);
+        reports.push(report);
+    }
+    text += &context.next(&format!("rollout explain {}", set.releases()[0].rollout().0.short()));
+    Ok(output(text, set, &reports))
+}
+
+impl PublishReport {
+    fn render(&self, manifest: &Manifest, screen: Screen) -> String {
+        let published = self.published;
+        let summary = format!(
+            "{} {}: sent {} in {}; the agent already had {} of {}\n",
+            screen.strong(&title_of(manifest)),
             if published.news { "published" } else { "was published already" },
             bytes(published.uploaded_bytes),
             count(published.uploaded_blobs as u64, "blob"),
             published.blobs - published.uploaded_blobs,
             published.blobs,
-            render_warnings(&warnings, screen),
         );
-        let unwatched = exposure::unwatched(manifest);
-        text += &render_unwatched(&unwatched, screen);
-        let pins = obstacles::blocking_pins(&status.node, manifest).into_iter().cloned().collect();
-        reports.push(PublishReport { rollout: release.rollout(), published, pins, unwatched, warnings });
+        summary + &render_warnings(&self.warnings, screen) + &render_unwatched(&self.unwatched, screen)
     }
-    text += &context.next(&format!("rollout explain {}", set.releases()[0].rollout().0.short()));
-    Ok(output(text, &set, &reports))
 }
 
-pub(crate) fn render_unwatched(lines: &[String], screen: Screen) -> String {
-    lines.iter().map(|line| format!("{} {line}\n", screen.warn("not watched:"))).collect()
-}
-
-/// Returns warnings.
-pub(crate) fn check_release(
-    release: &ReleaseDirectory,
-    status: &AgentStatus,
-    fleet: &FleetBundle,
-    force: bool,
-    names: &Admitted,
-) -> Result<Vec<String>, CliError> {
-    let manifest = release.manifest();
-    reject_old_agent(release, &status.version)?;
-    check_agent_knows_all_releases(status, UNPUBLISHED)?;
-    reject_duplicate_sequence(release, &status.node)?;
-    if !force {
-        audience::check_bound(&status.node, manifest, UNPUBLISHED)?;
-    }
-    if let Statement::Census(census) = &release.pinned_census()?.statement {
-        limits::check(fleet.newest_policy(), manifest, census, UNPUBLISHED)?;
-    }
-    super::sealed::check_recipients(release, fleet, UNPUBLISHED, names)?;
-    let definition = manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok());
-    let is_meant = force || is_named_by(definition.as_ref(), &manifest.component, &status.node);
-    let unknown = check_component(&status.node, &manifest.component, UNPUBLISHED, is_meant)?;
-    let warnings = unknown.into_iter().chain(check_written(status, &manifest.component));
-    Ok(warnings.chain(obstacles::warnings(&status.node, manifest, names)).collect())
-}
-
-/// It would wait for the other parts.
+/// Refuses one part of a bundle, which would wait for the others.
 fn reject_single_part(set: &ReleaseSet, force: bool) -> Result<(), CliError> {
     if force || set.bundle().is_some() || set.manifests().all(|manifest| manifest.bundle.is_none()) {
         return Ok(());
@@ -182,40 +136,6 @@ fn reject_single_part(set: &ReleaseSet, force: bool) -> Result<(), CliError> {
     let why =
         format!("{} is a part of a bundle, and nothing begins until all parts are published", set.name());
     Err(CliError::new(Code::Refused, UNPUBLISHED, why, "name the bundle's directory, which holds `parts`"))
-}
-
-/// An agent that is too old for a release could not forward it.
-fn reject_old_agent(release: &ReleaseDirectory, agent: &str) -> Result<(), CliError> {
-    let manifest = release.manifest();
-    let agent = agent.parse::<AgentVersion>().unwrap_or_default();
-    let needs = Statement::Manifest(manifest.clone()).needs();
-    if agent >= needs {
-        return Ok(());
-    }
-    Err(CliError::new(
-        Code::Refused,
-        format!("{} {} was not published", manifest.component, manifest.version),
-        format!("it needs agent {needs}, and this one is {agent}"),
-        "hand it to a newer agent with --agent, or update this one",
-    ))
-}
-
-/// Two releases with the same sequence and machines in common stop each other permanently.
-fn reject_duplicate_sequence(release: &ReleaseDirectory, node: &Status) -> Result<(), CliError> {
-    let manifest = release.manifest();
-    let component = &manifest.component;
-    let Some(rollout) = audience::twin(node, release.rollout(), manifest) else { return Ok(()) };
-    Err(CliError::new(
-        Code::Refused,
-        format!("{component} {} was not published", manifest.version),
-        format!(
-            "the fleet knows another release of {component} with sequence {}: {}",
-            manifest.order.sequence,
-            rollout.0.short()
-        ),
-        "two releases of one sequence stop each other: take in what the other changed, and build again with an agent \
-         named or --from that release, so that yours gets a later one",
-    ))
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@ use std::fmt::Write;
 
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::builds::Build;
-use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::trust::manifest::{Manifest, Requirement};
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::changes::{Changes, describe_selection};
 use groundswell_release::dependencies::Finding;
@@ -19,8 +20,10 @@ use groundswell_units::formatting::{bytes, count, when};
 use serde::Serialize;
 
 use super::render_warnings;
-use super::surroundings::Surroundings;
 use crate::agents::describe_members;
+use crate::catalog::envelopes::encryption_header;
+use crate::catalog::surroundings::Surroundings;
+use crate::catalog::{Agent, title_of};
 use crate::context::{AgentSource, Context};
 use crate::daemon::Daemon;
 
@@ -28,7 +31,7 @@ use crate::daemon::Daemon;
 pub(crate) struct Inspection {
     pub(super) fleet: FleetBundle,
     pub(super) findings: Vec<Finding>,
-    /// For each release.
+    /// Each release has its changes here, if the one before it was found.
     changes: Vec<Option<Changes>>,
 }
 
@@ -38,24 +41,31 @@ impl Inspection {
         // Signing works offline, whatever the environment names.
         let daemon = context.daemon_if_any(AgentSource::Option)?;
         let node = daemon.as_ref().map(Daemon::status).transpose()?.map(|status| status.node);
-        node.iter().try_for_each(|node| context.check_fleet(node))?;
-        let agent = daemon.as_ref().zip(node.as_ref());
-        let surroundings = Surroundings::new(&fleet, agent).beside(set.path());
-        let mut findings = surroundings.check(set.manifests());
-        let mut used = set.manifests().flat_map(|one| &one.uses);
-        let depends = set.manifests().any(|one| !one.requires.is_empty())
-            || used.any(|name| set.manifests().all(|part| part.component != *name));
-        if depends && agent.is_none() && findings.is_empty() {
-            let why = "its needs were checked only against the releases beside it".to_owned();
-            findings.push(Finding { why, todo: "ask the fleet with --agent", is_fatal: false });
+        if let Some(node) = &node {
+            context.check_fleet(node)?;
         }
-        let changes =
-            |one: &Manifest| Some(Changes::between(&surroundings.release_before(one)?.manifest, one));
-        let changes = set.manifests().map(changes).collect();
+        let agent = Agent::if_any(daemon.as_ref(), node.as_ref());
+        let surroundings = Surroundings::new(&fleet, agent).beside(set.path());
+
+        let mut findings = surroundings.check(set.manifests());
+        if agent.is_none() && findings.is_empty() && depends_on_others(set) {
+            findings.push(Finding {
+                why: "its needs were checked only against the releases beside it".to_owned(),
+                todo: "ask the fleet with --agent",
+                is_fatal: false,
+                needs_unpublished: false,
+            });
+        }
+
+        let mut changes = Vec::new();
+        for manifest in set.manifests() {
+            let before = surroundings.release_before(manifest);
+            changes.push(before.map(|before| Changes::between(&before.manifest, manifest)));
+        }
         Ok(Self { fleet, findings, changes })
     }
 
-    /// The findings are among the warnings of the last.
+    /// Reviews each release. The findings are among the warnings of the last.
     pub(super) fn reviews(&self, set: &ReleaseSet) -> Result<Vec<Review>, CliError> {
         let mut reviews = Vec::new();
         for (release, found) in set.releases().iter().zip(&self.changes) {
@@ -63,7 +73,9 @@ impl Inspection {
             // The builder chose the earlier release that comes along, so prefer one found here unless it is older.
             review.changes =
                 review.changes.into_iter().chain(found.clone()).max_by_key(|changes| changes.sequence);
-            review.warnings.extend(super::sealed::review_warning(release));
+            if encryption_header(release).is_some() {
+                review.warnings.push("its files are encrypted, so a signer cannot see them".to_owned());
+            }
             // --no-definition is noted even where there never was one.
             let asked = losses::asked_for(release).into_iter().filter(|loss| *loss != Loss::Definition);
             review.warnings.extend(asked.map(|loss| loss.effect().to_owned()));
@@ -76,7 +88,7 @@ impl Inspection {
     }
 }
 
-/// `reports` has one for each release. A bundle's JSON lists them as `parts`.
+/// Makes a command's output from one report for each release. A bundle's JSON lists them as `parts`.
 pub(super) fn output(text: String, set: &ReleaseSet, reports: &[impl Serialize]) -> CommandOutput {
     match set.bundle() {
         Some(bundle) => {
@@ -86,33 +98,50 @@ pub(super) fn output(text: String, set: &ReleaseSet, reports: &[impl Serialize])
     }
 }
 
+fn depends_on_others(set: &ReleaseSet) -> bool {
+    let is_outside = |name: &ComponentName| set.manifests().all(|part| part.component != *name);
+    set.manifests().any(|manifest| !manifest.requires.is_empty() || manifest.uses.iter().any(is_outside))
+}
+
+/// Whether a review says which release keys have signed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Signers {
+    Shown,
+    /// The release is a draft that the same command signs next.
+    Hidden,
+}
+
 pub(crate) fn render_reviews(
     set: &ReleaseSet,
     reviews: &[Review],
+    signers: Signers,
     screen: Screen,
     names: &Admitted,
 ) -> String {
-    let heading = set.bundle().map(|_| {
-        format!(
+    let mut sections = Vec::new();
+    if set.bundle().is_some() {
+        sections.push(format!(
             "bundle    {}\n          if one part is stopped, all go back, the last one first\n",
             screen.strong(&set.name())
-        )
-    });
-    let parts = reviews.iter().map(|review| render_review(review, screen, names));
-    heading.into_iter().chain(parts).collect::<Vec<_>>().join("\n")
+        ));
+    }
+    for review in reviews {
+        let mut text = String::new();
+        write_identity(&mut text, review, screen);
+        write_behaviour(&mut text, review, screen);
+        write_scope(&mut text, review, screen, names);
+        write_signatures(&mut text, &review.signatures, signers, screen);
+        sections.push(text + &render_warnings(&review.warnings, screen));
+    }
+    sections.join("\n")
 }
 
-fn render_review(review: &Review, screen: Screen, names: &Admitted) -> String {
+/// Says which release this is.
+fn write_identity(text: &mut String, review: &Review, screen: Screen) {
     let manifest = &review.manifest;
-    let mut text = String::new();
-    let name = format!("{} {}", manifest.component, manifest.version);
-    let _ = writeln!(
-        text,
-        "release   {}, sequence {}, epoch {}",
-        screen.strong(&name),
-        manifest.order.sequence,
-        manifest.order.epoch
-    );
+    let title = screen.strong(&title_of(manifest));
+    let order = manifest.order;
+    let _ = writeln!(text, "release   {title}, sequence {}, epoch {}", order.sequence, order.epoch);
     let _ = writeln!(text, "rollout   {}", review.rollout);
     if let Some(bundle) = &manifest.bundle {
         let parts: Vec<String> = bundle
@@ -126,62 +155,81 @@ fn render_review(review: &Review, screen: Screen, names: &Admitted) -> String {
     if !manifest.note.is_empty() {
         let _ = writeln!(text, "note      {}", manifest.note);
     }
-    let _ = writeln!(text, "bytes     {}", sizes(manifest));
-    for (line, label) in review.plan_words.iter().zip(["plan", ""].into_iter().chain(std::iter::repeat(""))) {
-        let _ = writeln!(text, "{label:9} {line}");
-    }
-    if manifest.rolls_back {
+    let _ = writeln!(text, "bytes     {}", describe_sizes(manifest));
+}
+
+/// Says how the release is rolled out, and what it runs.
+fn write_behaviour(text: &mut String, review: &Review, screen: Screen) {
+    write_block(text, "plan", review.plan_words.iter().map(String::as_str));
+    if review.manifest.rolls_back {
         let _ = writeln!(text, "rollback  machines run the hooks for going back, and may restore state");
     }
+
     // In a string of several lines, one that begins with # is no comment.
-    let definition = manifest.definition.as_deref().unwrap_or_default();
+    let definition = review.manifest.definition.as_deref().unwrap_or_default();
     let has_long_strings = definition.contains("\"\"\"") || definition.contains("'''");
-    let lines =
-        definition.lines().filter(|line| has_long_strings || !line.is_empty() && !line.starts_with('#'));
-    for (line, label) in lines.zip(["defined"].into_iter().chain(std::iter::repeat(""))) {
-        let _ = writeln!(text, "{label:9} {line}");
-    }
+    let is_shown = |line: &&str| has_long_strings || (!line.is_empty() && !line.starts_with('#'));
+    write_block(text, "defined", definition.lines().filter(is_shown));
+
     if let Some(as_root) = &review.as_root {
         let _ = writeln!(text, "rights    {}", screen.warn(as_root));
     }
+}
+
+/// Says whom the release is for, what it changes for them, and until when.
+fn write_scope(text: &mut String, review: &Review, screen: Screen, names: &Admitted) {
+    let manifest = &review.manifest;
     let _ = writeln!(text, "for       {}", describe_selection(&manifest.select));
     if !review.left_out.is_empty() {
-        let left_out = screen.warn(&format!(
-            "leaves out {}, whose agents are older",
-            describe_members(&review.left_out, names)
-        ));
+        let members = describe_members(&review.left_out, names);
+        let left_out = screen.warn(&format!("leaves out {members}, whose agents are older"));
         let _ = writeln!(text, "agents    {} or later: {left_out}", manifest.needs_agent);
     }
-    for requirement in &manifest.requires {
-        let _ = writeln!(
-            text,
-            "requires  {} with sequence {} or later",
-            requirement.component, requirement.min_sequence
-        );
+    for Requirement { component, min_sequence } in &manifest.requires {
+        let _ = writeln!(text, "requires  {component} with sequence {min_sequence} or later");
     }
-    let _ = writeln!(text, "census    {}", census(&review.census));
-    text.extend(review.changes.iter().map(|changes| render_changes(changes, screen)));
+    let _ = writeln!(text, "census    {}", describe_census(&review.census));
+    if let Some(changes) = &review.changes {
+        write_changes(text, changes, screen);
+    }
     let _ = writeln!(text, "expires   {}", when(manifest.expires, unix_seconds()));
-    let _ = writeln!(text, "signed    {}", describe_signatures(&review.signatures, screen));
-    for approval in &review.signatures.approvals {
+}
+
+fn write_signatures(text: &mut String, signatures: &SignatureReview, signers: Signers, screen: Screen) {
+    if signers == Signers::Shown {
+        let _ = writeln!(text, "signed    {}", describe_signatures(signatures, screen));
+    }
+    for approval in &signatures.approvals {
         let _ = writeln!(text, "approved  {}", describe_approval(approval, screen));
     }
-    for emergency in &review.signatures.emergency {
+    for emergency in &signatures.emergency {
         let _ = writeln!(text, "critical  {}", describe_approval(emergency, screen));
     }
-    text + &render_warnings(&review.warnings, screen)
 }
 
-fn render_changes(Changes { since, sequence, removed, added }: &Changes, screen: Screen) -> String {
-    let lines =
-        removed.iter().map(|line| format!("- {line}")).chain(added.iter().map(|line| format!("+ {line}")));
-    let lines: String = lines.map(|line| format!("{:9} {}\n", "", screen.warn(&line))).collect();
-    let same = if lines.is_empty() { " the same plan, definition and machines" } else { "" };
-    format!("changes   since {since} (sequence {sequence}):{same}\n{lines}")
+/// Writes indented lines, with the label before the first.
+fn write_block<'a>(text: &mut String, mut label: &str, lines: impl Iterator<Item = &'a str>) {
+    for line in lines {
+        let _ = writeln!(text, "{label:9} {line}");
+        label = "";
+    }
 }
 
-fn sizes(manifest: &Manifest) -> String {
-    let of_build = |build: &Build| {
+fn write_changes(text: &mut String, changes: &Changes, screen: Screen) {
+    let Changes { since, sequence, removed, added } = changes;
+    let is_same = removed.is_empty() && added.is_empty();
+    let same = if is_same { " the same plan, definition and machines" } else { "" };
+    let _ = writeln!(text, "changes   since {since} (sequence {sequence}):{same}");
+    for line in removed {
+        let _ = writeln!(text, "          {}", screen.warn(&format!("- {line}")));
+    }
+    for line in added {
+        let _ = writeln!(text, "          {}", screen.warn(&format!("+ {line}")));
+    }
+}
+
+fn describe_sizes(manifest: &Manifest) -> String {
+    let describe_build = |build: &Build| {
         let mut text = format!("{} in full", bytes(build.bytes));
         if !build.platform.is_empty() {
             let _ = write!(text, " for {}", build.platform);
@@ -191,10 +239,10 @@ fn sizes(manifest: &Manifest) -> String {
         }
         text
     };
-    manifest.all_builds().iter().map(of_build).collect::<Vec<_>>().join("\n          ")
+    manifest.all_builds().iter().map(describe_build).collect::<Vec<_>>().join("\n          ")
 }
 
-fn census(census: &CensusReview) -> String {
+fn describe_census(census: &CensusReview) -> String {
     let (Some(version), Some(nodes), Some(electors)) = (census.version, census.nodes, census.electors) else {
         return "not known here".to_owned();
     };
@@ -221,7 +269,7 @@ fn key_list(keys: &[PublicKey]) -> String {
     }
 }
 
-pub(super) fn describe_signatures(signatures: &SignatureReview, screen: Screen) -> String {
+fn describe_signatures(signatures: &SignatureReview, screen: Screen) -> String {
     let text = format!(
         "{} of {} release keys of policy {}{}",
         signatures.valid.len(),

@@ -7,7 +7,7 @@ use groundswell_release::release_set::ReleaseSet;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::CommandOutput;
 
-use super::review::{Inspection, output, render_reviews};
+use super::review::{Inspection, Signers, output, render_reviews};
 use crate::context::Context;
 
 /// Shows a release or a bundle: bytes, plan, census, what changed, who has signed
@@ -24,5 +24,6 @@ pub struct ShowArgs {
 pub(super) fn run(args: &ShowArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let set = ReleaseSet::open(&args.release)?;
     let reviews = Inspection::of(&set, context)?.reviews(&set)?;
-    Ok(output(render_reviews(&set, &reviews, context.screen, &context.names()), &set, &reviews))
+    let text = render_reviews(&set, &reviews, Signers::Shown, context.screen, &context.names());
+    Ok(output(text, &set, &reviews))
 }

@@ -12,10 +12,9 @@ use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
-use super::review::{Inspection, output, render_reviews};
-use super::surroundings::refuse_fatal;
-use crate::context::Context;
-use crate::context::path_word;
+use super::review::{Inspection, Signers, output, render_reviews};
+use crate::catalog::surroundings::refuse_fatal;
+use crate::context::{Context, path_word};
 
 /// Shows what a release or a bundle changes, and adds signatures to it
 #[derive(Args, Debug)]
@@ -51,18 +50,24 @@ pub(super) fn run(args: &SignArgs, context: &Context) -> Result<CommandOutput, C
     let inspection = Inspection::of(&set, context)?;
     // Do not sign a release whose census or index is damaged.
     inspection.reviews(&set)?;
-    set.releases().iter().try_for_each(|release| release.blobs().map(drop))?;
-    set.releases().iter().try_for_each(contents::check_built)?;
+    for release in set.releases() {
+        release.blobs()?;
+    }
+    for release in set.releases() {
+        contents::check_built(release)?;
+    }
     refuse_fatal(&inspection.findings, "the release was not signed", args.force)?;
+
     let keys = context.release_keys(inspection.fleet.newest_policy())?;
     let mut added = Vec::new();
     for release in set.releases_mut() {
         added.push(sign(release, &inspection.fleet, &keys)?.added);
     }
+
     let reviews = inspection.reviews(&set)?;
-    let mut text = render_reviews(&set, &reviews, context.screen, &context.names());
-    text += &match reviews.iter().map(|review| &review.signatures).find(|signatures| !signatures.is_enough())
-    {
+    let mut text = render_reviews(&set, &reviews, Signers::Shown, context.screen, &context.names());
+    let lacking = reviews.iter().map(|review| &review.signatures).find(|signatures| !signatures.is_enough());
+    text += &match lacking {
         None => context.next(&format!("release publish {}", path_word(&args.release))),
         Some(signatures) => format!(
             "it has {}\nnext: another signer runs {}\n",
@@ -70,8 +75,10 @@ pub(super) fn run(args: &SignArgs, context: &Context) -> Result<CommandOutput, C
             signatures.next_command(&args.release)
         ),
     };
-    let report =
-        |(added, review): (_, Review)| SignReport { added, enough: review.signatures.is_enough(), review };
-    let reports: Vec<_> = added.into_iter().zip(reviews).map(report).collect();
+
+    let mut reports = Vec::new();
+    for (added, review) in added.into_iter().zip(reviews) {
+        reports.push(SignReport { added, enough: review.signatures.is_enough(), review });
+    }
     Ok(output(text, &set, &reports))
 }

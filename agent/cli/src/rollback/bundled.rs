@@ -4,9 +4,11 @@ use groundswell_release::rollback::PastRelease;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::component::Component;
-use super::{Fleet, RollbackArgs, Step};
+use super::step::Step;
+use super::{Fleet, RollbackArgs};
 use crate::daemon::Daemon;
 
+/// A bundle that the named component leaves, and what its other parts can do.
 pub(super) struct LeftBundle<'a> {
     /// The parts that can go back, the last one first.
     pub(super) steps: Vec<Step<'a>>,
@@ -17,49 +19,51 @@ pub(super) struct LeftBundle<'a> {
 }
 
 impl<'a> LeftBundle<'a> {
-    /// `None` if what `named` leaves is no part of a bundle.
+    /// Returns `None` if what `named` leaves is no part of a bundle.
     pub(super) fn of(
         named: &Step<'a>,
         args: &'a RollbackArgs,
         fleet: &'a Fleet,
         daemon: &Daemon,
     ) -> Result<Option<Self>, CliError> {
-        let part = named
-            .component
-            .leaving(&named.audience)
-            .into_iter()
-            .next()
-            .filter(|one| !one.is_rollback() && !one.is_same_as(&named.target.manifest));
-        let Some((part, bundle)) = part.and_then(|one| Some((one, one.manifest.bundle.as_ref()?))) else {
+        let leaving = named.component.leaving(&named.audience);
+        let Some(&part) = leaving.first() else { return Ok(None) };
+        let Some(bundle) = &part.manifest.bundle else { return Ok(None) };
+        if part.is_rollback() || part.is_same_as(&named.target.manifest) {
             return Ok(None);
-        };
-        let mut left = Self { steps: Vec::new(), staying: Vec::new(), part: part.clone() };
+        }
+
+        let mut steps = Vec::new();
+        let mut staying = Vec::new();
         for name in bundle.parts.iter().rev().map(|part| &part.component) {
             if *name == named.component.name {
-                left.steps.push(named.clone());
+                steps.push(named.clone());
                 continue;
             }
             let component = match Component::read(name, args, fleet, daemon) {
+                Ok(component) => component,
                 Err(error) if error.code == Code::NotFound => {
-                    left.staying.push(format!("{name} stays: {}", error.why));
+                    staying.push(format!("{name} stays: {}", error.why));
                     continue;
                 }
-                read => read?,
+                Err(error) => return Err(error),
             };
-            let its_part = component
-                .leaving(&args.audience.select())
-                .into_iter()
-                .find(|one| one.manifest.bundle.as_ref() == Some(bundle));
-            match its_part.map(|one| component.step_before(one)) {
-                Some(Ok(step)) => left.steps.push(step),
-                Some(Err(problem)) => left.staying.push(format!("{name} stays: {}", problem.what)),
-                None => left.staying.push(format!("{name} stays: another release has replaced its part")),
+            let current = component.leaving(&args.audience.select());
+            let Some(sibling) =
+                current.iter().find(|release| release.manifest.bundle.as_ref() == Some(bundle))
+            else {
+                staying.push(format!("{name} stays: another release has replaced its part"));
+                continue;
+            };
+            match component.step_before(sibling) {
+                Ok(step) => steps.push(step),
+                Err(problem) => staying.push(format!("{name} stays: {}", problem.what)),
             }
         }
-        Ok(Some(left))
+        Ok(Some(Self { steps, staying, part: part.clone() }))
     }
 
-    /// For a rollback of the named part alone.
+    /// Returns the warning for a rollback of the named part alone.
     pub(super) fn describe(&self) -> String {
         let name = &self.part.manifest.component;
         let version = &self.part.manifest.version;
@@ -68,12 +72,13 @@ impl<'a> LeftBundle<'a> {
             1 => self.staying.join("; "),
             _ => format!("with --whole all parts go back, the last one first: to {}", order.join(", then ")),
         };
-        let abort = match self.part.completed {
-            true => String::new(),
-            false => format!(
+        let abort = if self.part.completed {
+            String::new()
+        } else {
+            format!(
                 "; the bundle is under way, so `swell rollout abort {}` takes all of it back",
                 self.part.rollout.0.short()
-            ),
+            )
         };
         format!("{name} {version} is a part of a bundle, and only {name} goes back; {rest}{abort}")
     }

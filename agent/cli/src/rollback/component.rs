@@ -1,42 +1,35 @@
-//! What the fleet runs of one component, and the rollback that would take it back.
+//! What the fleet runs of one component, and which earlier release a rollback takes it to.
 
-use std::path::Path;
+use std::collections::BTreeSet;
 
 use groundswell_api::messages::AgentStatus;
-use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences::{self, describe};
-use groundswell_release::definition::Definition;
-use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
-use groundswell_release::review::{Review, review};
-use groundswell_release::rollback::{Past, PastRelease, Rollback};
-use groundswell_terminal::clock;
+use groundswell_release::rollback::{Past, PastRelease};
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_units::clock::unix_seconds;
 
-use super::{Fleet, RollbackArgs, Step, UNSIGNED};
-use crate::agents::OutdatedAgents;
+use super::step::Step;
+use super::{Fleet, RollbackArgs, UNSIGNED};
+use crate::catalog::{is_removal, is_under_way_or_done, rollouts_of};
 use crate::daemon::Daemon;
-use crate::release::build::check_jury;
-use crate::release::{known_releases, obstacles};
-use crate::replicas::{self, members::Wanted};
 
-const EXPIRES_DAYS: u32 = 30;
+const NAME_VERSION: &str = "name the version; `swell rollout list --all` shows them";
+const NAME_MACHINES: &str = "name the machines with --ring, --class, --zone or --label, or name the version";
 
+/// A component, with the releases of it that the agent has archived.
 #[derive(Clone)]
 pub(super) struct Component<'a> {
     pub(super) name: ComponentName,
-    args: &'a RollbackArgs,
-    fleet: &'a Fleet,
-    node: &'a Status,
-    past: Past,
+    pub(super) args: &'a RollbackArgs,
+    pub(super) fleet: &'a Fleet,
+    pub(super) node: &'a Status,
+    pub(super) past: Past,
 }
 
 impl<'a> Component<'a> {
@@ -57,52 +50,50 @@ impl<'a> Component<'a> {
         Ok(Self { name: name.clone(), args, fleet, node: &fleet.status.node, past })
     }
 
-    /// The newest first.
-    fn rollouts(&self) -> impl Iterator<Item = &RolloutStatus> {
-        self.node.rollouts.iter().rev().filter(|rollout| rollout.component == self.name)
+    /// Returns the unfinished rollouts for some of these machines, the newest first.
+    pub(super) fn under_way(&self, audience: &Select) -> impl Iterator<Item = &RolloutStatus> {
+        rollouts_of(self.node, &self.name)
+            .rev()
+            .filter(|rollout| rollout.ending.is_none() && rollout.select.overlaps(audience))
     }
 
     fn archived(&self, rollout: &RolloutStatus) -> Option<&PastRelease> {
-        self.past.releases.iter().find(|one| one.rollout == rollout.rollout)
+        self.past.releases.iter().find(|release| release.rollout == rollout.rollout)
     }
 
-    /// The releases that these machines run, or are on their way to. Empty if the agent has not archived them all.
+    /// Returns the releases that these machines run, or are on their way to. It is empty if the agent has not archived
+    /// them all.
     pub(super) fn present(&self, audience: &Select) -> Vec<&PastRelease> {
-        let all = audiences::present(self.node, &self.name, audience);
-        all.into_iter().map(|one| self.archived(one)).collect::<Option<_>>().unwrap_or_default()
+        let rollouts = audiences::present(self.node, &self.name, audience);
+        rollouts.into_iter().map(|rollout| self.archived(rollout)).collect::<Option<_>>().unwrap_or_default()
     }
 
-    /// Like [`Self::present`], but a rollback counts only once it has completed.
+    /// Returns the same as [`Self::present`], but a rollback counts only once it has completed.
     pub(super) fn leaving(&self, audience: &Select) -> Vec<&PastRelease> {
         let counts = |rollout: &RolloutStatus| {
-            matches!(rollout.ending, None | Some(Ending::Done))
-                && self.archived(rollout).is_some_and(|one| one.completed || !one.is_rollback())
+            is_under_way_or_done(rollout)
+                && self.archived(rollout).is_some_and(|release| !is_unfinished_rollback(release))
         };
-        let all = audiences::newest_for_members(self.node, &self.name, audience, counts);
-        all.into_iter().filter_map(|one| self.archived(one)).collect()
+        let rollouts = audiences::newest_for_members(self.node, &self.name, audience, counts);
+        rollouts.into_iter().filter_map(|rollout| self.archived(rollout)).collect()
     }
 
     /// Takes the release's machines, as far as the options name them, to what they had before it.
     pub(super) fn step_before(&self, release: &PastRelease) -> Result<Step<'a>, Problem> {
         let audience = self.args.audience.select().intersection(&release.manifest.select).unwrap_or_default();
         let target = self.past.before(release, &audience)?;
-        let own = &target.manifest;
-        if own
-            .definition
-            .as_deref()
-            .and_then(|text| Definition::parse(text).ok())
-            .is_some_and(|one| one.is_removal())
-        {
+        let earlier = &target.manifest;
+        if is_removal(earlier) {
             let why = format!("before {}, {} was removed", release.manifest.version, self.name);
             return Err(unclear(why, "name a version, or use `swell component remove`"));
         }
-        if !audiences::members(self.node, &audience).all(|member| own.select.selects(member)) {
+        if !audiences::members(self.node, &audience).all(|member| earlier.select.selects(member)) {
             return Err(unclear(
                 format!(
                     "{} came before {}, but only for {}",
-                    own.version,
+                    earlier.version,
                     release.manifest.version,
-                    describe(&own.select)
+                    describe(&earlier.select)
                 ),
                 "name the version, or the machines with --ring, --class, --zone or --label",
             ));
@@ -116,22 +107,18 @@ impl<'a> Component<'a> {
         Step { component: self.clone(), target, audience }
     }
 
-    /// What the members of the audience may be running.
-    fn running(&self, audience: &Select) -> impl Iterator<Item = &PastRelease> {
-        let members = self.node.members.iter().filter(|member| audience.selects(&member.enrolment));
-        let reported = members.flat_map(|member| &member.installed).map(|one| one.rollout);
-        let live = self.rollouts().filter(|one| one.ending.is_none() && one.select.overlaps(audience));
-        let kept = live.chain(audiences::done(self.node, &self.name, audience)).map(|one| one.rollout);
-        let ids: std::collections::BTreeSet<RolloutId> = reported.chain(kept).collect();
-        self.past.releases.iter().filter(move |one| ids.contains(&one.rollout))
+    /// Returns what the members of the audience may be running.
+    pub(super) fn running(&self, audience: &Select) -> Vec<&PastRelease> {
+        let mut ids = BTreeSet::new();
+        for member in self.node.members.iter().filter(|member| audience.selects(&member.enrolment)) {
+            ids.extend(member.installed.iter().map(|slot| slot.rollout));
+        }
+        ids.extend(self.under_way(audience).map(|rollout| rollout.rollout));
+        ids.extend(audiences::done(self.node, &self.name, audience).iter().map(|rollout| rollout.rollout));
+        self.past.releases.iter().filter(|release| ids.contains(&release.rollout)).collect()
     }
 
-    /// A running release that brings back earlier state when it is left in this step.
-    pub(super) fn restoring(&self, Step { target, audience, .. }: &Step<'_>) -> Option<&PastRelease> {
-        self.running(audience).find(|one| one.restores_state() && !one.is_same_as(&target.manifest))
-    }
-
-    /// What the command line asks for.
+    /// Returns the step that the command line asks for.
     pub(super) fn named_step(&self) -> Result<Step<'a>, Problem> {
         let scope = self.args.audience.select();
         if !scope.is_everybody() && audiences::members(self.node, &scope).next().is_none() {
@@ -144,11 +131,11 @@ impl<'a> Component<'a> {
         }
     }
 
-    /// If a single release has replaced the target, the machines that it is not for are left alone.
+    /// Goes to a named version. If a single release has replaced it, the machines that this is not for are left alone.
     fn step_to(&self, target: PastRelease, scope: &Select) -> Step<'a> {
         let step = self.step(target, scope);
         let mut others = self.present(&step.audience);
-        others.retain(|one| !one.stands_for(&step.target.manifest));
+        others.retain(|release| !release.stands_for(&step.target.manifest));
         let narrowed = match others[..] {
             [only] => step.audience.intersection(&only.manifest.select),
             _ => None,
@@ -156,22 +143,10 @@ impl<'a> Component<'a> {
         Step { audience: narrowed.unwrap_or(step.audience), ..step }
     }
 
+    /// Goes to the version before the present one, if it is clear which that is.
     fn step_back(&self, scope: &Select) -> Result<Step<'a>, Problem> {
-        const NAME_IT: &str = "name the version; `swell rollout list --all` shows them";
-        const NAME_MACHINES: &str =
-            "name the machines with --ring, --class, --zone or --label, or name the version";
-        let newest = self.rollouts().find(|one| one.select.overlaps(scope));
-        if let Some(stopped) = newest.filter(|newest| newest.ending == Some(Ending::Stopped)) {
-            let why = format!("version {} was stopped, so machines leave it by themselves", stopped.version);
-            if stopped.select.covers(scope) {
-                return Err(unclear(why, NAME_IT));
-            }
-            return Err(unclear(
-                format!("{why}; it was only for {}", describe(&stopped.select)),
-                NAME_MACHINES,
-            ));
-        }
-        let is_under_way = |one: &PastRelease| one.is_rollback() && !one.completed;
+        refuse_after_stop(self.node, &self.name, scope)?;
+
         let mut present = self.present(scope);
         // The oldest has nowhere to go if it is the component's first release, and is where the others may go.
         if let [newest, .., oldest] = present[..]
@@ -181,146 +156,36 @@ impl<'a> Component<'a> {
             present.pop();
         }
         match present[..] {
-            [] => Err(unclear("the agent has not archived the present release".to_owned(), NAME_IT)),
+            [] => Err(unclear("the agent has not archived the present release".to_owned(), NAME_VERSION)),
             // The command was repeated.
-            [only] if is_under_way(only) => Ok(self.step(only.clone(), scope)),
+            [only] if is_unfinished_rollback(only) => Ok(self.step(only.clone(), scope)),
             [only] => self.step_before(only),
             _ => {
-                let name = |one: &&PastRelease| {
-                    format!("{} for {}", one.manifest.version, describe(&one.manifest.select))
-                };
-                let all: Vec<String> = present.iter().map(name).collect();
-                Err(unclear(format!("{} has several releases: {}", self.name, all.join("; ")), NAME_MACHINES))
+                let mut releases = Vec::new();
+                for PastRelease { manifest, .. } in present {
+                    releases.push(format!("{} for {}", manifest.version, describe(&manifest.select)));
+                }
+                let why = format!("{} has several releases: {}", self.name, releases.join("; "));
+                Err(unclear(why, NAME_MACHINES))
             }
         }
     }
 
-    /// Machines report only what they run, but each also keeps the version before.
-    fn seems_available(&self, target: &PastRelease) -> bool {
+    /// Whether some machine is likely to have the target's files.
+    pub(super) fn seems_available(&self, target: &PastRelease) -> bool {
+        if target.has_files {
+            return true;
+        }
+        // Machines report only what they run, but each also keeps the version before.
         let audience = &target.manifest.select;
-        let completed =
-            self.past.releases.iter().filter(|one| one.completed && one.manifest.select.covers(audience));
-        let everybody = Select::default();
-        target.has_files
-            || self
-                .running(&everybody)
-                .chain(completed.take(2))
-                .any(|one| one.manifest.tree == target.manifest.tree)
-    }
-
-    pub(super) fn check_target(&self, target: &PastRelease) -> Result<(), Problem> {
-        let what = format!("cannot go back to {} {}", self.name, target.manifest.version);
-        if target.withdrawn && !self.args.trust_removed_keys {
-            let why = "keys that signed it were removed since, and no policy lists it as completed";
-            let todo =
-                format!("if you know that rollout {} is genuine, use --trust-removed-keys", target.rollout);
-            return Err(Problem::refused(what, why, todo));
-        }
-        if !self.seems_available(target) && !self.args.force {
-            let why =
-                "no machine seems to have its files: this one does not, and no other reports running it";
-            let todo =
-                "use --force if another machine keeps more versions; otherwise build and publish it again";
-            return Err(Problem::not_found(what, why, todo));
-        }
-        Ok(())
-    }
-
-    pub(super) fn draft(
-        &self,
-        Step { target, audience, .. }: &Step<'_>,
-        for_bundle: bool,
-        out: &Path,
-    ) -> Result<ReleaseDirectory, CliError> {
-        let known = known_releases(self.node, &self.name).map(|(order, _)| order);
-        let known = known.chain(self.fleet.context.directory.exported(&self.name)?);
-        let old = OutdatedAgents::of(self.node, AgentVersion::EXTENSIBLE);
-        let mut rollback = Rollback {
-            placement: None,
-            reason: &self.args.reason,
-            has_old_agents: !old.older.is_empty() || !old.unknown.is_empty(),
-            bundle: &self.fleet.bundle,
-            past: &self.past,
-            target,
-            audience,
-            leaving: &self.running(audience).collect::<Vec<_>>(),
-            known_orders: &known.collect::<Vec<_>>(),
-            for_bundle,
-            waves: self.args.waves,
-            expires: clock::in_days(EXPIRES_DAYS),
-        };
-        let needs = rollback.needs_agent();
-        let agents = OutdatedAgents::of(self.node, needs);
-        if !needs.is_first() {
-            let todo = "wait until `swell status` shows the members' agents, or ask another agent";
-            check_jury(&self.fleet.bundle, &agents, &[], needs, &self.fleet.context.names())
-                .map_err(|error| Problem::refused(UNSIGNED, error.why, todo))?;
-        }
-        let definition = target.manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok());
-        let wanted = Wanted {
-            component: &self.name,
-            audience,
-            definition: definition.as_ref(),
-            census: self.fleet.bundle.census().map(|census| &**census),
-            left_out: &agents.older,
-        };
-        let context = &self.fleet.context;
-        rollback.placement =
-            replicas::members::choose(&wanted, (Some(&context.daemon()?), None), &mut Vec::new(), context)?;
-        Ok(rollback.write(&agents.older, out)?)
-    }
-
-    pub(super) fn review(&self, release: &ReleaseDirectory, step: &Step<'_>) -> Result<Review, Problem> {
-        let Step { target, audience, .. } = step;
-        let mut review = review(release, &self.fleet.bundle, unix_seconds())?;
-        let is_slowed =
-            target.completed && !self.args.waves && !target.manifest.reboots() && review.targets.len() > 1;
-        review.warnings.extend(obstacles::warnings(
-            self.node,
-            release.manifest(),
-            &self.fleet.context.names(),
-        ));
-        let present = self.present(audience);
-        let selects_others = self.args.audience.select().is_everybody()
-            && present.iter().any(|one| !one.manifest.select.is_same_as(audience));
-        let cautions = [
-            (
-                !self.fleet.has_own_bundle,
-                "the agent's policy was taken as the newest: name your fleet directory with --dir",
-            ),
-            (
-                self.past.rejected > 0,
-                "the agent also offered releases that are not validly signed: check its machine",
-            ),
-            (!target.completed, "it is not known to have completed, so it goes by its own plan"),
-            (is_slowed, "the policy's limits do not allow a single wave"),
-            (selects_others, "it selects other machines than the present release does"),
-            (
-                !self.seems_available(target),
-                "no machine seems to have its files: if none does, nothing switches",
-            ),
-        ];
-        review
-            .warnings
-            .extend(cautions.iter().filter(|(applies, _)| *applies).map(|(_, text)| (*text).to_owned()));
-        let live =
-            self.rollouts().filter(|rollout| rollout.ending.is_none() && rollout.select.overlaps(audience));
-        review.warnings.extend(live.map(|one| {
-            format!(
-                "it supersedes {}, whose rollout is under way; trials that have begun run to their end, \
-                 unless you run `swell rollout abort {}`",
-                one.version,
-                one.rollout.0.short()
-            )
-        }));
-        review.warnings.extend(self.restoring(step).map(|leaving| {
-            format!(
-                "{} restores state: each machine snapshots its present data and replaces it with what {} left; \
-                 where that snapshot is gone, the rollback fails",
-                leaving.manifest.version, target.manifest.version
-            )
-        }));
-        Ok(review)
+        let completed = self
+            .past
+            .releases
+            .iter()
+            .filter(|release| release.completed && release.manifest.select.covers(audience));
+        let mut kept = self.running(&Select::default());
+        kept.extend(completed.take(2));
+        kept.iter().any(|release| release.manifest.tree == target.manifest.tree)
     }
 }
 
@@ -340,4 +205,21 @@ fn no_releases(component: &ComponentName, agent: &AgentStatus) -> Problem {
         "the agent offers no signed release of it",
         todo,
     )
+}
+
+fn is_unfinished_rollback(release: &PastRelease) -> bool {
+    release.is_rollback() && !release.completed
+}
+
+/// Fails if the newest release for these machines was stopped, since "the version before" then has two meanings.
+fn refuse_after_stop(node: &Status, component: &ComponentName, scope: &Select) -> Result<(), Problem> {
+    let newest = rollouts_of(node, component).rfind(|rollout| rollout.select.overlaps(scope));
+    let Some(stopped) = newest.filter(|rollout| rollout.ending == Some(Ending::Stopped)) else {
+        return Ok(());
+    };
+    let why = format!("version {} was stopped, so machines leave it by themselves", stopped.version);
+    if stopped.select.covers(scope) {
+        return Err(unclear(why, NAME_VERSION));
+    }
+    Err(unclear(format!("{why}; it was only for {}", describe(&stopped.select)), NAME_MACHINES))
 }

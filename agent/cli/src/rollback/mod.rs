@@ -1,8 +1,12 @@
 //! `swell rollback`: releases an earlier version again, from the machines that still have it.
+//!
+//! `component.rs` finds the version to go back to, and `step.rs` writes its release. That then takes the path in
+//! [`crate::publishing`].
 
 mod bundled;
 mod component;
 mod secrets;
+mod step;
 
 use std::fmt;
 use std::fs::DirBuilder;
@@ -11,22 +15,18 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use groundswell_api::messages::AgentStatus;
-use groundswell_api::reports::Downtime;
-use groundswell_explain::health::effects::of_switch;
 use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::definition::Definition;
 use groundswell_release::disk::parent;
 use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::losses::Loss;
 use groundswell_release::problem::Problem;
-use groundswell_release::publish::publish_set;
 use groundswell_release::release_set::{ReleaseSet, combine};
-use groundswell_release::review::Review;
+use groundswell_release::review::{Review, SignatureReview};
 use groundswell_release::rollback::PastRelease;
-use groundswell_release::sign::sign;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::prompt;
 use groundswell_terminal::screen::{CommandOutput, Screen};
@@ -35,15 +35,16 @@ use serde::Serialize;
 
 use self::bundled::LeftBundle;
 use self::component::Component;
+use self::step::Step;
+use crate::catalog::predecessors::Predecessors;
+use crate::catalog::{Agent, check_agent_knows_all_releases};
 use crate::context::{Context, path_word};
 use crate::daemon::Daemon;
 use crate::options::{AudienceArgs, parse_note};
 use crate::own_bundle::LocalBundleArgs;
-use crate::release::audience::{is_overtaken, watch_for_twin};
+use crate::publishing::{PublishError, Publisher, procedure};
 use crate::release::bundle::PartReport;
-use crate::release::check_agent_knows_all_releases;
-use crate::release::review::render_reviews;
-use crate::release::surroundings::Surroundings;
+use crate::release::review::{Signers, render_reviews};
 use crate::rollout::command::{listen_for_jurors, promote_to_all};
 use crate::rollout::find::RolloutSelector;
 use crate::secrets_key::SecretsKeyArgs;
@@ -132,15 +133,15 @@ struct Report<'a> {
     restores_state: bool,
     #[serde(flatten)]
     outcome: Outcome,
-    /// With `--whole`, in the order in which they go back.
+    /// With `--whole`, the parts are listed in the order in which they go back.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     parts: Vec<PartReport>,
-    /// Without it, where the other parts of the bundle would go.
+    /// Without it, this says where the other parts of the bundle would go.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     rest: Vec<OtherPart>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 struct OtherPart {
     component: ComponentName,
     version: String,
@@ -150,197 +151,279 @@ struct OtherPart {
 struct Fleet {
     bundle: FleetBundle,
     has_own_bundle: bool,
-    /// With the directory of the own bundle, if there is one.
+    /// This has the directory of the own bundle, if there is one.
     context: Context,
     status: AgentStatus,
 }
 
-/// A component, and the release that it goes back to.
-#[derive(Clone)]
-struct Step<'a> {
-    component: Component<'a>,
-    target: PastRelease,
-    /// The machines that go back.
-    audience: Select,
-}
-
-impl fmt::Display for Step<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.component.name, self.target.manifest.version)
-    }
-}
-
 /// What goes back, and what does not.
 struct Choice<'a> {
+    args: &'a RollbackArgs,
+    fleet: &'a Fleet,
+    /// This is the step of the component on the command line. It is among `steps` too.
+    named: Step<'a>,
     steps: Vec<Step<'a>>,
     rest: Vec<OtherPart>,
     warnings: Vec<String>,
 }
 
+/// What the operator sees before signing.
+struct Preview {
+    reviews: String,
+    effects: Vec<String>,
+}
+
+impl fmt::Display for Preview {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}\n{}", self.reviews, self.effects.join("\n"))
+    }
+}
+
 pub(crate) fn run(args: &RollbackArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let mut daemon = context.daemon()?;
     let fleet = Fleet::read(args, &daemon, context)?;
-    let component = Component::read(&args.component, args, &fleet, &daemon)?;
-    let named = component.named_step()?;
-    let version = &named.target.manifest.version;
-    let Choice { mut steps, rest, mut warnings } = choose(&named, args, &fleet, &daemon)?;
-    let report = |rollout, restores_state, outcome| Report {
-        version,
-        rollout,
-        restores_state,
-        outcome,
-        parts: Vec::new(),
-        rest: Vec::new(),
-    };
-    if let Some(present) = named
-        .already_there()
-        .filter(|present| !args.old_secrets || present.is_same_as(&named.target.manifest))
-        .filter(|_| !args.force && steps.iter().all(|step| step.already_there().is_some()))
-    {
-        let state = if present.completed { "the fleet's version" } else { "being rolled out" };
-        let text = format!("{named} is {state} already; --force releases it again\n");
-        return Ok(CommandOutput::new(text, &report(present.rollout, false, Outcome::Unchanged)));
+    let mut choice = Choice::make(args, &fleet, &daemon)?;
+    if let Some(present) = choice.already_there() {
+        return Ok(choice.unchanged_output(present));
     }
-    steps.iter().try_for_each(|step| step.component.check_target(&step.target))?;
-    let keys = context.release_keys(fleet.bundle.newest_policy())?;
+    for step in &choice.steps {
+        step.check_target()?;
+    }
+
+    let publisher =
+        Publisher { procedure: &procedure::ROLLBACK, context, fleet: &fleet.bundle, force: args.force };
+    let keys = publisher.keys()?;
     let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
-    let mut set = draft(&steps, (args, &fleet, &daemon), scratch.path(), &mut warnings)?;
-    steps.sort_by_key(|step| set.manifests().position(|part| part.component == step.component.name));
-    let surroundings = Surroundings::new(&fleet.bundle, Some((&daemon, &fleet.status.node)));
-    warnings.extend(surroundings.check(set.manifests()).iter().map(ToString::to_string));
-    let restores_state = steps.iter().any(|step| step.component.restoring(step).is_some());
-    let index = steps.iter().position(|step| step.component.name == args.component).unwrap_or(0);
-    let reviews = |set: &ReleaseSet| -> Result<Vec<Review>, Problem> {
-        let each =
-            steps.iter().zip(set.releases()).map(|(step, release)| step.component.review(release, step));
-        let mut reviews = each.collect::<Result<Vec<_>, _>>()?;
-        reviews[index].warnings.extend_from_slice(&warnings);
-        Ok(reviews)
-    };
-    let effects: Vec<String> =
-        steps.iter().zip(reviews(&set)?).flat_map(|(step, review)| step.effects(&review)).collect();
-    let text =
-        render_reviews(&set, &reviews(&set)?, Screen { colour: false, ..context.screen }, &context.names());
-    // It is signed next.
-    let lines = text.trim_end().lines().filter(|line| !line.starts_with("signed "));
-    let text = lines.collect::<Vec<_>>().join("\n");
-    let shown = format!("{text}\n{}", effects.join("\n"));
+    let set = choice.draft(&daemon, scratch.path())?;
+    let unpublished = format!("the rollback to {} was not published", set.name());
+    let mut publication = publisher.check(set, &daemon, &fleet.status, &unpublished)?;
+    choice.warnings.extend(publication.warnings().concat());
+
+    let preview = choice.preview(publication.set(), context)?;
     if args.dry_run {
-        let outcome = Outcome::DryRun { target: named.target.rollout, effects, text };
-        return Ok(CommandOutput::new(
-            shown + "\n",
-            &report(set.releases()[index].rollout(), restores_state, outcome),
-        ));
+        return Ok(choice.dry_run_output(publication.set(), preview));
     }
     if !context.screen.json || prompt::is_interactive() {
-        prompt::print_note(&shown);
+        prompt::print_note(&preview.to_string());
     }
-    // A script that names its version needs no --yes, unless data is replaced.
-    if !args.yes && (prompt::is_interactive() || restores_state || args.target.is_none() || steps.len() > 1) {
-        prompt::confirm(&format!("Go back to {}?", set.name()), UNSIGNED)?;
+    if choice.needs_confirmation() {
+        prompt::confirm(&format!("Go back to {}?", publication.set().name()), UNSIGNED)?;
     }
-    for release in set.releases_mut() {
-        sign(release, &fleet.bundle, &keys)?;
+
+    publication.sign(&keys)?;
+    let review = choice.reviews(publication.set())?.swap_remove(choice.named_index());
+    let directory = args.directory_for(publication.set());
+    if args.out.is_some() || !review.signatures.is_enough() {
+        let text = save(publication.set(), &directory, &review.signatures, &fleet.context)?;
+        let output = choice.output(publication.set(), text, Outcome::Saved { directory, review });
+        return Ok(output.with_success(args.out.is_some()));
     }
-    let (mut text, outcome) = fleet.deliver(args, &set, reviews(&set)?.swap_remove(index), &mut daemon)?;
-    if !rest.is_empty() {
-        text += "the rest of its bundle goes back, in this order, with:\n";
-        text.extend(rest.iter().map(|one| {
-            format!(
-                "  swell rollback {} {}{}\n",
-                one.component,
-                one.version,
-                audiences::options(&args.audience.select())
-            )
-        }));
-    }
-    let success = args.out.is_some() || matches!(outcome, Outcome::Published { .. });
-    let parts = set.releases().iter().filter(|_| args.whole).map(PartReport::of).collect();
-    let report = Report { parts, rest, ..report(set.releases()[index].rollout(), restores_state, outcome) };
-    Ok(CommandOutput::new(text, &report).with_success(success))
+
+    publication.publish(&mut daemon).map_err(|error| save_for_retry(error, publication.set(), &directory))?;
+    let set = publication.set();
+    let mut text = format!("the rollback to {} is published\n", set.name());
+    text += &fleet.offer_way_on(&short_id(set), args);
+    Ok(choice.output(set, text, Outcome::Published { review }))
 }
 
-impl Step<'_> {
-    /// How fast it goes, and what clients notice.
-    fn effects(&self, review: &Review) -> Vec<String> {
-        let name = &self.component.name;
-        let manifest = &self.target.manifest;
-        let pace = if review.targets.len() > 1 { "in waves" } else { "all at once" };
-        let first = format!(
-            "{name} goes back to {} on {}, {pace}",
-            manifest.version,
-            audiences::describe(&self.audience)
-        );
-        let definition = manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok());
-        let second = match definition.as_ref().and_then(Downtime::of) {
-            _ if manifest.reboots() => "downtime: each machine reboots".to_owned(),
-            Some(Downtime::None) => format!("on each machine, {}", of_switch(Downtime::None)),
-            Some(downtime) => format!("downtime: on each machine, {}", of_switch(downtime)),
-            None if definition.is_some() => {
-                "the services that read its files reload or restart, as their definitions say".to_owned()
+impl<'a> Choice<'a> {
+    fn make(args: &'a RollbackArgs, fleet: &'a Fleet, daemon: &Daemon) -> Result<Self, CliError> {
+        let named = Component::read(&args.component, args, fleet, daemon)?.named_step()?;
+        let mut choice =
+            Self { args, fleet, steps: vec![named.clone()], named, rest: Vec::new(), warnings: Vec::new() };
+        match LeftBundle::of(&choice.named, args, fleet, daemon)? {
+            Some(bundle) if args.whole => {
+                choice.steps = bundle.steps;
+                choice.warnings = bundle.staying;
             }
-            None => "whether there is downtime depends on each machine's agent.toml".to_owned(),
-        };
-        vec![first, second]
+            Some(bundle) => {
+                choice.warnings.push(bundle.describe());
+                for step in bundle.steps.into_iter().filter(|step| step.component.name != args.component) {
+                    let version = step.target.manifest.version.clone();
+                    choice.rest.push(OtherPart { component: step.component.name, version });
+                }
+            }
+            None if args.whole && choice.named.already_there().is_none() => {
+                let why = format!(
+                    "the present release of {} did not come with a bundle, or is a rollback",
+                    args.component
+                );
+                let todo = "omit --whole, or name a component that still runs its part";
+                return Err(Problem::usage(UNSIGNED, why, todo).into());
+            }
+            None => {}
+        }
+        Ok(choice)
     }
 
-    /// The release that the fleet runs or is on its way to, if that is the target already.
+    /// Returns the named component's present release, if there is nothing to do.
     fn already_there(&self) -> Option<&PastRelease> {
-        let present = self.component.present(&self.audience);
-        present.first().copied().filter(|_| present.iter().all(|one| one.stands_for(&self.target.manifest)))
+        if self.args.force || self.steps.iter().any(|step| step.already_there().is_none()) {
+            return None;
+        }
+        let present = self.named.already_there()?;
+        // An earlier rollback to the same version may have kept the newest secrets.
+        if self.args.old_secrets && !present.is_same_as(&self.named.target.manifest) {
+            return None;
+        }
+        Some(present)
+    }
+
+    /// Writes the unsigned rollback into `scratch`: a bundle if it has several steps, which then take its order.
+    fn draft(&mut self, daemon: &Daemon, scratch: &Path) -> Result<ReleaseSet, CliError> {
+        let mut releases = Vec::new();
+        for (index, step) in self.steps.iter().enumerate() {
+            let folder = scratch.join(index.to_string());
+            // It may come to hold decrypted settings.
+            DirBuilder::new()
+                .mode(0o700)
+                .create(&folder)
+                .map_err(|error| Problem::writing(&folder, &error))?;
+            let plain = step.draft(self.steps.len(), &folder)?;
+
+            let manifest = plain.manifest();
+            let agent = Agent { daemon, node: &self.fleet.status.node };
+            let present = Predecessors::at(agent, &manifest.component, &manifest.select, &self.fleet.bundle);
+            if let Some(loss) = worst_loss(&present.in_force, manifest) {
+                self.warnings.push(loss.effect().to_owned());
+            }
+            releases.push(secrets::keep_newest(plain, step, &present, &folder, &mut self.warnings)?);
+        }
+
+        if releases.len() == 1 {
+            return Ok(releases.remove(0).into());
+        }
+        let set = combine(&releases, &[], &scratch.join("bundle"))?.bundle;
+        self.steps.sort_by_key(|step| set.manifests().position(|part| part.component == step.component.name));
+        Ok(set)
+    }
+
+    fn named_index(&self) -> usize {
+        self.steps.iter().position(|step| step.component.name == self.args.component).unwrap_or(0)
+    }
+
+    fn restores_state(&self) -> bool {
+        self.steps.iter().any(|step| step.restoring().is_some())
+    }
+
+    fn needs_confirmation(&self) -> bool {
+        if self.args.yes {
+            return false;
+        }
+        // A script that names its version needs no --yes, unless data is replaced.
+        let names_all_versions = self.args.target.is_some() && self.steps.len() <= 1;
+        prompt::is_interactive() || !names_all_versions || self.restores_state()
+    }
+
+    /// Reviews each release. The warnings about the whole rollback go with the named component.
+    fn reviews(&self, set: &ReleaseSet) -> Result<Vec<Review>, Problem> {
+        let mut reviews = Vec::new();
+        for (step, release) in self.steps.iter().zip(set.releases()) {
+            reviews.push(step.review(release)?);
+        }
+        reviews[self.named_index()].warnings.extend_from_slice(&self.warnings);
+        Ok(reviews)
+    }
+
+    fn preview(&self, set: &ReleaseSet, context: &Context) -> Result<Preview, Problem> {
+        let reviews = self.reviews(set)?;
+        let effects =
+            self.steps.iter().zip(&reviews).flat_map(|(step, review)| step.effects(review)).collect();
+        let screen = Screen { colour: false, ..context.screen };
+        let text = render_reviews(set, &reviews, Signers::Hidden, screen, &context.names());
+        Ok(Preview { reviews: text.trim_end().to_owned(), effects })
+    }
+
+    fn report(&self, rollout: RolloutId, outcome: Outcome) -> Report<'_> {
+        Report {
+            version: &self.named.target.manifest.version,
+            rollout,
+            restores_state: self.restores_state(),
+            outcome,
+            parts: Vec::new(),
+            rest: Vec::new(),
+        }
+    }
+
+    fn unchanged_output(&self, present: &PastRelease) -> CommandOutput {
+        let state = if present.completed { "the fleet's version" } else { "being rolled out" };
+        let text = format!("{} is {state} already; --force releases it again\n", self.named);
+        let report = Report { restores_state: false, ..self.report(present.rollout, Outcome::Unchanged) };
+        CommandOutput::new(text, &report)
+    }
+
+    fn dry_run_output(&self, set: &ReleaseSet, preview: Preview) -> CommandOutput {
+        let text = format!("{preview}\n");
+        let outcome = Outcome::DryRun {
+            target: self.named.target.rollout,
+            effects: preview.effects,
+            text: preview.reviews,
+        };
+        CommandOutput::new(text, &self.report(set.releases()[self.named_index()].rollout(), outcome))
+    }
+
+    /// Reports a signed rollback, and says how the rest of its bundle can follow.
+    fn output(&self, set: &ReleaseSet, mut text: String, outcome: Outcome) -> CommandOutput {
+        if !self.rest.is_empty() {
+            text += "the rest of its bundle goes back, in this order, with:\n";
+            let options = audiences::options(&self.args.audience.select());
+            for OtherPart { component, version } in &self.rest {
+                text += &format!("  swell rollback {component} {version}{options}\n");
+            }
+        }
+        let mut report = self.report(set.releases()[self.named_index()].rollout(), outcome);
+        report.rest = self.rest.clone();
+        if self.args.whole {
+            report.parts = set.releases().iter().map(PartReport::of).collect();
+        }
+        CommandOutput::new(text, &report)
     }
 }
 
-fn choose<'a>(
-    named: &Step<'a>,
-    args: &'a RollbackArgs,
-    fleet: &'a Fleet,
-    daemon: &Daemon,
-) -> Result<Choice<'a>, CliError> {
-    let alone = Choice { steps: vec![named.clone()], rest: Vec::new(), warnings: Vec::new() };
-    match LeftBundle::of(named, args, fleet, daemon)? {
-        Some(left) if args.whole => Ok(Choice { steps: left.steps, warnings: left.staying, ..alone }),
-        Some(left) => {
-            let others = left.steps.iter().filter(|step| step.component.name != args.component);
-            let part = |step: &Step<'_>| OtherPart {
-                component: step.component.name.clone(),
-                version: step.target.manifest.version.clone(),
-            };
-            Ok(Choice { rest: others.map(part).collect(), warnings: vec![left.describe()], ..alone })
+fn worst_loss(present: &[PastRelease], target: &Manifest) -> Option<Loss> {
+    let after = target.definition.as_deref();
+    present.iter().filter_map(|release| Loss::between(release.manifest.definition.as_deref(), after)).min()
+}
+
+/// Returns the id of the rollout that goes first.
+fn short_id(set: &ReleaseSet) -> String {
+    set.releases()[0].rollout().0.short()
+}
+
+impl RollbackArgs {
+    /// Returns where the rollback is saved if it is not published.
+    fn directory_for(&self, set: &ReleaseSet) -> PathBuf {
+        match &self.out {
+            Some(out) => out.clone(),
+            None => format!("{}-rollback-{}.release", self.component, short_id(set)).into(),
         }
-        None if args.whole && named.already_there().is_none() => {
-            let why = format!(
-                "the present release of {} did not come with a bundle, or is a rollback",
-                args.component
-            );
-            Err(Problem::usage(UNSIGNED, why, "omit --whole, or name a component that still runs its part")
-                .into())
-        }
-        None => Ok(alone),
     }
 }
 
-/// Writes the unsigned rollback into `scratch`: a bundle if it has several steps.
-fn draft(
-    steps: &[Step<'_>],
-    context: (&RollbackArgs, &Fleet, &Daemon),
-    scratch: &Path,
-    warnings: &mut Vec<String>,
-) -> Result<ReleaseSet, CliError> {
-    let mut releases = Vec::new();
-    for (index, step) in steps.iter().enumerate() {
-        let folder = scratch.join(index.to_string());
-        // It may come to hold decrypted settings.
-        DirBuilder::new().mode(0o700).create(&folder).map_err(|error| Problem::writing(&folder, &error))?;
-        let plain = step.component.draft(step, steps.len() > 1, &folder)?;
-        let draft = secrets::keep_newest(plain, &step.target, context, &folder)?;
-        releases.push(draft.release);
-        warnings.extend(draft.warnings);
+/// Saves the rollback for later or for further signers, and says how to go on.
+fn save(
+    set: &ReleaseSet,
+    directory: &Path,
+    signatures: &SignatureReview,
+    context: &Context,
+) -> Result<String, Problem> {
+    set.copy_to(directory)?;
+    let path = path_word(directory);
+    let mut text = format!("the rollback to {} is saved, not published\n", set.name());
+    if !signatures.is_enough() {
+        let option = context.directory_option();
+        text += &format!("it needs more signatures: swell release sign {path} --key FILE{option}\n");
     }
-    match <[_; 1]>::try_from(releases) {
-        Ok([release]) => Ok(release.into()),
-        Err(releases) => Ok(combine(&releases, &[], &scratch.join("bundle"))?.bundle),
+    Ok(text + &context.next(&format!("release publish {path}")))
+}
+
+/// Saves a bundle whose upload has failed, since the parts that have arrived wait for exactly these others.
+fn save_for_retry(error: PublishError, set: &ReleaseSet, directory: &Path) -> CliError {
+    let PublishError::Upload(mut error) = error else { return error.into() };
+    if set.bundle().is_some() && set.copy_to(directory).is_ok() {
+        error.todo += &format!("; then send the rest with `swell release publish {}`", path_word(directory));
     }
+    error
 }
 
 impl Fleet {
@@ -350,22 +433,20 @@ impl Fleet {
         // An agent can hide newer policies but not invent any: a signature names the digest of the first.
         let mut bundle = daemon.bundle()?;
         let own = args.own.read(&[], bundle.fleet(), context)?;
+        let mut context = context.clone();
         if let Some(own) = &own {
             bundle = own.bundle.clone().newer_of(&bundle).map_err(|why| {
                 let todo =
                     "name an agent of your fleet with --agent, or the right fleet directory with --dir";
                 Problem::bad_input("your fleet bundle and the agent disagree", why, todo)
             })?;
+            context.directory = FleetDirectory::at(parent(&own.path));
         }
-        let mut own_context = context.clone();
-        if let Some(own) = &own {
-            own_context.directory = FleetDirectory::at(parent(&own.path));
-        }
-        Ok(Self { bundle, has_own_bundle: own.is_some(), context: own_context, status })
+        Ok(Self { bundle, has_own_bundle: own.is_some(), context, status })
     }
 
     /// Says what comes next. A rollback is urgent, and would wait silently if too few jurors are heard.
-    fn offer_way_on(&self, rollout: &str, never_asks: bool) -> String {
+    fn offer_way_on(&self, rollout: &str, args: &RollbackArgs) -> String {
         let context = &self.context;
         let explain = context.next(&format!("rollout explain {rollout}"));
         let absent = listen_for_jurors(&RolloutSelector::named(rollout), context).unwrap_or_default();
@@ -378,7 +459,7 @@ impl Fleet {
             "it waits, since too few machines are heard to decide: no word from {}",
             truncated_list(&absent, 5)
         );
-        if !never_asks && prompt::is_interactive() {
+        if !args.yes && prompt::is_interactive() {
             prompt::print_note(&waits);
             if promote_to_all(RolloutSelector::named(rollout), context).is_ok() {
                 return format!("it goes on without them\n{explain}");
@@ -386,53 +467,5 @@ impl Fleet {
         }
         format!("{waits}\nif they are off, and not only cut off from here, it can go on without them\n")
             + &context.next(&format!("rollout promote {rollout} --to all"))
-    }
-
-    /// Publishes the signed rollback, or saves it for further signers.
-    fn deliver(
-        &self,
-        args: &RollbackArgs,
-        set: &ReleaseSet,
-        review: Review,
-        daemon: &mut Daemon,
-    ) -> Result<(String, Outcome), CliError> {
-        let name = format!("the rollback to {}", set.name());
-        let first = set.releases()[0].rollout().0.short();
-        let default = || format!("{}-rollback-{first}.release", args.component).into();
-        let directory: PathBuf = args.out.clone().unwrap_or_else(default);
-        let path = path_word(&directory);
-        if review.signatures.is_enough() && args.out.is_none() {
-            // The prompts may have taken long, and two releases of one sequence stop each other.
-            let node = daemon.status()?.node;
-            if set.releases().iter().any(|one| is_overtaken(&node, one.rollout(), one.manifest())) {
-                let why = "another release arrived meanwhile";
-                let todo = "see `swell rollout list`, then try again";
-                return Err(Problem::refused(format!("{name} was not published"), why, todo).into());
-            }
-            daemon.submit_bundle(&self.bundle)?;
-            publish_set(set, daemon, None, &|_, _| {}).map_err(|mut error| {
-                // Parts that have arrived wait for exactly these others.
-                if set.bundle().is_some() && set.copy_to(&directory).is_ok() {
-                    error.todo += &format!("; then send the rest with `swell release publish {path}`");
-                }
-                error
-            })?;
-            let published: Vec<_> =
-                set.releases().iter().map(|one| (one.rollout(), one.manifest().as_ref())).collect();
-            watch_for_twin(daemon, &published)?;
-            let text = format!("{name} is published\n") + &self.offer_way_on(&first, args.yes);
-            return Ok((text, Outcome::Published { review }));
-        }
-        set.copy_to(&directory)?;
-        let first = match review.signatures.is_enough() {
-            true => String::new(),
-            false => format!(
-                "it needs more signatures: swell release sign {path} --key FILE{}\n",
-                self.context.directory_option()
-            ),
-        };
-        let text = format!("{name} is saved, not published\n{first}")
-            + &self.context.next(&format!("release publish {path}"));
-        Ok((text, Outcome::Saved { directory, review }))
     }
 }

@@ -3,7 +3,7 @@
 //! The rollback then has files of its own: the old ones, with the secrets of the present release as they were sealed.
 
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use groundswell_delta::{ChunkRef, EntryKind, Tree};
 use groundswell_protocol::trust::census::Census;
@@ -13,7 +13,6 @@ use groundswell_release::encryption::DataKey;
 use groundswell_release::encryption::envelope::{Audience, Envelope, Header};
 use groundswell_release::encryption::release::{DATA_FILE, Decrypter, Encryption, KEYS_FILE, encrypt};
 use groundswell_release::encryption::source::KeySource;
-use groundswell_release::losses::Loss;
 use groundswell_release::problem::Problem;
 use groundswell_release::refill::refill;
 use groundswell_release::rollback::PastRelease;
@@ -22,112 +21,100 @@ use groundswell_settings::check::check;
 use groundswell_settings::folder::{File, Folder};
 use groundswell_settings::secrets::{carry_over, names, replaced, unreadable};
 
-use super::{Fleet, RollbackArgs, UNSIGNED};
+use super::component::Component;
+use super::step::Step;
+use super::{RollbackArgs, UNSIGNED};
+use crate::catalog::predecessors::Predecessors;
+use crate::catalog::released_files::{Holders, ReleasedFiles, digest_of};
+use crate::catalog::{definition_of, title_of};
 use crate::context::Context;
-use crate::daemon::Daemon;
-use crate::release::predecessors::{Predecessors, name};
-use crate::release::released_files::{Holders, ReleasedFiles, digest_of};
 
 const OTHERWISE: &str = "publish the old values with `swell config publish`, or add --old-secrets to go back with the secrets of then";
 
-/// A rollback as it will be signed, and what its signers must know.
-pub(super) struct Draft {
-    pub(super) release: ReleaseDirectory,
-    pub(super) warnings: Vec<String>,
-}
-
-/// `plain` repeats `target` as it was. `scratch` is a private folder.
+/// Returns the release to sign. That is `plain`, which repeats the step's target as it was, unless secrets have changed
+/// since. `scratch` is a private folder.
 pub(super) fn keep_newest(
     plain: ReleaseDirectory,
-    target: &PastRelease,
-    (args, fleet, daemon): (&RollbackArgs, &Fleet, &Daemon),
+    step: &Step<'_>,
+    present: &Predecessors<'_>,
     scratch: &Path,
-) -> Result<Draft, Problem> {
-    let manifest = plain.manifest().clone();
-    let holders = Holders { local: &[], agent: Some((daemon, &fleet.status.node)) };
-    let present =
-        Predecessors::find((&manifest.component, &manifest.select), &fleet.bundle, holders, &[]).in_force;
-    let lost = present
+    warnings: &mut Vec<String>,
+) -> Result<ReleaseDirectory, Problem> {
+    let Component { args, fleet, .. } = step.component;
+    let target = &step.target;
+    let manifest = plain.manifest();
+    let Some(definition) = settings_of(target) else { return Ok(plain) };
+    let Some(census) = fleet.bundle.census() else { return Ok(plain) };
+    let newer: Vec<_> = present
+        .in_force
         .iter()
-        .filter_map(|one| Loss::between(one.manifest.definition.as_deref(), manifest.definition.as_deref()));
-    let mut draft = Draft {
-        release: plain,
-        warnings: lost.min().map(|loss| loss.effect().to_owned()).into_iter().collect(),
-    };
-    let present: Vec<_> = present
-        .iter()
-        .filter(|one| settings_of(one).is_some() && one.manifest.tree != manifest.tree)
+        .filter(|release| settings_of(release).is_some() && release.manifest.tree != manifest.tree)
         .collect();
-    let (Some(definition), Some(census), false) =
-        (settings_of(target), fleet.bundle.census(), present.is_empty())
-    else {
-        return Ok(draft);
-    };
+    let Some(newest) = newer.first() else { return Ok(plain) };
     if args.old_secrets {
-        draft.warnings.push(format!(
-            "the secrets of {} return to use, even those that were rotated since",
-            name(target)
-        ));
-        return Ok(draft);
+        warnings.push(format!("the secrets of {step} return to use, even those that were rotated since"));
+        return Ok(plain);
     }
-    let mut reader = Reader { args, holders, context: &fleet.context, source: None };
-    let newer = present.iter().map(|one| reader.read(one)).collect::<Result<Vec<_>, _>>()?;
-    if newer.iter().all(|folder| names(folder).is_empty()) {
-        return Ok(draft);
+
+    // Find the secrets that have changed since the target.
+    let mut reader = Reader { args, holders: present.holders, context: &fleet.context, source: None };
+    let newer_folders = newer.iter().map(|release| reader.read(release)).collect::<Result<Vec<_>, _>>()?;
+    if newer_folders.iter().all(|folder| names(folder).is_empty()) {
+        return Ok(plain);
     }
     let mut folder = reader.read(target)?;
-    let gone: Vec<String> =
-        names(&folder).into_iter().filter(|one| newer.iter().all(|new| !names(new).contains(one))).collect();
-    if !gone.is_empty() {
-        draft
-            .warnings
-            .push(format!("secrets that were removed since return as they were: {}", gone.join(", ")));
-    }
-    let Some(kept) = newer.iter().map(|new| replaced(&folder, new)).find(|kept| !kept.is_empty()) else {
-        return Ok(draft);
-    };
-    carry_over(&mut folder, &newer[0]);
-    if !args.force && folder == newer[0] && manifest.definition == present[0].manifest.definition {
+    warnings.extend(describe_returning(&folder, &newer_folders));
+    let rotated =
+        newer_folders.iter().map(|newer| replaced(&folder, newer)).find(|secrets| !secrets.is_empty());
+    let Some(rotated) = rotated else { return Ok(plain) };
+    let rotated = rotated.join(", ");
+
+    // Put their newest values among the old files, and check the result.
+    carry_over(&mut folder, &newer_folders[0]);
+    let changes_nothing = folder == newer_folders[0] && manifest.definition == newest.manifest.definition;
+    if changes_nothing && !args.force {
         let why = format!(
-            "{} differs from {} only in the secrets {}, and a rollback keeps the newest",
-            name(target),
-            name(present[0]),
-            kept.join(", ")
+            "{step} differs from {} only in the secrets {rotated}, and a rollback keeps the newest",
+            title_of(&newest.manifest)
         );
-        return Err(Problem::refused(
-            UNSIGNED,
-            why,
-            "add --old-secrets to put the earlier values back into use",
-        ));
+        let todo = "add --old-secrets to put the earlier values back into use";
+        return Err(Problem::refused(UNSIGNED, why, todo));
     }
-    let for_whom = (census.as_ref(), &manifest.select);
-    let mut mistakes = check(&folder, &definition, Some(for_whom)).mistakes;
-    mistakes.extend(unreadable(&folder, for_whom));
+    let audience = (census.as_ref(), &manifest.select);
+    let mut mistakes = check(&folder, &definition, Some(audience)).mistakes;
+    mistakes.extend(unreadable(&folder, audience));
     if let Some(mistake) = mistakes.first() {
-        let why = format!("the newest secrets do not fit {}: {mistake}", name(target));
+        let why = format!("the newest secrets do not fit {step}: {mistake}");
         return Err(Problem::refused(UNSIGNED, why, OTHERWISE));
     }
-    let tree = new_folder(scratch, "files")?;
+
+    // Make a release of it, which is encrypted if any that was read is.
+    let mut tree = new_folder(scratch, "files")?;
     folder.write(&tree)?;
     write_definition(&tree, target)?;
-    let tree = match reader.source.as_deref() {
-        Some(source) => encrypted(&tree, &draft.release, (census, source), scratch)
-            .and_then(|tree| write_definition(&tree, target).map(|()| tree))?,
-        None => tree,
-    };
-    draft.release = refill(&draft.release, &tree, &scratch.join("release"))?;
-    draft.warnings.push(format!(
-        "secrets keep their newest values ({}); --old-secrets takes them back too",
-        kept.join(", ")
-    ));
-    Ok(draft)
+    if let Some(source) = reader.source.as_deref() {
+        tree = encrypt_tree(&tree, &plain, census, source, scratch)?;
+        write_definition(&tree, target)?;
+    }
+    warnings.push(format!("secrets keep their newest values ({rotated}); --old-secrets takes them back too"));
+    refill(&plain, &tree, &scratch.join("release"))
+}
+
+/// Warns of the target's secrets that no newer release has.
+fn describe_returning(target: &Folder, newer: &[Folder]) -> Option<String> {
+    let was_removed = |secret: &String| newer.iter().all(|folder| !names(folder).contains(secret));
+    let removed: Vec<String> = names(target).into_iter().filter(was_removed).collect();
+    if removed.is_empty() {
+        return None;
+    }
+    Some(format!("secrets that were removed since return as they were: {}", removed.join(", ")))
 }
 
 fn settings_of(release: &PastRelease) -> Option<Definition> {
-    Definition::parse(release.manifest.definition.as_deref()?).ok().filter(Definition::is_settings)
+    definition_of(&release.manifest).filter(Definition::is_settings)
 }
 
-fn new_folder(scratch: &Path, name: &str) -> Result<std::path::PathBuf, Problem> {
+fn new_folder(scratch: &Path, name: &str) -> Result<PathBuf, Problem> {
     let path = scratch.join(name);
     std::fs::create_dir(&path).map_err(|error| Problem::writing(&path, &error))?;
     Ok(path)
@@ -137,22 +124,24 @@ fn write_definition(tree: &Path, release: &PastRelease) -> Result<(), Problem> {
     let path = tree.join(DEFINITION_FILE);
     let text = release.manifest.definition.as_deref().unwrap_or_default();
     let readable = std::os::unix::fs::PermissionsExt::from_mode(0o644);
-    (std::fs::write(&path, text).and_then(|()| std::fs::set_permissions(&path, readable)))
-        .map_err(|error| Problem::writing(&path, &error))
+    std::fs::write(&path, text).map_err(|error| Problem::writing(&path, &error))?;
+    std::fs::set_permissions(&path, readable).map_err(|error| Problem::writing(&path, &error))
 }
 
-fn encrypted(
+/// Encrypts `tree` with a new key for the audience of `release`, and returns the new folder.
+fn encrypt_tree(
     tree: &Path,
-    terms: &ReleaseDirectory,
-    (census, source): (&Census, &dyn KeySource),
+    release: &ReleaseDirectory,
+    census: &Census,
+    source: &dyn KeySource,
     scratch: &Path,
-) -> Result<std::path::PathBuf, Problem> {
+) -> Result<PathBuf, Problem> {
     let key = DataKey::generate()?;
     let out = new_folder(scratch, "encrypted")?;
     let header = Header {
-        fleet: terms.fleet(),
+        fleet: release.fleet(),
         census: census.version,
-        audience: Audience { selects: vec![terms.manifest().select.clone()], only: None },
+        audience: Audience { selects: vec![release.manifest().select.clone()], only: None },
         key_id: key.id(),
         kept: Some(source.wrap(&key)?),
         about: serde_json::Value::Null,
@@ -172,10 +161,10 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn read(&mut self, release: &PastRelease) -> Result<Folder, Problem> {
+        let title = title_of(&release.manifest);
         let missing = || {
             let why = format!(
-                "the newest secrets cannot be kept, since no machine that answers has the files of {}",
-                name(release)
+                "the newest secrets cannot be kept, since no machine that answers has the files of {title}"
             );
             Problem::not_found(UNSIGNED, why, OTHERWISE)
         };
@@ -183,29 +172,34 @@ impl Reader<'_> {
         if !files.is_encrypted() {
             return folder_of(&files.tree, |chunks| files.read_chunks(chunks)).ok_or_else(missing);
         }
+
         let keys = files.read(KEYS_FILE).ok_or_else(missing)?;
         let envelope = Envelope::parse(&keys).ok_or_else(missing)?;
-        let source = match self.source.take() {
-            Some(source) => Ok(source),
-            None => self.args.secrets_key.existing(self.context)?.ok_or_else(|| {
-                let why =
-                    format!("{} is encrypted, and keeping the newest secrets needs its key", name(release));
-                Problem::not_found(UNSIGNED, why, format!("name that with --secrets-key; or {OTHERWISE}"))
-            }),
+        if self.source.is_none() {
+            self.source = self.args.secrets_key.existing(self.context)?;
+        }
+        let Some(source) = &self.source else {
+            let why = format!("{title} is encrypted, and keeping the newest secrets needs its key");
+            let todo = format!("name that with --secrets-key; or {OTHERWISE}");
+            return Err(Problem::not_found(UNSIGNED, why, todo));
         };
-        let key =
-            self.source.insert(source?).unwrap(envelope.binding.header.kept.as_ref().ok_or_else(missing)?)?;
-        decrypted(&files, &envelope, key).ok_or_else(missing)
+        let wrapped_key = envelope.binding.header.kept.as_ref().ok_or_else(missing)?;
+        decrypt_folder(&files, &envelope, source.unwrap(wrapped_key)?).ok_or_else(missing)
     }
 }
 
-fn decrypted(files: &ReleasedFiles<'_>, envelope: &Envelope<'_>, key: DataKey) -> Option<Folder> {
+fn decrypt_folder(files: &ReleasedFiles<'_>, envelope: &Envelope<'_>, key: DataKey) -> Option<Folder> {
     let mut data = tempfile::tempfile().ok()?;
     data.write_all(&files.read(DATA_FILE)?).ok()?;
-    let hidden = Decrypter::open(envelope, key, data).ok()?;
-    let chunk = |chunk: &ChunkRef| hidden.chunk(&digest_of(chunk)).ok()?;
-    folder_of(&Tree::decode(&hidden.index).ok()?, |chunks| {
-        Some(chunks.iter().map(chunk).collect::<Option<Vec<_>>>()?.concat())
+    let decrypter = Decrypter::open(envelope, key, data).ok()?;
+    let tree = Tree::decode(&decrypter.index).ok()?;
+    folder_of(&tree, |chunks| {
+        let mut content = Vec::new();
+        for chunk in chunks {
+            let Ok(Some(plain)) = decrypter.chunk(&digest_of(chunk)) else { return None };
+            content.extend(plain);
+        }
+        Some(content)
     })
 }
 

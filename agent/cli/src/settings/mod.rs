@@ -7,4 +7,3 @@ mod kill;
 pub(crate) mod publish;
 pub(crate) mod secret;
 mod secret_value;
-mod waiting;

@@ -48,6 +48,8 @@ pub struct Finding {
     pub todo: &'static str,
     /// The release cannot complete as things stand.
     pub is_fatal: bool,
+    /// What the release needs is built, and only has to be published too.
+    pub needs_unpublished: bool,
 }
 
 impl KnownRelease {
@@ -145,7 +147,7 @@ impl fmt::Display for Finding {
     }
 }
 
-pub const PUBLISH_BOTH: &str = "publish that too, or make one release of both with `swell release bundle`";
+const PUBLISH_BOTH: &str = "publish that too, or make one release of both with `swell release bundle`";
 const BREAK_CYCLE: &str = "take one of these out and build that release again";
 
 /// Checks the releases that are [`Standing::Checked`], which come in the order in which they go live. `knows_fleet`
@@ -217,7 +219,7 @@ fn find_deadlock(known: &[KnownRelease], knows_fleet: bool) -> Option<Finding> {
     }
     let unless = if is_sure { "" } else { ", unless the fleet has earlier ones that will do" };
     let why = format!("releases wait for each other{unless}: {}", steps.join("; "));
-    Some(Finding { why, todo: BREAK_CYCLE, is_fatal: is_sure })
+    Some(Finding { why, todo: BREAK_CYCLE, is_fatal: is_sure, needs_unpublished: false })
 }
 
 /// The release that machines will end up with.
@@ -239,7 +241,7 @@ fn find_cycle_of_needs(known: &[KnownRelease], start: &KnownRelease) -> Option<F
         is_fatal &= !need.optional;
     }
     let why = format!("needs form a cycle, which a machine with all of them refuses: {}", steps.join("; "));
-    Some(Finding { why, todo: BREAK_CYCLE, is_fatal })
+    Some(Finding { why, todo: BREAK_CYCLE, is_fatal, needs_unpublished: false })
 }
 
 fn find_unmet(
@@ -270,7 +272,12 @@ fn find_unmet(
             if knows_fleet { "this one waits until there is one" } else { "ask the fleet with --agent" },
         ),
     };
-    Some(Finding { why: format!("{release} {dependency}, and {why}"), todo, is_fatal: false })
+    Some(Finding {
+        why: format!("{release} {dependency}, and {why}"),
+        todo,
+        is_fatal: false,
+        needs_unpublished: !meeting.is_empty(),
+    })
 }
 
 /// A need that is met for one audience, while some of the release's machines have an older version.
@@ -294,7 +301,12 @@ fn find_partly_unmet(known: &[KnownRelease], release: &KnownRelease, need: &Need
         old.described(),
         crate::audiences::describe(&other.select)
     );
-    Some(Finding { why, todo: "they wait until such a version is released for them", is_fatal: false })
+    Some(Finding {
+        why,
+        todo: "they wait until such a version is released for them",
+        is_fatal: false,
+        needs_unpublished: false,
+    })
 }
 
 fn find_broken(known: &[KnownRelease], release: &KnownRelease) -> Vec<Finding> {
@@ -325,6 +337,7 @@ fn find_broken(known: &[KnownRelease], release: &KnownRelease) -> Vec<Finding> {
             ),
             todo: "replace that release first",
             is_fatal: false,
+            needs_unpublished: false,
         })
     };
     known.iter().filter(runs).filter_map(broken).collect()

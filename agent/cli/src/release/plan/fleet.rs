@@ -1,27 +1,27 @@
 //! The fleet that a plan is checked for: the census of the fleet directory, or a number of machines.
 
-use crate::context::Context;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::census::{Enrolment, Labels};
 use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::manifest::{ComponentKind, Select};
-
-use super::PlanArgs;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::limits;
 use groundswell_release::plan_file::{Fleet, PlanFile, rules};
 use groundswell_release::problem::Problem;
 
+use super::PlanArgs;
+use crate::context::Context;
+
 pub(super) struct KnownFleet {
     pub(super) fleet: Fleet,
-    /// `None` if only the size is known.
+    /// This is `None` if only the size is known.
     pub(super) bundle: Option<FleetBundle>,
 }
 
 impl KnownFleet {
-    /// `None` without a fleet directory, or if nobody is enrolled yet.
+    /// Returns `None` without a fleet directory, or if nobody is enrolled yet.
     pub(super) fn find(args: &PlanArgs, context: &Context) -> Result<Option<Self>, Problem> {
         if let Some(members) = args.machines {
             return Ok(Some(Self { fleet: Fleet::of_size(members), bundle: None }));
@@ -31,12 +31,12 @@ impl KnownFleet {
         }
         let bundle = context.directory.read_bundle()?;
         let limits = bundle.newest_policy().limits.as_ref();
-        let fleet =
-            bundle.census().map(|census| Fleet::of(census, &Select::default(), &LeftOut::default(), limits));
-        Ok(fleet.map(|fleet| Self { fleet, bundle: Some(bundle) }))
+        let Some(census) = bundle.census() else { return Ok(None) };
+        let fleet = Fleet::of(census, &Select::default(), &LeftOut::default(), limits);
+        Ok(Some(Self { fleet, bundle: Some(bundle) }))
     }
 
-    /// What `release build` checks of a plan. Returns warnings.
+    /// Checks a plan as `release build` does. Returns warnings.
     pub(super) fn check(&self, file: &PlanFile, now: u64, expires: u64) -> Result<Vec<String>, Problem> {
         let what = format!("cannot use the plan {}", file.path.display());
         let machines = self.fleet.machines();
@@ -50,7 +50,7 @@ impl KnownFleet {
         Ok(warnings)
     }
 
-    /// Made up, if only the size is known.
+    /// Returns the members, which are made up if only the size is known.
     pub(super) fn members(&self) -> Vec<Enrolment> {
         let made_up = |number: u32| {
             let Labels { zone, ring, class } = Labels::default();

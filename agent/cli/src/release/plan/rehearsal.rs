@@ -19,7 +19,7 @@ const RUNS: u64 = 20;
 /// Without `--runs`, there are no more runs than take about this long.
 const TIME_FOR_RUNS: Duration = Duration::from_secs(60);
 
-/// `valid` is from publishing to expiry.
+/// Plays a release under the plan several times. `valid` lasts from its publishing to its expiry.
 pub(super) fn run(
     plan: &Plan,
     known: Option<&KnownFleet>,
@@ -38,22 +38,16 @@ pub(super) fn run(
         plan.rings.clear();
         plan.unavailable.zone = None;
     }
+
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
     let members = known.members();
     let start = valid.start;
     let expires = valid.end;
     let seeds = runs.unwrap_or(RUNS.min(threads as u64));
     let rehearsal = Rehearsal { plan, members, start, expires, bytes: RELEASE_BYTES, seeds, threads };
-    let began = Instant::now();
-    let played = play(&rehearsal, screen).and_then(|first| {
-        // One run on each core has shown how many there is time for.
-        let rounds = TIME_FOR_RUNS.as_millis() / began.elapsed().as_millis().max(1);
-        let fitting = u64::try_from(rounds).unwrap_or(RUNS).saturating_mul(seeds).min(RUNS);
-        match runs {
-            None if fitting > seeds => play(&Rehearsal { seeds: fitting, ..rehearsal }, screen),
-            _ => Ok(first),
-        }
-    });
+
+    let played =
+        if runs.is_some() { play(&rehearsal, screen) } else { play_as_time_allows(rehearsal, screen) };
     played
         .map_err(|why| CliError::new(Code::Refused, what, why.to_string(), "leave out --try for an estimate"))
 }
@@ -69,10 +63,24 @@ fn play(rehearsal: &Rehearsal, screen: Screen) -> Result<Durations, Unplayable> 
         loop {
             match reports.recv_timeout(Duration::from_millis(250)) {
                 Err(RecvTimeoutError::Disconnected) => break,
-                report => done += u64::from(report.is_ok()),
+                Err(RecvTimeoutError::Timeout) => {}
+                Ok(()) => done += 1,
             }
             progress.step("simulated rollouts", done, rehearsal.seeds);
         }
         playing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
+}
+
+fn play_as_time_allows(rehearsal: Rehearsal, screen: Screen) -> Result<Durations, Unplayable> {
+    let began = Instant::now();
+    let first_round = play(&rehearsal, screen)?;
+
+    // One run on each core has shown how many there is time for.
+    let rounds = TIME_FOR_RUNS.as_millis() / began.elapsed().as_millis().max(1);
+    let seeds = u64::try_from(rounds).unwrap_or(RUNS).saturating_mul(rehearsal.seeds).min(RUNS);
+    if seeds <= rehearsal.seeds {
+        return Ok(first_round);
+    }
+    play(&Rehearsal { seeds, ..rehearsal }, screen)
 }

@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use super::fleet::KnownFleet;
 use super::rehearsal::RELEASE_BYTES;
+use crate::release::render_warnings;
 
 /// Longer lists of steps are shortened.
 const STEPS_SHOWN_MAX: usize = 12;
@@ -27,7 +28,7 @@ pub(super) struct PlanReport {
     /// How many nodes are open after each step of a rollout in which all goes well.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) steps: Option<Vec<u32>>,
-    /// Duration of such a rollout, excluding downloads.
+    /// How long such a rollout takes, excluding downloads.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) least_seconds: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -48,20 +49,21 @@ pub(super) struct PlanReport {
     pub(super) tried: Option<Durations>,
 }
 
-fn over_all_rings(rings: &[RingWaves], of: fn(&RingWaves) -> &Vec<u32>) -> Vec<u32> {
-    let mut all = Vec::new();
+/// Turns counts of open machines within each ring into counts over the whole fleet.
+fn over_all_rings(rings: &[RingWaves], counts_of: fn(&RingWaves) -> &Vec<u32>) -> Vec<u32> {
+    let mut totals = Vec::new();
     let mut before = 0;
     for ring in rings {
-        all.extend(of(ring).iter().map(|open| before + open));
+        totals.extend(counts_of(ring).iter().map(|open| before + open));
         before += ring.machines;
     }
-    all
+    totals
 }
 
-fn numbers(all: &[u32]) -> String {
-    let shown: Vec<String> = all.iter().take(STEPS_SHOWN_MAX).map(u32::to_string).collect();
+fn list_steps(steps: &[u32]) -> String {
+    let shown: Vec<String> = steps.iter().take(STEPS_SHOWN_MAX).map(u32::to_string).collect();
     let more =
-        if all.len() > STEPS_SHOWN_MAX { format!(", … ({} in all)", all.len()) } else { String::new() };
+        if steps.len() > STEPS_SHOWN_MAX { format!(", … ({} in all)", steps.len()) } else { String::new() };
     format!("{}{more}", shown.join(", "))
 }
 
@@ -90,15 +92,7 @@ impl PlanReport {
         screen: Screen,
     ) -> String {
         let mut text = format!("{} is a sound plan", path.display());
-        let _ = match known.map(|known| (count(known.fleet.machines(), "machine"), &known.bundle)) {
-            Some((machines, Some(_))) => writeln!(text, " for this fleet of {machines}"),
-            Some((machines, None)) => writeln!(text, " for {machines}, leaving rings and zones aside"),
-            None => writeln!(
-                text,
-                "\n{}",
-                screen.faint("for its waves and its end, name a fleet with --dir or --machines")
-            ),
-        };
+        text.push_str(&describe_fleet(known, screen));
         if let Some(times) = &self.estimate {
             text.push_str(&self.describe_waves(&times.rings, screen));
             text.push_str(&self.describe_times(times, now, screen));
@@ -112,14 +106,13 @@ impl PlanReport {
                 text.extend(lines.iter().map(|line| format!("  {line}\n")));
             }
         }
-        text.extend(self.warnings.iter().map(|warning| screen.warn(&format!("warning: {warning}")) + "\n"));
-        text
+        text + &render_warnings(&self.warnings, screen)
     }
 
     fn describe_waves(&self, rings: &[RingWaves], screen: Screen) -> String {
         let row = |ring: &RingWaves| {
             let name = ring.ring.clone().unwrap_or_else(|| "all".to_owned());
-            [name, ring.machines.to_string(), numbers(&ring.targets), numbers(&ring.steps)]
+            [name, ring.machines.to_string(), list_steps(&ring.targets), list_steps(&ring.steps)]
         };
         let rows: Vec<_> = rings.iter().map(row).collect();
         let mut note = format!(
@@ -138,9 +131,10 @@ impl PlanReport {
         let schedule = &self.plan.schedule;
         let zone = schedule.local_time("").or(schedule.time_zones.first());
         let line = |label: &str, at: u64| {
+            let nearest_minute = (at + 30) / 60 * 60;
             format!(
                 "  {label:<14} {}, after {}\n",
-                format_time((at + 30) / 60 * 60, zone),
+                format_time(nearest_minute, zone),
                 span((at - now) * 1000)
             )
         };
@@ -151,14 +145,15 @@ impl PlanReport {
         }
         text.push_str(&line("earliest end", times.earliest_end));
         text.push_str(&line("likeliest end", times.likeliest_end));
+
         let Delays { fetch_s, switch_s, check_s, approval_s, .. } = LIKELY;
         let mut assumed =
             format!("likeliest assumes {fetch_s} s for the first fetch, {switch_s} s for each switch");
-        let rings = || self.plan.rings.iter().filter(|_| times.rings.iter().any(|ring| ring.ring.is_some()));
-        if rings().any(|ring| ring.check.is_some()) {
+        let goes_by_rings = times.rings.iter().any(|waves| waves.ring.is_some());
+        if goes_by_rings && self.plan.rings.iter().any(|ring| ring.check.is_some()) {
             let _ = write!(assumed, ", {} for a check", write_time(check_s));
         }
-        if rings().any(|ring| ring.approve) {
+        if goes_by_rings && self.plan.rings.iter().any(|ring| ring.approve) {
             let _ = write!(assumed, ", {} for an approval", write_time(approval_s));
         }
         let _ = writeln!(text, "  {}", screen.faint(&format!("{assumed}, and no other rollout")));
@@ -192,4 +187,18 @@ fn describe_runs(tried: &Durations, screen: Screen) -> String {
         let _ = writeln!(text, "  {}", screen.bad(&bug));
     }
     text
+}
+
+/// Ends the report's first line with the fleet that the plan was checked for.
+fn describe_fleet(known: Option<&KnownFleet>, screen: Screen) -> String {
+    let Some(known) = known else {
+        let hint = screen.faint("for its waves and its end, name a fleet with --dir or --machines");
+        return format!("\n{hint}\n");
+    };
+    let machines = count(known.fleet.machines(), "machine");
+    if known.bundle.is_some() {
+        format!(" for this fleet of {machines}\n")
+    } else {
+        format!(" for {machines}, leaving rings and zones aside\n")
+    }
 }

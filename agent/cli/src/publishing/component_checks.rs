@@ -14,40 +14,39 @@ use crate::status::describe_written_files;
 
 /// Rejects an unknown component that looks like a typo, unless `force` is set. Other unknown components yield a
 /// warning, since they may be configured on other machines.
-pub(super) fn check_component(
+pub(crate) fn check_component(
     node: &Status,
     component: &ComponentName,
     what: &str,
     force: bool,
 ) -> Result<Option<String>, CliError> {
     let Some(unknown) = UnknownComponent::of(node, component) else { return Ok(None) };
-    match unknown.near.as_ref().filter(|_| !force) {
-        None if node.takes_all => Ok(None),
-        None => Ok(Some(format!("{unknown}: the release goes to machines that have it in their agent.toml"))),
-        Some(near) => {
-            Err(unknown
-                .refuse(what, format!("use --component {near}, or --force if {component} is a new one")))
-        }
+    if !force && let Some(near) = &unknown.near {
+        let todo = format!("use --component {near}, or --force if {component} is a new one");
+        return Err(unknown.refuse(what, todo));
     }
+    if node.takes_all {
+        return Ok(None);
+    }
+    Ok(Some(format!("{unknown}: the release goes to machines that have it in their agent.toml")))
 }
 
 /// Whether the name comes from a file or a folder of settings, and so was not mistyped just now.
-pub(super) fn is_named_by(definition: Option<&Definition>, component: &ComponentName, node: &Status) -> bool {
-    node.takes_all && definition.is_some_and(|one| one.name.as_ref() == Some(component) || one.is_settings())
+pub(crate) fn is_named_by(definition: Option<&Definition>, component: &ComponentName, node: &Status) -> bool {
+    let Some(definition) = definition else { return false };
+    node.takes_all && (definition.name.as_ref() == Some(component) || definition.is_settings())
 }
 
 /// Rejects a requirement on an unknown component that looks like a typo.
-pub(super) fn check_required(node: &Status, component: &ComponentName, what: &str) -> Result<(), CliError> {
-    let unknown = UnknownComponent::of(node, component);
-    let Some((unknown, near)) = unknown.as_ref().and_then(|one| Some((one, one.near.as_ref()?))) else {
-        return Ok(());
-    };
-    Err(unknown
-        .refuse(what, format!("write {near} in --requires, or use --force if {component} is a new one")))
+pub(crate) fn check_required(node: &Status, component: &ComponentName, what: &str) -> Result<(), CliError> {
+    let Some(unknown) = UnknownComponent::of(node, component) else { return Ok(()) };
+    let Some(near) = &unknown.near else { return Ok(()) };
+    let todo = format!("write {near} in --requires, or use --force if {component} is a new one");
+    Err(unknown.refuse(what, todo))
 }
 
 /// Warns of a need on an unknown component that looks like a typo.
-pub(super) fn check_needed(node: &Status, component: &ComponentName) -> Option<String> {
+pub(crate) fn check_needed(node: &Status, component: &ComponentName) -> Option<String> {
     let near = UnknownComponent::of(node, component)?.near?;
     Some(format!("the definition needs {component}, which the agent does not know; did you mean {near}?"))
 }
@@ -67,7 +66,7 @@ impl fmt::Display for UnknownComponent<'_> {
 }
 
 impl<'a> UnknownComponent<'a> {
-    /// `None` if the agent knows this component, or knows none at all.
+    /// Returns `None` if the agent knows this component, or knows none at all.
     fn of(node: &Status, component: &'a ComponentName) -> Option<Self> {
         let known = components(node);
         if known.contains(component) || known.is_empty() {
@@ -90,12 +89,12 @@ impl<'a> UnknownComponent<'a> {
 
 /// Warns if the component writes into its version's folder on the agent's machine. The new release will not see those
 /// files.
-pub(super) fn check_written(status: &AgentStatus, component: &ComponentName) -> Option<String> {
+pub(crate) fn check_written(status: &AgentStatus, component: &ComponentName) -> Option<String> {
     let written = status.written.iter().find(|written| written.component == *component)?;
     Some(describe_written_files(written, &status.node))
 }
 
-/// Components that are configured on the node or have had a release.
+/// Returns the components that are configured on the node or have had a release.
 fn components(node: &Status) -> BTreeSet<ComponentName> {
     let here = node.components.iter().map(|component| &component.component);
     let released = node.rollouts.iter().map(|rollout| &rollout.component);
@@ -103,10 +102,10 @@ fn components(node: &Status) -> BTreeSet<ComponentName> {
     here.chain(released).chain(ended).cloned().collect()
 }
 
-/// `web-2` is not a typo of `web-1`.
-fn differ_in_number(one: &str, other: &str) -> bool {
+/// Whether two names differ only in their digits: `web-2` is not a typo of `web-1`.
+fn differ_in_number(first: &str, second: &str) -> bool {
     let letters = |name: &str| name.chars().filter(|letter| !letter.is_ascii_digit()).collect::<String>();
-    letters(one) == letters(other)
+    letters(first) == letters(second)
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! Tells whoever publishes a release of the pins and the error budget that will hold it up, and of a pause that will not.
 
-use super::audience::describe_older_agents;
 use groundswell_explain::Wording;
 use groundswell_protocol::measure::Budget;
 use groundswell_protocol::node::Status;
@@ -11,10 +10,13 @@ use groundswell_protocol::trust::pin::Pin;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::formatting::count;
 
-/// Those in force that keep the release from a member that it selects.
-pub(super) fn blocking_pins<'a>(node: &'a Status, manifest: &Manifest) -> Vec<&'a Pin> {
+use crate::catalog::audience::describe_older_agents;
+use crate::catalog::rollouts_of;
+
+/// Returns the pins in force that keep the release from a member that it selects.
+pub(crate) fn blocking_pins<'a>(node: &'a Status, manifest: &Manifest) -> Vec<&'a Pin> {
     let selected = selected(node, manifest);
-    let in_force = node.pins.iter().filter(|one| one.in_force).map(|one| &one.pin);
+    let in_force = node.pins.iter().filter(|status| status.in_force).map(|status| &status.pin);
     let blocking = in_force.filter(|pin| pin.blocks(&manifest.component, manifest.order));
     blocking
         .filter(|pin| selected.iter().any(|member| pin.machines.include(&member.node, &member.ring)))
@@ -30,39 +32,39 @@ fn selected<'a>(node: &'a Status, manifest: &Manifest) -> Vec<&'a Enrolment> {
 }
 
 pub(crate) fn warnings(node: &Status, manifest: &Manifest, names: &Admitted) -> Vec<String> {
-    let all = [
+    let obstacles = [
         describe_pins(node, manifest),
         describe_error_budget(node, manifest, names),
         describe_pause(node, manifest),
         describe_older_agents(node, manifest, names),
     ];
-    all.into_iter().flatten().collect()
+    obstacles.into_iter().flatten().collect()
 }
 
 fn describe_pause(node: &Status, manifest: &Manifest) -> Option<String> {
-    let mut earlier =
-        node.rollouts.iter().filter(|one| one.component == manifest.component && one.order < manifest.order);
-    let paused =
-        earlier.rfind(|one| one.paused && one.ending.is_none() && one.select.overlaps(&manifest.select))?;
+    let paused = rollouts_of(node, &manifest.component)
+        .filter(|rollout| rollout.order < manifest.order && rollout.select.overlaps(&manifest.select))
+        .rfind(|rollout| rollout.paused && rollout.ending.is_none())?;
     Some(format!(
         "an operator has paused {0} {1}, and that does not hold this release: `swell rollout pause {0}` does, and `swell pin` holds all",
         paused.component, paused.version
     ))
 }
 
-/// An urgent release lists each.
+/// Counts the pins that hold the release. For an urgent release it lists each.
 fn describe_pins(node: &Status, manifest: &Manifest) -> Option<String> {
     let pins = blocking_pins(node, manifest);
     if pins.is_empty() {
         return None;
     }
     let selected = selected(node, manifest);
-    let is_pinned = |one: &&&Enrolment| pins.iter().any(|pin| pin.machines.include(&one.node, &one.ring));
+    let is_pinned =
+        |member: &Enrolment| pins.iter().any(|pin| pin.machines.include(&member.node, &member.ring));
     let summary = format!(
         "{} {} is kept from {} of {} by {}",
         manifest.component,
         manifest.version,
-        selected.iter().filter(is_pinned).count(),
+        selected.iter().filter(|member| is_pinned(member)).count(),
         count(selected.len() as u64, "machine"),
         count(pins.len() as u64, "pin")
     );
@@ -74,9 +76,9 @@ fn describe_pins(node: &Status, manifest: &Manifest) -> Option<String> {
     Some(format!("{summary}, which `swell unpin` lifts:{lines}"))
 }
 
-/// An agent knows only its own machine's share before the rollout begins.
+/// Warns of an error budget that is used up. An agent knows only its own machine's share before the rollout begins.
 fn describe_error_budget(node: &Status, manifest: &Manifest, names: &Admitted) -> Option<String> {
-    let component = node.components.iter().find(|one| one.component == manifest.component)?;
+    let component = node.components.iter().find(|local| local.component == manifest.component)?;
     let budget = component.condition.as_ref()?.budget.filter(Budget::is_used_up)?;
     let effect = match manifest.plan.objective {
         Some(objective) if objective.wait && !manifest.rolls_back => {

@@ -1,0 +1,178 @@
+//! Looks up the releases that exist already, at an agent and in folders on this machine.
+//!
+//! Building, publishing and rolling back all ask here. Nothing in this module changes the fleet.
+
+pub(crate) mod audience;
+pub(crate) mod envelopes;
+pub(crate) mod predecessors;
+pub(crate) mod released_files;
+pub(crate) mod surroundings;
+
+use std::collections::BTreeSet;
+
+use groundswell_api::messages::AgentStatus;
+use groundswell_protocol::bounds::SEQUENCE_LEAD_MAX;
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::node::record::{Ending, Installed, SlotRecord};
+use groundswell_protocol::node::status::{MemberStatus, RolloutStatus};
+use groundswell_protocol::node::{DocumentName, Status};
+use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::version::AgentVersion;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::definition::Definition;
+use groundswell_terminal::failure::{CliError, Code};
+
+use crate::daemon::Daemon;
+
+/// An agent that can be asked, with the status that it has reported.
+#[derive(Clone, Copy)]
+pub(crate) struct Agent<'a> {
+    pub(crate) daemon: &'a Daemon,
+    pub(crate) node: &'a Status,
+}
+
+impl<'a> Agent<'a> {
+    /// Pairs the two for a command that also works without an agent.
+    pub(crate) fn if_any(daemon: Option<&'a Daemon>, node: Option<&'a Status>) -> Option<Self> {
+        Some(Self { daemon: daemon?, node: node? })
+    }
+}
+
+/// Names a release, as in `web 1.2.0`.
+pub(crate) fn title_of(manifest: &Manifest) -> String {
+    format!("{} {}", manifest.component, manifest.version)
+}
+
+/// Names a release for a file, as in `web-1.2.0`.
+pub(crate) fn file_stem(component: &ComponentName, version: &str) -> String {
+    format!("{component}-{}", version.replace('/', "_"))
+}
+
+/// Returns a release's definition, if it has one that this program can read.
+pub(crate) fn definition_of(manifest: &Manifest) -> Option<Definition> {
+    Definition::parse(manifest.definition.as_deref()?).ok()
+}
+
+/// Whether a release takes its component off the machines.
+pub(crate) fn is_removal(manifest: &Manifest) -> bool {
+    definition_of(manifest).is_some_and(|definition| definition.is_removal())
+}
+
+/// Returns a rollout's status, unless the agent has retired it or never knew it.
+pub(crate) fn tracked_rollout(node: &Status, id: RolloutId) -> Option<&RolloutStatus> {
+    node.rollouts.iter().find(|rollout| rollout.rollout == id)
+}
+
+/// Returns the rollouts of a component that the agent tracks, the oldest first.
+pub(crate) fn rollouts_of<'a>(
+    node: &'a Status,
+    component: &ComponentName,
+) -> impl DoubleEndedIterator<Item = &'a RolloutStatus> {
+    node.rollouts.iter().filter(move |rollout| rollout.component == *component)
+}
+
+pub(crate) fn is_under_way_or_done(rollout: &RolloutStatus) -> bool {
+    matches!(rollout.ending, None | Some(Ending::Done))
+}
+
+/// Returns the newer of the fleet directory's documents and the agent's.
+pub(crate) fn newest_documents(own: FleetBundle, daemon: &Daemon) -> Result<FleetBundle, CliError> {
+    own.newer_of(&daemon.bundle()?).map_err(|why| {
+        let todo = "name the fleet directory and an agent of one fleet";
+        CliError::new(Code::Refused, "the fleet directory and the agent disagree", why, todo)
+    })
+}
+
+/// Returns all releases of a component that the agent knows, including retired ones. Those that jurors ignore for their
+/// sequence are left out, or every later release would be numbered too far ahead as well.
+pub(crate) fn known_releases(
+    node: &Status,
+    component: &ComponentName,
+) -> impl Iterator<Item = (ReleaseOrder, RolloutId)> {
+    let tracked =
+        rollouts_of(node, component).map(|rollout| (rollout.order, rollout.rollout, rollout.ending));
+    let retired = node
+        .ended
+        .iter()
+        .filter(|ended| ended.component == *component)
+        .map(|ended| (ended.order, ended.rollout, Some(ended.ending)));
+
+    let mut releases = Vec::new();
+    let mut highest_done = ReleaseOrder::default();
+    for (order, rollout, ending) in tracked.chain(retired) {
+        releases.push((order, rollout));
+        if ending == Some(Ending::Done) {
+            highest_done = highest_done.max(order);
+        }
+    }
+    releases.retain(|(order, _)| !is_too_far_ahead(*order, highest_done));
+
+    // The agent is too old to read these, but knows their names.
+    for document in &node.needs_agent {
+        if let DocumentName::Release { component: name, order, rollout, .. } = &document.name
+            && name == component
+        {
+            releases.push((*order, *rollout));
+        }
+    }
+    for local in node.components.iter().filter(|local| local.component == *component) {
+        releases.extend(slots(&local.installed).map(|slot| (slot.order, slot.rollout)));
+    }
+    releases.into_iter()
+}
+
+fn is_too_far_ahead(order: ReleaseOrder, highest_done: ReleaseOrder) -> bool {
+    let base = if highest_done.epoch == order.epoch { highest_done.sequence } else { 0 };
+    order > highest_done && order.sequence > base.saturating_add(SEQUENCE_LEAD_MAX)
+}
+
+fn slots(installed: &Installed) -> impl Iterator<Item = &SlotRecord> {
+    [&installed.active, &installed.previous, &installed.anchor, &installed.trial].into_iter().flatten()
+}
+
+/// Rejects an older agent that does not know every release its members run. Relying on it could reuse a sequence, and
+/// two releases with one sequence stop each other. Current agents also report releases that they are too old for.
+pub(crate) fn check_agent_knows_all_releases(agent: &AgentStatus, what: &str) -> Result<(), CliError> {
+    if agent.version.parse().is_ok_and(|version: AgentVersion| version >= AgentVersion::EXTENSIBLE) {
+        return Ok(());
+    }
+    let node = &agent.node;
+    let installed = node.components.iter().flat_map(|component| slots(&component.installed));
+    let known: BTreeSet<RolloutId> = installed
+        .map(|slot| slot.rollout)
+        .chain(node.rollouts.iter().map(|rollout| rollout.rollout))
+        .chain(node.ended.iter().map(|ended| ended.rollout))
+        .collect();
+    let runs_unknown =
+        |member: &&MemberStatus| member.installed.iter().any(|slot| !known.contains(&slot.rollout));
+    let Some(member) = node.members.iter().find(runs_unknown) else { return Ok(()) };
+    Err(CliError::new(
+        Code::Refused,
+        what,
+        format!(
+            "member {} runs a release that agent {} does not know, perhaps because it is too old for it ({})",
+            member.enrolment.node.short(),
+            node.node.short(),
+            agent.version
+        ),
+        "name that member, or another with a newer agent, with --agent",
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_release::sample::{rollout, status};
+
+    use super::*;
+
+    #[test]
+    fn a_sequence_that_is_too_far_ahead_numbers_no_later_release() {
+        let mut node = status(vec![rollout("web", 60_000), rollout("web", 100_000), rollout("web", 900_000)]);
+        let web = node.rollouts[0].component.clone();
+        let highest = |node: &Status| known_releases(node, &web).map(|(order, _)| order.sequence).max();
+        assert_eq!(highest(&node), Some(60_000));
+        node.rollouts[0].ending = Some(Ending::Done);
+        assert_eq!(highest(&node), Some(100_000));
+    }
+}

@@ -1,0 +1,183 @@
+//! Takes a deployment's parts along the path in [`crate::publishing`], with the overview and the question on the way.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use groundswell_protocol::facts::RolloutId;
+use groundswell_release::audiences;
+use groundswell_release::release_set::{ReleaseSet, combine};
+use groundswell_release::review::SignatureReview;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::prompt;
+use groundswell_terminal::screen::{CommandOutput, Screen};
+
+use super::UNDEPLOYED;
+use super::overview::{self, ReleaseReport, Report, State};
+use super::parts::{Part, Parts};
+use crate::catalog::{definition_of, file_stem};
+use crate::context::path_word;
+use crate::publishing::{Publication, PublishError, Publisher, Signatures, procedure};
+use crate::release::render_warnings;
+use crate::settings::publish::Published;
+
+/// Checks, signs, publishes and follows the parts. `name` is that of the project.
+pub(super) fn roll_out(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliError> {
+    let Parts { session, args, .. } = parts;
+    let context = &session.context;
+    let screen = context.screen;
+    let publisher =
+        Publisher { procedure: &procedure::DEPLOY, context, fleet: &session.fleet, force: args.force };
+    let mut report = Report {
+        state: State::Unchanged,
+        releases: Vec::new(),
+        unchanged: &parts.unchanged,
+        directory: None,
+        warnings: parts.warnings.clone(),
+        result: None,
+    };
+    if parts.built.is_empty() {
+        let audience = audiences::suffix(&parts.audience);
+        let mut text =
+            format!("nothing has changed: {name}{audience} has these files; --force releases them again\n");
+        text += &render_warnings(&parts.warnings, screen);
+        return follow_and_report(parts, publisher, &parts.under_way, text, report);
+    }
+
+    let set = bundle_parts(parts)?;
+    let status = session.daemon.status()?;
+    let mut publication = publisher.check(set, &session.daemon, &status, UNDEPLOYED)?;
+    add_releases(&mut report, &publication, &parts.built);
+
+    let overview = overview::describe(publication.set(), &report, session);
+    if args.dry_run {
+        report.state = State::DryRun;
+        let text = overview + "nothing was signed, since this is a dry run\n";
+        return screen.print(&CommandOutput::new(text, &report));
+    }
+    if !screen.json {
+        screen.print(&CommandOutput::new(overview, &()))?;
+    }
+    if !args.yes {
+        prompt::confirm("Sign it and roll it out?", UNDEPLOYED)?;
+    }
+
+    if let Signatures::Lacking(signatures) = publication.sign(&publisher.keys()?)? {
+        return save_for_signers(publication.set(), &signatures, report, screen);
+    }
+    publication.publish(&mut context.daemon()?).map_err(with_retry_hint)?;
+    report.state = State::Published;
+    note_published_settings(publication.set(), &report);
+
+    let rollouts: Vec<RolloutId> = report.releases.iter().map(|release| release.rollout).collect();
+    follow_and_report(parts, publisher, &rollouts, String::new(), report)
+}
+
+/// Makes a bundle of the parts, if there are several.
+fn bundle_parts(parts: &Parts<'_>) -> Result<ReleaseSet, CliError> {
+    if let [only] = &parts.built[..] {
+        return Ok(only.release.clone().into());
+    }
+    let releases: Vec<_> = parts.built.iter().map(|part| part.release.clone()).collect();
+    Ok(combine(&releases, &[], &parts.session.path("bundle"))?.bundle)
+}
+
+/// Adds the releases in the bundle's order, and those warnings of their checks that the report does not have yet.
+fn add_releases<'a>(report: &mut Report<'a>, publication: &Publication<'_>, built: &'a [Part]) {
+    for release in publication.set().releases() {
+        let component = &release.manifest().component;
+        if let Some(part) = built.iter().find(|part| part.release.manifest().component == *component) {
+            report.releases.push(ReleaseReport::of(release, part));
+        }
+    }
+    report.warnings.extend(publication.warnings().concat());
+    let mut seen = BTreeSet::new();
+    report.warnings.retain(|warning| seen.insert(warning.clone()));
+}
+
+fn with_retry_hint(error: PublishError) -> CliError {
+    match error {
+        PublishError::Upload(mut error) if error.code == Code::Unreachable => {
+            error.todo += "; then deploy again: what has arrived is not sent twice";
+            error
+        }
+        other => other.into(),
+    }
+}
+
+fn note_published_settings(set: &ReleaseSet, report: &Report<'_>) {
+    for (release, ReleaseReport { part, .. }) in set.releases().iter().zip(&report.releases) {
+        if let Some(path) = &part.published_note {
+            // Only `swell config publish` needs the note, and says so if it is missing.
+            let _ = Published::of(release, part.is_encrypted).write(path);
+        }
+    }
+}
+
+/// Prints `text`, follows the rollouts unless an option says not to, and prints the report.
+fn follow_and_report(
+    parts: &Parts<'_>,
+    publisher: Publisher<'_>,
+    rollouts: &[RolloutId],
+    mut text: String,
+    report: Report<'_>,
+) -> Result<ExitCode, CliError> {
+    let context = publisher.context;
+    let screen = context.screen;
+    if parts.args.dry_run || rollouts.is_empty() {
+        return screen.print(&CommandOutput::new(text, &report));
+    }
+    if parts.args.detach
+        && let Some(last) = rollouts.last()
+    {
+        text += &context.next(&format!("rollout wait {}", last.0.short()));
+        return screen.print(&CommandOutput::new(text, &report));
+    }
+
+    if !screen.json {
+        text += &screen.faint("rolling out; Ctrl-C leaves it running");
+        screen.print(&CommandOutput::new(text + "\n", &()))?;
+    }
+    let mut followed = publisher.follow(context.daemon()?, rollouts)?;
+    if parts.built.iter().any(serves_nothing) {
+        followed = followed.without_rules();
+    }
+    followed.print(String::new(), &Report { result: Some(&followed), ..report }, context)
+}
+
+fn serves_nothing(part: &Part) -> bool {
+    definition_of(part.release.manifest())
+        .is_some_and(|definition| !definition.has_process() && !definition.is_settings())
+}
+
+/// Leaves the release in the working directory, for the other signers.
+fn save_for_signers(
+    set: &ReleaseSet,
+    signatures: &SignatureReview,
+    mut report: Report<'_>,
+    screen: Screen,
+) -> Result<ExitCode, CliError> {
+    let stem = report.releases.last().map(|last| file_stem(&last.component, &last.version));
+    let path = unused_path(&stem.unwrap_or_default());
+    set.copy_to(&path)?;
+
+    let text = format!(
+        "waits   it has {}\nnext: another signer runs {}\nthen: swell release publish {} && swell rollout wait\n",
+        signatures.missing().join(", and "),
+        signatures.next_command(&path),
+        path_word(&path)
+    );
+    report.state = State::Unsigned;
+    report.directory = Some(path);
+    screen.print(&CommandOutput::new(text, &report))?;
+    Ok(ExitCode::from(Code::Waiting as u8))
+}
+
+/// Returns `STEM.release`, or `STEM-2.release` and so on if that exists.
+fn unused_path(stem: &str) -> PathBuf {
+    let names = (1..=1_000).map(|number| match number {
+        1 => format!("{stem}.release"),
+        _ => format!("{stem}-{number}.release"),
+    });
+    names.map(PathBuf::from).find(|path| !path.exists()).unwrap_or_default()
+}

@@ -1,0 +1,149 @@
+//! `swell deploy --same-as`: releases the very bytes that are done in another environment, fetched from its machines.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::node::Status;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences;
+use groundswell_release::build::PlatformTree;
+use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
+
+use super::code::cached_layers;
+use super::parts::Parts;
+use super::session::Session;
+use super::{DeployArgs, UNDEPLOYED};
+use crate::catalog::predecessors::Predecessors;
+use crate::catalog::released_files::{LocalFiles, ReleasedFiles};
+use crate::catalog::{definition_of, title_of};
+use crate::following::is_failing;
+
+/// The release that is done in the other environment.
+pub(super) struct Original<'a> {
+    pub(super) manifest: Arc<Manifest>,
+    /// Each platform comes with its files.
+    builds: Vec<(String, ReleasedFiles<'a>)>,
+}
+
+impl<'a> Parts<'a> {
+    /// Adds the component as it is done in `environment`, with the settings that the project has now.
+    pub(super) fn add_same(
+        &mut self,
+        component: &ComponentName,
+        environment: &str,
+        args: &DeployArgs,
+    ) -> Result<(), CliError> {
+        let original = self.find_original(component, environment)?;
+        let trees = original.fetch(self.session)?;
+        let manifest = &original.manifest;
+        let definition = definition_of(manifest).unwrap_or_default();
+        self.refuse_taken_port(component, &definition)?;
+        self.add_project_settings(&definition, args)?;
+
+        let Some(mut code) = self.scan_code(component, trees)? else { return Ok(()) };
+        if code.digest() != manifest.tree {
+            let why = "this disk does not keep its files as they were";
+            let todo = "set $TMPDIR to one that tells upper case from lower";
+            return Err(CliError::new(Code::Local, UNDEPLOYED, why, todo));
+        }
+        code.args.release_version = manifest.version.clone();
+        code.args.kind = Some(manifest.kind);
+        code.args.no_definition = manifest.definition.is_none();
+        code.args.note = self.args.note.clone().unwrap_or_else(|| manifest.note.clone());
+        self.build_code(code)?;
+        Ok(())
+    }
+
+    /// Finds the release that is done in `environment`, and adds a warning if a later one was stopped there.
+    pub(super) fn find_original(
+        &mut self,
+        component: &ComponentName,
+        environment: &str,
+    ) -> Result<Original<'a>, CliError> {
+        let session = self.session;
+        let there = Select { rings: vec![environment.to_owned()], ..self.audience.clone() };
+        let rollout = done_rollout(&session.node, component, &there, environment)?;
+        for newest in audiences::newest_for_members(&session.node, component, &there, |_| true) {
+            if newest.rollout != rollout {
+                self.warnings.push(format!(
+                    "{component} {} was stopped in {environment}, so this is the version before it",
+                    newest.version
+                ));
+            }
+        }
+
+        let Some(original) = Original::open(rollout, &session.predecessors(component, &there)) else {
+            let why = format!("no machine that answers has the files of {component} in {environment}");
+            return Err(refused(why, "start one, or deploy it from its project"));
+        };
+        let (_, files) = &original.builds[0];
+        if files.is_encrypted() {
+            let why = format!("{component} is encrypted for {environment}");
+            return Err(refused(why, "deploy it from its project"));
+        }
+        Ok(original)
+    }
+}
+
+impl<'a> Original<'a> {
+    fn open(rollout: RolloutId, current: &Predecessors<'a>) -> Option<Self> {
+        let release =
+            current.in_force.iter().find(|release| release.rollout == rollout && !release.withdrawn)?;
+        let mut builds = Vec::new();
+        for build in release.manifest.all_builds() {
+            let files = current.holders.open_for(release, &build.platform)?;
+            builds.push((build.platform, files));
+        }
+        Some(Self { manifest: release.manifest.clone(), builds })
+    }
+
+    /// Writes each build into a new tree of the session.
+    fn fetch(&self, session: &Session) -> Result<Vec<PlatformTree>, Problem> {
+        let progress = ProgressDisplay::new(session.context.screen);
+        let mut trees = Vec::new();
+        for (platform, files) in &self.builds {
+            let path = session.new_tree();
+            let local = LocalFiles { cached: cached_layers(files), by_digest: BTreeMap::new() };
+            let show = |done| progress.set_bytes("fetching its files", done, Some(files.tree.bytes()));
+            if let Err(error) = files.write(&path, &local, &show) {
+                let why = format!("{} was not fetched: {error}", title_of(&self.manifest));
+                return Err(Problem::local(UNDEPLOYED, why, "try again"));
+            }
+            trees.push(PlatformTree { platform: platform.clone(), path });
+        }
+        Ok(trees)
+    }
+}
+
+/// Returns the one rollout that the machines `there` have, which must have ended well.
+fn done_rollout(
+    node: &Status,
+    component: &ComponentName,
+    there: &Select,
+    environment: &str,
+) -> Result<RolloutId, CliError> {
+    match audiences::present(node, component, there)[..] {
+        [only] if only.ending == Some(Ending::Done) && !is_failing(only) => Ok(only.rollout),
+        [only] => {
+            let why = format!("{component} {} is not done in {environment}", only.version);
+            Err(refused(why, "see `swell rollout wait`"))
+        }
+        [] => {
+            let why = format!("{component} has no release for {}", audiences::describe(there));
+            Err(refused(why, "deploy it there first"))
+        }
+        _ => {
+            let why = format!("{component} has several versions in {environment}");
+            Err(refused(why, "narrow it with --zone or --class"))
+        }
+    }
+}
+
+fn refused(why: String, todo: &str) -> CliError {
+    CliError::new(Code::Refused, UNDEPLOYED, why, todo)
+}

@@ -1,0 +1,93 @@
+//! Asks the machines that a release is for whether they would take it, before it is signed or published.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use groundswell_api::calls::Call;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::Status;
+use groundswell_protocol::trust::builds::Builds;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_release::audiences;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::literal;
+
+use super::Publisher;
+use crate::agents::describe_members;
+use crate::catalog::{Agent, definition_of};
+use crate::daemon::Daemon;
+use crate::members::is_heard;
+
+const MACHINES_ASKED_MAX: usize = 48;
+
+/// Returns the machines of the audience that are on. In a large fleet it is a sample, with some of each class.
+pub(crate) fn machines_to_ask(node: &Status, audience: &Select) -> Vec<NodeId> {
+    let mut classes = BTreeSet::new();
+    let mut first_of_class = BTreeSet::new();
+    let mut others = BTreeSet::new();
+    for member in &node.members {
+        if !audience.selects(&member.enrolment) || !is_heard(member, node) {
+            continue;
+        }
+        if classes.insert(&member.enrolment.class) {
+            first_of_class.insert(member.enrolment.node);
+        } else {
+            others.insert(member.enrolment.node);
+        }
+    }
+    first_of_class.into_iter().chain(others).take(MACHINES_ASKED_MAX).collect()
+}
+
+/// Refuses a release if all machines that are asked would, and returns warnings if some would. Only containers and
+/// builds for certain platforms are asked about.
+pub(super) fn check(
+    manifest: &Manifest,
+    agent: Agent<'_>,
+    publisher: Publisher<'_>,
+    what: &str,
+) -> Result<Vec<String>, CliError> {
+    let has_image = definition_of(manifest).is_some_and(|definition| definition.image().is_some());
+    let depends_on_machine = has_image || manifest.builds.is_some();
+    if !depends_on_machine || manifest.rolls_back {
+        return Ok(Vec::new());
+    }
+
+    let asked = machines_to_ask(agent.node, &manifest.select);
+    let refusals = collect_refusals(manifest, &asked, agent.daemon);
+    let names = publisher.context.names();
+    let reasons: Vec<_> = refusals
+        .iter()
+        .map(|(why, machines)| format!("on {} {why}", describe_members(machines, &names)))
+        .collect();
+
+    let name = &manifest.component;
+    let refusing: usize = refusals.values().map(Vec::len).sum();
+    if refusing > 0 && refusing == asked.len() && !publisher.force {
+        let audience_size = audiences::members(agent.node, &manifest.select).count();
+        let which = if refusing == audience_size { "no machine" } else { "no machine that was asked" };
+        let why = format!("{which} would take {name}: {}", reasons.join("; "));
+        let todo = "change that, or choose other machines; with --force it waits for them";
+        return Err(CliError::new(Code::Refused, what, why, todo));
+    }
+    Ok(reasons.iter().map(|reason| format!("{name} will be refused: {reason}")).collect())
+}
+
+/// Returns the machines that would refuse the release, grouped by their reason.
+fn collect_refusals(
+    manifest: &Manifest,
+    machines: &[NodeId],
+    daemon: &Daemon,
+) -> BTreeMap<String, Vec<NodeId>> {
+    let call = Call::Accepts {
+        component: manifest.component.clone(),
+        definition: manifest.definition.clone(),
+        platforms: manifest.builds.iter().flat_map(Builds::platforms).cloned().collect(),
+    };
+    let mut refusals: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
+    for (machine, answer) in daemon.call_each::<Option<String>>(machines, &call) {
+        // An agent that does not answer may be older than this call.
+        if let Ok(Some(why)) = answer {
+            refusals.entry(literal(&why)).or_default().push(machine);
+        }
+    }
+    refusals
+}

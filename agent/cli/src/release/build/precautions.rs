@@ -1,0 +1,104 @@
+//! What a build finds out before it begins: what the release would take away, carry by mistake, or be unable to start.
+
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+
+use groundswell_protocol::trust::plan::Plan;
+use groundswell_release::build::PlatformTree;
+use groundswell_release::contents::{Survey, programs};
+use groundswell_release::definition::Definition;
+use groundswell_release::losses::Loss;
+use groundswell_release::problem::Problem;
+
+use super::UNBUILT;
+use super::inputs::Inputs;
+use crate::catalog::predecessors::{Predecessors, Successor};
+use crate::catalog::released_files::Holders;
+
+pub(super) struct Precautions {
+    /// What the builder asked to give up.
+    pub(super) losses: BTreeSet<Loss>,
+    /// These paths stay out of the tree.
+    pub(super) ignored: Vec<String>,
+}
+
+/// Refuses a release that looks like a mistake, and warns of what is only doubtful.
+pub(super) fn take(
+    inputs: &Inputs<'_>,
+    plan: &Plan,
+    holders: Holders<'_>,
+    warnings: &mut Vec<String>,
+) -> Result<Precautions, Problem> {
+    let args = inputs.args;
+    let before = Predecessors::find(&args.component, &inputs.select, &inputs.fleet, holders, &args.from);
+    warnings.extend(before.higher_version(&args.release_version));
+    let losses = check_losses(inputs, &before, warnings)?;
+    warnings.extend(check_programs(inputs, plan, &before)?);
+
+    let survey = Survey::of(args.tree(), inputs.is_settings());
+    warnings.extend(survey.warnings(args.encrypt));
+    Ok(Precautions { losses, ignored: survey.left_out })
+}
+
+/// Returns the losses that the builder has agreed to, and refuses any other.
+fn check_losses(
+    inputs: &Inputs<'_>,
+    before: &Predecessors<'_>,
+    warnings: &mut Vec<String>,
+) -> Result<BTreeSet<Loss>, Problem> {
+    let args = inputs.args;
+    if args.end_service && inputs.definition().is_some_and(Definition::has_process) {
+        let why = "--end-service is given, and the definition still runs a program";
+        return Err(Problem::usage(UNBUILT, why, "take out its `run`, `unit` or `image`, or the option"));
+    }
+
+    // These hold for publishing too, which may know of releases that are unknown here.
+    let mut asked = BTreeSet::new();
+    if args.end_service {
+        asked.insert(Loss::Service);
+    }
+    if args.end_service || args.no_definition {
+        asked.insert(Loss::Definition);
+    }
+    let mut allowed = asked.clone();
+    if args.force {
+        allowed.insert(Loss::Encryption);
+    }
+
+    let successor = Successor {
+        definition: inputs.source.as_ref().map(|source| source.text.as_str()),
+        is_encrypted: args.encrypt,
+        allowed_losses: &allowed,
+        to_end_service: args.purpose.how_to_end_service(),
+    };
+    let accepted = before.check(&successor, UNBUILT)?;
+    warnings.extend(accepted.losses.iter().map(|loss| loss.effect().to_owned()));
+    warnings.extend(accepted.warning);
+    Ok(&asked | &accepted.losses)
+}
+
+/// Refuses a program that seems unable to start. Returns warnings.
+fn check_programs(
+    inputs: &Inputs<'_>,
+    plan: &Plan,
+    before: &Predecessors<'_>,
+) -> Result<Vec<String>, Problem> {
+    let mut findings = Vec::new();
+    for PlatformTree { platform, path } in &inputs.args.trees {
+        // The release before is fetched only if a check asks for it.
+        let files = OnceCell::new();
+        let read_earlier = |path: &str, offset, bytes| {
+            let files = files.get_or_init(|| before.holders.open_for(before.in_force.first()?, platform));
+            files.as_ref()?.read_part(path, offset, bytes)
+        };
+        findings.extend(programs::check((path, platform), inputs.definition(), plan, &read_earlier));
+    }
+
+    if !inputs.args.force
+        && let Some(fatal) = findings.iter().find(|finding| finding.is_fatal)
+    {
+        let todo = format!("{}; or --force if the machines can start it", fatal.todo);
+        return Err(Problem::refused(UNBUILT, &fatal.why, todo));
+    }
+    Ok(findings.iter().map(ToString::to_string).collect())
+}

@@ -1,0 +1,136 @@
+//! Chooses the plan of a new release, and fits it to the lane, the definition and the machines.
+
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::left_out::LeftOut;
+use groundswell_protocol::trust::placement::Placement;
+use groundswell_protocol::trust::plan::Plan;
+use groundswell_release::audiences::members_of;
+use groundswell_release::definition::Definition;
+use groundswell_release::plan_file::{self, Fleet};
+use groundswell_release::{lanes, limits};
+use groundswell_terminal::clock;
+use groundswell_terminal::failure::CliError;
+use groundswell_units::clock::unix_seconds;
+
+use super::inputs::Inputs;
+use crate::catalog::surroundings::Surroundings;
+use crate::release::build_args::Purpose;
+
+pub(super) struct ChosenPlan {
+    pub(super) plan: Plan,
+    /// When the release expires, in Unix seconds.
+    pub(super) expires: u64,
+}
+
+/// Returns the plan in its lane, checked against the members that it is for.
+pub(super) fn choose(
+    inputs: &Inputs<'_>,
+    surroundings: &Surroundings<'_>,
+    left_out: &[NodeId],
+    placement: Option<&Placement>,
+    warnings: &mut Vec<String>,
+) -> Result<ChosenPlan, CliError> {
+    let Inputs { args, fleet, select, .. } = inputs;
+    let now = unix_seconds();
+
+    // A release for nobody is refused when it is built.
+    let for_nobody = ChosenPlan { plan: Plan::default(), expires: now };
+    let Some(census) = fleet.census() else { return Ok(for_nobody) };
+    let left_out: LeftOut = left_out.iter().filter_map(|node| census.index_of(node)).collect();
+    let member_count = members_of(census, select, &left_out, placement);
+    if member_count == 0 {
+        return Ok(for_nobody);
+    }
+    let members =
+        Fleet::with_replicas(census, (select, placement), &left_out, fleet.newest_policy().limits.as_ref());
+
+    let mut plan = written_or_default(inputs, &members);
+    plan.allow_refusals = (plan.allow_refusals || args.allow_refusals) && plan.is_judged_by_old();
+    move_to_lane(&mut plan, inputs, member_count, warnings)?;
+    allow_time_for_definition(&mut plan, inputs, surroundings, warnings);
+
+    let expires = match args.expires_days {
+        Some(days) => clock::in_days(days),
+        None => plan_file::fitting_expiry(&plan, &members, now),
+    };
+    if let Some(mut file) = inputs.plan_file.clone() {
+        file.plan = plan.clone();
+        warnings.extend(file.check(&members, now, expires)?);
+    }
+    Ok(ChosenPlan { plan, expires })
+}
+
+fn written_or_default(inputs: &Inputs<'_>, members: &Fleet) -> Plan {
+    let definition = inputs.definition();
+    // The usual rules alone are no reason to leave out old agents.
+    let is_measured = definition.is_some() || inputs.args.lane.is_some_and(|lane| !lane.is_normal());
+
+    if let Some(file) = &inputs.plan_file {
+        let mut plan = file.plan.clone();
+        if is_measured && file.leaves_rules_open() {
+            plan.judge = plan_file::measured_plan().judge;
+        }
+        return plan;
+    }
+    if needs_reboot(inputs) {
+        return plan_file::default_boot_plan(members);
+    }
+    match inputs.args.purpose {
+        Purpose::Deploy { .. } if definition.is_some_and(Definition::is_removal) => {
+            plan_file::default_removal_plan(members)
+        }
+        Purpose::Deploy { is_first } => plan_file::default_deploy_plan(members, is_first),
+        Purpose::Release if inputs.is_settings() => plan_file::default_settings_plan(members),
+        Purpose::Release => plan_file::default_plan(members, is_measured),
+    }
+}
+
+fn needs_reboot(inputs: &Inputs<'_>) -> bool {
+    inputs.definition().is_some_and(|definition| definition.installs.needs_reboot())
+}
+
+/// Gives the plan the pace of `--lane`, but keeps the time that a reboot needs.
+fn move_to_lane(
+    plan: &mut Plan,
+    inputs: &Inputs<'_>,
+    member_count: u32,
+    warnings: &mut Vec<String>,
+) -> Result<(), CliError> {
+    let Plan { trial_s, revert_spread_s, .. } = *plan;
+    if let Some(lane) = inputs.args.lane {
+        let policy = inputs.fleet.newest_policy();
+        limits::check_lane(policy, lane, "cannot build the release")?;
+        lanes::move_to(plan, lane, policy, member_count);
+    }
+    if needs_reboot(inputs) {
+        // No emergency makes a machine boot faster.
+        plan.trial_s = plan.trial_s.max(trial_s);
+        plan.revert_spread_s = revert_spread_s;
+        plan.hold_s = plan.hold_s.max(plan.trial_s.saturating_add(plan.bake_s));
+        warnings.extend(plan_file::boot_warnings(plan));
+    }
+    Ok(())
+}
+
+/// Lengthens the plan's times for liveness probes and for a migration.
+fn allow_time_for_definition(
+    plan: &mut Plan,
+    inputs: &Inputs<'_>,
+    surroundings: &Surroundings<'_>,
+    warnings: &mut Vec<String>,
+) {
+    let Some(definition) = inputs.definition() else { return };
+    if definition.is_settings() {
+        for (reader, probe) in surroundings.live_probes_of_readers(&inputs.args.component, &inputs.select) {
+            warnings.extend(plan_file::lengthen_trial_for_probe(plan, &probe, Some(&reader)));
+        }
+    } else if let Some(probe) = &definition.live {
+        warnings.extend(plan_file::lengthen_trial_for_probe(plan, probe, None));
+    }
+
+    if definition.migrates() && inputs.plan_file.is_none() {
+        // No machine advances while the migration runs.
+        let timeout_s = u32::try_from(definition.hooks.migrate_timeout.as_secs()).unwrap_or(0);
+        plan.hold_s = plan.hold_s.saturating_add(timeout_s);
+    }
+}

@@ -1,0 +1,208 @@
+//! One component's way back: whether it is possible, its unsigned release, and what its signers must know.
+
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+
+use groundswell_api::reports::Downtime;
+use groundswell_explain::health::effects::of_switch;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::placement::Placement;
+use groundswell_protocol::version::AgentVersion;
+use groundswell_release::audiences;
+use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::problem::Problem;
+use groundswell_release::review::{Review, review};
+use groundswell_release::rollback::{PastRelease, Rollback};
+use groundswell_terminal::clock;
+use groundswell_terminal::failure::CliError;
+use groundswell_units::clock::unix_seconds;
+
+use super::UNSIGNED;
+use super::component::Component;
+use crate::agents::OutdatedAgents;
+use crate::catalog::{definition_of, known_releases};
+use crate::publishing::obstacles;
+use crate::release::build::participants::check_jury;
+use crate::replicas;
+use crate::replicas::members::Wanted;
+
+const EXPIRES_DAYS: u32 = 30;
+
+/// A component, and the release that it goes back to.
+#[derive(Clone)]
+pub(super) struct Step<'a> {
+    pub(super) component: Component<'a>,
+    pub(super) target: PastRelease,
+    /// These machines go back.
+    pub(super) audience: Select,
+}
+
+impl fmt::Display for Step<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.component.name, self.target.manifest.version)
+    }
+}
+
+impl Step<'_> {
+    /// Returns the release that the fleet runs or is on its way to, if that is the target already.
+    pub(super) fn already_there(&self) -> Option<&PastRelease> {
+        let present = self.component.present(&self.audience);
+        let all_are_target = present.iter().all(|release| release.stands_for(&self.target.manifest));
+        if all_are_target { present.first().copied() } else { None }
+    }
+
+    /// Returns a running release that brings back earlier state when it is left in this step.
+    pub(super) fn restoring(&self) -> Option<&PastRelease> {
+        let running = self.component.running(&self.audience);
+        running
+            .into_iter()
+            .find(|release| release.restores_state() && !release.is_same_as(&self.target.manifest))
+    }
+
+    /// Refuses a target that may be forged, or whose files seem to be gone.
+    pub(super) fn check_target(&self) -> Result<(), Problem> {
+        let Self { component, target, .. } = self;
+        let what = format!("cannot go back to {self}");
+        if target.withdrawn && !component.args.trust_removed_keys {
+            let why = "keys that signed it were removed since, and no policy lists it as completed";
+            let todo =
+                format!("if you know that rollout {} is genuine, use --trust-removed-keys", target.rollout);
+            return Err(Problem::refused(what, why, todo));
+        }
+        if !component.seems_available(target) && !component.args.force {
+            let why =
+                "no machine seems to have its files: this one does not, and no other reports running it";
+            let todo =
+                "use --force if another machine keeps more versions; otherwise build and publish it again";
+            return Err(Problem::not_found(what, why, todo));
+        }
+        Ok(())
+    }
+
+    /// Writes the unsigned release into `out`. The whole rollback has `step_count` steps.
+    pub(super) fn draft(&self, step_count: usize, out: &Path) -> Result<ReleaseDirectory, CliError> {
+        let Component { name, args, fleet, node, past } = &self.component;
+        let mut known_orders: Vec<_> = known_releases(node, name).map(|(order, _)| order).collect();
+        known_orders.extend(fleet.context.directory.exported(name)?);
+        let old = OutdatedAgents::of(node, AgentVersion::EXTENSIBLE);
+        let mut rollback = Rollback {
+            placement: None,
+            reason: &args.reason,
+            has_old_agents: !old.older.is_empty() || !old.unknown.is_empty(),
+            bundle: &fleet.bundle,
+            past,
+            target: &self.target,
+            audience: &self.audience,
+            leaving: &self.component.running(&self.audience),
+            known_orders: &known_orders,
+            for_bundle: step_count > 1,
+            waves: args.waves,
+            expires: clock::in_days(EXPIRES_DAYS),
+        };
+
+        let needs = rollback.needs_agent();
+        let agents = OutdatedAgents::of(node, needs);
+        if !needs.is_first() {
+            let todo = "wait until `swell status` shows the members' agents, or ask another agent";
+            check_jury(&fleet.bundle, &agents, &[], needs, &fleet.context.names())
+                .map_err(|error| Problem::refused(UNSIGNED, error.why, todo))?;
+        }
+        rollback.placement = self.place_replicas(&agents.older)?;
+        Ok(rollback.write(&agents.older, out)?)
+    }
+
+    fn place_replicas(&self, left_out: &[NodeId]) -> Result<Option<Placement>, CliError> {
+        let fleet = self.component.fleet;
+        let definition = definition_of(&self.target.manifest);
+        let wanted = Wanted {
+            component: &self.component.name,
+            audience: &self.audience,
+            definition: definition.as_ref(),
+            census: fleet.bundle.census().map(Arc::as_ref),
+            left_out,
+        };
+        let daemon = fleet.context.daemon()?;
+        replicas::members::choose(&wanted, (Some(&daemon), None), &mut Vec::new(), &fleet.context)
+    }
+
+    /// Reviews this step's release, with the warnings that only a rollback has.
+    pub(super) fn review(&self, release: &ReleaseDirectory) -> Result<Review, Problem> {
+        let Component { fleet, node, .. } = &self.component;
+        let mut review = review(release, &fleet.bundle, unix_seconds())?;
+        let cautions = self.cautions(&review);
+        review.warnings.extend(obstacles::warnings(node, release.manifest(), &fleet.context.names()));
+        review.warnings.extend(cautions.into_iter().map(str::to_owned));
+
+        for rollout in self.component.under_way(&self.audience) {
+            review.warnings.push(format!(
+                "it supersedes {}, whose rollout is under way; trials that have begun run to their end, \
+                 unless you run `swell rollout abort {}`",
+                rollout.version,
+                rollout.rollout.0.short()
+            ));
+        }
+        if let Some(leaving) = self.restoring() {
+            review.warnings.push(format!(
+                "{} restores state: each machine snapshots its present data and replaces it with what {} left; \
+                 where that snapshot is gone, the rollback fails",
+                leaving.manifest.version, self.target.manifest.version
+            ));
+        }
+        Ok(review)
+    }
+
+    fn cautions(&self, review: &Review) -> Vec<&'static str> {
+        let Self { component, target, audience } = self;
+        let mut cautions = Vec::new();
+        if !component.fleet.has_own_bundle {
+            cautions.push("the agent's policy was taken as the newest: name your fleet directory with --dir");
+        }
+        if component.past.rejected > 0 {
+            cautions.push("the agent also offered releases that are not validly signed: check its machine");
+        }
+        if !target.completed {
+            cautions.push("it is not known to have completed, so it goes by its own plan");
+        }
+        let wants_single_wave = target.completed && !component.args.waves && !target.manifest.reboots();
+        if wants_single_wave && review.targets.len() > 1 {
+            cautions.push("the policy's limits do not allow a single wave");
+        }
+        let selects_others =
+            component.present(audience).iter().any(|release| !release.manifest.select.is_same_as(audience));
+        if selects_others && component.args.audience.select().is_everybody() {
+            cautions.push("it selects other machines than the present release does");
+        }
+        if !component.seems_available(target) {
+            cautions.push("no machine seems to have its files: if none does, nothing switches");
+        }
+        cautions
+    }
+
+    /// Says how fast it goes, and what clients notice.
+    pub(super) fn effects(&self, review: &Review) -> [String; 2] {
+        let name = &self.component.name;
+        let version = &self.target.manifest.version;
+        let machines = audiences::describe(&self.audience);
+        let pace = if review.targets.len() > 1 { "in waves" } else { "all at once" };
+        [
+            format!("{name} goes back to {version} on {machines}, {pace}"),
+            describe_downtime(&self.target.manifest),
+        ]
+    }
+}
+
+fn describe_downtime(manifest: &Manifest) -> String {
+    if manifest.reboots() {
+        return "downtime: each machine reboots".to_owned();
+    }
+    let Some(definition) = definition_of(manifest) else {
+        return "whether there is downtime depends on each machine's agent.toml".to_owned();
+    };
+    match Downtime::of(&definition) {
+        Some(Downtime::None) => format!("on each machine, {}", of_switch(Downtime::None)),
+        Some(downtime) => format!("downtime: on each machine, {}", of_switch(downtime)),
+        None => "the services that read its files reload or restart, as their definitions say".to_owned(),
+    }
+}

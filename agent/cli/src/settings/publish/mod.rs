@@ -1,0 +1,231 @@
+//! Builds a folder of settings, and takes it along the path in [`crate::publishing`], in one step.
+
+mod base;
+mod edit;
+mod report;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::trust::lane::Lane;
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences::{self, describe};
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::problem::Problem;
+use groundswell_release::restores::next_sequence;
+use groundswell_release::rollback::PastRelease;
+use groundswell_terminal::failure::{CliError, Code};
+
+pub(crate) use self::base::{Published, check_base};
+use self::base::{manifest_of, newest_release};
+pub(super) use self::edit::{Edit, SaveArgs, exceptions};
+use self::report::{PublishReport, print_exceptions};
+use super::folder::Settings;
+use crate::catalog::predecessors::{Encrypted, Predecessors};
+use crate::catalog::{Agent, file_stem, known_releases, newest_documents, title_of};
+use crate::options::{AudienceArgs, parse_note};
+use crate::publishing::{Publisher, Signatures, procedure};
+use crate::release::build::build_release;
+use crate::release::build_args::{BuildArgs, parse_lane, parse_version};
+use crate::secrets_key::SecretsKeyArgs;
+
+const UNPUBLISHED: &str = "the settings were not published";
+
+#[derive(Args, Clone, Debug)]
+#[command(next_help_heading = "Publishing")]
+pub(super) struct PublishArgs {
+    /// Set by `config publish` alone: elsewhere these options name an overlay.
+    #[arg(skip)]
+    pub(super) audience: Select,
+    /// Wait for the rollout's end, and exit with 1 if it is stopped or its end is not seen
+    #[arg(long)]
+    wait: bool,
+    /// The rollout plan [default: short waves, within the policy's limits]
+    #[arg(long, value_name = "FILE")]
+    plan: Option<PathBuf>,
+    /// critical, high, normal or low [default: the plan's]
+    #[arg(long, value_parser = parse_lane)]
+    lane: Option<Lane>,
+    /// A short description of the release [default: what the command changed]
+    #[arg(long, value_name = "TEXT", value_parser = parse_note)]
+    note: Option<String>,
+    /// The release's version label [default: its sequence number]
+    #[arg(long, value_name = "VERSION", value_parser = parse_version)]
+    release_version: Option<String>,
+    /// Publish even if the fleet has a release that this folder is not based on
+    #[arg(long)]
+    replace: bool,
+    /// Go on even if something looks unintended, such as a rule that matches nobody
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    pub(super) secrets_key: SecretsKeyArgs,
+}
+
+impl PublishArgs {
+    /// Builds, signs and publishes the folder. `edit` is the change that the same command has just made to it.
+    pub(super) fn publish(
+        &self,
+        settings: &Settings,
+        edit: Option<&Edit>,
+    ) -> Result<PublishReport, CliError> {
+        let context = &settings.context;
+        let component = settings.component()?;
+        let mut daemon = context.daemon()?;
+        let fleet = newest_documents(context.directory.read_bundle()?, &daemon)?;
+        let status = daemon.status()?;
+
+        let agent = Agent { daemon: &daemon, node: &status.node };
+        let planner = BuildPlanner { args: self, settings, component: &component, fleet: &fleet, agent };
+        let mut args = planner.build_args(edit)?;
+        let scratch = tempfile::tempdir().map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
+        args.out = Some(scratch.path().join("release"));
+        let built = build_release(&args, Some(&daemon), context)?;
+        let release = built.output.release;
+        let note = Published::of(&release, args.encrypt);
+        let mut report = PublishReport::new(note.clone(), release.manifest(), built.warnings);
+
+        let publisher =
+            Publisher { procedure: &procedure::SETTINGS, context, fleet: &fleet, force: self.force };
+        let mut publication = publisher.check(release.into(), &daemon, &status, UNPUBLISHED)?;
+        let signatures = publication.sign(&publisher.keys()?)?;
+        match signatures {
+            Signatures::Enough => {
+                publication.publish(&mut daemon)?;
+            }
+            Signatures::Lacking(_) => {
+                let path = PathBuf::from(format!("{}.release", file_stem(&component, &note.version)));
+                publication.set().copy_to(&path)?;
+                report.unsigned = Some(path);
+            }
+        }
+        report.warnings.extend(publication.warnings().concat());
+        if let Err(Problem { what, why, .. }) = note.write(&settings.published_path()) {
+            report.warnings.push(format!("the next publication will need --replace: {what}: {why}"));
+        }
+
+        if self.wait && report.unsigned.is_none() {
+            let followed = publisher.follow(daemon, &[note.rollout]);
+            if let Ok(followed) = &followed {
+                print_exceptions(followed, context.screen);
+            }
+            report.record_end(followed);
+        }
+        report.warnings.dedup();
+        Ok(report)
+    }
+}
+
+/// Works out from the folder and the fleet what `swell release build` would have to be told.
+struct BuildPlanner<'a> {
+    args: &'a PublishArgs,
+    settings: &'a Settings,
+    component: &'a ComponentName,
+    fleet: &'a FleetBundle,
+    agent: Agent<'a>,
+}
+
+impl BuildPlanner<'_> {
+    fn build_args(&self, edit: Option<&Edit>) -> Result<BuildArgs, CliError> {
+        let args = self.args;
+        let last = self.last_publication()?;
+        let audience = self.choose_audience(last.as_ref())?;
+        if let Some(edit) = edit {
+            edit.check_reaches(&audience)?;
+        }
+        if !args.replace {
+            check_base(last.as_ref(), self.agent, self.component, &audience, "--replace")?;
+        }
+
+        let sequence = self.choose_sequence(last.as_ref())?;
+        let version = args.release_version.clone().unwrap_or_else(|| sequence.unwrap_or(0).to_string());
+        Ok(BuildArgs {
+            plan: args.plan.clone(),
+            sequence,
+            note: args.note.clone().or_else(|| edit.map(Edit::note)).unwrap_or_default(),
+            lane: args.lane,
+            force: args.force,
+            secrets_key: args.secrets_key.clone(),
+            encrypt: self.was_encrypted(&audience, last.as_ref())?,
+            audience: AudienceArgs::of(audience),
+            ..BuildArgs::new(self.component.clone(), version, self.settings.path.clone())
+        })
+    }
+
+    /// Reads the folder's note, if it has one for this component.
+    fn last_publication(&self) -> Result<Option<Published>, Problem> {
+        match Published::read(&self.settings.published_path()) {
+            Ok(note) => Ok(note.filter(|note| note.component == *self.component)),
+            Err(_) if self.args.replace => Ok(None),
+            Err(problem) => Err(problem),
+        }
+    }
+
+    /// Returns the audience that was named, or else that of the release which the folder's machines have.
+    fn choose_audience(&self, last: Option<&Published>) -> Result<Select, CliError> {
+        if !self.args.audience.is_everybody() {
+            return Ok(self.args.audience.clone());
+        }
+        let noted = last.map(|last| last.select.clone()).unwrap_or_default();
+        let present = audiences::present(self.agent.node, self.component, &noted);
+        let newest = match present[..] {
+            [] => newest_release(self.agent.node, self.component, &noted).map(|(_, rollout)| rollout),
+            [only] => Some(only.rollout),
+            _ if self.args.force => return Ok(noted),
+            _ => return Err(self.several_audiences(&present, &noted)),
+        };
+        // Older agents report no audience in their status.
+        let Some(manifest) = newest.and_then(|rollout| manifest_of(self.agent, rollout)) else {
+            return Ok(noted);
+        };
+        Ok(manifest.select.intersection(&noted).unwrap_or(noted))
+    }
+
+    fn several_audiences(&self, present: &[&RolloutStatus], noted: &Select) -> CliError {
+        let releases: Vec<String> = present
+            .iter()
+            .map(|rollout| format!("{} for {}", rollout.version, describe(&rollout.select)))
+            .collect();
+        let why = format!("{} has releases for several audiences: {}", self.component, releases.join("; "));
+        let todo = format!(
+            "give this folder one, as in `swell config publish --tree FOLDER --ring RING --replace` (`--force --replace` for {}), and repeat any other command after that",
+            describe(noted)
+        );
+        CliError::new(Code::Refused, UNPUBLISHED, why, todo)
+    }
+
+    fn choose_sequence(&self, last: Option<&Published>) -> Result<Option<u64>, CliError> {
+        let mut orders: Vec<_> =
+            known_releases(self.agent.node, self.component).map(|(order, _)| order).collect();
+        orders.extend(self.settings.context.directory.exported(self.component)?);
+        if !self.args.replace
+            && let Some(last) = last
+        {
+            orders.push(last.order);
+        }
+        let highest = orders.iter().map(|order| order.sequence).max().unwrap_or(0);
+        Ok(next_sequence(highest, self.fleet))
+    }
+
+    /// Whether a release that the new one replaces is encrypted, whichever machines have it.
+    fn was_encrypted(&self, audience: &Select, last: Option<&Published>) -> Result<bool, CliError> {
+        let before = Predecessors::at(self.agent, self.component, audience, self.fleet);
+        let by_note = |release: &PastRelease| match last {
+            Some(last) if last.rollout == release.rollout => last.encrypted,
+            _ => None,
+        };
+        match before.encrypted(by_note) {
+            Encrypted::Yes(_) => Ok(true),
+            Encrypted::No => Ok(false),
+            Encrypted::Unknown(_) if self.args.force => Ok(false),
+            Encrypted::Unknown(release) => {
+                let title = title_of(&release.manifest);
+                let why = format!("no machine that answers can tell whether {title} is encrypted");
+                let todo = "wait for one that has it, or use `swell release build --encrypt`; --force publishes them unencrypted";
+                Err(CliError::new(Code::Refused, UNPUBLISHED, why, todo))
+            }
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! What became of published settings, in words and as JSON.
+
+use std::path::PathBuf;
+
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_release::{audiences, exposure};
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::screen::{CommandOutput, Screen, literal};
+use serde::Serialize;
+
+use super::base::Published;
+use crate::context::{Context, path_word};
+use crate::following::{Followed, MACHINES_SHOWN, Outcome};
+use crate::release::{render_unwatched, render_warnings};
+
+#[derive(Serialize)]
+pub(crate) struct PublishReport {
+    #[serde(flatten)]
+    release: Published,
+    /// Where it waits for more signatures, in which case it is not published.
+    pub(super) unsigned: Option<PathBuf>,
+    #[serde(skip)]
+    has_waited: bool,
+    /// This is known only with `--wait`.
+    ending: Option<Ending>,
+    stopped_why: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unwatched: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl PublishReport {
+    pub(super) fn new(release: Published, manifest: &Manifest, warnings: Vec<String>) -> Self {
+        Self {
+            release,
+            unsigned: None,
+            has_waited: false,
+            ending: None,
+            stopped_why: None,
+            unwatched: exposure::unwatched(manifest),
+            warnings,
+        }
+    }
+
+    /// Takes in the result of `--wait`.
+    pub(super) fn record_end(&mut self, followed: Result<Followed, CliError>) {
+        self.has_waited = true;
+        let followed = match followed {
+            Ok(followed) => followed,
+            Err(error) => {
+                self.warnings.push(format!("its end is not known: {}", error.why));
+                return;
+            }
+        };
+        match followed.outcome {
+            Outcome::Done => self.ending = Some(Ending::Done),
+            Outcome::Superseded => self.ending = Some(Ending::Superseded),
+            Outcome::Stopped => {
+                self.ending = Some(Ending::Stopped);
+                self.stopped_why = Some(describe_failure(&followed));
+            }
+            Outcome::Failed | Outcome::Waiting => self.stopped_why = Some(describe_failure(&followed)),
+        }
+    }
+
+    pub(crate) fn output(&self, context: &Context) -> CommandOutput {
+        CommandOutput::new(self.render(context), self).with_success(self.is_success())
+    }
+
+    pub(super) fn was_stopped(&self) -> bool {
+        self.stopped_why.is_some()
+    }
+
+    pub(super) fn is_success(&self) -> bool {
+        !self.was_stopped() && (!self.has_waited || self.ending.is_some())
+    }
+
+    pub(super) fn render(&self, context: &Context) -> String {
+        let screen = context.screen;
+        let Published { component, version, rollout, select, .. } = &self.release;
+        let title = screen.strong(&format!("{component} {version}{}", audiences::suffix(select)));
+        let explain = context.next(&format!("rollout explain {}", rollout.0.short()));
+
+        let state = if let Some(path) = &self.unsigned {
+            let next = context.next(&format!("release sign {} --key FILE", path_word(path)));
+            format!("{title} needs more signatures\n{next}")
+        } else if let Some(why) = &self.stopped_why {
+            format!("{title} {}\n{explain}", screen.bad(&format!("was stopped: {why}")))
+        } else {
+            match self.ending {
+                Some(Ending::Done) => format!("{title} {}\n", screen.good("is done")),
+                Some(_) => format!("{title} was overtaken by a later release\n"),
+                None => format!("{title} published\n{explain}"),
+            }
+        };
+        render_warnings(&self.warnings, screen) + &render_unwatched(&self.unwatched, screen) + &state
+    }
+}
+
+/// Says why the rollout got no further, and what the first failing machine said.
+fn describe_failure(followed: &Followed) -> String {
+    let why = followed.why.as_deref().unwrap_or("no machine has taken them");
+    match followed.exceptions.first() {
+        Some(first) => format!("{why} ({}: {})", first.machine, first.why),
+        None => why.to_owned(),
+    }
+}
+
+/// Names on standard error the machines that lack the settings although the rollout is done.
+pub(super) fn print_exceptions(followed: &Followed, screen: Screen) {
+    if followed.outcome != Outcome::Done || screen.json {
+        return;
+    }
+    for exception in followed.exceptions.iter().take(MACHINES_SHOWN) {
+        print_note(&literal(&format!("not on {}: {}", exception.machine, exception.why)));
+    }
+}
