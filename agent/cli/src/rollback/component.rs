@@ -223,3 +223,48 @@ fn refuse_after_stop(node: &Status, component: &ComponentName, scope: &Select) -
     }
     Err(unclear(format!("{why}; it was only for {}", describe(&stopped.select)), NAME_MACHINES))
 }
+
+#[cfg(test)]
+mod tests {
+    use groundswell_release::sample;
+
+    use super::*;
+
+    fn ring(name: &str) -> Select {
+        Select { rings: vec![name.to_owned()], ..Select::default() }
+    }
+
+    fn ended(sequence: u64, select: Select, ending: Ending) -> RolloutStatus {
+        RolloutStatus { select, ending: Some(ending), ..sample::rollout("web", sequence) }
+    }
+
+    fn refusal(rollouts: Vec<RolloutStatus>, scope: &Select) -> Option<Problem> {
+        refuse_after_stop(&sample::status(rollouts), &ComponentName::new("web").unwrap(), scope).err()
+    }
+
+    #[test]
+    fn the_audience_of_a_stopped_release_is_named_only_if_more_machines_are_to_go_back() {
+        let stopped = "version 1.1.0 was stopped, so machines leave it by themselves";
+        let problem = refusal(vec![ended(1, ring("staging"), Ending::Stopped)], &Select::default()).unwrap();
+        assert_eq!(problem.why, format!("{stopped}; it was only for ring staging"));
+        assert_eq!(problem.todo, NAME_MACHINES);
+
+        for (audience, scope) in [
+            (ring("staging"), ring("staging")),
+            (Select::default(), ring("staging")),
+            (Select::default(), Select::default()),
+        ] {
+            let problem = refusal(vec![ended(1, audience, Ending::Stopped)], &scope).unwrap();
+            assert_eq!(problem.why, stopped);
+            assert_eq!(problem.todo, NAME_VERSION);
+        }
+    }
+
+    #[test]
+    fn a_stop_on_other_machines_or_before_a_later_release_is_no_obstacle() {
+        let stopped = ended(1, ring("staging"), Ending::Stopped);
+        assert!(refusal(vec![stopped.clone()], &ring("production")).is_none());
+        let later = ended(2, Select::default(), Ending::Done);
+        assert!(refusal(vec![stopped, later], &Select::default()).is_none());
+    }
+}
