@@ -1,7 +1,53 @@
 //! The operator's commands, one file or folder each. They reach an agent only by the control API.
 //!
-//! A command takes its parsed arguments, calls the crate that does the work, and returns a `CommandOutput` or a
-//! [`CliError`].
+//! [`run`] hands a [`Verb`] to its command. A command takes its parsed arguments and a [`Context`], calls the crate that
+//! does the work, and returns a `CommandOutput` or a [`CliError`].
+//!
+//! # The way of `swell deploy`
+//! It begins at `run` in `deploy/mod.rs`. A Compose project takes steps 1 to 4 from `run` in `deploy/compose.rs`.
+//!
+//! | step | file | function |
+//! |---|---|---|
+//! | 1. Find the fleet, an agent and the machines. | `deploy/session.rs` | `Session::open`, `Session::audience` |
+//! | 2. Have the crate `project` make the files. | `deploy/mod.rs` | `DeployArgs::add_project` |
+//! | 3. Leave out what the fleet has already. | `deploy/code.rs` | `Parts::add_project_output` |
+//! | 4. Build an unsigned release of each part. | `release/build/mod.rs` | `build_release` |
+//! | 5. Bundle the parts, and lead them through the rest. | `deploy/publication.rs` | `roll_out` |
+//! | 6. Check them against the fleet. | `publishing/mod.rs` | `Publisher::check` |
+//! | 7. Show what will change, before the operator agrees. | `deploy/overview.rs` | `describe` |
+//! | 8. Sign the manifests. | `publishing/mod.rs` | `Publication::sign` |
+//! | 9. Hand blobs and manifests to the agent. | `publishing/mod.rs` | `Publication::publish` |
+//! | 10. Poll the agent until the rollout ends or waits. | `following/mod.rs` | `follow` |
+//!
+//! Step 9 ends in `Client::submit` of the crate `api`. From there the crate `daemon` carries the release on, with or
+//! without this command. `release publish`, `config publish` and `rollback` go through `publishing` too, and
+//! `publishing/procedure.rs` lists how the four differ.
+//!
+//! # Modules
+//! | commands | what they are about |
+//! |---|---|
+//! | `init`, `deploy`, `release`, `rollback`, `settings` | releases of code, configuration, secrets and flags |
+//! | `rollout`, `pin` | steering and holding rollouts |
+//! | `component`, `replicas`, `snapshot` | what runs, where, and its state |
+//! | `maintenance`, `busy`, `reload`, `identity` | one machine |
+//! | [`fleet`] | members, keys, the policy, and recovery |
+//! | [`status`], `doctor`, `history`, `incident`, `notifications` | what goes on, and what has happened |
+//! | `console`, [`web`], `operations` | the interactive views, and the commands that they run |
+//!
+//! | shared by commands | contents |
+//! |---|---|
+//! | [`context`] | the options of every command; the fleet directory, the agent and the keys |
+//! | [`daemon`], `remote` | blocking calls to an agent, on this machine or over ssh |
+//! | `catalog` | the releases that exist already: their sequences, audiences and files |
+//! | `publishing` | the one path of a release into the fleet: check, sign, publish, follow |
+//! | `following` | a rollout's progress and outcome |
+//! | [`members`], `agents` | machines by name, and by the version of their agent |
+//! | `operator`, `orders` | what an operator signs besides releases |
+//! | `options`, `own_bundle`, `secrets_key` | options that several commands take |
+//!
+//! # What is deliberately absent
+//! Nothing here runs an agent or decides a rollout. Building a project is in the crate `project`, the formats of
+//! releases in `release`, and output, questions and exit codes in `terminal`.
 
 mod agents;
 mod busy;
