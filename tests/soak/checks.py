@@ -47,14 +47,20 @@ class Checks:
         self.fleet = fleet
         self.patience_s = patience_s
         self.read_to: Counter[Path] = Counter()
+        self.ended_rollouts: set[str] = set()
 
     def until_settled(self) -> bool:
         began = time.time()
         unnoticed_since = None
         last: Troubles = {}
         good_looks = 0
-        while good_looks < 2 and time.time() - began < self.patience_s:
+        deadline = began + self.patience_s
+        while good_looks < 2 and time.time() < deadline:
+            ended_before = len(self.ended_rollouts)
             found = self.troubles()
+            # An overtaken rollout gets its turn, with all the time that its plan allows, when the later one stops.
+            if len(self.ended_rollouts) > ended_before:
+                deadline = time.time() + self.patience_s
             is_wrong = any(kind.startswith("wrong") for kind in found) and "rollout stays active" not in found
             alarms = self.alarms() if is_wrong or not found else []
             if alarms and not found:
@@ -93,6 +99,7 @@ class Checks:
                 return {"agent does not answer": machine.name}
             rollouts = sorted(status["node"]["rollouts"], key=lambda one: one["order"]["sequence"])
             newest[machine.name] = {one["component"]: one for one in rollouts if one["ending"] == "done"}
+            self.ended_rollouts.update(rollout["rollout"] for rollout in rollouts if rollout["ending"])
             for live in (one for one in rollouts if not one["ending"]):
                 found["rollout stays active"] = f"{machine.name}: {live['component']} {live['version']} {live['hold']}"
                 # A fault may have kept the step that paused it from resuming it.

@@ -88,7 +88,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--minutes", type=float, default=10, help="no random round begins after this time")
     parser.add_argument("--play", help="these rounds, separated by semicolons, instead of random ones")
-    parser.add_argument("--patience", type=int, default=200, help="seconds in which the fleet must settle")
+    parser.add_argument("--patience", type=int, default=200, help="seconds to settle in, from a rollout's end")
     parser.add_argument("--systemd", action="store_true", help="machines are Debian containers with systemd")
     parser.add_argument("--folder", help="a new folder for logs and evidence")
     return parser.parse_args()
