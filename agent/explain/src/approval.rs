@@ -6,18 +6,19 @@ use groundswell_api::approval;
 use groundswell_api::rollouts::describe_ring;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::status::gates::RingState;
+use groundswell_protocol::node::status::gates::{PinStatus, RingState, RingStatus};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_units::formatting::count;
 
 use crate::describe::gates::pins_of;
-use crate::describe::{describe_rollout_state, describe_waiting};
+use crate::describe::{RolloutState, describe_waiting, release_name};
 use crate::gates::Gates;
 use crate::{Wording, measured, rings};
 
-/// Pins that get a line each.
+/// How many pins get a line each.
 const PINS_SHOWN: usize = 4;
 
+/// Puts the component's name before the line if a bundle has several.
 fn with_part(parts: &[&RolloutStatus], part: &RolloutStatus, line: &str) -> String {
     if parts.len() > 1 { format!("{}: {line}", part.component) } else { line.to_owned() }
 }
@@ -27,9 +28,9 @@ pub fn evidence(parts: &[&RolloutStatus], index: usize, wording: &Wording) -> Ve
     let mut lines = Vec::new();
     for part in parts {
         for ring in part.gates.rings.iter().take(index).filter(|ring| ring.first < ring.end) {
-            let facts =
-                [Some(rings::votes(part, ring)), rings::soak(ring, wording), rings::check(ring, wording)];
-            let facts: Vec<String> = facts.into_iter().flatten().collect();
+            let mut facts = vec![rings::votes(part, ring)];
+            facts.extend(rings::soak(ring, wording));
+            facts.extend(rings::check(ring, wording));
             let line = format!("ring {} ({}): {}", ring.plan.name, describe_ring(ring), facts.join("; "));
             lines.push(with_part(parts, part, &line));
         }
@@ -41,58 +42,81 @@ pub fn evidence(parts: &[&RolloutStatus], index: usize, wording: &Wording) -> Ve
     lines
 }
 
-/// What must happen besides the approval before machines of the ring at `index` switch.
+/// Lists what must happen besides the approval before machines of the ring at `index` switch.
 pub fn remaining(status: &Status, parts: &[&RolloutStatus], index: usize, wording: &Wording) -> Vec<String> {
     let mut lines = Vec::new();
     for part in parts {
-        let Some(ring) = part.gates.rings.get(index).filter(|ring| ring.first >= part.open) else { continue };
-        let mut approved = (*part).clone();
-        approved.gates.rings[index].approved = true;
-        let unfinished = part.gates.rings[..index].iter().filter(|earlier| {
-            earlier.first < earlier.end && matches!(earlier.state, RingState::Waiting | RingState::Open)
-        });
-        let mut own: Vec<String> =
-            unfinished.map(|earlier| format!("the waves of ring {}", earlier.plan.name)).collect();
-        own.extend(rings::gates_before(&approved, ring.first + 1));
-        if matches!(describe_rollout_state(part), "held" | "paused") {
-            own.push(describe_waiting(part).to_owned());
+        for line in remaining_for_part(status, part, index, wording) {
+            lines.push(with_part(parts, part, &line));
         }
-        if !ring.plan.any_time && part.gates.windows.iter().any(|window| !window.open) {
-            let gates = Gates { status, rollout: part, wording };
-            own.extend(gates.schedule().map(|text| format!("its window: {text}")));
-        }
-        let mut pins = pins_of(status, part);
-        let nodes: BTreeSet<NodeId> = part
-            .votes
-            .iter()
-            .filter(|vote| (ring.first..ring.end).contains(&vote.rank))
-            .map(|vote| vote.node)
-            .collect();
-        let members =
-            || status.members.iter().map(|one| &one.enrolment).filter(|one| nodes.contains(&one.node));
-        pins.retain(|one| members().any(|member| one.pin.machines.include(&member.node, &member.ring)));
-        own.extend(pins.iter().take(PINS_SHOWN).map(|one| format!("a pin: {}", wording.pin(&one.pin))));
-        own.extend((pins.len() > PINS_SHOWN).then(|| "further pins: see `swell pins`".to_owned()));
-        lines.extend(own.iter().map(|line| with_part(parts, part, line)));
     }
     lines
 }
 
-/// What the console asks before it signs. Empty if the rollout is gone.
-pub fn approval_question(status: &Status, rollout: RolloutId, index: usize) -> Vec<String> {
-    let rollout = status.rollouts.iter().find(|one| one.rollout == rollout);
-    let Some(parts) = rollout.and_then(|rollout| approval::parts(status, rollout).ok()) else {
+fn remaining_for_part(status: &Status, part: &RolloutStatus, index: usize, wording: &Wording) -> Vec<String> {
+    let Some(ring) = part.gates.rings.get(index).filter(|ring| ring.first >= part.open) else {
         return Vec::new();
     };
-    let Some(ring) = rollout.and_then(|rollout| rollout.gates.rings.get(index)) else { return Vec::new() };
-    let names: Vec<String> =
-        parts.iter().map(|part| format!("{} {}", part.component, part.version)).collect();
+    let mut lines = Vec::new();
+    for earlier in &part.gates.rings[..index] {
+        if earlier.first < earlier.end && matches!(earlier.state, RingState::Waiting | RingState::Open) {
+            lines.push(format!("the waves of ring {}", earlier.plan.name));
+        }
+    }
+
+    // The approval itself is not to be listed.
+    let mut approved = part.clone();
+    approved.gates.rings[index].approved = true;
+    lines.extend(rings::gates_before(&approved, ring.first + 1));
+
+    if matches!(RolloutState::of(part), RolloutState::Held | RolloutState::Paused) {
+        lines.push(describe_waiting(part).to_owned());
+    }
+    if !ring.plan.any_time && part.gates.windows.iter().any(|window| !window.open) {
+        let gates = Gates { status, rollout: part, wording };
+        lines.extend(gates.schedule().map(|text| format!("its window: {text}")));
+    }
+
+    let pins = pins_in_ring(status, part, ring);
+    for signed in pins.iter().take(PINS_SHOWN) {
+        lines.push(format!("a pin: {}", wording.pin(&signed.pin)));
+    }
+    if pins.len() > PINS_SHOWN {
+        lines.push("further pins: see `swell pins`".to_owned());
+    }
+    lines
+}
+
+fn pins_in_ring<'a>(status: &'a Status, rollout: &RolloutStatus, ring: &RingStatus) -> Vec<&'a PinStatus> {
+    let votes = rollout.votes.iter().filter(|vote| (ring.first..ring.end).contains(&vote.rank));
+    let nodes: BTreeSet<NodeId> = votes.map(|vote| vote.node).collect();
+    let enrolments = status.members.iter().map(|member| &member.enrolment);
+    let members: Vec<_> = enrolments.filter(|member| nodes.contains(&member.node)).collect();
+
+    let mut pins = pins_of(status, rollout);
+    pins.retain(|signed| {
+        members.iter().any(|member| signed.pin.machines.include(&member.node, &member.ring))
+    });
+    pins
+}
+
+/// Returns what the console and the page ask before they sign, or nothing if the rollout is gone.
+pub fn approval_question(status: &Status, id: RolloutId, index: usize) -> Vec<String> {
+    let Some(rollout) = status.rollouts.iter().find(|rollout| rollout.rollout == id) else {
+        return Vec::new();
+    };
+    let Ok(parts) = approval::parts(status, rollout) else { return Vec::new() };
+    let Some(ring) = rollout.gates.rings.get(index) else { return Vec::new() };
+
+    let names: Vec<String> = parts.iter().map(|part| release_name(part)).collect();
     let machines = count(ring.end - ring.first, "machine");
     let wording = Wording::of(status);
     let mut lines = vec![format!("Approve ring {} ({machines}) for {}?", ring.plan.name, names.join(", "))];
-    lines.extend(evidence(&parts, index, &wording).iter().map(|line| format!("Evidence: {line}")));
-    lines.extend(
-        remaining(status, &parts, index, &wording).iter().map(|line| format!("Still before it: {line}")),
-    );
+    for line in evidence(&parts, index, &wording) {
+        lines.push(format!("Evidence: {line}"));
+    }
+    for line in remaining(status, &parts, index, &wording) {
+        lines.push(format!("Still before it: {line}"));
+    }
     lines
 }

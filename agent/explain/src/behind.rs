@@ -7,7 +7,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{BehindStatus, Status};
 use groundswell_units::formatting::span;
 
-/// Follows the machine's name, as in "lacks web 2.0: it is pinned".
+/// Returns words to follow the machine's name, as in "lacks web 2.0: it is pinned".
 pub fn cause(behind: &BehindStatus) -> String {
     let BehindStatus { component, version, note, .. } = behind;
     let words = if note.is_empty() { String::new() } else { format!(" ({note})") };
@@ -25,7 +25,7 @@ pub fn cause(behind: &BehindStatus) -> String {
     format!("lacks {component} {version}: {why}")
 }
 
-/// The [`cause`], and what comes next.
+/// Returns the [`cause`], and what comes next.
 pub fn describe(behind: &BehindStatus) -> String {
     if behind.reason != BehindReason::Failed {
         return cause(behind);
@@ -39,16 +39,19 @@ pub fn describe(behind: &BehindStatus) -> String {
 }
 
 pub fn by_machine(status: &Status) -> BTreeMap<NodeId, Vec<&BehindStatus>> {
-    let mut all = BTreeMap::<_, Vec<_>>::new();
-    status.behind.iter().for_each(|behind| all.entry(behind.node).or_default().push(behind));
-    all
+    let mut machines = BTreeMap::<_, Vec<_>>::new();
+    for behind in &status.behind {
+        machines.entry(behind.node).or_default().push(behind);
+    }
+    machines
 }
 
-/// This machine first, then what will not end by itself.
+/// Lists who is behind: this machine first, then those that will not catch up by themselves.
 pub fn by_urgency(status: &Status) -> Vec<&BehindStatus> {
-    let mut all: Vec<_> = status.behind.iter().collect();
-    all.sort_by_key(|one| {
-        (one.node != status.node, !matches!(one.reason, BehindReason::Failed | BehindReason::Blocked))
+    let mut sorted: Vec<_> = status.behind.iter().collect();
+    sorted.sort_by_key(|behind| {
+        let is_stuck = matches!(behind.reason, BehindReason::Failed | BehindReason::Blocked);
+        (behind.node != status.node, !is_stuck)
     });
-    all
+    sorted
 }

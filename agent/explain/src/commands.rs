@@ -11,6 +11,7 @@ pub const PAUSE: &str =
     "nothing more is opened; running trials finish normally; resume continues the rollout";
 pub const RESUME: &str = "jurors open the next nodes as soon as the evidence allows";
 
+/// Says what happens if the rollout is promoted to `open` ranks.
 pub fn promote(status: &Status, rollout: &RolloutStatus, open: u32) -> String {
     if let Some(devices) = groundswell_api::promotion::promoted_devices(rollout, open) {
         return format!(
@@ -18,7 +19,7 @@ pub fn promote(status: &Status, rollout: &RolloutStatus, open: u32) -> String {
             count(devices, "device")
         );
     }
-    let mut next = if open > rollout.members {
+    let mut text = if open > rollout.members {
         "the rollout is done whatever its votes say, and can no longer be stopped".to_owned()
     } else if open == rollout.open {
         format!("the open {} may run it at once; the rollout can still be stopped", count(open, "node"))
@@ -31,31 +32,44 @@ pub fn promote(status: &Status, rollout: &RolloutStatus, open: u32) -> String {
     };
     let skipped = gates_before(rollout, open);
     if !skipped.is_empty() {
-        next.push_str(&format!("; this goes past {}", skipped.join(", ")));
+        text.push_str(&format!("; this goes past {}", skipped.join(", ")));
     }
-    let gates = &rollout.gates;
-    let absent = absent_jurors(rollout);
-    let still = [
-        (rollout.paused && open <= rollout.members, "`resume`"),
-        (rollout.requires.iter().any(|required| !required.done), "the releases that it requires"),
-        (gates.start.is_some() || gates.windows.iter().any(|window| !window.open), "their window"),
-        (!gates.pins.is_empty(), "pins"),
-        (!gates.unavailable.is_empty() && absent.is_empty(), "the budget"),
-        (
-            gates.bundle.first().is_some_and(|part| part.component != rollout.component),
-            "earlier parts of the bundle",
-        ),
-    ];
-    let still: Vec<&str> = still.iter().filter(|(applies, _)| *applies).map(|(_, what)| *what).collect();
-    if !still.is_empty() {
-        next.push_str(&format!("; machines still wait for {}", still.join(", ")));
+    let waits = waits_after_promotion(rollout, open);
+    if !waits.is_empty() {
+        text.push_str(&format!("; machines still wait for {}", waits.join(", ")));
     }
-    if !absent.is_empty() {
-        next.push_str(&without_quorum(status, rollout, open));
+    if !absent_jurors(rollout).is_empty() {
+        text.push_str(&without_quorum(status, rollout, open));
     }
-    next
+    text
 }
 
+/// Lists the waits that a promotion does not end.
+fn waits_after_promotion(rollout: &RolloutStatus, open: u32) -> Vec<&'static str> {
+    let gates = &rollout.gates;
+    let mut waits = Vec::new();
+    if rollout.paused && open <= rollout.members {
+        waits.push("`resume`");
+    }
+    if rollout.requires.iter().any(|required| !required.done) {
+        waits.push("the releases that it requires");
+    }
+    if gates.start.is_some() || gates.windows.iter().any(|window| !window.open) {
+        waits.push("their window");
+    }
+    if !gates.pins.is_empty() {
+        waits.push("pins");
+    }
+    if !gates.unavailable.is_empty() && absent_jurors(rollout).is_empty() {
+        waits.push("the budget");
+    }
+    if gates.bundle.first().is_some_and(|part| part.component != rollout.component) {
+        waits.push("earlier parts of the bundle");
+    }
+    waits
+}
+
+/// Says what a promotion does while too few jurors are heard.
 fn without_quorum(status: &Status, rollout: &RolloutStatus, open: u32) -> String {
     let wording = Wording::of(status);
     let absent = absent_jurors(rollout);
@@ -85,12 +99,12 @@ fn without_quorum(status: &Status, rollout: &RolloutStatus, open: u32) -> String
 }
 
 pub fn abort(rollout: &RolloutStatus) -> String {
-    let mut next =
+    let mut text =
         "every node on it goes back, the failing ones at once; a fix needs a higher sequence".to_owned();
     let others = rollout.gates.bundle.iter().filter(|part| part.component != rollout.component);
     let others: Vec<&str> = others.map(|part| part.component.as_str()).collect();
     if !others.is_empty() {
-        next.push_str(&format!("; the rest of its bundle goes back too: {}", others.join(", ")));
+        text.push_str(&format!("; the rest of its bundle goes back too: {}", others.join(", ")));
     }
-    next
+    text
 }

@@ -2,7 +2,9 @@
 
 mod directives;
 pub mod gates;
+mod rollout_state;
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use groundswell_protocol::facts::health::{Health, HealthNumbers};
@@ -24,7 +26,9 @@ use groundswell_units::formatting::{count, micros};
 
 use gates::{clock_direction, describe_pin, lacks_budget, utc, waits_for_budget};
 
-/// Component kinds by their command-line names.
+pub use rollout_state::{RolloutState, is_planned_wait, needs_operator};
+
+/// The kinds of component, by their names on the command line.
 pub const KINDS: [(&str, ComponentKind); 7] = [
     ("service", ComponentKind::Service),
     ("application", ComponentKind::Application),
@@ -88,20 +92,24 @@ pub fn describe_hold(hold: Hold) -> &'static str {
     }
 }
 
-/// Like [`describe_hold`], which cannot tell a wait for a budget from one for health.
+/// Says what a rollout waits for. Unlike [`describe_hold`], it can tell a wait for a budget from one for health.
 pub fn describe_waiting(rollout: &RolloutStatus) -> &'static str {
+    if lacks_budget(rollout) {
+        return "held: silent machines use up its budget";
+    }
     match rollout.hold {
-        _ if lacks_budget(rollout) => "held: silent machines use up its budget",
         Hold::WaitingForHealth if waits_for_budget(rollout) => "waits for a place in its budget",
         hold => describe_hold(hold),
     }
 }
 
-/// [`describe_waiting`] as it follows a rollout's name: "is held: it has expired", or "waits for approval".
+/// Words [`describe_waiting`] to follow a rollout's name: "is held: it has expired", or "waits for approval".
 pub fn describe_waiting_after_name(rollout: &RolloutStatus) -> String {
     let words = describe_waiting(rollout);
+    if lacks_budget(rollout) {
+        return format!("is {words}");
+    }
     match rollout.hold {
-        _ if lacks_budget(rollout) => format!("is {words}"),
         Hold::None => "goes on".to_owned(),
         Hold::Ended => "has ended".to_owned(),
         Hold::WaitingForHealth
@@ -118,7 +126,7 @@ pub fn describe_waiting_after_name(rollout: &RolloutStatus) -> String {
     }
 }
 
-/// `1a2b3c4d (release), 5e6f7a8b (approval:scan)`.
+/// Lists keys with their roles, as in `1a2b3c4d (release), 5e6f7a8b (approval:scan)`.
 pub fn describe_signers(signed_by: &[SignedBy]) -> String {
     signed_by.iter().map(SignedBy::to_string).collect::<Vec<_>>().join(", ")
 }
@@ -131,33 +139,34 @@ pub fn describe_ending(ending: Ending) -> &'static str {
     }
 }
 
-/// A rollout's state in a word or two.
+/// Returns a rollout's state in a word or two.
 pub fn describe_rollout_state(rollout: &RolloutStatus) -> &'static str {
-    match (rollout.ending, rollout.paused, rollout.hold) {
-        (Some(ending), ..) => describe_ending(ending),
-        (None, true, _) => "paused",
-        (None, false, _) if lacks_budget(rollout) => "held",
-        (None, false, Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader) => "going on",
-        (None, false, _) if is_planned_wait(rollout) => "waiting",
-        (None, false, _) => "held",
-    }
+    RolloutState::of(rollout).describe()
 }
 
-/// Whether it waits as its plan or a pin says, so that nothing is wrong and no timer stops it.
-pub fn is_planned_wait(rollout: &RolloutStatus) -> bool {
-    match rollout.hold {
-        Hold::Window | Hold::Pinned | Hold::Approval | Hold::Soak | Hold::Check | Hold::Devices => true,
-        Hold::Bundle => rollout.gates.bundle.iter().all(|part| part.rollout.is_some()),
-        _ => false,
-    }
+/// Returns the component and its version, as in `web 1.2.0`.
+pub fn release_name(rollout: &RolloutStatus) -> String {
+    format!("{} {}", rollout.component, rollout.version)
 }
 
-/// Whether it is held, if only for devices, or waits for an approval. A later release that supersedes it is no trouble.
-pub fn needs_operator(rollout: &RolloutStatus) -> bool {
-    let state = describe_rollout_state(rollout);
-    state == "held" && rollout.hold != Hold::Superseded
-        || state == "waiting" && rollout.hold == Hold::Approval
-        || state == "done" && groundswell_api::promotion::are_devices_held(rollout)
+pub(crate) fn name_with_sequence(rollout: &RolloutStatus) -> String {
+    format!("{} (sequence {})", release_name(rollout), rollout.order.sequence)
+}
+
+/// Returns the number of open ranks. `rollout.open` exceeds the member count once the rollout is done.
+pub(crate) fn open_count(rollout: &RolloutStatus) -> u32 {
+    rollout.open.min(rollout.members)
+}
+
+/// Continues a list with the counts that are not zero, as in `, 2 failed, 1 skipped`.
+pub fn nonzero_counts(counts: &[(u32, &str)]) -> String {
+    let nonzero = counts.iter().filter(|(number, _)| *number > 0);
+    nonzero.map(|(number, label)| format!(", {number} {label}")).collect()
+}
+
+/// Returns each measured value of a component after the name of its metric.
+pub fn describe_values(condition: &Condition) -> Vec<String> {
+    condition.values.iter().map(|value| format!("{} {}", value.metric, value.text)).collect()
 }
 
 pub fn describe_stage(stage: Stage) -> &'static str {
@@ -182,7 +191,7 @@ pub fn describe_stage(stage: Stage) -> &'static str {
     }
 }
 
-/// As in JSON and metrics.
+/// Returns the name that the step has in JSON and metrics.
 pub fn step_name(step: ServiceStep) -> &'static str {
     match step {
         ServiceStep::Switch => "switch",
@@ -227,7 +236,6 @@ pub fn describe_instruction(instruction: Instruction) -> String {
     }
 }
 
-/// `1 node`, `2 nodes`.
 pub fn nodes(number: u32) -> String {
     count(number, "node")
 }
@@ -265,7 +273,7 @@ pub fn describe_health(health: Health) -> &'static str {
     }
 }
 
-/// `40 % left`, or `used up`.
+/// Returns `40 % left`, for example, or `used up`.
 pub fn describe_budget_left(budget: &Budget) -> String {
     if budget.is_used_up() {
         "used up".to_owned()
@@ -274,14 +282,14 @@ pub fn describe_budget_left(budget: &Budget) -> String {
     }
 }
 
-/// The rules that fire, are pending or are not known, the most urgent first.
+/// Returns the rules that fire, are pending or are not known, the most urgent first.
 pub fn notable_rules(condition: &Condition) -> Vec<&RuleCondition> {
     let is_notable = |rule: &&RuleCondition| !matches!(rule.state, RuleState::Ok | RuleState::Unused(_));
     let mut rules: Vec<_> = condition.rules.iter().filter(is_notable).collect();
     // Two rules on one metric lack the same value.
     let mut unknown = BTreeSet::new();
-    rules.retain(|one| one.state.why_not_known().is_none() || unknown.insert(&one.rule.metric));
-    rules.sort_by_key(|rule| std::cmp::Reverse(rule.level()));
+    rules.retain(|notable| notable.state.why_not_known().is_none() || unknown.insert(&notable.rule.metric));
+    rules.sort_by_key(|rule| Reverse(rule.level()));
     rules
 }
 
@@ -289,21 +297,21 @@ pub fn notable_rules(condition: &Condition) -> Vec<&RuleCondition> {
 pub const CONCERN_SERIOUS: u8 = 4;
 
 /// How much attention a rule of a rollout deserves; 0 if all is well with it.
-pub fn rule_concern(one: &RuleSummary) -> u8 {
-    let concern = match one.comparison.as_ref().map(|comparison| comparison.verdict) {
+pub fn rule_concern(summary: &RuleSummary) -> u8 {
+    let concern = match summary.comparison.as_ref().map(|comparison| comparison.verdict) {
         Some(Verdict::Worse) => CONCERN_SERIOUS,
         Some(Verdict::Unclear) => 3,
         Some(Verdict::NotKnown) => 2,
         Some(Verdict::NotWorse | Verdict::NoControls | Verdict::OneMachine) => 0,
-        None if one.firing > 0 => CONCERN_SERIOUS,
-        None if one.pending > 0 => 3,
-        None if one.not_known > 0 => 2,
+        None if summary.firing > 0 => CONCERN_SERIOUS,
+        None if summary.pending > 0 => 3,
+        None if summary.not_known > 0 => 2,
         None => 0,
     };
-    if one.rule.then == Action::Warn { concern.min(1) } else { concern }
+    if summary.rule.then == Action::Warn { concern.min(1) } else { concern }
 }
 
-/// The rollout that an event is about.
+/// Returns the rollout that an event is about.
 pub fn rollout_of(event: &Event) -> Option<RolloutId> {
     match event {
         Event::Rollout { rollout, .. }
@@ -348,7 +356,7 @@ pub fn rollout_of(event: &Event) -> Option<RolloutId> {
     }
 }
 
-/// An event as one sentence. The caller shows the rollout id separately.
+/// Describes an event in one sentence. The caller shows the rollout's id separately.
 pub fn describe_event(event: &Event) -> String {
     match event {
         Event::Recovered { boot } => format!("Recovered: this node signs again (start {boot})."),

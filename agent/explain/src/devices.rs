@@ -13,6 +13,7 @@ use groundswell_protocol::node::status::{MemberStatus, RolloutStatus, Status};
 use groundswell_release::audiences;
 use groundswell_units::formatting::{bytes, count, roughly, span, truncated_list};
 
+use crate::describe::{nonzero_counts, release_name};
 use crate::gates::{Gates, Reason};
 use crate::{NODES_SHOWN, Wording};
 
@@ -23,24 +24,28 @@ pub fn is_on(member: &MemberStatus) -> bool {
     member.device.as_ref().is_some_and(|device| device.is_on)
 }
 
-/// For the column of links, where a device has none.
+/// Returns what a table's column of links says of a device that has no link.
 pub fn describe_link(member: &MemberStatus) -> Option<&'static str> {
-    (member.enrolment.is_device() && !member.linked).then(|| if is_on(member) { "checks in" } else { "off" })
+    if !member.enrolment.is_device() || member.linked {
+        return None;
+    }
+    Some(if is_on(member) { "checks in" } else { "off" })
 }
 
-/// The machines that it is open on. All devices of a ring are opened at once, so only those count that have had their turn.
+/// Counts the machines that a rollout is open on. All devices of a ring are opened at once, so only those count that
+/// have had their turn.
 pub fn machines_reached(rollout: &RolloutStatus) -> u32 {
-    let open = rollout.gates.devices.iter().filter(|one| one.is_open);
-    let waiting: u32 = open.map(|one| one.devices.saturating_sub(one.begun() + one.skipped)).sum();
+    let open = rollout.gates.devices.iter().filter(|tally| tally.is_open);
+    let waiting: u32 = open.map(|tally| tally.devices.saturating_sub(tally.begun() + tally.skipped)).sum();
     rollout.open.min(rollout.members).saturating_sub(waiting)
 }
 
-/// For tables. A device knows nothing of the machines that it has no link with.
+/// Returns the members that a table can show. A device knows nothing of the machines that it has no link with.
 pub fn known_members(status: &Status) -> impl Iterator<Item = &MemberStatus> {
     status
         .members
         .iter()
-        .filter(|one| status.check_in.is_none() || one.linked || one.enrolment.node == status.node)
+        .filter(|member| status.check_in.is_none() || member.linked || member.enrolment.node == status.node)
 }
 
 /// Sorts devices last, the longest unseen first.
@@ -52,7 +57,10 @@ pub fn unseen_order(member: &MemberStatus) -> Option<Reverse<u64>> {
 pub fn why_behind(member: &MemberStatus, only: Option<RolloutId>) -> Option<String> {
     let mut reasons = member.device.as_ref()?.behind.iter();
     let why = reasons.find(|why| !why.note.is_empty() && only.is_none_or(|id| id == why.rollout))?;
-    Some(format!("{}{}", if why.reason == BehindReason::Waiting { "waits for " } else { "" }, why.note))
+    if why.reason == BehindReason::Waiting {
+        return Some(format!("waits for {}", why.note));
+    }
+    Some(why.note.clone())
 }
 
 fn devices(status: &Status) -> impl Iterator<Item = &MemberStatus> + Clone {
@@ -61,25 +69,25 @@ fn devices(status: &Status) -> impl Iterator<Item = &MemberStatus> + Clone {
 
 /// Whether it waits for devices, and all that it is for are off or cannot fetch it.
 pub fn waits_for_absent(status: &Status, rollout: &RolloutStatus) -> bool {
-    let is_blocked = |one: &MemberStatus| {
-        let mut reasons = one.device.iter().flat_map(|device| &device.behind);
+    let is_blocked = |member: &MemberStatus| {
+        let mut reasons = member.device.iter().flat_map(|device| &device.behind);
         reasons.any(|why| why.rollout == rollout.rollout && why.reason == BehindReason::Blocked)
     };
     rollout.hold == Hold::Devices
         && !devices(status)
-            .any(|one| is_on(one) && !is_blocked(one) && rollout.select.selects(&one.enrolment))
+            .any(|member| is_on(member) && !is_blocked(member) && rollout.select.selects(&member.enrolment))
 }
 
-/// The devices that have said why they lack this release, or any.
+/// Lists the devices that have said why they lack the release `only`, or any.
 fn behind(status: &Status, wording: &Wording, only: Option<RolloutId>) -> Option<String> {
-    let describe = |one: &MemberStatus| {
-        Some(format!("{} ({})", wording.machine(&one.enrolment.node), why_behind(one, only)?))
+    let describe = |member: &MemberStatus| {
+        Some(format!("{} ({})", wording.machine(&member.enrolment.node), why_behind(member, only)?))
     };
-    let all: Vec<String> = devices(status).filter_map(describe).collect();
-    (!all.is_empty()).then(|| truncated_list(&all, 3))
+    let reasons: Vec<String> = devices(status).filter_map(describe).collect();
+    (!reasons.is_empty()).then(|| truncated_list(&reasons, 3))
 }
 
-/// `12 good, 3 trying it, 1 not back`.
+/// Counts devices by their state, as in `12 good, 3 trying it`.
 fn describe_tally(tally: &DeviceTally) -> String {
     let groups = [
         (tally.trying, "trying it"),
@@ -91,17 +99,12 @@ fn describe_tally(tally: &DeviceTally) -> String {
         (tally.skipped, "skipping it"),
         (tally.blocked, "unable to fetch it"),
     ];
-    let others: String = groups
-        .iter()
-        .filter(|(number, _)| *number > 0)
-        .map(|(number, what)| format!(", {number} {what}"))
-        .collect();
-    format!("{} good{others}", tally.good)
+    format!("{} good{}", tally.good, nonzero_counts(&groups))
 }
 
 impl Gates<'_> {
     pub(super) fn devices(&self) -> Option<Reason> {
-        let open = || self.rollout.gates.devices.iter().rfind(|one| one.is_open);
+        let open = || self.rollout.gates.devices.iter().rfind(|tally| tally.is_open);
         let tally = waiting_devices(self.rollout).or_else(open)?;
         let promote = self.command("promote");
         let end = match self.rollout.ending {
@@ -112,33 +115,33 @@ impl Gates<'_> {
                 audiences::options(&self.rollout.select)
             ),
         };
-        let (sentence, advice) = match tally.is_held() {
-            false => (
-                format!(
-                    "It waits for devices, which take it as they check in. Those that are off hold nothing up once one has proved it good.{}",
-                    behind(self.status, self.wording, Some(self.rollout.rollout))
-                        .map(|list| format!(" Cannot begin: {list}."))
-                        .unwrap_or_default()
-                ),
-                format!("wait, switch a device on, or let more begin with `{promote}`"),
-            ),
-            true if tally.bad >= tally.hold_at.min(tally.stop_at) => (
-                format!("No more devices begin, since it has failed on {}.", count(tally.bad, "device")),
-                format!(
-                    "take it back with {end}, or, if the failures are not its fault, let more begin with `{promote}`"
-                ),
-            ),
-            true => (
-                format!(
-                    "No more devices begin, since {} began and did not report a good end: the release may have cut them off. It goes on when they do.{}",
-                    tally.failures() + tally.left + tally.silent,
-                    self.unfinished(tally)
-                ),
-                format!(
-                    "look at one of them; take it back with {end}; or, if they are merely off, let more begin with `{promote}`"
-                ),
-            ),
-        };
+
+        if !tally.is_held() {
+            let mut sentence = "It waits for devices, which take it as they check in. Those that are off hold nothing up once one has proved it good.".to_owned();
+            if let Some(list) = behind(self.status, self.wording, Some(self.rollout.rollout)) {
+                sentence += &format!(" Cannot begin: {list}.");
+            }
+            let advice = format!("wait, switch a device on, or let more begin with `{promote}`");
+            return Some(Reason { sentence, advice, ends_at: None });
+        }
+
+        if tally.bad >= tally.hold_at.min(tally.stop_at) {
+            let sentence =
+                format!("No more devices begin, since it has failed on {}.", count(tally.bad, "device"));
+            let advice = format!(
+                "take it back with {end}, or, if the failures are not its fault, let more begin with `{promote}`"
+            );
+            return Some(Reason { sentence, advice, ends_at: None });
+        }
+
+        let sentence = format!(
+            "No more devices begin, since {} began and did not report a good end: the release may have cut them off. It goes on when they do.{}",
+            tally.failures() + tally.left + tally.silent,
+            self.unfinished(tally)
+        );
+        let advice = format!(
+            "look at one of them; take it back with {end}; or, if they are merely off, let more begin with `{promote}`"
+        );
         Some(Reason { sentence, advice, ends_at: None })
     }
 
@@ -158,33 +161,34 @@ impl Gates<'_> {
         }
     }
 
-    pub(super) fn device_lines(&self) -> Vec<String> {
-        let line = |tally: &DeviceTally| {
-            let ring = self.rollout.gates.rings.get(tally.ring as usize);
-            let ring = ring.map(|ring| format!(" in ring {}", ring.plan.name)).unwrap_or_default();
-            let wave = match (tally.is_open, tally.is_last_wave()) {
-                (false, _) => {
-                    return format!(
-                        "{}{ring} come after the always-on members.",
-                        count(tally.devices, "device")
-                    );
-                }
-                (true, true) => "all may begin".to_owned(),
-                (true, false) => format!("this wave ends with {} good", tally.wave.max(tally.promoted)),
-            };
-            let wave = if tally.is_held() || self.rollout.ending == Some(Ending::Stopped) {
-                "no more begin".to_owned()
-            } else {
-                wave
-            };
-            format!("Of {}{ring}: {}; {wave}.", count(tally.devices, "device"), describe_tally(tally))
+    fn device_progress(&self, tally: &DeviceTally) -> String {
+        let mut devices = count(tally.devices, "device");
+        if let Some(ring) = self.rollout.gates.rings.get(tally.ring as usize) {
+            devices += &format!(" in ring {}", ring.plan.name);
+        }
+        if !tally.is_open {
+            return format!("{devices} come after the always-on members.");
+        }
+
+        let wave = if tally.is_held() || self.rollout.ending == Some(Ending::Stopped) {
+            "no more begin".to_owned()
+        } else if tally.is_last_wave() {
+            "all may begin".to_owned()
+        } else {
+            format!("this wave ends with {} good", tally.wave.max(tally.promoted))
         };
-        let mut lines: Vec<String> = self.rollout.gates.devices.iter().map(line).collect();
-        lines.extend(
-            self.devices()
-                .filter(|_| self.rollout.ending.is_some() && are_devices_held(self.rollout))
-                .map(|reason| reason.with_advice()),
-        );
+        format!("Of {devices}: {}; {wave}.", describe_tally(tally))
+    }
+
+    pub(super) fn device_lines(&self) -> Vec<String> {
+        let mut lines: Vec<String> =
+            self.rollout.gates.devices.iter().map(|tally| self.device_progress(tally)).collect();
+        if self.rollout.ending.is_some()
+            && are_devices_held(self.rollout)
+            && let Some(reason) = self.devices()
+        {
+            lines.push(reason.with_advice());
+        }
         if self.rollout.hold == Hold::TooFewJurors && self.rollout.quorum.jurors > 3 {
             lines.push("Machines that are often off should be devices, which sit on no jury: `swell fleet enrol MACHINE --device`, then release again.".to_owned());
         }
@@ -192,64 +196,96 @@ impl Gates<'_> {
     }
 }
 
-/// One line for all devices, one for each of their releases, and one for those that are long away. Each says whether it
-/// needs attention. Empty on a device, which sees no others.
-pub fn summary(status: &Status, wording: &Wording) -> Vec<(String, bool)> {
-    let all: Vec<&MemberStatus> = devices(status).filter(|_| status.check_in.is_none()).collect();
-    if all.is_empty() {
+pub struct SummaryLine {
+    pub text: String,
+    pub is_warning: bool,
+}
+
+/// Returns one line for all devices, one for each of their releases, and one each for those that are behind or long
+/// away. It is empty on a device, which sees no others.
+pub fn summary(status: &Status, wording: &Wording) -> Vec<SummaryLine> {
+    let devices: Vec<&MemberStatus> = devices(status).collect();
+    if status.check_in.is_some() || devices.is_empty() {
         return Vec::new();
     }
-    let on = all.iter().filter(|one| is_on(one)).count();
-    let unseen = all.iter().filter(|one| one.silent_ms.is_none()).count();
-    let unseen = if unseen > 0 { format!(", {unseen} never seen from here") } else { String::new() };
-    let mut lines = vec![(format!("{on} of {} on{unseen}", all.len()), false)];
-    let mut running: BTreeMap<RolloutId, usize> = BTreeMap::new();
-    all.iter().flat_map(|one| &one.installed).for_each(|slot| *running.entry(slot.rollout).or_default() += 1);
-    for rollout in status.rollouts.iter().filter(|one| matches!(one.ending, None | Some(Ending::Done))) {
-        let have = running.get(&rollout.rollout).copied().unwrap_or(0);
-        let meant = all.iter().filter(|one| rollout.select.selects(&one.enrolment)).count();
-        let held = if are_devices_held(rollout) {
-            format!("; no more begin: see `swell rollout explain {}`", rollout.rollout.0.short())
-        } else {
-            String::new()
-        };
-        let is_replaced = have == 0
-            && status
-                .rollouts
-                .iter()
-                .any(|later| later.ending == Some(Ending::Done) && audiences::follows(later, rollout));
-        lines.extend((meant > 0 && !is_replaced).then(|| {
-            (
-                format!(
-                    "{} {}{} on {have} of {meant}{held}",
-                    rollout.component,
-                    rollout.version,
-                    audiences::suffix(&rollout.select)
-                ),
-                !held.is_empty(),
-            )
-        }));
+
+    let on = devices.iter().filter(|device| is_on(device)).count();
+    let unseen = devices.iter().filter(|device| device.silent_ms.is_none()).count();
+    let mut text = format!("{on} of {} on", devices.len());
+    if unseen > 0 {
+        text += &format!(", {unseen} never seen from here");
     }
-    lines.extend(behind(status, wording, None).map(|list| (format!("behind: {list}"), true)));
-    let mut away: Vec<_> = all
-        .iter()
-        .filter_map(|one| {
-            Some((one.silent_ms.filter(|ms| *ms > LONG_AWAY_MS && !is_on(one))?, one.enrolment.node))
-        })
-        .collect();
-    away.sort_unstable_by(|one, other| other.cmp(one));
-    let away: Vec<String> = away
-        .iter()
-        .map(|(ms, node)| format!("{} for {}", wording.machine(node), roughly(ms / 1000)))
-        .collect();
-    lines.extend(
-        (!away.is_empty()).then(|| (format!("not seen: {}", truncated_list(&away, NODES_SHOWN)), false)),
-    );
+
+    let mut lines = vec![SummaryLine { text, is_warning: false }];
+    lines.extend(release_lines(status, &devices));
+    if let Some(list) = behind(status, wording, None) {
+        lines.push(SummaryLine { text: format!("behind: {list}"), is_warning: true });
+    }
+    let away = long_away(&devices, wording);
+    if !away.is_empty() {
+        let text = format!("not seen: {}", truncated_list(&away, NODES_SHOWN));
+        lines.push(SummaryLine { text, is_warning: false });
+    }
     lines
 }
 
-/// A device's own check-ins, and its line.
-pub fn own_lines(own: &CheckInStatus, wording: &Wording) -> [String; 2] {
+/// Says for each release that is live or done how many of its devices run it.
+fn release_lines(status: &Status, devices: &[&MemberStatus]) -> Vec<SummaryLine> {
+    let mut running: BTreeMap<RolloutId, usize> = BTreeMap::new();
+    for installed in devices.iter().flat_map(|device| &device.installed) {
+        *running.entry(installed.rollout).or_default() += 1;
+    }
+
+    let mut lines = Vec::new();
+    for rollout in
+        status.rollouts.iter().filter(|rollout| matches!(rollout.ending, None | Some(Ending::Done)))
+    {
+        let have = running.get(&rollout.rollout).copied().unwrap_or(0);
+        let selected = devices.iter().filter(|device| rollout.select.selects(&device.enrolment)).count();
+        let mut done = status.rollouts.iter().filter(|other| other.ending == Some(Ending::Done));
+        let is_replaced = have == 0 && done.any(|later| audiences::follows(later, rollout));
+        if selected == 0 || is_replaced {
+            continue;
+        }
+
+        let audience = audiences::suffix(&rollout.select);
+        let mut text = format!("{}{audience} on {have} of {selected}", release_name(rollout));
+        let is_held = are_devices_held(rollout);
+        if is_held {
+            text += &format!("; no more begin: see `swell rollout explain {}`", rollout.rollout.0.short());
+        }
+        lines.push(SummaryLine { text, is_warning: is_held });
+    }
+    lines
+}
+
+/// Names the devices that were not seen for long, the longest first.
+fn long_away(devices: &[&MemberStatus], wording: &Wording) -> Vec<String> {
+    let mut away = Vec::new();
+    for device in devices {
+        if let Some(silent_ms) = device.silent_ms
+            && silent_ms > LONG_AWAY_MS
+            && !is_on(device)
+        {
+            away.push((silent_ms, device.enrolment.node));
+        }
+    }
+    away.sort_unstable();
+    away.iter()
+        .rev()
+        .map(|(ms, node)| format!("{} for {}", wording.machine(node), roughly(ms / 1000)))
+        .collect()
+}
+
+/// What a device says of itself.
+pub struct OwnCheckIns {
+    /// When it checked in last, and when it will next.
+    pub schedule: String,
+    /// Whether its line is metered, and how much it has used.
+    pub line: String,
+}
+
+pub fn describe_check_ins(own: &CheckInStatus, wording: &Wording) -> OwnCheckIns {
     let last = match own.answered_ms_ago.zip(own.hubs.first()) {
         Some((ms, hub)) => format!("checked in {} ago at {}", span(ms), wording.machine(hub)),
         None => "has not checked in since the agent started".to_owned(),
@@ -269,12 +305,12 @@ pub fn own_lines(own: &CheckInStatus, wording: &Wording) -> [String; 2] {
     } else {
         "not metered"
     };
-    [
-        format!("{last}; {next}"),
-        format!(
+    OwnCheckIns {
+        schedule: format!("{last}; {next}"),
+        line: format!(
             "{kind}: checks in every {}; used {}{budget} on metered lines this month",
             span(line.every().0),
             bytes(line.used_bytes)
         ),
-    ]
+    }
 }

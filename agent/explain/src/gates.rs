@@ -2,21 +2,22 @@
 
 use groundswell_api::rollouts::next_unapproved;
 use groundswell_protocol::facts::VoteState;
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::gates::{FullBudget, PartStatus, PinStatus, Wait, WindowStatus};
-use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_protocol::node::status::{RolloutStatus, Status, VoteStatus};
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::pin::Machines;
 use groundswell_release::audiences::name_for_commands;
 use groundswell_units::formatting::{count, span, truncated_list};
 
 use crate::describe::gates::{
-    PIN_ENDS_SOON_S, clock_direction, current_ring, pins_of, urgency, waits_for_budget,
+    PIN_ENDS_SOON_S, clock_direction, current_ring, pin_ends_soon, pins_of, urgency, waits_for_budget,
 };
-use crate::describe::{describe_waiting, is_planned_wait};
+use crate::describe::{describe_signers, describe_waiting, is_planned_wait, release_name};
 use crate::{NODES_SHOWN, Wording, rings, unpin_command};
 
-/// Pins, budgets or local times that get a sentence each.
+/// How many pins, budgets or local times get a sentence each.
 const SHOWN: usize = 4;
 
 /// Why the fleet waits.
@@ -24,7 +25,7 @@ pub struct Reason {
     pub(super) sentence: String,
     /// Completes "An operator can".
     pub(super) advice: String,
-    /// `None` if no time ends it.
+    /// When the wait ends, in Unix seconds, or `None` if no time ends it.
     pub ends_at: Option<u64>,
 }
 
@@ -34,6 +35,7 @@ impl Reason {
     }
 }
 
+/// One rollout, with all that is needed to explain its waits.
 pub struct Gates<'a> {
     pub status: &'a Status,
     pub rollout: &'a RolloutStatus,
@@ -41,7 +43,7 @@ pub struct Gates<'a> {
 }
 
 impl Gates<'_> {
-    /// `None` for other holds.
+    /// Explains the gate at which the rollout waits, or returns `None` if something else holds it.
     pub fn reason(&self) -> Option<Reason> {
         match self.rollout.hold {
             Hold::Window => Some(self.window()),
@@ -109,7 +111,9 @@ impl Gates<'_> {
             }
         };
         let mut parts: Vec<String> = windows.iter().take(SHOWN).map(describe).collect();
-        parts.extend((windows.len() > SHOWN).then(|| format!("and {} more", windows.len() - SHOWN)));
+        if windows.len() > SHOWN {
+            parts.push(format!("and {} more", windows.len() - SHOWN));
+        }
         parts.join("; ")
     }
 
@@ -143,7 +147,7 @@ impl Gates<'_> {
         })
     }
 
-    /// By itself `promote` does not go past an approval.
+    /// Returns the commands that open the next ring. By itself `promote` does not go past an approval.
     fn promote(&self) -> String {
         let next = self
             .rollout
@@ -178,6 +182,7 @@ impl Gates<'_> {
         Some(Reason { sentence, advice, ends_at: None })
     }
 
+    /// Returns a clause on when the rollout stops for lack of progress.
     fn stall(&self) -> String {
         let stop =
             |left| format!(", and the rollout stops on {}", self.wording.time(self.wording.after(left)));
@@ -205,22 +210,23 @@ impl Gates<'_> {
     fn pinned(&self) -> Option<Reason> {
         let mut pins = pins_of(self.status, self.rollout);
         // A rollout goes on without single machines, unless it has no others.
-        let is_of_group = |one: &&PinStatus| !matches!(one.pin.machines, Machines::One(_));
+        let is_of_group = |signed: &&PinStatus| !matches!(signed.pin.machines, Machines::One(_));
         if pins.iter().any(is_of_group) {
             pins.retain(is_of_group);
         }
         let (sentence, ends_at) = match &pins[..] {
             [] => return None,
-            [one] => (
+            [signed] => (
                 format!(
                     "It waits for pinned machines, whose pin ends on {}.",
-                    self.wording.time(one.pin.until)
+                    self.wording.time(signed.pin.until)
                 ),
-                Some(one.pin.until),
+                Some(signed.pin.until),
             ),
             _ => ("It waits for pinned machines, and goes on when their pins have ended.".to_owned(), None),
         };
-        let commands: Vec<String> = pins.iter().map(|one| unpin_command(&one.pin, self.wording)).collect();
+        let commands: Vec<String> =
+            pins.iter().map(|signed| unpin_command(&signed.pin, self.wording)).collect();
         let advice = format!("wait, abort it, or lift a pin with {}", truncated_list(&commands, SHOWN));
         Some(Reason { sentence, advice, ends_at })
     }
@@ -273,9 +279,10 @@ impl Gates<'_> {
 
     fn budget(&self) -> Reason {
         let is_any_silent = self.rollout.gates.full.iter().any(|budget| !budget.silent.is_empty());
-        let advice = match is_any_silent {
-            true => "bring the silent machines back, or remove those that are gone with `swell fleet retire`",
-            false => "wait, or pause other rollouts so that this one gets the next place",
+        let advice = if is_any_silent {
+            "bring the silent machines back, or remove those that are gone with `swell fleet retire`"
+        } else {
+            "wait, or pause other rollouts so that this one gets the next place"
         };
         Reason {
             sentence: format!(
@@ -291,30 +298,33 @@ impl Gates<'_> {
     }
 
     fn full_budget(&self, budget: &FullBudget) -> String {
-        let of = budget.zone.as_ref().map_or_else(|| "the fleet".to_owned(), |zone| format!("zone {zone}"));
-        let trial = |node| {
-            let is_tried = |other: &&RolloutStatus| {
-                let mut votes = other.votes.iter().filter(|vote| vote.node == node);
-                other.ending.is_none() && votes.any(|vote| vote.state == Some(VoteState::Trying))
-            };
-            let releases = self.status.rollouts.iter().filter(is_tried);
-            let releases: Vec<String> =
-                releases.map(|one| format!("{} {}", one.component, one.version)).collect();
-            let with = if releases.is_empty() {
-                String::new()
-            } else {
-                format!(" with {}", truncated_list(&releases, 2))
-            };
-            format!("{} is on trial{with}", self.wording.machine(&node))
-        };
+        let scope =
+            budget.zone.as_ref().map_or_else(|| "the fleet".to_owned(), |zone| format!("zone {zone}"));
         let silent = budget.silent.iter().map(|node| format!("{} is silent", self.wording.machine(node)));
-        let users: Vec<String> = silent.chain(budget.on_trial.iter().copied().map(trial)).collect();
+        let on_trial = budget.on_trial.iter().map(|node| self.trials_on(node));
+        let users: Vec<String> = silent.chain(on_trial).collect();
         let users = if users.is_empty() {
             "leases are still held".to_owned()
         } else {
             truncated_list(&users, NODES_SHOWN)
         };
-        format!("The budget of {of} ({} at a time) is used up: {users}.", count(budget.machines, "machine"))
+        format!(
+            "The budget of {scope} ({} at a time) is used up: {users}.",
+            count(budget.machines, "machine")
+        )
+    }
+
+    fn trials_on(&self, node: &NodeId) -> String {
+        let is_trying = |vote: &VoteStatus| vote.node == *node && vote.state == Some(VoteState::Trying);
+        let live = self.status.rollouts.iter().filter(|other| other.ending.is_none());
+        let releases: Vec<String> =
+            live.filter(|other| other.votes.iter().any(is_trying)).map(release_name).collect();
+
+        let mut text = format!("{} is on trial", self.wording.machine(node));
+        if !releases.is_empty() {
+            text += &format!(" with {}", truncated_list(&releases, 2));
+        }
+        text
     }
 
     /// Why this machine does not begin although its rank is open.
@@ -327,11 +337,11 @@ impl Gates<'_> {
             Wait::Window { opens_at: None } => {
                 "its window, which does not open within 400 days by this machine's clock".to_owned()
             }
-            Wait::Pin { register } => match self.status.pins.iter().find(|one| one.pin.register == *register) {
-                Some(one) => format!(
+            Wait::Pin { register } => match self.status.pins.iter().find(|signed| signed.pin.register == *register) {
+                Some(signed) => format!(
                     "a pin to end on {}, or for {}",
-                    self.wording.time(one.pin.until),
-                    unpin_command(&one.pin, self.wording)
+                    self.wording.time(signed.pin.until),
+                    unpin_command(&signed.pin, self.wording)
                 ),
                 None => "a pin to end".to_owned(),
             },
@@ -363,9 +373,9 @@ impl Gates<'_> {
     fn full_budgets(&self) -> Vec<String> {
         let full = if waits_for_budget(self.rollout) { &self.rollout.gates.full[..] } else { &[] };
         let mut lines: Vec<String> = full.iter().take(SHOWN).map(|budget| self.full_budget(budget)).collect();
-        lines.extend(
-            (full.len() > SHOWN).then(|| format!("So are those of {} more zones.", full.len() - SHOWN)),
-        );
+        if full.len() > SHOWN {
+            lines.push(format!("So are those of {} more zones.", full.len() - SHOWN));
+        }
         lines
     }
 
@@ -388,36 +398,39 @@ impl Gates<'_> {
     pub(super) fn background(&self, reason: Option<&Reason>) -> Vec<String> {
         let gates = &self.rollout.gates;
         let mut lines = self.full_budgets();
-        lines.extend(gates.pause.iter().map(|(note, signers)| {
-            let keys: Vec<String> = signers.iter().map(ToString::to_string).collect();
-            format!("Paused by {}{}{note}.", keys.join(", "), if note.is_empty() { "" } else { ": " })
-        }));
+        if let Some((note, signers)) = &gates.pause {
+            let separator = if note.is_empty() { "" } else { ": " };
+            lines.push(format!("Paused by {}{separator}{note}.", describe_signers(signers)));
+        }
         lines.extend(self.pins());
         if self.rollout.ending.is_some() {
             lines.extend(self.parts().map(|text| format!("Bundle: {text}.")));
             return lines;
         }
-        lines.extend(gates.waiver.map(|waiver| {
-            format!(
+
+        if let Some(waiver) = gates.waiver {
+            lines.push(format!(
                 "An operator has let the first {} go on without {}.",
                 count(waiver.open.min(self.rollout.members), "node"),
                 count(waiver.absent.count_ones(), "juror")
-            )
-        }));
+            ));
+        }
         lines.extend(self.passed_over());
         lines.extend(rings::overview(self.rollout));
-        if let Some(ring) = next_unapproved(self.rollout).filter(|_| self.rollout.hold != Hold::Approval) {
+        if let Some(ring) = next_unapproved(self.rollout)
+            && self.rollout.hold != Hold::Approval
+        {
             lines.push(format!(
                 "Ring {} will need an approval, which `{}` can give in advance.",
                 ring.plan.name,
                 self.command("approve")
             ));
         }
-        lines.extend(
-            self.schedule()
-                .filter(|_| self.rollout.hold != Hold::Window)
-                .map(|text| format!("Window: {text}.")),
-        );
+        if self.rollout.hold != Hold::Window
+            && let Some(schedule) = self.schedule()
+        {
+            lines.push(format!("Window: {schedule}."));
+        }
         lines.extend(self.lane().map(|text| format!("Lane: {text}.")));
         lines.extend(self.parts().map(|text| format!("Bundle: {text}.")));
         if !gates.windows.is_empty() {
@@ -449,12 +462,12 @@ impl Gates<'_> {
 
     pub fn parts(&self) -> Option<String> {
         let part = |part: &PartStatus| match self.part(part) {
-            Some(one) => format!(
+            Some(other) => format!(
                 "{} {} ({}/{} open)",
-                one.component,
-                one.version,
-                one.open.min(one.members),
-                one.members
+                other.component,
+                other.version,
+                other.open.min(other.members),
+                other.members
             ),
             None => format!("{} sequence {} (not here)", part.component, part.order.sequence),
         };
@@ -463,36 +476,40 @@ impl Gates<'_> {
             .then(|| format!("{}; they go live in this order, and a stop takes all back", parts.join(", ")))
     }
 
-    /// An urgent release lists all pins that block it, others the first to end.
+    /// Describes the pins on the release: all if it is urgent, otherwise the first to end.
     pub fn pins(&self) -> Vec<String> {
         let pins = pins_of(self.status, self.rollout);
         let urgency = urgency(self.rollout);
         let lead = urgency.map_or_else(|| "Pinned".to_owned(), |what| format!("A pin blocks this {what}"));
-        let line = |one: &&PinStatus| {
-            let is_soon = one.pin.until < self.wording.now + PIN_ENDS_SOON_S;
+        let line = |signed: &&PinStatus| {
+            let is_soon = pin_ends_soon(&signed.pin, self.wording.now);
             let then = match urgency {
-                Some(_) => format!(" {} lifts it.", unpin_command(&one.pin, self.wording)),
+                Some(_) => format!(" {} lifts it.", unpin_command(&signed.pin, self.wording)),
                 None if is_soon => " That is within a day.".to_owned(),
                 None => String::new(),
             };
-            format!("{lead}: {}.{then}", self.wording.pin(&one.pin))
+            format!("{lead}: {}.{then}", self.wording.pin(&signed.pin))
         };
         let most = if urgency.is_some() { usize::MAX } else { SHOWN };
         let mut lines: Vec<String> = pins.iter().take(most).map(line).collect();
-        lines.extend((pins.len() > most).then(|| format!("`swell pins` shows {} more.", pins.len() - most)));
+        if pins.len() > most {
+            lines.push(format!("`swell pins` shows {} more.", pins.len() - most));
+        }
         lines
     }
 
-    /// Only if it could come before the wait ends.
+    /// Warns of the release's expiry if that could come before the wait ends.
     fn expiry(&self, reason: Option<&Reason>) -> Option<String> {
         let expires = self.rollout.gates.expires;
         let reason = reason?;
+        if expires <= self.wording.now {
+            return None;
+        }
         let time = self.wording.time(expires);
         let is_stall = !is_planned_wait(self.rollout) && !waits_for_budget(self.rollout);
         let stops_first =
             is_stall && self.rollout.hold_left_ms.is_some_and(|left| self.wording.after(left) < expires);
         match reason.ends_at {
-            _ if expires <= self.wording.now => None,
             Some(end) if end >= expires => Some(format!(
                 "The release expires before that, on {time}: build it again with a larger --expires."
             )),
@@ -503,7 +520,7 @@ impl Gates<'_> {
     }
 }
 
-/// `None` if all clocks agree, or none are compared.
+/// Lists the wrong clocks, or returns `None` if all agree or none are compared.
 pub fn wrong_clocks(status: &Status, wording: &Wording) -> Option<String> {
     let clock = |(node, ahead_s): &(_, i64)| {
         let name = if *node == status.node { "this machine".to_owned() } else { wording.machine(node) };
@@ -514,10 +531,14 @@ pub fn wrong_clocks(status: &Status, wording: &Wording) -> Option<String> {
         )
     };
     let clocks: Vec<String> = status.clock.wrong.iter().map(clock).collect();
-    (!clocks.is_empty()).then(|| {
-        format!(
-            "{}; windows go by the fleet's median, but set the time there",
-            truncated_list(&clocks, NODES_SHOWN)
-        )
-    })
+    if clocks.is_empty() {
+        return None;
+    }
+    let clocks = truncated_list(&clocks, NODES_SHOWN);
+    Some(format!("{clocks}; windows go by the fleet's median, but set the time there"))
+}
+
+/// Returns a sentence about wrong clocks, if there are any.
+pub fn clock_warning(status: &Status) -> Option<String> {
+    wrong_clocks(status, &Wording::of(status)).map(|clocks| format!("Wrong clocks: {clocks}."))
 }

@@ -1,5 +1,6 @@
 //! Explains what measurements say about a rollout: its rules, comparisons and error budget.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_protocol::facts::{StopReason, VoteState};
@@ -13,35 +14,37 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, VoteStatus};
 use groundswell_units::formatting::{count, seconds, truncated_list};
 
-use crate::Wording;
-use crate::describe::rule_concern;
+use crate::describe::{open_count, rule_concern};
 use crate::rules::{unwatched_in, why_unwatched};
-use crate::{NODES_SHOWN, open_count};
+use crate::{NODES_SHOWN, Wording};
 
 fn rules(rollout: &RolloutStatus) -> impl Iterator<Item = &RuleSummary> {
     rollout.measured.iter().flat_map(|summary| &summary.rules)
 }
 
-/// Those that can hold the rollout.
-fn binding(rollout: &RolloutStatus) -> impl Iterator<Item = &RuleSummary> {
-    rules(rollout).filter(|one| one.rule.then != Action::Warn)
+/// Returns the rules that can hold the rollout.
+fn binding_rules(rollout: &RolloutStatus) -> impl Iterator<Item = &RuleSummary> {
+    rules(rollout).filter(|result| result.rule.then != Action::Warn)
 }
 
-fn verdict(one: &RuleSummary) -> Option<Verdict> {
-    one.comparison.as_ref().map(|comparison| comparison.verdict)
+fn verdict(result: &RuleSummary) -> Option<Verdict> {
+    result.comparison.as_ref().map(|comparison| comparison.verdict)
 }
 
-fn is_not_known(one: &RuleSummary) -> bool {
-    one.not_known > 0 || verdict(one) == Some(Verdict::NotKnown)
+fn is_not_known(result: &RuleSummary) -> bool {
+    result.not_known > 0 || verdict(result) == Some(Verdict::NotKnown)
 }
 
-fn missing(one: &RuleSummary) -> Option<Missing> {
-    one.comparison.as_ref().and_then(|comparison| comparison.missing).or(one.missing)
+fn missing(result: &RuleSummary) -> Option<Missing> {
+    result.comparison.as_ref().and_then(|comparison| comparison.missing).or(result.missing)
 }
 
+/// Lists the metrics of the binding rules that `is_meant` picks.
 fn metrics(rollout: &RolloutStatus, is_meant: impl Fn(&RuleSummary) -> bool) -> Option<String> {
-    let mut names: Vec<String> =
-        binding(rollout).filter(|one| is_meant(one)).map(|one| one.rule.metric.to_string()).collect();
+    let mut names: Vec<String> = binding_rules(rollout)
+        .filter(|result| is_meant(result))
+        .map(|result| result.rule.metric.to_string())
+        .collect();
     names.dedup();
     (!names.is_empty()).then(|| truncated_list(&names, NODES_SHOWN))
 }
@@ -54,7 +57,7 @@ pub(super) fn held_by_rule(rollout: &RolloutStatus) -> String {
             vote.note
         );
     }
-    let which = metrics(rollout, |one| one.firing + one.pending > 0);
+    let which = metrics(rollout, |result| result.firing + result.pending > 0);
     let tally = &rollout.tally;
     let unknown = match tally.not_known {
         0 => String::new(),
@@ -71,13 +74,13 @@ pub(super) fn held_by_rule(rollout: &RolloutStatus) -> String {
 }
 
 pub(super) fn held_by_comparison(rollout: &RolloutStatus) -> String {
-    if let Some(worse) = metrics(rollout, |one| verdict(one) == Some(Verdict::Worse)) {
+    if let Some(worse) = metrics(rollout, |result| verdict(result) == Some(Verdict::Worse)) {
         return format!(
             "It is held because {worse} is worse than on machines without it. It goes on if the difference \
              falls within the tolerance."
         );
     }
-    let unclear = metrics(rollout, |one| verdict(one) == Some(Verdict::Unclear));
+    let unclear = metrics(rollout, |result| verdict(result) == Some(Verdict::Unclear));
     format!(
         "It is held because {} looks worse than on machines without it, though that may still be chance. More \
          measurements decide: it goes on once the difference is within the tolerance, and counts as worse at odds of {ODDS_TO_DECIDE}:1.",
@@ -118,10 +121,11 @@ pub(super) fn held_by_budget(rollout: &RolloutStatus) -> String {
 
 /// What an operator can do about a missing value.
 pub(super) fn remedy(rollout: &RolloutStatus) -> String {
-    let unknown = binding(rollout).filter(|one| is_not_known(one));
-    let all = unknown.flat_map(|one| missing(one).into_iter().chain(causes(rollout, one).into_keys()));
+    let unknown = binding_rules(rollout).filter(|result| is_not_known(result));
+    let all_causes =
+        unknown.flat_map(|result| missing(result).into_iter().chain(causes(rollout, result).into_keys()));
     let mut seen = BTreeSet::new();
-    let mut remedies: Vec<&str> = all.map(remedy_for).filter(|remedy| seen.insert(*remedy)).collect();
+    let mut remedies: Vec<&str> = all_causes.map(remedy_for).filter(|remedy| seen.insert(*remedy)).collect();
     if remedies.is_empty() {
         remedies.push(remedy_for(Missing::NotMeasured));
     }
@@ -141,9 +145,9 @@ fn remedy_for(cause: Missing) -> &'static str {
     }
 }
 
-/// The machines with the release that lack the rule's value, by cause. The summary has only the commonest.
+/// Groups the machines with the release that lack the rule's value by cause. The summary has only the commonest.
 fn causes(rollout: &RolloutStatus, rule: &RuleSummary) -> BTreeMap<Missing, Vec<NodeId>> {
-    let index = rules(rollout).position(|one| one.rule == rule.rule);
+    let index = rules(rollout).position(|result| result.rule == rule.rule);
     let has_tried = |vote: &&VoteStatus| vote.rank < rollout.open && vote.state != Some(VoteState::Staged);
     let mut causes: BTreeMap<Missing, Vec<NodeId>> = BTreeMap::new();
     for vote in rollout.votes.iter().filter(has_tried) {
@@ -156,51 +160,62 @@ fn causes(rollout: &RolloutStatus, rule: &RuleSummary) -> BTreeMap<Missing, Vec<
     causes
 }
 
-fn finding(rollout: &RolloutStatus, one: &RuleSummary, wording: &Wording) -> String {
-    let causes = causes(rollout, one);
+fn finding(rollout: &RolloutStatus, result: &RuleSummary, wording: &Wording) -> String {
+    let causes = causes(rollout, result);
     if causes.len() < 2 {
-        return format!("Measured: {one}.");
+        return format!("Measured: {result}.");
     }
     let causes: Vec<String> =
         causes.iter().map(|(cause, nodes)| format!("on {} {cause}", wording.machines(nodes))).collect();
-    format!("Measured: {one}. The causes differ: {}.", causes.join("; "))
+    format!("Measured: {result}. The causes differ: {}.", causes.join("; "))
 }
 
-/// A sentence for each rule that has something to say, the most urgent first.
+/// Returns a sentence for each rule that has something to say, the most urgent first.
 pub(super) fn findings(rollout: &RolloutStatus, wording: &Wording) -> Vec<String> {
     let Some(summary) = &rollout.measured else { return Vec::new() };
     if !summary.is_counted_here {
         return vec![whom_to_ask(rollout, wording)];
     }
-    let is_compared_worse = rules(rollout).any(|one| verdict(one) == Some(Verdict::Worse));
-    let has_evidence = |one: &&RuleSummary| match rollout.ending {
-        None => open_count(rollout) > 0 && (one.rule.is_comparison() || rule_concern(one) > 0),
-        // A machine that had only just switched had no values yet, which is no news.
-        Some(_) if is_not_known(one) && one.firing == 0 => {
-            !is_compared_worse && missing(one).is_some_and(|why| why != Missing::NotMeasured)
-        }
-        Some(_) => one.firing > 0 || matches!(verdict(one), Some(Verdict::Worse | Verdict::Unclear)),
-    };
-    let mut shown: Vec<&RuleSummary> = summary.rules.iter().filter(has_evidence).collect();
-    shown.sort_by_key(|one| std::cmp::Reverse(rule_concern(one)));
-    let mut lines: Vec<String> = shown.iter().map(|one| finding(rollout, one, wording)).collect();
+
+    let mut shown: Vec<&RuleSummary> =
+        summary.rules.iter().filter(|result| has_evidence(rollout, result)).collect();
+    shown.sort_by_key(|result| Reverse(rule_concern(result)));
+    let mut lines: Vec<String> = shown.iter().map(|result| finding(rollout, result, wording)).collect();
     lines.extend(liars(&shown));
     if rollout.ending.is_none() {
         lines.extend(doubtful_by_rules(rollout));
-        lines.extend(the_rest(rollout, summary));
+        lines.extend(limits_kept_and_budget(rollout, summary));
     }
     lines
 }
 
-/// What keeps a machine that has not failed from being good.
+fn has_evidence(rollout: &RolloutStatus, result: &RuleSummary) -> bool {
+    if rollout.ending.is_none() {
+        return open_count(rollout) > 0 && (result.rule.is_comparison() || rule_concern(result) > 0);
+    }
+    if is_not_known(result) && result.firing == 0 {
+        // A machine that had only just switched had no values yet, which is no news.
+        return !is_compared_worse(rollout) && missing(result).is_some_and(|why| why != Missing::NotMeasured);
+    }
+    result.firing > 0 || matches!(verdict(result), Some(Verdict::Worse | Verdict::Unclear))
+}
+
+fn is_compared_worse(rollout: &RolloutStatus) -> bool {
+    rules(rollout).any(|result| verdict(result) == Some(Verdict::Worse))
+}
+
+/// Says what keeps a machine that has not failed from being good.
 pub(super) fn concern_of(rollout: &RolloutStatus, vote: &VoteStatus) -> Option<String> {
-    let readings = vote.readings.as_ref().filter(|_| vote.state == Some(VoteState::Healthy))?;
-    let mut limits = rules(rollout).zip(&readings.rules).filter(|(one, _)| one.rule.judges_machines());
-    limits.find_map(|(one, reading)| match reading.state {
+    if vote.state != Some(VoteState::Healthy) {
+        return None;
+    }
+    let readings = vote.readings.as_ref()?;
+    let mut limits = rules(rollout).zip(&readings.rules).filter(|(result, _)| result.rule.judges_machines());
+    limits.find_map(|(result, reading)| match reading.state {
         RuleState::Pending | RuleState::Firing => {
-            Some(format!("but {} is beyond its limit", one.rule.metric))
+            Some(format!("but {} is beyond its limit", result.rule.metric))
         }
-        RuleState::NotKnown(_) => Some(format!("but {} is not known", one.rule.metric)),
+        RuleState::NotKnown(_) => Some(format!("but {} is not known", result.rule.metric)),
         RuleState::Ok | RuleState::Unused(_) => None,
     })
 }
@@ -219,11 +234,13 @@ fn whom_to_ask(rollout: &RolloutStatus, wording: &Wording) -> String {
     )
 }
 
+/// Says how many lying machines the comparisons withstand.
 fn liars(shown: &[&RuleSummary]) -> Option<String> {
-    let comparisons = shown.iter().filter_map(|one| one.comparison.as_ref());
-    let judged = comparisons
-        .filter(|one| matches!(one.verdict, Verdict::NotWorse | Verdict::Unclear | Verdict::Worse));
-    Some(match judged.map(|one| one.liars).min()? {
+    let comparisons = shown.iter().filter_map(|result| result.comparison.as_ref());
+    let judged = comparisons.filter(|comparison| {
+        matches!(comparison.verdict, Verdict::NotWorse | Verdict::Unclear | Verdict::Worse)
+    });
+    Some(match judged.map(|comparison| comparison.liars).min()? {
         0 => "With so few machines, one that lies about its numbers could sway a comparison.".to_owned(),
         liars => format!(
             "Up to {} with the release and as many without may lie: that cannot move a group's value beyond those of honest ones.",
@@ -234,27 +251,37 @@ fn liars(shown: &[&RuleSummary]) -> Option<String> {
 
 fn doubtful_by_rules(rollout: &RolloutStatus) -> Option<String> {
     let nodes = rollout.tally.by_rules;
-    (nodes > 0 && !matches!(rollout.hold, Hold::Rule | Hold::NotKnown)).then(|| {
-        format!(
-            "Doubtful by a rule, without having failed: {}. That ends when the value is known and within its limit.",
-            count(nodes, "node")
-        )
-    })
+    if nodes == 0 || matches!(rollout.hold, Hold::Rule | Hold::NotKnown) {
+        return None;
+    }
+    Some(format!(
+        "Doubtful by a rule, without having failed: {}. That ends when the value is known and within its limit.",
+        count(nodes, "node")
+    ))
 }
 
-fn the_rest(rollout: &RolloutStatus, summary: &Summary) -> Vec<String> {
-    let is_kept = |one: &&RuleSummary| {
-        !one.rule.is_comparison()
-            && rule_concern(one) == 0
-            && one.canaries.value.is_some()
-            && why_unwatched(one).is_none()
+fn limits_kept_and_budget(rollout: &RolloutStatus, summary: &Summary) -> Vec<String> {
+    let is_kept = |result: &&RuleSummary| {
+        !result.rule.is_comparison()
+            && rule_concern(result) == 0
+            && result.canaries.value.is_some()
+            && why_unwatched(result).is_none()
     };
     let kept = summary.rules.iter().filter(is_kept).count() as u64;
-    let kept = (kept > 0).then(|| {
-        format!("Within their limits: {}; `swell rollout show` has the numbers.", count(kept, "rule"))
-    });
-    let budget = summary.budget.filter(|_| rollout.hold != Hold::BudgetUsedUp);
-    kept.into_iter().chain(budget.map(|budget| format!("Measured before it began: {budget}."))).collect()
+
+    let mut lines = Vec::new();
+    if kept > 0 {
+        lines.push(format!(
+            "Within their limits: {}; `swell rollout show` has the numbers.",
+            count(kept, "rule")
+        ));
+    }
+    if rollout.hold != Hold::BudgetUsedUp
+        && let Some(budget) = summary.budget
+    {
+        lines.push(format!("Measured before it began: {budget}."));
+    }
+    lines
 }
 
 /// What would not show a bad release, while it runs and once it is done.
@@ -267,14 +294,14 @@ pub(super) fn unwatched(rollout: &RolloutStatus) -> Option<String> {
     unwatched_in(rollout).map(|what| format!("Not watched {when}: {what}."))
 }
 
-/// A further way to be stopped, as part of a list.
+/// Returns a further way to be stopped, as part of a list.
 pub(super) fn stop_condition(rollout: &RolloutStatus) -> &'static str {
-    let stops = rules(rollout).any(|one| one.rule.is_comparison() && one.rule.then == Action::Stop);
+    let stops = rules(rollout).any(|result| result.rule.is_comparison() && result.rule.then == Action::Stop);
     if stops { "by a comparison that finds it worse, " } else { "" }
 }
 
 /// Whether a comparison stopped it, and this node does not have the numbers (any more).
 pub fn lacks_comparison(rollout: &RolloutStatus) -> bool {
     rollout.ballots.iter().any(|ballot| ballot.stop == Some(StopReason::Comparison))
-        && !rules(rollout).any(|one| verdict(one) == Some(Verdict::Worse))
+        && !is_compared_worse(rollout)
 }

@@ -29,20 +29,22 @@ impl MemberHealth {
         })
     }
 
-    /// For a caller that asks about every member, and has an index of the votes.
+    /// Does the same as [`Self::of`], for a caller that asks about every member and has an index of the votes.
     pub(crate) fn with_vote(
         status: &Status,
         member: &MemberStatus,
         installed: &BeaconInstalled,
         vote: impl FnOnce() -> Option<VoteState>,
     ) -> Self {
-        let node = member.enrolment.node;
-        // Its own last beacon may be a minute old.
-        match (node == status.node).then(|| Self::of_own(status, installed)) {
-            Some(Self::Unhealthy) => return Self::Unhealthy,
-            _ if installed.healthy => return Self::Healthy,
-            Some(own) => return own,
-            None => {}
+        if member.enrolment.node == status.node {
+            let probed = Self::from_probes(status, installed);
+            // Its own last beacon may be a minute old, so a failing probe overrides it.
+            if probed == Self::Unhealthy || !installed.healthy {
+                return probed;
+            }
+        }
+        if installed.healthy {
+            return Self::Healthy;
         }
         match vote() {
             Some(VoteState::Failed(_)) => Self::Unhealthy,
@@ -51,7 +53,7 @@ impl MemberHealth {
         }
     }
 
-    fn of_own(status: &Status, installed: &BeaconInstalled) -> Self {
+    fn from_probes(status: &Status, installed: &BeaconInstalled) -> Self {
         let runs =
             |slot: &Option<SlotRecord>| slot.as_ref().is_some_and(|slot| slot.rollout == installed.rollout);
         let mut components = status.components.iter();

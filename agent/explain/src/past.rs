@@ -10,6 +10,8 @@ use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, span, when};
 
+use crate::describe::release_name;
+
 pub fn explain(record: &RolloutRecord, machines: &Admitted) -> String {
     let RolloutRecord { component, version, order, open, members, .. } = record;
     let how = match record.ending {
@@ -31,7 +33,7 @@ pub fn explain(record: &RolloutRecord, machines: &Admitted) -> String {
     )
 }
 
-/// Further lines for an explanation.
+/// Returns lines to append to an explanation, one for each comparison that found the release worse.
 pub fn found_worse(record: &RolloutRecord) -> String {
     record.found_worse.iter().map(|what| format!("\nMeasured at that time: {what}.")).collect()
 }
@@ -49,7 +51,7 @@ pub fn times(record: &RolloutRecord) -> String {
     }
 }
 
-/// The jurors or operators who stopped it, as a suffix for the reason.
+/// Names the jurors or operators who stopped it, as a suffix for the reason.
 pub fn stoppers(record: &RolloutRecord, machines: &Admitted) -> String {
     let names: Vec<String> = record
         .stopped_by
@@ -62,20 +64,21 @@ pub fn stoppers(record: &RolloutRecord, machines: &Admitted) -> String {
     if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) }
 }
 
-/// Display names by rollout id.
+/// Returns `component version` for each release that the status or the history knows.
 pub fn release_names(status: &Status, history: &[RolloutRecord]) -> BTreeMap<RolloutId, String> {
-    let past =
-        history.iter().map(|record| (record.rollout, format!("{} {}", record.component, record.version)));
-    let rollouts = status
-        .rollouts
-        .iter()
-        .map(|rollout| (rollout.rollout, format!("{} {}", rollout.component, rollout.version)));
-    let slots = status.components.iter().flat_map(|component| {
+    let mut names = BTreeMap::new();
+    for record in history {
+        names.insert(record.rollout, format!("{} {}", record.component, record.version));
+    }
+    for component in &status.components {
         let installed = &component.installed;
-        [&installed.active, &installed.previous, &installed.anchor, &installed.trial]
-            .into_iter()
-            .flatten()
-            .map(|slot| (slot.rollout, format!("{} {}", component.component, slot.version)))
-    });
-    past.chain(slots).chain(rollouts).collect()
+        let slots = [&installed.active, &installed.previous, &installed.anchor, &installed.trial];
+        for slot in slots.into_iter().flatten() {
+            names.insert(slot.rollout, format!("{} {}", component.component, slot.version));
+        }
+    }
+    for rollout in &status.rollouts {
+        names.insert(rollout.rollout, release_name(rollout));
+    }
+    names
 }

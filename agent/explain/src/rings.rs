@@ -1,22 +1,22 @@
 //! Describes rings: how each has fared, and what stands between one and the next.
 
-use groundswell_api::rollouts::describe_ring;
-use groundswell_api::rollouts::lacks_approval;
+use groundswell_api::rollouts::{describe_ring, lacks_approval};
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::node::status::gates::{RingState, RingStatus};
 use groundswell_units::formatting::{count, seconds};
 
 use crate::Wording;
+use crate::describe::nonzero_counts;
 
-/// `staging (passed), production (needs approval)`.
+/// Lists the rings with their states, as in `staging (passed), production (needs approval)`.
 pub(super) fn overview(rollout: &RolloutStatus) -> Option<String> {
     let ring = |ring: &RingStatus| format!("{} ({})", ring.plan.name, describe_ring(ring));
     let rings: Vec<String> = rollout.gates.rings.iter().map(ring).collect();
     (!rings.is_empty()).then(|| format!("Rings: {}.", rings.join(", ")))
 }
 
-/// `3 of 4 machines healthy, 1 failed`.
+/// Counts a ring's votes, as in `3 of 4 machines healthy, 1 failed`.
 pub fn votes(rollout: &RolloutStatus, ring: &RingStatus) -> String {
     let mut healthy = 0;
     let mut trying = 0;
@@ -31,16 +31,11 @@ pub fn votes(rollout: &RolloutStatus, ring: &RingStatus) -> String {
             Some(VoteState::Staged) | None => {}
         }
     }
-    let others = [(trying, "on trial"), (failed, "failed"), (skip, "skipped")];
-    let others: String = others
-        .iter()
-        .filter(|(number, _)| *number > 0)
-        .map(|(number, what)| format!(", {number} {what}"))
-        .collect();
+    let others = nonzero_counts(&[(trying, "on trial"), (failed, "failed"), (skip, "skipped")]);
     format!("{healthy} of {} healthy{others}", count(ring.end - ring.first, "machine"))
 }
 
-/// `None` if the ring has no check.
+/// Says how the ring's check stands, if it has one.
 pub fn check(ring: &RingStatus, wording: &Wording) -> Option<String> {
     let check = ring.plan.check.as_ref()?;
     let command = format!("`{}`", check.command.join(" "));
@@ -58,10 +53,13 @@ pub fn check(ring: &RingStatus, wording: &Wording) -> Option<String> {
     })
 }
 
-/// `None` if the ring has no soak.
+/// Says how the ring's soak stands, if it has one.
 pub fn soak(ring: &RingStatus, wording: &Wording) -> Option<String> {
+    if ring.plan.soak_s == 0 {
+        return None;
+    }
     let soak = format!("soak of {}", seconds(ring.plan.soak_s));
-    (ring.plan.soak_s > 0).then(|| match soak_left_ms(ring) {
+    Some(match soak_left_ms(ring) {
         Some(left) => format!("{soak} ends {}", wording.time(wording.after(left))),
         None if has_soaked(ring) => format!("{soak} is over"),
         None => format!("{soak} has not begun"),
@@ -76,7 +74,7 @@ fn has_soaked(ring: &RingStatus) -> bool {
     ring.state == RingState::Passed || ring.state == RingState::Complete && soak_left_ms(ring).is_none()
 }
 
-/// The soaks, checks and approvals that jurors would wait for before they open this many ranks.
+/// Lists the soaks, checks and approvals that jurors would wait for before they open this many ranks.
 pub fn gates_before(rollout: &RolloutStatus, open: u32) -> Vec<String> {
     let mut gates = Vec::new();
     for ring in rollout.gates.rings.iter().filter(|ring| ring.first < ring.end.min(open)) {

@@ -1,28 +1,29 @@
 //! A rule's numbers and state, for tables, and which rules watch nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::measure::compare::Verdict;
-use groundswell_protocol::measure::condition::{Condition, RuleCondition};
+use groundswell_protocol::measure::condition::Condition;
 use groundswell_protocol::measure::panel::{Group, RuleSummary};
 use groundswell_protocol::measure::words::{amount, odds};
-use groundswell_protocol::measure::{Missing, ONE, RuleState, Unit};
+use groundswell_protocol::measure::{Missing, ONE, Readings, RuleState, Unit};
 use groundswell_protocol::node::status::RolloutStatus;
 
-/// The median, and on how many machines.
+/// Returns a group's median, and on how many machines it was measured.
 pub fn group(group: &Group, unit: Unit) -> String {
     let known = |value| format!("{} on {}", amount(value, unit), group.machines.len());
     group.value.map_or_else(|| "-".to_owned(), known)
 }
 
-/// In a few words.
-pub fn state(one: &RuleSummary) -> String {
+/// Returns a rule's state in a few words.
+pub fn state(result: &RuleSummary) -> String {
     let why = |missing: Option<_>| missing.map(|missing| format!(": {missing}")).unwrap_or_default();
-    if let Some(comparison) = &one.comparison {
+    if let Some(comparison) = &result.comparison {
         let change = format!("{:+.0} %", comparison.change as f64 * 100.0 / ONE as f64);
         return match comparison.verdict {
-            Verdict::NotKnown => format!("not known{}", why(comparison.missing.or(one.missing))),
+            Verdict::NotKnown => format!("not known{}", why(comparison.missing.or(result.missing))),
             Verdict::NoControls => "no controls".to_owned(),
             Verdict::OneMachine => format!("one machine: {change}"),
             Verdict::NotWorse => format!("not worse: {change}"),
@@ -30,23 +31,32 @@ pub fn state(one: &RuleSummary) -> String {
             Verdict::Worse => format!("WORSE: {change}, odds {}", odds(comparison.odds)),
         };
     }
-    let counts = [(one.firing, "FIRING"), (one.pending, "pending"), (one.not_known, "not known")];
+    let counts = [(result.firing, "FIRING"), (result.pending, "pending"), (result.not_known, "not known")];
     let parts: Vec<String> = counts
         .iter()
         .filter(|(nodes, _)| *nodes > 0)
         .map(|(nodes, state)| format!("{state} on {nodes}"))
         .collect();
-    match (parts.is_empty(), one.canaries.value) {
-        (false, _) => parts.join(", ") + &why(one.missing.filter(|_| one.not_known > 0)),
-        _ if why_unwatched(one).is_some() => format!("not watched{}", why(one.missing)),
-        (true, Some(_)) => "ok".to_owned(),
-        (true, None) => "no value".to_owned(),
+    if result.not_known > 0 {
+        parts.join(", ") + &why(result.missing)
+    } else if !parts.is_empty() {
+        parts.join(", ")
+    } else if why_unwatched(result).is_some() {
+        format!("not watched{}", why(result.missing))
+    } else if result.canaries.value.is_some() {
+        "ok".to_owned()
+    } else {
+        "no value".to_owned()
     }
 }
 
-/// For an optional limit that has too little data on all machines with the release. It may have a value all the same.
-pub fn why_unwatched(one: &RuleSummary) -> Option<Missing> {
-    one.missing.filter(|_| one.not_known == 0 && one.comparison.is_none())
+/// Returns the cause if an optional limit has too little data on all machines with the release. It may have a value all
+/// the same.
+pub fn why_unwatched(result: &RuleSummary) -> Option<Missing> {
+    if result.not_known > 0 || result.comparison.is_some() {
+        return None;
+    }
+    result.missing
 }
 
 /// Where nothing runs, as with settings that no service reads, such rules have nothing that they could miss.
@@ -64,69 +74,95 @@ pub fn lacks_everywhere(rollout: &RolloutStatus, why: Missing) -> bool {
     rules.any(|rule| why_unwatched(rule) == Some(why))
 }
 
-/// `error_ratio, latency_p95 (no metrics endpoint answers)`: the limits that this machine cannot check.
+/// Lists the limits that this machine cannot check, as in `error_ratio, latency_p95 (no metrics endpoint answers)`.
 pub fn unwatched_here(condition: &Condition) -> Option<String> {
-    let unused = |one: &RuleCondition| match one.state {
-        RuleState::Unused(why) if runs_nothing_here(condition) && needs_process(why) => None,
-        RuleState::Unused(why) => Some((one.rule.metric.to_string(), why.to_string())),
-        _ => None,
-    };
-    by_cause(condition.rules.iter().filter_map(unused))
-}
-
-/// Also those that the plan insists on, but not those that only lack requests.
-pub fn without_data(condition: &Condition) -> Option<String> {
-    let lacking = |one: &RuleCondition| match one.state {
-        RuleState::Unused(why) if runs_nothing_here(condition) && needs_process(why) => None,
-        RuleState::Unused(Missing::TooFewRequests)
-        | RuleState::NotKnown(Missing::TooFewRequests | Missing::NotMeasured) => None,
-        RuleState::Unused(why) | RuleState::NotKnown(why) => {
-            Some((one.rule.metric.to_string(), why.to_string()))
+    let mut unwatched = MetricsByCause::default();
+    for result in &condition.rules {
+        match result.state {
+            RuleState::Unused(why) if runs_nothing_here(condition) && needs_process(why) => {}
+            RuleState::Unused(why) => unwatched.add(&result.rule.metric, why),
+            _ => {}
         }
-        _ => None,
-    };
-    by_cause(condition.rules.iter().filter_map(lacking))
+    }
+    unwatched.describe()
 }
 
-/// Like [`unwatched_here`], for the machines that have a release.
+/// Lists the same as [`unwatched_here`], with the limits that the plan insists on, and without those that only lack
+/// requests.
+pub fn without_data(condition: &Condition) -> Option<String> {
+    let mut lacking = MetricsByCause::default();
+    for result in &condition.rules {
+        match result.state {
+            RuleState::Unused(why) if runs_nothing_here(condition) && needs_process(why) => {}
+            RuleState::Unused(Missing::TooFewRequests)
+            | RuleState::NotKnown(Missing::TooFewRequests | Missing::NotMeasured) => {}
+            RuleState::Unused(why) | RuleState::NotKnown(why) => lacking.add(&result.rule.metric, why),
+            _ => {}
+        }
+    }
+    lacking.describe()
+}
+
+/// Lists what cannot be checked on the machines that have a release.
 pub fn unwatched_in(rollout: &RolloutStatus) -> Option<String> {
     let Some(summary) = rollout.measured.as_ref().filter(|summary| !summary.rules.is_empty()) else {
         return Some("errors, latency and memory (its plan has no rules)".to_owned());
     };
+    if !summary.is_counted_here {
+        return None;
+    }
     let passed = rollout.votes.iter().filter(|vote| vote.state == Some(VoteState::Healthy));
     let passed: Vec<_> = passed.filter_map(|vote| vote.readings.as_ref()).collect();
     let runs_nothing = lacks_everywhere(rollout, Missing::NoProcess);
-    let unwatched = |(index, one): (usize, &RuleSummary)| {
-        let metric = &one.rule.metric;
-        if let Some(comparison) = &one.comparison {
+
+    let mut unwatched = MetricsByCause::default();
+    for (index, result) in summary.rules.iter().enumerate() {
+        let metric = &result.rule.metric;
+        if let Some(comparison) = &result.comparison {
             let was_never_made = comparison.verdict == Verdict::NoControls && comparison.controls == 0;
-            return (was_never_made && !runs_nothing).then(|| {
-                (format!("the comparison of {metric}"), "too few machines run an earlier version".to_owned())
-            });
-        }
-        let states = passed.iter().filter_map(|readings| Some(readings.rules.get(index)?.state));
-        let mut unused =
-            states.filter_map(|state| if let RuleState::Unused(why) = state { Some(why) } else { None });
-        Some(match why_unwatched(one) {
-            Some(why) if runs_nothing && needs_process(why) => return None,
-            Some(why) => (metric.to_string(), why.to_string()),
-            None => {
-                let why = unused.next()?;
-                (format!("{metric} on {} of {} machines", unused.count() + 1, passed.len()), why.to_string())
+            if was_never_made && !runs_nothing {
+                unwatched
+                    .add(format!("the comparison of {metric}"), "too few machines run an earlier version");
             }
-        })
-    };
-    by_cause(summary.rules.iter().enumerate().filter(|_| summary.is_counted_here).filter_map(unwatched))
+        } else if let Some(why) = why_unwatched(result) {
+            if !(runs_nothing && needs_process(why)) {
+                unwatched.add(metric, why);
+            }
+        } else {
+            let causes: Vec<Missing> =
+                passed.iter().filter_map(|readings| why_unused(readings, index)).collect();
+            if let Some(why) = causes.first() {
+                unwatched.add(format!("{metric} on {} of {} machines", causes.len(), passed.len()), why);
+            }
+        }
+    }
+    unwatched.describe()
 }
 
-fn by_cause(metrics: impl Iterator<Item = (String, String)>) -> Option<String> {
-    let mut causes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for (metric, why) in metrics {
-        causes.entry(why).or_default().insert(metric);
+fn why_unused(readings: &Readings, rule_index: usize) -> Option<Missing> {
+    match readings.rules.get(rule_index)?.state {
+        RuleState::Unused(why) => Some(why),
+        _ => None,
     }
-    let causes: Vec<String> = causes
-        .into_iter()
-        .map(|(why, metrics)| format!("{} ({why})", Vec::from_iter(metrics).join(", ")))
-        .collect();
-    (!causes.is_empty()).then(|| causes.join("; "))
+}
+
+/// Collects metrics, so that each cause is named once.
+#[derive(Default)]
+struct MetricsByCause(BTreeMap<String, BTreeSet<String>>);
+
+impl MetricsByCause {
+    fn add(&mut self, metric: impl Display, cause: impl Display) {
+        self.0.entry(cause.to_string()).or_default().insert(metric.to_string());
+    }
+
+    fn describe(self) -> Option<String> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let mut parts = Vec::new();
+        for (cause, metrics) in self.0 {
+            parts.push(format!("{} ({cause})", Vec::from_iter(metrics).join(", ")));
+        }
+        Some(parts.join("; "))
+    }
 }

@@ -15,8 +15,9 @@ use crate::describe::gates::describe_pin;
 /// Nearer times are shown with seconds.
 const NEAR_S: u64 = 3600;
 
+/// What words depend on besides the status: the time, the reader's time zone, and the names of machines.
 pub struct Wording {
-    /// Unix seconds.
+    /// The present time, in Unix seconds.
     pub now: u64,
     pub zone: TimeZone,
     pub names: Admitted,
@@ -29,40 +30,38 @@ impl Wording {
         Self { now, zone: TimeZone::system(), names: Admitted::default().with_names_in(status) }
     }
 
-    /// `Mon 2027-01-04 09:00 CET`.
+    /// Formats Unix seconds as `Mon 2027-01-04 09:00 CET`.
     pub fn date(&self, at: u64) -> String {
         let format = if at.abs_diff(self.now) < NEAR_S { "%a %F %T %Z" } else { "%a %F %R %Z" };
-        let time = i64::try_from(at).ok().and_then(|at| Timestamp::from_second(at).ok());
-        time.map_or_else(
-            || "the far future".to_owned(),
-            |time| time.to_zoned(self.zone.clone()).strftime(format).to_string(),
-        )
+        self.format_time(at, format)
     }
 
-    /// `09:00:05 CET`, or the [`Self::date`] if it is half a day away.
+    /// Formats Unix seconds as `09:00:05 CET`, or as a [`Self::date`] if that is half a day away.
     pub fn time_of_day(&self, at: u64) -> String {
-        let time = i64::try_from(at).ok().and_then(|at| Timestamp::from_second(at).ok());
-        let near = time.filter(|_| at.abs_diff(self.now) < 12 * NEAR_S);
-        near.map_or_else(
-            || self.date(at),
-            |time| time.to_zoned(self.zone.clone()).strftime("%T %Z").to_string(),
-        )
+        if at.abs_diff(self.now) < 12 * NEAR_S { self.format_time(at, "%T %Z") } else { self.date(at) }
     }
 
-    /// `Mon 2027-01-04 09:00 CET (in 2 days)`.
+    fn format_time(&self, at: u64, format: &str) -> String {
+        match i64::try_from(at).ok().and_then(|at| Timestamp::from_second(at).ok()) {
+            Some(time) => time.to_zoned(self.zone.clone()).strftime(format).to_string(),
+            None => "the far future".to_owned(),
+        }
+    }
+
+    /// Formats Unix seconds as `Mon 2027-01-04 09:00 CET (in 2 days)`.
     pub fn time(&self, at: u64) -> String {
         let from_now = if at == self.now { "now".to_owned() } else { when(at, self.now) };
         format!("{} ({from_now})", self.date(at))
     }
 
-    /// The time of day at this offset from UTC; `None` if it is the reader's own.
+    /// Returns the time of day at this offset from UTC, or `None` if that is the reader's own.
     pub(super) fn time_elsewhere(&self, at: u64, offset_s: i32) -> Option<String> {
         let time = Timestamp::from_second(at.try_into().ok()?).ok()?;
         let offset = Offset::from_seconds(offset_s).ok()?;
         (self.zone.to_offset(time) != offset).then(|| offset.to_datetime(time).strftime("%a %R").to_string())
     }
 
-    /// The moment that is `ms` away.
+    /// Returns the Unix second that is `ms` from now.
     pub fn after(&self, ms: u64) -> u64 {
         self.now.saturating_add(ms.div_ceil(1000))
     }
@@ -81,13 +80,13 @@ impl Wording {
         format!("{what} until {}: \"{}\"", self.time(pin.until), pin.reason)
     }
 
-    /// At Friday 2027-01-15 08:00 UTC, an hour east of Greenwich.
+    /// Returns a fixed wording for tests: Friday 2027-01-15 08:00 UTC, an hour east of Greenwich.
     pub fn sample() -> Self {
         Self { now: 1_800_000_000, zone: TimeZone::posix("CET-1").unwrap(), names: Admitted::default() }
     }
 }
 
-/// The command that lifts a pin, in backticks.
+/// Returns the command that lifts a pin, in backticks.
 pub fn unpin_command(pin: &Pin, wording: &Wording) -> String {
     let component = pin.component.as_ref().map(|component| format!(" {component}")).unwrap_or_default();
     let machines = match &pin.machines {

@@ -18,11 +18,12 @@ pub(super) fn describe_directive(directive: &Directive) -> String {
         (Demand::Drain { node }, false) => format!("Machine {} is drained", node.short()),
         (Demand::Drain { node }, true) => format!("Machine {} takes replicas again", node.short()),
         (Demand::Silence { component, node, until }, is_lifted) => {
-            let of = component.as_ref().map_or("all components", |name| name.as_str());
-            let on = node.map_or_else(|| "all machines".to_owned(), |node| node.short());
-            match is_lifted {
-                true => format!("Notifications about {of} on {on} are sent again"),
-                false => format!("Notifications about {of} on {on} are silenced until {}", utc(*until)),
+            let components = component.as_ref().map_or("all components", |name| name.as_str());
+            let machines = node.map_or_else(|| "all machines".to_owned(), |node| node.short());
+            if is_lifted {
+                format!("Notifications about {components} on {machines} are sent again")
+            } else {
+                format!("Notifications about {components} on {machines} are silenced until {}", utc(*until))
             }
         }
         (Demand::Move { component, machines, .. }, _) => {

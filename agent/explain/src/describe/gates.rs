@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use groundswell_protocol::facts::{RolloutId, SkipReason, VoteState};
+use groundswell_protocol::facts::{SkipReason, VoteState};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
@@ -16,13 +16,13 @@ use groundswell_release::audiences;
 /// A pin that ends sooner is warned of.
 pub const PIN_ENDS_SOON_S: u64 = 24 * 3600;
 
-/// The time in Unix seconds as `2027-01-04 09:00:00 UTC`.
+/// Formats Unix seconds as `2027-01-04 09:00:00 UTC`.
 pub fn utc(unix_seconds: u64) -> String {
     let time = i64::try_from(unix_seconds).ok().and_then(|at| jiff::Timestamp::from_second(at).ok());
     time.map_or_else(|| "the far future".to_owned(), |time| time.strftime("%F %T UTC").to_string())
 }
 
-/// `on 1a2b3c4d`, `in ring staging`, `everywhere`.
+/// Says where a pin applies: `on 1a2b3c4d`, `in ring staging` or `everywhere`.
 pub fn describe_machines(machines: &Machines, name: impl Fn(&NodeId) -> String) -> String {
     match machines {
         Machines::One(node) => format!("on {}", name(node)),
@@ -31,7 +31,7 @@ pub fn describe_machines(machines: &Machines, name: impl Fn(&NodeId) -> String) 
     }
 }
 
-/// `web is kept at 1.0.0 in ring staging`.
+/// Says what a pin does, as in `web is kept at 1.0.0 in ring staging`.
 pub fn describe_pin(pin: &Pin, name: impl Fn(&NodeId) -> String) -> String {
     let component = pin.component.as_ref().map_or("every component", |component| component.as_str());
     let machines = describe_machines(&pin.machines, name);
@@ -42,34 +42,44 @@ pub fn describe_pin(pin: &Pin, name: impl Fn(&NodeId) -> String) -> String {
     }
 }
 
-/// The first to end comes first.
+/// Returns the pins that apply now, in the order in which they end.
 pub fn pins_in_force(status: &Status) -> Vec<&PinStatus> {
-    let mut pins: Vec<&PinStatus> = status.pins.iter().filter(|one| one.in_force).collect();
-    pins.sort_by_key(|one| one.pin.until);
+    let mut pins: Vec<&PinStatus> = status.pins.iter().filter(|signed| signed.in_force).collect();
+    pins.sort_by_key(|signed| signed.pin.until);
     pins
 }
 
-/// Those that keep the release from a member that would take it.
+pub fn pin_ends_soon(pin: &Pin, now: u64) -> bool {
+    pin.until < now + PIN_ENDS_SOON_S
+}
+
+/// Returns the pins that keep the release from a member that would take it.
 pub fn pins_of<'a>(status: &'a Status, rollout: &RolloutStatus) -> Vec<&'a PinStatus> {
     if rollout.gates.pins.is_empty() || !matches!(rollout.ending, None | Some(Ending::Done)) {
         return Vec::new();
     }
-    let is_later = |id: RolloutId| {
-        let mut later = status.rollouts.iter().filter(|other| other.order >= rollout.order);
-        later.any(|other| other.rollout == id && other.component == rollout.component)
-    };
     let skipping: BTreeSet<NodeId> =
         rollout.votes.iter().filter(|vote| takes_no_part(vote)).map(|vote| vote.node).collect();
-    let runs_later = |node: &NodeId| {
-        let found = status.members.binary_search_by_key(node, |member| member.enrolment.node);
-        found.is_ok_and(|index| status.members[index].installed.iter().any(|one| is_later(one.rollout)))
-    };
+
     let mut pins = pins_in_force(status);
-    pins.retain(|one| {
-        rollout.gates.pins.contains(&one.pin.register)
-            && !matches!(&one.pin.machines, Machines::One(node) if skipping.contains(node) || runs_later(node))
+    pins.retain(|signed| rollout.gates.pins.contains(&signed.pin.register));
+    pins.retain(|signed| match &signed.pin.machines {
+        Machines::One(node) => !skipping.contains(node) && !runs_same_or_later(status, node, rollout),
+        Machines::Ring(_) | Machines::All => true,
     });
     pins
+}
+
+fn runs_same_or_later(status: &Status, node: &NodeId, rollout: &RolloutStatus) -> bool {
+    let Ok(index) = status.members.binary_search_by_key(node, |member| member.enrolment.node) else {
+        return false;
+    };
+    let installed = &status.members[index].installed;
+    status
+        .rollouts
+        .iter()
+        .filter(|other| other.component == rollout.component && other.order >= rollout.order)
+        .any(|other| installed.iter().any(|release| release.rollout == other.rollout))
 }
 
 /// Whether the machine has no use for the release.
@@ -77,7 +87,8 @@ pub fn takes_no_part(vote: &VoteStatus) -> bool {
     matches!(vote.state, Some(VoteState::Skip(SkipReason::NoComponent | SkipReason::Newer)))
 }
 
-/// A budget that is used up is no news while nobody else wants to begin.
+/// Whether a budget of unavailable machines delays the rollout. One that is used up is no news while nobody else wants
+/// to begin.
 pub fn waits_for_budget(rollout: &RolloutStatus) -> bool {
     let gates = &rollout.gates;
     let is_wanted = rollout.ending.is_none() && rollout.tally.waiting > 0;
@@ -100,28 +111,28 @@ pub fn urgency(rollout: &RolloutStatus) -> Option<&'static str> {
     }
 }
 
-/// The last ring that is open, else the first. `None` without rings.
+/// Returns the last ring that is open, else the first, or `None` without rings.
 pub fn current_ring(rollout: &RolloutStatus) -> Option<&RingStatus> {
     let mut rings = rollout.gates.rings.iter().filter(|ring| ring.first < ring.end);
     rings.clone().rfind(|ring| ring.first < rollout.open).or_else(|| rings.next())
 }
 
-/// Its lane unless that is normal, and its place in a bundle: `critical`, `part 1 of 2`.
+/// Returns what sets a rollout apart: its audience, its lane, and its place in a bundle.
 pub fn marks(rollout: &RolloutStatus) -> Vec<String> {
     let gates = &rollout.gates;
-    let lane = match gates.lane {
-        Lane::Normal => None,
-        Lane::Critical => Some("critical".to_owned()),
-        other => Some(format!("{} lane", other.as_str())),
-    };
-    let part = gates.bundle.iter().position(|part| part.component == rollout.component);
-    let audience =
-        (!rollout.select.is_everybody()).then(|| format!("for {}", audiences::describe(&rollout.select)));
-    audience
-        .into_iter()
-        .chain(lane)
-        .chain(part.map(|index| format!("part {} of {}", index + 1, gates.bundle.len())))
-        .collect()
+    let mut marks = Vec::new();
+    if !rollout.select.is_everybody() {
+        marks.push(format!("for {}", audiences::describe(&rollout.select)));
+    }
+    match gates.lane {
+        Lane::Normal => {}
+        Lane::Critical => marks.push("critical".to_owned()),
+        other => marks.push(format!("{} lane", other.as_str())),
+    }
+    if let Some(index) = gates.bundle.iter().position(|part| part.component == rollout.component) {
+        marks.push(format!("part {} of {}", index + 1, gates.bundle.len()));
+    }
+    marks
 }
 
 /// Why this machine does not begin.
@@ -138,7 +149,6 @@ pub fn describe_wait(wait: &Wait) -> &'static str {
     }
 }
 
-/// `ahead` or `behind`.
 pub fn clock_direction(ahead_s: i64) -> &'static str {
     if ahead_s < 0 { "behind" } else { "ahead" }
 }

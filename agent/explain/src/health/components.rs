@@ -1,5 +1,6 @@
 //! What runs on which machine, and the sums for each component and environment.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_api::components::ComponentState;
@@ -7,8 +8,9 @@ use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::{ComponentReport, Figures, Trouble, TroubleKind};
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::silence::{SILENT_AFTER_MS, is_silent};
-use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::health::Health;
+use groundswell_protocol::facts::{BeaconInstalled, RolloutId, VoteState};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::measure::Value;
 use groundswell_protocol::measure::metric::Unit;
@@ -20,12 +22,12 @@ use groundswell_units::formatting::{count, truncated_list};
 use serde::Serialize;
 
 use super::operation::{Operation, Verb};
-use crate::Wording;
 use crate::member_health::MemberHealth;
+use crate::{Severity, Wording};
 
 const VERSIONS_SHOWN: usize = 2;
 
-/// The worst first.
+/// The state of one component on one machine. The worst sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Standing {
@@ -41,6 +43,15 @@ pub enum Standing {
 }
 
 impl Standing {
+    pub fn severity(self) -> Severity {
+        match self {
+            Self::Ready => Severity::Good,
+            Self::OnTrial => Severity::Plain,
+            Self::NotKnown | Self::Stopped | Self::NotReady => Severity::Warn,
+            Self::Unhealthy | Self::Missing => Severity::Bad,
+        }
+    }
+
     pub fn describe(self) -> &'static str {
         match self {
             Self::Unhealthy => "unhealthy",
@@ -61,13 +72,18 @@ pub struct Installation<'a> {
     pub component: &'a ComponentName,
     pub version: Option<&'a str>,
     pub standing: Standing,
-    /// Without one, all is from its last beacon or check-in.
+    /// What the machine has reported. Without a report, all is from its last beacon or check-in.
     pub report: Option<&'a ComponentReport>,
 }
 
 impl Installation<'_> {
     pub fn node(&self) -> NodeId {
         self.member.enrolment.node
+    }
+
+    /// Returns what the machine says of the component's state.
+    pub fn note(&self) -> &str {
+        self.report.map_or("as it last told", |report| &report.note)
     }
 
     pub fn figures(&self) -> Figures {
@@ -80,90 +96,157 @@ impl Installation<'_> {
         let machine = wording.names.argument(&self.node());
         let traits = &report.traits;
         let new = |verb| Operation::new(verb).of(self.component).on(&machine);
-        let again = if self.standing == Standing::Stopped { Verb::Start } else { Verb::Restart };
-        let of_process = traits.downtime.into_iter().flat_map(|_| [new(Verb::Logs), new(again)]);
-        let scale = (traits.instances.0 < traits.instances.1).then(|| new(Verb::Scale));
-        of_process.chain(scale).chain(traits.tasks.iter().map(|task| new(Verb::Task).with(task))).collect()
+
+        let mut operations = Vec::new();
+        if has_process(report) {
+            let start = if self.standing == Standing::Stopped { Verb::Start } else { Verb::Restart };
+            operations.extend([new(Verb::Logs), new(start)]);
+        }
+        let (min_instances, max_instances) = traits.instances;
+        if min_instances < max_instances {
+            operations.push(new(Verb::Scale));
+        }
+        for task in &traits.tasks {
+            operations.push(new(Verb::Task).with(task));
+        }
+        operations
     }
 }
 
-fn standing_of(report: &ComponentReport, is_troubled: bool) -> Standing {
-    match (report.state, report.health) {
-        (ComponentState::Stopped, _) => Standing::Stopped,
-        (ComponentState::Failed, _) | (_, Some(Health::Unhealthy)) => Standing::Unhealthy,
-        _ if is_troubled => Standing::Unhealthy,
-        _ if report.is_ready() => Standing::Ready,
-        _ if report.is_on_trial => Standing::OnTrial,
-        _ => Standing::NotReady,
+/// Whether the component runs a program, unlike settings, for example.
+pub fn has_process(report: &ComponentReport) -> bool {
+    report.traits.downtime.is_some()
+}
+
+fn reported_standing(report: &ComponentReport) -> Standing {
+    if report.state == ComponentState::Stopped {
+        Standing::Stopped
+    } else if report.state == ComponentState::Failed || report.health == Some(Health::Unhealthy) {
+        Standing::Unhealthy
+    } else if report.is_ready() {
+        Standing::Ready
+    } else if report.is_on_trial {
+        Standing::OnTrial
+    } else {
+        Standing::NotReady
     }
 }
 
-/// All that the agent knows of. `records` name the releases that the fleet no longer keeps.
+/// Lists all installations that the agent knows of. `records` name the releases that the fleet no longer keeps.
 pub fn installations<'a>(agent: &'a AgentStatus, records: &'a [RolloutRecord]) -> Vec<Installation<'a>> {
     let status = &agent.node;
-    let health = &agent.health;
-    let ended = status.ended.iter().map(|one| (one.rollout, (&one.component, None)));
-    let recorded = records.iter().map(|one| (one.rollout, (&one.component, Some(&*one.version))));
-    let kept = status.rollouts.iter().map(|one| (one.rollout, (&one.component, Some(&*one.version))));
-    let releases: BTreeMap<RolloutId, _> = ended.chain(recorded).chain(kept).collect();
-    let unhealthy = health.troubles.iter().filter(|one| one.kind == TroubleKind::Unhealthy);
-    let unhealthy: BTreeSet<_> =
-        unhealthy.filter_map(|one| Some((one.node, one.component.as_ref()?))).collect();
-    let votes = status.rollouts.iter().flat_map(|one| one.votes.iter().map(|vote| (one.rollout, vote)));
-    let votes: BTreeMap<_, _> = votes.filter_map(|(id, vote)| Some(((id, vote.node), vote.state?))).collect();
-    let mut all = Vec::new();
+    let index = StatusIndex::new(agent, records);
+    let mut found = Vec::new();
     for member in &status.members {
-        let node = member.enrolment.node;
-        if let Some(report) = health.report_of(&node) {
-            all.extend(report.components.iter().map(|one| Installation {
-                member,
-                component: &one.component,
-                version: Some(&one.version),
-                standing: standing_of(one, unhealthy.contains(&(node, &one.component))),
-                report: Some(one),
-            }));
-            continue;
+        if let Some(machine) = agent.health.report_of(&member.enrolment.node) {
+            found.extend(machine.components.iter().map(|report| index.read_report(member, report)));
+        } else {
+            found
+                .extend(member.installed.iter().filter_map(|installed| index.read_beacon(member, installed)));
         }
-        for installed in &member.installed {
-            let Some(&(component, version)) = releases.get(&installed.rollout) else { continue };
-            let vote = || votes.get(&(installed.rollout, node)).copied();
-            let standing = match MemberHealth::with_vote(status, member, installed, vote) {
-                _ if health.is_unanswered(&node) || is_silent(status, member, SILENT_AFTER_MS) => {
-                    Standing::NotKnown
+    }
+
+    let present: BTreeSet<_> =
+        found.iter().map(|installation| (installation.node(), installation.component)).collect();
+    for behind in &status.behind {
+        let component = &behind.component;
+        if !present.contains(&(behind.node, component))
+            && let Some(member) = super::member(status, &behind.node)
+        {
+            found.push(Installation {
+                member,
+                component,
+                version: None,
+                standing: Standing::Missing,
+                report: None,
+            });
+        }
+    }
+    found
+}
+
+/// The parts of a status that are looked up for every member.
+struct StatusIndex<'a> {
+    agent: &'a AgentStatus,
+    /// Each release's component, and its version if that is still known.
+    releases: BTreeMap<RolloutId, (&'a ComponentName, Option<&'a str>)>,
+    votes: BTreeMap<(RolloutId, NodeId), VoteState>,
+    /// What machines have told as an unhealthy component.
+    unhealthy: BTreeSet<(NodeId, &'a ComponentName)>,
+}
+
+impl<'a> StatusIndex<'a> {
+    fn new(agent: &'a AgentStatus, records: &'a [RolloutRecord]) -> Self {
+        let mut releases = BTreeMap::new();
+        let mut votes = BTreeMap::new();
+        for ended in &agent.node.ended {
+            releases.insert(ended.rollout, (&ended.component, None));
+        }
+        for record in records {
+            releases.insert(record.rollout, (&record.component, Some(record.version.as_str())));
+        }
+        for rollout in &agent.node.rollouts {
+            releases.insert(rollout.rollout, (&rollout.component, Some(rollout.version.as_str())));
+            for vote in &rollout.votes {
+                if let Some(state) = vote.state {
+                    votes.insert((rollout.rollout, vote.node), state);
                 }
-                _ if unhealthy.contains(&(node, component)) => Standing::Unhealthy,
+            }
+        }
+
+        let mut unhealthy = BTreeSet::new();
+        for trouble in &agent.health.troubles {
+            if trouble.kind == TroubleKind::Unhealthy
+                && let Some(component) = &trouble.component
+            {
+                unhealthy.insert((trouble.node, component));
+            }
+        }
+        Self { agent, releases, votes, unhealthy }
+    }
+
+    fn read_report(&self, member: &'a MemberStatus, report: &'a ComponentReport) -> Installation<'a> {
+        let component = &report.component;
+        let mut standing = reported_standing(report);
+        if standing != Standing::Stopped && self.unhealthy.contains(&(member.enrolment.node, component)) {
+            standing = Standing::Unhealthy;
+        }
+        Installation { member, component, version: Some(&report.version), standing, report: Some(report) }
+    }
+
+    /// Returns `None` for a release of which not even the component is known.
+    fn read_beacon(&self, member: &'a MemberStatus, installed: &BeaconInstalled) -> Option<Installation<'a>> {
+        let status = &self.agent.node;
+        let node = member.enrolment.node;
+        let &(component, version) = self.releases.get(&installed.rollout)?;
+
+        let is_lost = self.agent.health.is_unanswered(&node) || is_silent(status, member, SILENT_AFTER_MS);
+        let standing = if is_lost {
+            Standing::NotKnown
+        } else if self.unhealthy.contains(&(node, component)) {
+            Standing::Unhealthy
+        } else {
+            let vote = || self.votes.get(&(installed.rollout, node)).copied();
+            match MemberHealth::with_vote(status, member, installed, vote) {
                 MemberHealth::Healthy => Standing::Ready,
                 MemberHealth::OnTrial => Standing::OnTrial,
                 MemberHealth::Unhealthy => Standing::Unhealthy,
                 MemberHealth::Unproven => Standing::NotReady,
-            };
-            all.push(Installation { member, component, version, standing, report: None });
-        }
+            }
+        };
+        Some(Installation { member, component, version, standing, report: None })
     }
-    let has: BTreeSet<_> = all.iter().map(|one| (one.node(), one.component)).collect();
-    let lacking = status.behind.iter().filter(|one| !has.contains(&(one.node, &one.component)));
-    all.extend(lacking.filter_map(|one| {
-        let member = super::member(status, &one.node)?;
-        Some(Installation {
-            member,
-            component: &one.component,
-            version: None,
-            standing: Standing::Missing,
-            report: None,
-        })
-    }));
-    all
 }
 
 /// One component in one environment.
 #[derive(Clone, Debug, Serialize)]
 pub struct Row {
     pub component: ComponentName,
-    /// The ring. Empty for machines without one, and for replicas that may be in any.
+    /// The ring, which is empty for machines without one, and for replicas that may be in any.
     pub environment: String,
-    /// Each with the number of its machines, the commonest first.
+    /// The versions with the number of their machines, the commonest first.
     pub versions: Vec<(String, usize)>,
-    /// Machines, without devices.
+    /// How many machines have it ready, not counting devices.
     pub ready: usize,
     pub wanted: usize,
     pub devices: usize,
@@ -173,7 +256,7 @@ pub struct Row {
     pub runs: bool,
     #[serde(flatten)]
     pub figures: Figures,
-    /// Over the last quarter of an hour.
+    /// The figures of the last quarter of an hour.
     #[serde(skip)]
     pub recent: Vec<Figures>,
 }
@@ -182,87 +265,131 @@ fn environment_of_group(group: &GroupStatus) -> &str {
     if let [ring] = &group.audience.rings[..] { ring } else { "" }
 }
 
-/// The environment of the row that it counts in.
-pub fn environment_of<'a>(agent: &'a AgentStatus, one: &Installation<'a>) -> &'a str {
+/// Returns the environment of the row that the installation counts in.
+pub fn environment_of<'a>(agent: &'a AgentStatus, installation: &Installation<'a>) -> &'a str {
     let groups = agent.node.placement.groups.iter();
-    let mut own = groups
-        .filter(|group| group.component == *one.component && group.audience.selects(&one.member.enrolment));
-    own.next_back().map_or(&one.member.enrolment.ring, environment_of_group)
+    let mut matching = groups.filter(|group| {
+        group.component == *installation.component && group.audience.selects(&installation.member.enrolment)
+    });
+    matching.next_back().map_or(&installation.member.enrolment.ring, environment_of_group)
 }
 
-/// Those that lack ready machines come first.
-pub fn rows(agent: &AgentStatus, all: &[Installation<'_>]) -> Vec<Row> {
-    let mut grouped = BTreeMap::<_, (Vec<&Installation<'_>>, Vec<&GroupStatus>)>::new();
-    for one in all {
-        grouped.entry((one.component, environment_of(agent, one))).or_default().0.push(one);
+/// Sums up each component in each environment. The rows that lack ready machines come first.
+pub fn rows(agent: &AgentStatus, installations: &[Installation<'_>]) -> Vec<Row> {
+    let mut sources = BTreeMap::<_, RowSource<'_>>::new();
+    for installation in installations {
+        let key = (installation.component, environment_of(agent, installation));
+        sources.entry(key).or_default().installations.push(*installation);
     }
     for group in &agent.node.placement.groups {
-        grouped.entry((&group.component, environment_of_group(group))).or_default().1.push(group);
+        let key = (&group.component, environment_of_group(group));
+        sources.entry(key).or_default().groups.push(group);
     }
-    let mut rows: Vec<Row> =
-        grouped.into_iter().map(|(subject, (own, groups))| row(agent, subject, &own, &groups)).collect();
+
+    let mut rows = Vec::new();
+    for ((component, environment), source) in sources {
+        rows.push(source.sum_up(agent, component, environment));
+    }
     rows.sort_by_key(Row::is_well);
     rows
 }
 
-fn row(
-    agent: &AgentStatus,
-    (component, environment): (&ComponentName, &str),
-    all: &[&Installation<'_>],
-    groups: &[&GroupStatus],
-) -> Row {
-    let machines = || all.iter().filter(|one| one.report.is_some() || !one.member.enrolment.is_device());
-    let mut versions = BTreeMap::<&str, usize>::new();
-    all.iter().filter_map(|one| one.version).for_each(|version| *versions.entry(version).or_default() += 1);
-    let mut versions: Vec<_> =
-        versions.into_iter().map(|(version, machines)| (version.to_owned(), machines)).collect();
-    versions.sort_by_key(|(_, machines)| std::cmp::Reverse(*machines));
-    if versions.is_empty() {
-        versions.extend(groups.first().map(|group| (group.version.clone(), 0)));
-    }
-    // In a large fleet, only the grantors know of most replicas.
-    let replicas = groups.iter().flat_map(|group| &group.replicas).filter(|replica| replica.is_ready());
-    let not_asked = replicas.filter(|replica| {
-        agent.health.report_of(&replica.node).is_none() && all.iter().all(|one| one.node() != replica.node)
-    });
-    let reports = || all.iter().filter_map(|one| one.report);
-    Row {
-        component: component.clone(),
-        environment: environment.to_owned(),
-        versions,
-        ready: machines().filter(|one| one.standing == Standing::Ready).count() + not_asked.count(),
-        wanted: if groups.is_empty() {
-            machines().count()
+/// The installations and the groups of replicas that count in one row.
+#[derive(Default)]
+struct RowSource<'a> {
+    installations: Vec<Installation<'a>>,
+    groups: Vec<&'a GroupStatus>,
+}
+
+impl RowSource<'_> {
+    fn sum_up(&self, agent: &AgentStatus, component: &ComponentName, environment: &str) -> Row {
+        // A device that has sent a report counts as a machine.
+        let mut machines = self.installations.clone();
+        machines.retain(|machine| machine.report.is_some() || !machine.member.enrolment.is_device());
+        let ready = machines.iter().filter(|machine| machine.standing == Standing::Ready).count();
+        let reports: Vec<_> = machines.iter().filter_map(|machine| machine.report).collect();
+        let series: Vec<_> = reports.iter().map(|report| &report.recent[..]).collect();
+
+        let has_replicas = !self.groups.is_empty();
+        let wanted = if has_replicas {
+            self.groups.iter().map(|group| usize::from(group.wanted)).sum()
         } else {
-            groups.iter().map(|one| usize::from(one.wanted)).sum()
-        },
-        devices: all.len() - machines().count(),
-        has_replicas: !groups.is_empty(),
-        runs: !groups.is_empty() || reports().any(|report| report.traits.downtime.is_some()),
-        figures: Figures::total(reports().map(|report| report.figures)),
-        recent: Figures::total_series(&reports().map(|report| &report.recent[..]).collect::<Vec<_>>()),
+            machines.len()
+        };
+        Row {
+            component: component.clone(),
+            environment: environment.to_owned(),
+            versions: self.versions(),
+            ready: ready + self.unreported_ready_replicas(agent),
+            wanted,
+            devices: self.installations.len() - machines.len(),
+            has_replicas,
+            runs: has_replicas || reports.iter().any(|report| has_process(report)),
+            figures: Figures::total(reports.iter().map(|report| report.figures)),
+            recent: Figures::total_series(&series),
+        }
+    }
+
+    fn versions(&self) -> Vec<(String, usize)> {
+        let mut counts = BTreeMap::<&str, usize>::new();
+        for version in self.installations.iter().filter_map(|installation| installation.version) {
+            *counts.entry(version).or_default() += 1;
+        }
+        if counts.is_empty()
+            && let Some(group) = self.groups.first()
+        {
+            counts.insert(&group.version, 0);
+        }
+
+        let mut versions: Vec<_> =
+            counts.into_iter().map(|(version, machines)| (version.to_owned(), machines)).collect();
+        versions.sort_by_key(|(_, machines)| Reverse(*machines));
+        versions
+    }
+
+    /// Counts the ready replicas that are in no report or beacon. In a large fleet, only the grantors know of most.
+    fn unreported_ready_replicas(&self, agent: &AgentStatus) -> usize {
+        let is_reported = |node: NodeId| {
+            agent.health.report_of(&node).is_some()
+                || self.installations.iter().any(|installation| installation.node() == node)
+        };
+        let replicas = self.groups.iter().flat_map(|group| &group.replicas);
+        replicas.filter(|replica| replica.is_ready() && !is_reported(replica.node)).count()
     }
 }
 
 impl Row {
+    pub fn severity(&self) -> Severity {
+        if self.wanted == 0 {
+            Severity::Plain
+        } else if self.is_well() {
+            Severity::Good
+        } else if self.ready == 0 {
+            Severity::Bad
+        } else {
+            Severity::Warn
+        }
+    }
+
     pub fn is_well(&self) -> bool {
         self.ready >= self.wanted
     }
 
-    /// `2.0`, or `2.0 (4), 1.9 (1)`.
+    /// Lists the versions, as in `2.0`, or `2.0 (4), 1.9 (1)`.
     pub fn describe_versions(&self) -> String {
         match &self.versions[..] {
             [] => "-".to_owned(),
             [(version, _)] => version.clone(),
-            all => {
+            versions => {
                 let each: Vec<_> =
-                    all.iter().map(|(version, machines)| format!("{version} ({machines})")).collect();
+                    versions.iter().map(|(version, machines)| format!("{version} ({machines})")).collect();
                 truncated_list(&each, VERSIONS_SHOWN)
             }
         }
     }
 
-    /// For a terminal: component, environment, versions, ready, requests, errors, latency and the chart.
+    /// Returns the cells for a terminal: component, environment, versions, ready, requests, errors, latency and the
+    /// chart.
     pub fn cells(&self) -> [String; 8] {
         let [requests, errors, latency] = Figure::OF_REQUESTS.map(|figure| figure.describe(&self.figures));
         let environment = if self.environment.is_empty() { "-" } else { &self.environment };
@@ -278,7 +405,7 @@ impl Row {
         ]
     }
 
-    /// `4 of 5`. Devices may be off, and are only counted.
+    /// Says how many are ready, as in `4 of 5`. Devices may be off, and are only counted.
     pub fn describe_ready(&self) -> String {
         let machines = format!("{} of {}", self.ready, self.wanted);
         let devices = count(self.devices as u64, "device");
@@ -290,21 +417,27 @@ impl Row {
     }
 
     /// What can be done to it on all its machines. A scale still lacks its number.
-    pub fn operations(&self, all: &[Self]) -> Vec<Operation> {
-        let has_others = all
+    pub fn operations(&self, rows: &[Self]) -> Vec<Operation> {
+        let has_others = rows
             .iter()
             .any(|other| other.component == self.component && other.environment != self.environment);
         let new = |verb| {
             Operation::new(verb).of(&self.component).within(if has_others { &self.environment } else { "" })
         };
-        let mut operations = vec![new(Verb::Rollback)];
+        // Machines without a ring cannot be named by one.
+        let can_name_machines = !has_others || !self.environment.is_empty();
+
+        let mut operations = Vec::new();
         if self.runs {
-            operations.insert(0, new(Verb::Logs).on("all"));
-            // Machines without a ring cannot be named by one.
-            operations
-                .extend((!has_others || !self.environment.is_empty()).then(|| new(Verb::Restart).on("all")));
+            operations.push(new(Verb::Logs).on("all"));
         }
-        operations.extend(self.has_replicas.then(|| new(Verb::Scale)));
+        operations.push(new(Verb::Rollback));
+        if self.runs && can_name_machines {
+            operations.push(new(Verb::Restart).on("all"));
+        }
+        if self.has_replicas {
+            operations.push(new(Verb::Scale));
+        }
         operations
     }
 }
@@ -341,13 +474,13 @@ impl Figure {
         }
     }
 
-    /// A dash for what is not measured.
+    /// Returns the amount, or a dash if it is not measured.
     pub fn describe(self, figures: &Figures) -> String {
         self.of(figures).map_or_else(|| "-".to_owned(), |value| self.amount(value))
     }
 }
 
-/// The requests as a line of bars, for terminals. `!` marks a time in which more than one in a hundred failed.
+/// Draws the requests as a line of bars, for terminals. `!` marks a time that [`has_errors`].
 pub fn sparkline(points: &[Figures]) -> String {
     const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let highest = points.iter().filter_map(|point| point.requests).max().unwrap_or(0).max(1);
@@ -359,58 +492,66 @@ pub fn sparkline(points: &[Figures]) -> String {
     points.iter().map(bar).collect()
 }
 
+/// Whether more than one request in a hundred failed.
 pub fn has_errors(figures: &Figures) -> bool {
     figures.errors.is_some_and(|share| share > 10_000)
 }
 
-/// How much of the fleet the rows and the troubles stand on, unless that is all of it.
+/// Says how much of the fleet the rows and the troubles stand on, unless that is all of it.
 pub fn coverage(agent: &AgentStatus) -> Option<String> {
     let status = &agent.node;
     let health = &agent.health;
-    let machines = status.members.iter().filter(|member| !member.enrolment.is_device()).count();
-    let unknown = machines.saturating_sub(health.reports.len() + health.unanswered.len());
-    Some(match () {
-        () if status.check_in.is_some() => "a device knows only its own health".to_owned(),
-        () if super::member(status, &status.node).is_none() => {
-            "this machine is no member, and cannot ask any".to_owned()
-        }
-        () if unknown == 0 => return undecided(agent),
-        () if health.reports.is_empty() => {
-            "this agent is too old to ask the others, and knows only whether they are healthy".to_owned()
-        }
-        () if machines > groundswell_protocol::bounds::JURY_MAX => format!(
+    if status.check_in.is_some() {
+        return Some("a device knows only its own health".to_owned());
+    }
+    if super::member(status, &status.node).is_none() {
+        return Some("this machine is no member, and cannot ask any".to_owned());
+    }
+
+    let always_on = status.members.iter().filter(|member| !member.enrolment.is_device());
+    let machines = always_on.clone().count();
+    if health.reports.len() + health.unanswered.len() >= machines {
+        return undecided(agent);
+    }
+    if health.reports.is_empty() {
+        return Some(
+            "this agent is too old to ask the others, and knows only whether they are healthy".to_owned(),
+        );
+    }
+    if machines > JURY_MAX {
+        return Some(format!(
             "figures are from {} of {machines} machines; the others report only trouble, and a dead one reports nothing",
             health.reports.len()
-        ),
-        () => {
-            let names = Wording::of(status);
-            let nodes =
-                status.members.iter().filter(|one| !one.enrolment.is_device()).map(|one| one.enrolment.node);
-            let old = Vec::from_iter(
-                nodes.filter(|one| health.report_of(one).is_none() && !health.is_unanswered(one)),
-            );
-            format!(
-                "the agent on {} is too old to report more than whether it is healthy",
-                names.machines(&old)
-            )
-        }
-    })
+        ));
+    }
+
+    let mut too_old: Vec<NodeId> = always_on.map(|member| member.enrolment.node).collect();
+    too_old.retain(|node| health.report_of(node).is_none() && !health.is_unanswered(node));
+    let names = Wording::of(status).machines(&too_old);
+    Some(format!("the agent on {names} is too old to report more than whether it is healthy"))
 }
 
-/// A service that has just started, or whose probe has not failed often enough, is neither well nor in trouble.
+/// Names a service that is neither well nor in trouble: it has just started, or its probe has not failed often enough.
 fn undecided(agent: &AgentStatus) -> Option<String> {
-    let health = &agent.health;
-    let all = health.reports.iter().flat_map(|report| report.components.iter().map(|one| (report.node, one)));
-    let mut open = all.filter(|(node, one)| {
-        let has_trouble =
-            |trouble: &Trouble| trouble.node == *node && trouble.component.as_ref() == Some(&one.component);
-        standing_of(one, false) == Standing::NotReady && !health.troubles.iter().any(has_trouble)
-    });
-    let (node, first) = open.next()?;
-    let name = super::member(&agent.node, &node).and_then(|one| one.enrolment.description.name.clone());
-    let more = match open.count() {
-        0 => String::new(),
-        more => format!(", like {more} more"),
-    };
-    Some(format!("{} is not ready yet on {}{more}", first.component, name.unwrap_or_else(|| node.short())))
+    let mut undecided = Vec::new();
+    for machine in &agent.health.reports {
+        for report in &machine.components {
+            let is_about_it = |trouble: &Trouble| {
+                trouble.node == machine.node && trouble.component.as_ref() == Some(&report.component)
+            };
+            if reported_standing(report) == Standing::NotReady
+                && !agent.health.troubles.iter().any(is_about_it)
+            {
+                undecided.push((machine.node, &report.component));
+            }
+        }
+    }
+
+    let ((node, component), others) = undecided.split_first()?;
+    let name = super::member(&agent.node, node).and_then(|member| member.enrolment.description.name.clone());
+    let mut text = format!("{component} is not ready yet on {}", name.unwrap_or_else(|| node.short()));
+    if !others.is_empty() {
+        text += &format!(", like {} more", others.len());
+    }
+    Some(text)
 }

@@ -11,20 +11,34 @@ use groundswell_units::formatting::{count, truncated_list};
 use super::environment_of;
 use crate::{Wording, replicas};
 
-/// Sentences, and whether anything that serves now will not for a while.
+/// What an operation will do, in sentences.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
     pub lines: Vec<String>,
+    /// Whether anything that serves now will not for a while.
     pub has_downtime: bool,
+    /// The positions in `lines` of those that warn of downtime.
+    downtime_lines: Vec<usize>,
 }
 
 impl Effects {
-    fn harmless(line: String) -> Self {
-        Self { lines: vec![line], has_downtime: false }
+    pub fn harmless(line: String) -> Self {
+        Self { lines: vec![line], ..Self::default() }
+    }
+
+    /// Adds a line that warns of downtime, and notes that there is some.
+    pub fn push_downtime(&mut self, line: String) {
+        self.downtime_lines.push(self.lines.len());
+        self.lines.push(line);
+        self.has_downtime = true;
+    }
+
+    pub fn warns_of_downtime(&self, line_index: usize) -> bool {
+        self.downtime_lines.contains(&line_index)
     }
 }
 
-/// Completes "on each machine, ".
+/// Returns the words that complete "on each machine, ".
 pub fn of_switch(downtime: Downtime) -> &'static str {
     match downtime {
         Downtime::None => "the old processes serve until the new ones are ready, so this causes no downtime",
@@ -35,15 +49,15 @@ pub fn of_switch(downtime: Downtime) -> &'static str {
     }
 }
 
-/// Whether other machines of the same environment serve it meanwhile.
-fn others(agent: &AgentStatus, component: &ComponentName, node: &NodeId) -> String {
+/// Says whether other machines of the same environment serve the component meanwhile.
+fn describe_other_machines(agent: &AgentStatus, component: &ComponentName, node: &NodeId) -> String {
     let environment = environment_of(&agent.node, node);
-    let reports = agent
-        .health
-        .reports
-        .iter()
-        .filter(|one| one.node != *node && environment_of(&agent.node, &one.node) == environment);
-    match reports.filter(|one| one.component(component).is_some_and(ComponentReport::is_ready)).count() {
+    let reports =
+        agent.health.reports.iter().filter(|report| {
+            report.node != *node && environment_of(&agent.node, &report.node) == environment
+        });
+    match reports.filter(|report| report.component(component).is_some_and(ComponentReport::is_ready)).count()
+    {
         0 => "no other machine of its environment is known to have it ready".to_owned(),
         ready => format!("it is ready on {}", count(ready as u64, "other machine")),
     }
@@ -55,30 +69,31 @@ pub fn of_restart(
     machines: &[NodeId],
     wording: &Wording,
 ) -> Effects {
-    let (names, Some(first)) = (wording.machines(machines), machines.first()) else {
-        return Effects::default();
-    };
+    let Some(first) = machines.first() else { return Effects::default() };
+    let names = wording.machines(machines);
     let order = if machines.len() > 1 { ", one machine after the other; a failure ends that" } else { "" };
     let mut effects = Effects::harmless(format!("{component} will be restarted on {names}{order}"));
     let reports: Vec<_> =
         machines.iter().map(|node| agent.health.report_of(node)?.component(component)).collect();
-    let running = reports.iter().flatten().filter(|one| one.state == ComponentState::Running);
-    match running.filter_map(|one| one.traits.downtime).max() {
-        _ if reports.contains(&None) => {
-            effects.lines.push(
-                "whether it is down meanwhile is not known, since not every machine reports it".to_owned(),
-            );
-            effects.has_downtime = true;
-        }
+    if reports.contains(&None) {
+        let line = "whether it is down meanwhile is not known, since not every machine reports it";
+        effects.lines.push(line.to_owned());
+        effects.has_downtime = true;
+        return effects;
+    }
+
+    let running = reports.iter().flatten().filter(|report| report.state == ComponentState::Running);
+    match running.filter_map(|report| report.traits.downtime).max() {
         None => effects.lines.push("it does not run there now, so nothing is interrupted".to_owned()),
         Some(Downtime::None) => effects.lines.push(of_switch(Downtime::None).to_owned()),
         Some(downtime) => {
-            effects.lines.push(format!(
+            effects.push_downtime(format!(
                 "downtime: {}; {}",
                 of_switch(downtime),
-                others(agent, component, first)
+                describe_other_machines(agent, component, first)
             ));
-            effects.has_downtime = reports.iter().flatten().any(|one| one.is_ready());
+            // What is not ready serves nobody now.
+            effects.has_downtime = reports.iter().flatten().any(|report| report.is_ready());
         }
     }
     effects
@@ -90,14 +105,13 @@ pub fn of_stop(
     machines: &[NodeId],
     wording: &Wording,
 ) -> Effects {
-    let mut lines = vec![format!(
-        "downtime: {component} will stop on {}, until it is started again",
-        wording.machines(machines)
-    )];
+    let names = wording.machines(machines);
+    let mut effects = Effects::default();
+    effects.push_downtime(format!("downtime: {component} will stop on {names}, until it is started again"));
     if let [node] = machines {
-        lines.push(others(agent, component, node));
+        effects.lines.push(describe_other_machines(agent, component, node));
     }
-    Effects { lines, has_downtime: true }
+    effects
 }
 
 pub fn of_start(component: &ComponentName, machines: &[NodeId], wording: &Wording) -> Effects {
@@ -107,7 +121,7 @@ pub fn of_start(component: &ComponentName, machines: &[NodeId], wording: &Wordin
     ))
 }
 
-/// `None` is `auto`.
+/// Describes scaling the instances on one machine. A `number` of `None` stands for `auto`.
 pub fn of_instances(
     agent: &AgentStatus,
     component: &ComponentName,
@@ -116,7 +130,7 @@ pub fn of_instances(
     wording: &Wording,
 ) -> Effects {
     let machine = wording.machine(node);
-    let report = agent.health.report_of(node).and_then(|one| one.component(component));
+    let report = agent.health.report_of(node).and_then(|report| report.component(component));
     let now = report.map(|report| format!(" instead of {}", report.instances)).unwrap_or_default();
     Effects::harmless(match number {
         Some(number) => format!(
@@ -127,7 +141,7 @@ pub fn of_instances(
     })
 }
 
-/// `None` is `auto`.
+/// Describes scaling a group's replicas. A `number` of `None` stands for `auto`.
 pub fn of_replicas(group: &GroupStatus, number: Option<u16>) -> Effects {
     let name = replicas::name(group);
     Effects::harmless(match number {
@@ -141,32 +155,47 @@ pub fn of_replicas(group: &GroupStatus, number: Option<u16>) -> Effects {
 }
 
 pub fn of_drain(agent: &AgentStatus, node: &NodeId, wording: &Wording) -> Effects {
+    let mut stateful = Vec::new();
+    let mut replaced = Vec::new();
+    let mut not_ready = Vec::new();
+    let mut exclusive = Vec::new();
+    for group in &agent.node.placement.groups {
+        if group.replicas.iter().all(|replica| replica.node != *node) {
+            continue;
+        }
+        let name = replicas::name(group);
+        if group.fixed.is_some() {
+            stateful.push(name);
+            continue;
+        }
+        if group.replicas.iter().any(|replica| !replica.is_ready()) {
+            not_ready.push(name.clone());
+        }
+        if group.rules.is_exclusive {
+            exclusive.push(name);
+        } else {
+            replaced.push(name);
+        }
+    }
+
     let machine = wording.machine(node);
-    let groups = agent.node.placement.groups.iter();
     let mut effects = Effects::harmless(format!(
         "{machine} takes no replicas until the drain is lifted; what has none stays there"
     ));
-    let own: Vec<&GroupStatus> =
-        groups.filter(|group| group.replicas.iter().any(|one| one.node == *node)).collect();
-    let mut say = |is_meant: fn(&GroupStatus) -> bool, what: &str| {
-        let names: Vec<String> =
-            own.iter().filter(|group| is_meant(group)).map(|group| replicas::name(group)).collect();
-        effects.lines.extend((!names.is_empty()).then(|| format!("{}: {what}", truncated_list(&names, 8))));
-        !names.is_empty()
-    };
-    say(|group| group.fixed.is_some(), "stays, since it has state");
-    say(
-        |group| group.fixed.is_none() && !group.rules.is_exclusive,
-        "stops there once a replacement is ready, so there is no downtime",
-    );
-    say(
-        |group| group.fixed.is_none() && group.replicas.iter().any(|one| !one.is_ready()),
-        "it has a replica that is not ready or is stopped, and the drain waits for that",
-    );
-    effects.has_downtime = say(
-        |group| group.fixed.is_none() && group.rules.is_exclusive,
-        "downtime: it is exclusive, so it stops before its replacement starts",
-    );
+    let line = |names: &[String], effect: &str| format!("{}: {effect}", truncated_list(names, 8));
+    for (names, effect) in [
+        (stateful, "stays, since it has state"),
+        (replaced, "stops there once a replacement is ready, so there is no downtime"),
+        (not_ready, "it has a replica that is not ready or is stopped, and the drain waits for that"),
+    ] {
+        if !names.is_empty() {
+            effects.lines.push(line(&names, effect));
+        }
+    }
+    if !exclusive.is_empty() {
+        let effect = "downtime: it is exclusive, so it stops before its replacement starts";
+        effects.push_downtime(line(&exclusive, effect));
+    }
     effects
 }
 

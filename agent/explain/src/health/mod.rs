@@ -29,7 +29,7 @@ pub fn member<'a>(status: &'a Status, node: &NodeId) -> Option<&'a MemberStatus>
     Some(&status.members[index])
 }
 
-/// Its ring. Empty if it has none, or is no member.
+/// Returns a machine's ring, which is empty if it has none or is no member.
 pub fn environment_of<'a>(status: &'a Status, node: &NodeId) -> &'a str {
     member(status, node).map_or("", |member| &member.enrolment.ring)
 }

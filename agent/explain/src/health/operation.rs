@@ -10,7 +10,7 @@ pub enum Verb {
     Rollback,
     Restart,
     Start,
-    /// The replicas of a component, or with a machine its instances there.
+    /// Scales the replicas of a component, or with a machine its instances there.
     Scale,
     Drain,
     Undrain,
@@ -20,13 +20,13 @@ pub enum Verb {
     Unsilence,
 }
 
-/// Empty text stands for none.
+/// A command of `swell` with its arguments. A field that is empty is not given.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Operation {
     pub verb: Verb,
     #[serde(default)]
     pub component: String,
-    /// As `--machine` takes them.
+    /// The machines, written as `--machine` takes them.
     #[serde(default)]
     pub machines: String,
     #[serde(default)]
@@ -38,8 +38,13 @@ pub struct Operation {
 
 impl Operation {
     pub fn new(verb: Verb) -> Self {
-        let [component, machines, environment, value] = Default::default();
-        Self { verb, component, machines, environment, value }
+        Self {
+            verb,
+            component: String::new(),
+            machines: String::new(),
+            environment: String::new(),
+            value: String::new(),
+        }
     }
 
     #[must_use]
@@ -62,7 +67,12 @@ impl Operation {
         Self { value: value.to_owned(), ..self }
     }
 
-    /// For a button, and as a question.
+    /// Whether it scales the replicas in the fleet, rather than the instances on a machine.
+    pub fn scales_replicas(&self) -> bool {
+        self.verb == Verb::Scale && self.machines.is_empty()
+    }
+
+    /// Returns the text of its button, which also serves as a question.
     pub fn label(&self) -> String {
         let Self { component, value, .. } = self;
         let machines =
@@ -91,7 +101,7 @@ impl Operation {
         }
     }
 
-    /// The arguments of `swell`. No text of a field can become an option.
+    /// Returns the arguments of `swell`. No text of a field can become an option.
     pub fn words(&self, more_options: &[String]) -> Vec<String> {
         let Self { component, machines, environment, value, .. } = self;
         let on = ("--machine", machines.as_str());
@@ -112,25 +122,40 @@ impl Operation {
             Verb::Silence => ("notifications silence", vec![component], vec![on, ("--for", value)]),
             Verb::Unsilence => ("notifications silence --lift", vec![component], vec![on]),
         };
-        let options = options.into_iter().filter(|(_, value)| !value.is_empty()).flat_map(|(name, value)| {
-            if value.starts_with('-') {
-                vec![format!("{name}={value}")]
-            } else {
-                vec![name.to_owned(), value.to_owned()]
-            }
-        });
-        let command = command.split(' ').map(str::to_owned);
-        let options = options.chain(more_options.iter().cloned());
-        let arguments = arguments.into_iter().take_while(|word| !word.is_empty()).cloned();
-        match arguments.clone().any(|word| word.starts_with('-')) {
-            true => command.chain(options).chain(["--".to_owned()]).chain(arguments).collect(),
-            false => command.chain(arguments).chain(options).collect(),
+
+        let arguments: Vec<String> =
+            arguments.into_iter().take_while(|word| !word.is_empty()).cloned().collect();
+        let mut options = option_words(&options);
+        options.extend_from_slice(more_options);
+
+        let mut words: Vec<String> = command.split(' ').map(str::to_owned).collect();
+        if arguments.iter().any(|word| word.starts_with('-')) {
+            words.extend(options);
+            words.push("--".to_owned());
+            words.extend(arguments);
+        } else {
+            words.extend(arguments);
+            words.extend(options);
         }
+        words
     }
 
-    /// To be typed.
+    /// Returns the command as it is typed into a shell.
     pub fn command_line(&self) -> String {
         let words: Vec<String> = self.words(&[]).iter().map(|word| shell_word(word)).collect();
         format!("swell {}", words.join(" "))
     }
+}
+
+/// Spells out the options that have a value. One that looks like an option itself is joined to its name.
+fn option_words(options: &[(&str, &str)]) -> Vec<String> {
+    let mut words = Vec::new();
+    for &(name, value) in options {
+        if value.starts_with('-') {
+            words.push(format!("{name}={value}"));
+        } else if !value.is_empty() {
+            words.extend([name.to_owned(), value.to_owned()]);
+        }
+    }
+    words
 }

@@ -7,12 +7,12 @@ use groundswell_protocol::trust::names::ComponentName;
 
 use crate::Wording;
 
-/// `None` stands for all.
+/// A time without notifications about a component and a machine. For both, `None` stands for all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Silence<'a> {
     pub component: Option<&'a ComponentName>,
     pub node: Option<NodeId>,
-    /// Unix seconds.
+    /// When it ends, in Unix seconds.
     pub until: u64,
     pub reason: &'a str,
 }
@@ -31,16 +31,21 @@ pub fn in_force(status: &Status, now: u64) -> Vec<Silence<'_>> {
     silences.collect()
 }
 
-/// When the last of those ends that cover a matter of this component and this machine.
-pub fn until(all: &[Silence<'_>], component: Option<&ComponentName>, node: Option<NodeId>) -> Option<u64> {
-    let covers = |one: &&Silence<'_>| {
-        (one.component.is_none() || one.component == component) && (one.node.is_none() || one.node == node)
+/// Returns when the last silence ends that covers this component on this machine.
+pub fn until(
+    silences: &[Silence<'_>],
+    component: Option<&ComponentName>,
+    node: Option<NodeId>,
+) -> Option<u64> {
+    let covers = |silence: &&Silence<'_>| {
+        (silence.component.is_none() || silence.component == component)
+            && (silence.node.is_none() || silence.node == node)
     };
-    all.iter().filter(covers).map(|one| one.until).max()
+    silences.iter().filter(covers).map(|silence| silence.until).max()
 }
 
 impl Silence<'_> {
-    /// `web on web-3`.
+    /// Says what is silenced, as in `web on web-3`.
     pub fn subject(&self, wording: &Wording) -> String {
         match (self.component, self.node.map(|node| wording.machine(&node))) {
             (Some(component), Some(machine)) => format!("{component} on {machine}"),
@@ -50,7 +55,7 @@ impl Silence<'_> {
         }
     }
 
-    /// Its subject, until when, and why.
+    /// Says what is silenced, until when, and why.
     pub fn describe(&self, wording: &Wording) -> String {
         let reason = if self.reason.is_empty() { String::new() } else { format!(": \"{}\"", self.reason) };
         format!("{} until {}{reason}", self.subject(wording), wording.time(self.until))

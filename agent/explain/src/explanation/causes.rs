@@ -8,14 +8,13 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RequirementStatus, RolloutStatus, Status, VoteStatus};
 use groundswell_units::formatting::{count, seconds, truncated_list};
 
-use crate::Wording;
-use crate::describe::{describe_ending, describe_hold};
-use crate::{NODES_SHOWN, name};
+use crate::describe::{describe_ending, describe_hold, name_with_sequence};
+use crate::{NODES_SHOWN, Wording};
 
 /// An open node sends beacons every few seconds.
 const OFF_AFTER_MS: u64 = 15_000;
 
-/// A line for each requirement that is not met, in the fleet or on this node.
+/// Returns a line for each requirement that is not met, in the fleet or on this node.
 pub(super) fn requirements(status: &Status, rollout: &RolloutStatus) -> Vec<String> {
     let waits_here = rollout.my_stage == Stage::Staged && rollout.ending != Some(Ending::Stopped);
     let line = |required: &RequirementStatus| {
@@ -53,15 +52,21 @@ fn state_in_fleet(status: &Status, required: &RequirementStatus) -> String {
         .max_by_key(|other| other.order);
     let (release, ending, why) = match (rollout, past) {
         (Some(other), _) => match other.ending {
-            None => return format!("{} has not ended ({})", name(other), describe_hold(other.hold)),
+            None => {
+                return format!(
+                    "{} has not ended ({})",
+                    name_with_sequence(other),
+                    describe_hold(other.hold)
+                );
+            }
             Some(Ending::Done) if !other.select.is_everybody() => {
                 let audience = groundswell_release::audiences::describe(&other.select);
                 return format!(
                     "{} is done only for {audience}, so it must be released for these machines too",
-                    name(other)
+                    name_with_sequence(other)
                 );
             }
-            Some(ending) => (name(other), ending, other.stopped_why.as_deref()),
+            Some(ending) => (name_with_sequence(other), ending, other.stopped_why.as_deref()),
         },
         (None, Some(other)) => (format!("sequence {}", other.order.sequence), other.ending, None),
         (None, None) => return "no such release is known here".to_owned(),
@@ -70,7 +75,7 @@ fn state_in_fleet(status: &Status, required: &RequirementStatus) -> String {
     format!("{release} was {}{why}, so a new release of {component} is needed", describe_ending(ending))
 }
 
-/// Other open nodes that have not begun. Their votes do not say why.
+/// Names the other open nodes that have not begun. Their votes do not say why.
 pub(super) fn not_begun(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> Option<String> {
     let waiting = rollout
         .votes
@@ -90,41 +95,42 @@ pub(super) fn not_begun(status: &Status, rollout: &RolloutStatus, wording: &Word
         truncated_list(&votes.iter().map(|vote| wording.machine(&vote.node)).collect::<Vec<_>>(), NODES_SHOWN)
     };
     let id = rollout.rollout.0.short();
-    let of_off = (!off.is_empty()).then(|| {
-        let now = match rollout.open < rollout.members {
-            true => format!("`swell rollout promote {id}` opens the next wave now"),
-            false => {
-                format!("`swell rollout promote {id} --to done` ends it now, whatever the others' trials say")
-            }
+
+    let mut lines = Vec::new();
+    if !off.is_empty() {
+        let shortcut = if rollout.open < rollout.members {
+            format!("`swell rollout promote {id}` opens the next wave now")
+        } else {
+            format!("`swell rollout promote {id} --to done` ends it now, whatever the others' trials say")
         };
-        format!(
-            "Open, and silent as if off: {}. It goes on without such a node at most {} after opening it; {now}.",
+        lines.push(format!(
+            "Open, and silent as if off: {}. It goes on without such a node at most {} after opening it; {shortcut}.",
             names(&off),
             seconds(rollout.plan.stage_s)
-        )
-    });
-    let of_others = (!others.is_empty()).then(|| {
-        format!(
+        ));
+    }
+    if !others.is_empty() {
+        lines.push(format!(
             "No trial is known to have begun on {}: a node may be off, still be fetching, measuring its old version, or \
              queued behind other trials (`trials_at_once`). Run `swell rollout explain {id}` on that machine.",
             names(&others)
-        )
-    });
-    Some(of_off.into_iter().chain(of_others).collect::<Vec<_>>().join("\n"))
+        ));
+    }
+    Some(lines.join("\n"))
 }
 
 pub(super) fn shut_down(rollout: &RolloutStatus) -> Option<String> {
     let tally = &rollout.tally;
-    let then = match tally.left > tally.good {
-        true => "They are more than have proved it good, so it waits for them to come back if no others do.",
-        false => "It goes on without them.",
+    if tally.left == 0 {
+        return None;
+    }
+    let consequence = if tally.left > tally.good {
+        "They are more than have proved it good, so it waits for them to come back if no others do."
+    } else {
+        "It goes on without them."
     };
-    (tally.left > 0).then(|| {
-        format!(
-            "Shut down in order during the trial or bake, which is no failure: {}. {then}",
-            count(tally.left, "node")
-        )
-    })
+    let nodes = count(tally.left, "node");
+    Some(format!("Shut down in order during the trial or bake, which is no failure: {nodes}. {consequence}"))
 }
 
 /// Explains why failures without a healthy old version do not stop the rollout.

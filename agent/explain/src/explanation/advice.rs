@@ -1,10 +1,13 @@
-//! What an operator can do about a rollout that has not ended.
+//! The last sentence of an explanation: what an operator can do about the rollout.
 
 use groundswell_api::promotion::{self, absent_jurors};
 use groundswell_protocol::bounds::SEQUENCE_LEAD_MAX;
-use groundswell_protocol::node::event::Hold;
+use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_release::audiences;
 
+use crate::describe::gates::pins_of;
 use crate::gates::{Gates, Reason};
 use crate::measured;
 
@@ -92,19 +95,64 @@ impl Gates<'_> {
         )
     }
 
-    /// The first above all that jurors would take.
+    /// Returns the first sequence above all that jurors would take.
     fn next_sequence(&self) -> u64 {
         let Self { status, rollout, .. } = self;
-        let tracked = status.rollouts.iter().map(|one| (&one.component, one.order, one.ending));
-        let past = status.ended.iter().map(|one| (&one.component, one.order, Some(one.ending)));
-        let all = tracked.chain(past).filter(|(component, order, _)| {
-            (*component, order.epoch) == (&rollout.component, rollout.order.epoch)
-        });
-        let done = all.clone().filter(|(.., ending)| *ending == Some(Ending::Done));
-        let done = done.map(|(_, order, _)| order.sequence).max().unwrap_or(0);
-        let near = all
-            .map(|(_, order, _)| order.sequence)
-            .filter(|one| one.saturating_sub(done) < SEQUENCE_LEAD_MAX);
-        near.max().unwrap_or(done).saturating_add(1)
+        let tracked = status.rollouts.iter().map(|other| (&other.component, other.order, other.ending));
+        let past = status.ended.iter().map(|other| (&other.component, other.order, Some(other.ending)));
+
+        let mut sequences = Vec::new();
+        let mut newest_done = 0;
+        for (component, order, ending) in tracked.chain(past) {
+            if *component != rollout.component || order.epoch != rollout.order.epoch {
+                continue;
+            }
+            sequences.push(order.sequence);
+            if ending == Some(Ending::Done) {
+                newest_done = newest_done.max(order.sequence);
+            }
+        }
+
+        sequences.retain(|sequence| sequence.saturating_sub(newest_done) < SEQUENCE_LEAD_MAX);
+        sequences.into_iter().max().unwrap_or(newest_done).saturating_add(1)
     }
+}
+
+pub(super) fn after_ending(status: &Status, rollout: &RolloutStatus, ending: Ending) -> String {
+    let advice = match ending {
+        Ending::Done => return after_done(status, rollout),
+        Ending::Stopped if rollout.my_stage == Stage::Stuck => {
+            "This node keeps running it, since it has no version to go back to: release a fix with a higher sequence."
+        }
+        Ending::Stopped => {
+            "Nodes on it go back to the version before, the failing ones at once; a fixed release with a higher sequence may follow."
+        }
+        Ending::Superseded => "Nodes go on to the later release.",
+    };
+    advice.to_owned()
+}
+
+fn after_done(status: &Status, rollout: &RolloutStatus) -> String {
+    let is_settled_here =
+        matches!(rollout.my_stage, Stage::NotMine | Stage::Skipped | Stage::Healthy | Stage::Confirmed);
+    let advice = if promotion::are_devices_held(rollout) {
+        "Devices that have it keep it."
+    } else if rollout.gates.my_wait.is_some() {
+        "It is done in the fleet, and this node takes it when its wait ends."
+    } else if rollout.gates.lacks_news {
+        "This node takes it once silent nodes are back, or those that are gone are removed with `swell fleet retire`."
+    } else if !pins_of(status, rollout).is_empty() {
+        "Pinned machines take it when their pins end."
+    } else if rollout.local_error.is_some() {
+        "This node does not run it yet: remove the cause of the error, and the next try installs it."
+    } else if !is_settled_here {
+        "It is done in the fleet, but has not passed a trial on this node: `swell status` shows what runs here."
+    } else {
+        return format!(
+            "Nothing is left to do; `swell rollback {}{}` goes back to an older version.",
+            rollout.component,
+            audiences::options(&rollout.select)
+        );
+    };
+    advice.to_owned()
 }

@@ -1,0 +1,256 @@
+//! Explains a rollout's state in sentences, as a pure function of the node's status.
+//!
+//! The order is fixed: progress, this node's part, what it waits for, ballots, measurements and votes, what would stop
+//! it, and what an operator can do.
+
+mod advice;
+mod causes;
+mod holds;
+mod votes;
+
+use groundswell_protocol::node::event::{Hold, Stage};
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::{RolloutStatus, Status, WaitReason};
+use groundswell_release::audiences;
+use groundswell_units::formatting::{count, seconds, span, truncated_list};
+
+use self::holds::explain_hold;
+use self::votes::{describe_ballots, describe_votes};
+use crate::describe::gates::current_ring;
+use crate::describe::{describe_stage, is_planned_wait, name_with_sequence, open_count, release_name};
+use crate::gates::{Gates, Reason};
+use crate::{Wording, describe_error, measured};
+
+/// Explains `rollout` as this node sees it, one topic per line.
+pub fn explain(status: &Status, rollout: &RolloutStatus) -> String {
+    explain_with(status, rollout, &Wording::of(status))
+}
+
+/// Does the same as [`explain`], with the caller's names of machines and time zone.
+pub fn explain_with(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
+    let gates = Gates { status, rollout, wording };
+    let is_device = status.check_in.is_some();
+    let is_live = rollout.ending.is_none();
+
+    let mut lines = vec![headline(status, rollout)];
+    if is_device && is_live {
+        lines.extend(local_lines(&gates));
+        return lines.join("\n");
+    }
+    lines.extend(describe_audience(status, rollout));
+    lines.extend(local_lines(&gates));
+
+    let reason = if is_live { gates.reason() } else { None };
+    if is_live {
+        lines.push(explain_wait(&gates, reason.as_ref()));
+    }
+    lines.extend(gates.device_lines());
+    lines.extend(gates.background(reason.as_ref()));
+    lines.extend(causes::requirements(status, rollout));
+
+    lines.extend(measured::findings(rollout, wording));
+    // A device gets no votes of others.
+    if !is_device {
+        lines.extend(describe_votes(rollout, wording));
+    }
+    lines.extend(measured::unwatched(rollout));
+
+    match rollout.ending {
+        None => lines.extend(outlook(&gates, reason.as_ref())),
+        Some(ending) => lines.push(advice::after_ending(status, rollout, ending)),
+    }
+    lines.join("\n")
+}
+
+/// Returns the first line of the explanation: how far the rollout has got, or how it ended.
+pub fn headline(status: &Status, rollout: &RolloutStatus) -> String {
+    if rollout.ending.is_some() {
+        describe_ending(rollout)
+    } else if status.check_in.is_some() {
+        format!("{} is under way; only an always-on member knows how far.", name_with_sequence(rollout))
+    } else {
+        describe_progress(rollout)
+    }
+}
+
+/// Describes this node's part in the rollout.
+fn local_lines(gates: &Gates<'_>) -> Vec<String> {
+    let mut lines = vec![describe_this_node(gates.status, gates.rollout)];
+    lines.extend(gates.own_wait());
+    if let Some(error) = &gates.rollout.local_error {
+        lines.push(format!("It {}", describe_error(error)));
+    }
+    lines
+}
+
+/// Says what a live rollout waits for, and where the jury stands.
+fn explain_wait(gates: &Gates<'_>, reason: Option<&Reason>) -> String {
+    let Gates { status, rollout, wording } = gates;
+    let ballots = describe_ballots(rollout, wording);
+    let has_stop_ballot = rollout.ballots.iter().any(|ballot| ballot.stop.is_some());
+    match reason {
+        Some(reason) if has_stop_ballot => format!("{} {ballots}", reason.sentence),
+        Some(reason) => reason.sentence.clone(),
+        None => format!("{} {ballots}", explain_hold(status, rollout, wording)),
+    }
+}
+
+/// Says what else delays a live rollout, what would stop it, and what an operator can do.
+fn outlook(gates: &Gates<'_>, reason: Option<&Reason>) -> Vec<String> {
+    let Gates { status, rollout, wording } = gates;
+    let mut lines = Vec::new();
+    if rollout.awaits_migration() {
+        let line = "No machine switches before its migration has ended; `swell component list` shows it on the one that runs it.";
+        lines.push(line.to_owned());
+    }
+    if reason.is_none() {
+        lines.extend(causes::not_begun(status, rollout, wording));
+    }
+    lines.extend(causes::doubt(rollout));
+    lines.extend(causes::shut_down(rollout));
+    lines.push(describe_stop_conditions(rollout));
+    lines.push(gates.advice(reason));
+    lines
+}
+
+/// Says whom it is for, and what the component's other audiences have, since its name alone finds only one of them.
+fn describe_audience(status: &Status, rollout: &RolloutStatus) -> Option<String> {
+    let same_component: Vec<_> =
+        status.rollouts.iter().filter(|other| other.component == rollout.component).collect();
+    let mut others = Vec::new();
+    for other in audiences::meant_by_component(&same_component) {
+        if other.select != rollout.select {
+            let audience = audiences::describe(&other.select);
+            others.push(format!("{} ({}) for {audience}", release_name(other), other.rollout.0.short()));
+        }
+    }
+    if others.is_empty() && rollout.select.is_everybody() {
+        return None;
+    }
+
+    let mut text = format!("It is for {}.", audiences::describe(&rollout.select));
+    if !others.is_empty() {
+        text += &format!(" There is also {}.", truncated_list(&others, 4));
+    }
+    Some(text)
+}
+
+fn describe_ending(rollout: &RolloutStatus) -> String {
+    let name = name_with_sequence(rollout);
+    let members = count(rollout.members, "member");
+    match rollout.ending {
+        Some(Ending::Stopped) => format!(
+            "{name} was stopped with {} of {members} open: {}.",
+            open_count(rollout),
+            rollout.stopped_why.as_deref().unwrap_or("the reason is not known on this node")
+        ),
+        Some(Ending::Superseded) => {
+            format!(
+                "{name} was superseded by a later release with {} of {members} open.",
+                open_count(rollout)
+            )
+        }
+        _ => {
+            let left_out = match rollout.left_out.len() as u64 {
+                0 => String::new(),
+                others => format!(
+                    " It leaves out {}, whose agents are older than {}.",
+                    count(others, "other member"),
+                    rollout.needs_agent
+                ),
+            };
+            format!(
+                "{name} is done: all of its {members} were opened, and nodes keep it as the version to go back to.{left_out}"
+            )
+        }
+    }
+}
+
+/// Returns the wave of a rank, counted from 1. Ranks beyond the last target belong to the last wave.
+fn wave_of(rollout: &RolloutStatus, rank: u32) -> usize {
+    let before = rollout.targets.iter().take_while(|target| **target <= rank).count();
+    (before + 1).min(rollout.targets.len().max(1))
+}
+
+fn describe_progress(rollout: &RolloutStatus) -> String {
+    let name = name_with_sequence(rollout);
+    let waves = count(rollout.targets.len() as u64, "wave");
+    let members = count(rollout.members, "member");
+    match open_count(rollout).checked_sub(1) {
+        None => format!("{name} has not begun: none of its {members} is open, and there will be {waves}."),
+        Some(last) => format!(
+            "{name} is in {}wave {} of {}: {} of {members} open.",
+            current_ring(rollout).map(|ring| format!("ring {}, ", ring.plan.name)).unwrap_or_default(),
+            wave_of(rollout, last),
+            rollout.targets.len(),
+            open_count(rollout)
+        ),
+    }
+}
+
+fn describe_this_node(status: &Status, rollout: &RolloutStatus) -> String {
+    let rank = describe_own_rank(status, rollout);
+    let Some(wait) = &rollout.trial_wait else { return rank };
+    let others = status.rollouts.iter().filter(|other| wait.rollouts.contains(&other.rollout));
+    let others: Vec<String> = others.map(release_name).collect();
+    let why = match wait.reason {
+        WaitReason::SameComponent => "it is of the same component",
+        WaitReason::Dependency => "one of the two requires the other",
+        WaitReason::Kernel => "a kernel is tried alone",
+        WaitReason::Agent => "an agent is tried alone",
+        WaitReason::Limit => "`trials_at_once` in agent.toml allows no more",
+    };
+    format!("{rank} It waits here for the trial of {}: {why}.", others.join(" or "))
+}
+
+fn describe_own_rank(status: &Status, rollout: &RolloutStatus) -> String {
+    let Some(rank) = rollout.my_rank else {
+        if rollout.left_out.contains(&status.node) {
+            return "It leaves this node out, whose agent was too old when it was built: the node takes it once it is done."
+                .to_owned();
+        }
+        if rollout.ending == Some(Ending::Done) && rollout.my_stage != Stage::NotMine {
+            let stage = describe_stage(rollout.my_stage);
+            return format!("This node was enrolled later, and takes it outside the waves: {stage}.");
+        }
+        return "This node is not among its members.".to_owned();
+    };
+    if status.check_in.is_some() {
+        let waits = matches!(rollout.my_stage, Stage::Known | Stage::Staged)
+            && rollout.ending != Some(Ending::Stopped);
+        let turn = if waits { "; it begins when its hub has room" } else { "" };
+        return format!("On this device: {}{turn}.", describe_stage(rollout.my_stage));
+    }
+    let wave = wave_of(rollout, rank);
+    let target = wave.checked_sub(1).and_then(|index| rollout.targets.get(index)).copied();
+    let target = target.unwrap_or(rollout.members);
+    let stage = describe_stage(rollout.my_stage);
+    let left = match (rollout.my_stage, rollout.trial_left_ms) {
+        (Stage::Trial, Some(ms)) => format!(", {} left", span(ms)),
+        _ => String::new(),
+    };
+    let turn = match rollout.ending {
+        _ if rank < rollout.open => "open",
+        None => "not open yet",
+        Some(_) => "never opened",
+    };
+    let reach = count(target, "node");
+    format!("This node has rank {rank} in wave {wave} ({reach} open by then): {turn}, {stage}{left}.")
+}
+
+fn describe_stop_conditions(rollout: &RolloutStatus) -> String {
+    let tally = &rollout.tally;
+    let hold_text = match rollout.hold_left_ms {
+        Some(ms) if !rollout.paused && rollout.hold != Hold::BudgetUsedUp && !is_planned_wait(rollout) => {
+            format!("no progress for {} more", span(ms))
+        }
+        _ => format!("no progress for {} (this timer is paused)", seconds(rollout.plan.hold_s)),
+    };
+    format!(
+        "It would be stopped by {} ({} now), {}by {hold_text}, by {} saying so, or by an operator.",
+        count(tally.stop_at, "bad node"),
+        tally.bad,
+        measured::stop_condition(rollout),
+        count(rollout.quorum.faulty + 1, "juror")
+    )
+}

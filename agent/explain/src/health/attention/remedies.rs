@@ -1,0 +1,121 @@
+//! Chooses the operations that may mend a machine's trouble, the likeliest first.
+
+use groundswell_api::reports::{Change, ComponentReport, MachineReport, TroubleKind};
+use groundswell_protocol::bounds::JURY_MAX;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_units::formatting::truncated_list;
+
+use super::Item;
+use super::survey::Survey;
+use crate::health::components;
+use crate::health::operation::{Operation, Verb};
+
+/// How many machines a remedy names at most.
+pub(super) const MACHINES_MENDED: usize = 8;
+const TASKS_OFFERED: usize = 8;
+/// For how long an update is suspected. An older one is hardly the cause.
+const SUSPECT_FOR_MS: u64 = 24 * 3_600_000;
+
+impl Survey<'_> {
+    pub(super) fn add_remedies(&self, item: &mut Item) {
+        let first = self.wording.names.argument(&item.machines[0]);
+        if item.kind == TroubleKind::Unsent {
+            item.advice = Some(format!("`swell notifications` on {first} says why"));
+        } else if let Some(component) = &item.component {
+            item.remedies = self.component_remedies(item, component);
+        } else {
+            self.add_disk_remedies(item, &first);
+        }
+    }
+
+    fn component_remedies(&self, item: &Item, component: &ComponentName) -> Vec<Operation> {
+        let peers: Vec<_> = self
+            .installations
+            .iter()
+            .filter(|peer| peer.component == component && self.environment(&peer.node()) == item.environment)
+            .collect();
+        let operation = |verb| self.on_troubled_machines(verb, item, peers.len()).of(component);
+        match item.kind {
+            TroubleKind::Stopped => return vec![operation(Verb::Start)],
+            TroubleKind::Behind => return vec![operation(Verb::Start), operation(Verb::Logs)],
+            _ => {}
+        }
+
+        let runs = peers.iter().all(|peer| peer.report.is_none_or(components::has_process));
+        let mut remedies = Vec::new();
+        if runs {
+            remedies.extend([operation(Verb::Restart), operation(Verb::Logs)]);
+            // If most machines run the same version well, it is hardly the cause.
+            if item.machines.len() * 2 <= peers.len() {
+                return remedies;
+            }
+        }
+
+        let Some(update) = running_update(item) else { return remedies };
+        let rollback = Operation::new(Verb::Rollback).of(&update.component).within(&item.environment);
+        let is_suspect =
+            item.since_unix_ms.is_some_and(|since| since.saturating_sub(update.unix_ms) < SUSPECT_FOR_MS);
+        if is_suspect {
+            remedies.insert(0, rollback);
+        } else if runs && item.kind == TroubleKind::Unhealthy {
+            // Healing stays on the fleet's version, so going back is the last thing that an operator can try.
+            remedies.push(rollback);
+        }
+        remedies
+    }
+
+    /// Names the item's machines one by one, or as `all` if they are all the `peers` that have the component there.
+    fn on_troubled_machines(&self, verb: Verb, item: &Item, peers: usize) -> Operation {
+        let is_everywhere = item.machines.len() > 2
+            && item.machines.len() >= peers
+            && self.agent.node.members.len() <= JURY_MAX;
+        let can_name_environment = !self.has_environments || !item.environment.is_empty();
+        if is_everywhere && can_name_environment {
+            return Operation::new(verb).on("all").within(&item.environment);
+        }
+
+        let nodes = item.machines.iter().take(MACHINES_MENDED);
+        let names: Vec<String> = nodes.map(|node| self.wording.names.argument(node)).collect();
+        Operation::new(verb).on(&names.join(","))
+    }
+
+    fn add_disk_remedies(&self, item: &mut Item, machine: &str) {
+        let report = self.agent.health.report_of(&item.machines[0]);
+        let Some(owner) = report.and_then(owner_of_largest_folder) else {
+            item.remedies = vec![Operation::new(Verb::Clean).on(machine)];
+            item.advice = Some("remove other files on that machine, or give it a larger disk".to_owned());
+            return;
+        };
+
+        let name = &owner.component;
+        for task in owner.traits.tasks.iter().take(TASKS_OFFERED) {
+            item.tasks.push(Operation::new(Verb::Task).of(name).on(machine).with(task));
+        }
+        let commands: Vec<_> = item.tasks.iter().map(|task| format!("`{}`", task.command_line())).collect();
+        let advice = if commands.is_empty() {
+            format!(
+                "that folder belongs to {name}: make room in it on that machine, or give it a larger disk"
+            )
+        } else {
+            format!(
+                "that folder belongs to {name}; if one of its tasks makes room, run it: {}",
+                truncated_list(&commands, 3)
+            )
+        };
+        item.advice = Some(advice);
+    }
+}
+
+/// Returns the update that came before the trouble, if it still runs. After a rollback or a fix it does not, and
+/// another rollback would go further back.
+fn running_update(item: &Item) -> Option<&Change> {
+    if item.later_change.as_ref().is_some_and(|later| later.is_switch) {
+        return None;
+    }
+    item.change.as_ref().filter(|change| change.is_update)
+}
+
+fn owner_of_largest_folder(report: &MachineReport) -> Option<&ComponentReport> {
+    let mut folders = report.resources.disks.iter().filter_map(|disk| disk.largest.as_ref());
+    folders.find_map(|folder| report.component(folder.component.as_ref()?))
+}

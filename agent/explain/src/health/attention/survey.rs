@@ -1,0 +1,400 @@
+//! Searches a status for all that needs attention: troubles, bad beacons, lost machines, missing replicas and held rollouts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use groundswell_api::components::ComponentState;
+use groundswell_api::messages::AgentStatus;
+use groundswell_api::output::without_output;
+use groundswell_api::reports::{Trouble, TroubleKind};
+use groundswell_api::silence::{SILENT_AFTER_MS, hears_all, silent_for_ms};
+use groundswell_protocol::facts::BehindReason;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::event::Hold;
+use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::placement::status::GroupStatus;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences;
+use groundswell_units::formatting::{count, span, truncated_list};
+
+use super::Item;
+use super::remedies::MACHINES_MENDED;
+use crate::describe::{describe_waiting, needs_operator, release_name};
+use crate::health::components::{Installation, Standing};
+use crate::health::operation::{Operation, Verb};
+use crate::health::silences::{self, Silence};
+use crate::health::{environment_of, member};
+use crate::{Wording, behind, replicas};
+
+const MACHINES_NAMED: usize = 5;
+
+pub(super) struct Survey<'a> {
+    pub(super) agent: &'a AgentStatus,
+    pub(super) installations: &'a [Installation<'a>],
+    pub(super) wording: &'a Wording,
+    silences: Vec<Silence<'a>>,
+    /// Whether the members are in more than one ring.
+    pub(super) has_environments: bool,
+}
+
+/// What troubles must have in common to be one item.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct TroubleKey<'a> {
+    kind: TroubleKind,
+    component: Option<&'a ComponentName>,
+    environment: &'a str,
+    silenced_until: Option<u64>,
+}
+
+/// A trouble that is known only from a beacon or a check-in.
+struct BeaconTrouble<'a> {
+    kind: TroubleKind,
+    component: &'a ComponentName,
+    node: NodeId,
+    why: String,
+}
+
+impl<'a> Survey<'a> {
+    pub(super) fn new(
+        agent: &'a AgentStatus,
+        installations: &'a [Installation<'a>],
+        wording: &'a Wording,
+    ) -> Self {
+        let members = &agent.node.members;
+        let has_environments =
+            members.windows(2).any(|pair| pair[0].enrolment.ring != pair[1].enrolment.ring);
+        let silences = silences::in_force(&agent.node, wording.now);
+        Self { agent, installations, wording, silences, has_environments }
+    }
+
+    pub(super) fn items(&self) -> Vec<Item> {
+        let status = &self.agent.node;
+        let mut items = self.trouble_items();
+        items.extend(self.beacon_items());
+        items.extend(self.unanswered_items());
+        for group in &status.placement.groups {
+            items.extend(self.missing_replicas(group));
+        }
+        for rollout in &status.rollouts {
+            if rollout.ending.is_none() && needs_operator(rollout) {
+                items.push(self.held_rollout(rollout));
+            }
+        }
+        items
+    }
+
+    fn trouble_items(&self) -> Vec<Item> {
+        let health = &self.agent.health;
+        let mut groups = BTreeMap::<TroubleKey<'_>, Vec<&Trouble>>::new();
+        for trouble in &health.troubles {
+            // What a machine that does not answer has said before is no longer known to hold.
+            if health.is_unanswered(&trouble.node) {
+                continue;
+            }
+            let component = trouble.component.as_ref();
+            let silenced_until = if trouble.kind.is_urgent() {
+                silences::until(&self.silences, component, Some(trouble.node))
+            } else {
+                None
+            };
+            let environment = self.environment(&trouble.node);
+            let key = TroubleKey { kind: trouble.kind, component, environment, silenced_until };
+            groups.entry(key).or_default().push(trouble);
+        }
+        groups.into_iter().map(|(key, troubles)| self.trouble_item(&key, troubles)).collect()
+    }
+
+    fn trouble_item(&self, key: &TroubleKey<'_>, mut troubles: Vec<&Trouble>) -> Item {
+        troubles.sort_by_key(|trouble| trouble.since_unix_ms);
+        let first = troubles[0];
+        let machines: Vec<NodeId> = troubles.iter().map(|trouble| trouble.node).collect();
+        let title = self.title(key.kind, key.component, &machines);
+        let why = if troubles.iter().all(|trouble| trouble.why == first.why) {
+            first.why.clone()
+        } else {
+            format!("on {}: {}", self.wording.machine(&first.node), first.why)
+        };
+        let later_changes = troubles.iter().filter_map(|trouble| trouble.later_change.clone());
+
+        let mut item = Item {
+            component: key.component.cloned(),
+            environment: key.environment.to_owned(),
+            machines,
+            since_unix_ms: Some(first.since_unix_ms),
+            change: first.change.clone(),
+            later_change: later_changes.max_by_key(|change| (change.is_switch, change.unix_ms)),
+            silenced_until: key.silenced_until,
+            ..Item::new(key.kind, title, why)
+        };
+        self.add_remedies(&mut item);
+        item
+    }
+
+    /// Finds the troubles of devices, and of agents that are too old for reports. Neither says since when.
+    fn beacon_items(&self) -> Vec<Item> {
+        let health = &self.agent.health;
+        let told: BTreeSet<_> =
+            health.troubles.iter().map(|trouble| (trouble.node, trouble.component.as_ref())).collect();
+
+        let mut groups = BTreeMap::<_, Vec<BeaconTrouble<'_>>>::new();
+        for trouble in self.beacon_troubles() {
+            let has_better_source = health.report_of(&trouble.node).is_some()
+                || health.is_unanswered(&trouble.node)
+                || told.contains(&(trouble.node, Some(trouble.component)));
+            if !has_better_source {
+                groups.entry((trouble.kind, trouble.component)).or_default().push(trouble);
+            }
+        }
+
+        let mut items = Vec::new();
+        for ((kind, component), troubles) in groups {
+            let machines: Vec<NodeId> = troubles.iter().map(|trouble| trouble.node).collect();
+            let ends =
+                machines.iter().map(|node| silences::until(&self.silences, Some(component), Some(*node)));
+            // `None` is the least, so one machine without a silence leaves the item without one.
+            let silenced_until = ends.min().flatten();
+            let title = self.title(kind, Some(component), &machines);
+            items.push(Item {
+                component: Some(component.clone()),
+                machines,
+                silenced_until,
+                ..Item::new(kind, title, troubles[0].why.clone())
+            });
+        }
+        items
+    }
+
+    fn beacon_troubles(&self) -> Vec<BeaconTrouble<'a>> {
+        let mut troubles = Vec::new();
+        for installation in self.installations {
+            if matches!(installation.standing, Standing::Unhealthy | Standing::NotReady) {
+                troubles.push(self.unwell_installation(installation));
+            }
+        }
+        for lacking in &self.agent.node.behind {
+            if matches!(
+                lacking.reason,
+                BehindReason::Failed | BehindReason::Blocked | BehindReason::AgentTooOld
+            ) {
+                troubles.push(BeaconTrouble {
+                    kind: TroubleKind::Behind,
+                    component: &lacking.component,
+                    node: lacking.node,
+                    why: format!("it {}", behind::describe(lacking)),
+                });
+            }
+        }
+        troubles
+    }
+
+    fn unwell_installation(&self, installation: &Installation<'a>) -> BeaconTrouble<'a> {
+        let status = &self.agent.node;
+        let node = installation.node();
+        let component = installation.component;
+
+        // An old agent that is asked itself knows better than its beacon.
+        if node == status.node
+            && installation.standing == Standing::Unhealthy
+            && let Some(local) = status.components.iter().find(|local| local.component == *component)
+            && let Some(report) = &local.health
+        {
+            let why = without_output(&report.note);
+            return BeaconTrouble { kind: TroubleKind::Unhealthy, component, node, why };
+        }
+        let why = "it was not healthy when that machine was last heard; `swell status` there says why";
+        BeaconTrouble { kind: TroubleKind::Warning, component, node, why: why.to_owned() }
+    }
+
+    /// Returns when a machine was last heard, if it does not answer now.
+    fn lost_since(&self, node: &NodeId) -> Option<u64> {
+        let agent = self.agent;
+        let member = member(&agent.node, node)?;
+        let running_ms = agent.now_unix_ms.saturating_sub(agent.started_unix_ms);
+
+        let mut times = Vec::new();
+        if let Some(silent_ms) = silent_for_ms(&agent.node, member, running_ms)
+            && silent_ms > SILENT_AFTER_MS
+            && agent.health.report_of(node).is_none()
+        {
+            times.push(agent.now_unix_ms.saturating_sub(silent_ms));
+        }
+        if let Some(call) = agent.health.unanswered.iter().find(|call| call.node == *node) {
+            times.push(call.since_unix_ms);
+        }
+        times.into_iter().min()
+    }
+
+    fn unanswered_items(&self) -> Vec<Item> {
+        let status = &self.agent.node;
+        let mut candidates: BTreeSet<NodeId> =
+            self.agent.health.unanswered.iter().map(|call| call.node).collect();
+        if hears_all(status) {
+            let electors = status.members.iter().filter(|member| member.enrolment.elector);
+            candidates.extend(electors.map(|member| member.enrolment.node));
+        }
+
+        let mut by_silence = BTreeMap::<_, Vec<_>>::new();
+        for node in candidates {
+            if let Some(since) = self.lost_since(&node) {
+                let silenced_until = silences::until(&self.silences, None, Some(node));
+                by_silence.entry(silenced_until).or_default().push((since, node));
+            }
+        }
+        by_silence.into_iter().map(|(until, lost)| self.unanswered_item(lost, until)).collect()
+    }
+
+    /// Makes one item of the `lost` machines, each of which comes with the time when it was last heard.
+    fn unanswered_item(&self, mut lost: Vec<(u64, NodeId)>, silenced_until: Option<u64>) -> Item {
+        let status = &self.agent.node;
+        lost.sort_unstable();
+        let (since, first) = lost[0];
+        let machines: Vec<NodeId> = lost.iter().map(|(_, node)| *node).collect();
+        let verb = if machines.len() == 1 { "does" } else { "do" };
+        let title = format!("{} {verb} not answer", self.names(&machines));
+
+        let is_cut_off = machines.len() > 1 && self.agent.health.reports.len() <= 1;
+        let why = if is_cut_off {
+            format!(
+                "no other machine answers, so {} itself may be cut off",
+                self.wording.machine(&status.node)
+            )
+        } else {
+            let heard = match member(status, &first).and_then(|member| member.silent_ms) {
+                Some(ms) => format!("{} ago", span(ms / 1000 * 1000)),
+                None => "not since this agent started".to_owned(),
+            };
+            format!("its agent is off or out of reach; it was last heard {heard}")
+        };
+        let advice = format!(
+            "start its agent (`systemctl start groundswell`), or if it is gone for good: `swell fleet retire {}`",
+            self.wording.names.argument(&first)
+        );
+        Item {
+            since_unix_ms: Some(since),
+            machines,
+            silenced_until,
+            advice: Some(advice),
+            ..Item::new(TroubleKind::Unanswered, title, why)
+        }
+    }
+
+    fn missing_replicas(&self, group: &GroupStatus) -> Option<Item> {
+        let status = &self.agent.node;
+        let missing = self.count_missing(group);
+        // During a rollout, replicas come and go.
+        if missing == 0 || self.is_rolling(group) || !group.is_done || status.check_in.is_some() {
+            return None;
+        }
+
+        let name = replicas::name(group);
+        let title = match status.placement.told_by {
+            Some(_) => format!("{name} lacks {missing} of {}", count(group.wanted, "replica")),
+            None => format!("the replicas of {name} are not known"),
+        };
+        let not_ready = group.replicas.iter().filter(|replica| !replica.is_ready());
+        let machines: Vec<NodeId> = not_ready.map(|replica| replica.node).collect();
+        let mut stopped = machines.clone();
+        stopped.retain(|node| self.is_stopped(&group.component, node));
+
+        let mut item = Item {
+            component: Some(group.component.clone()),
+            environment: group.audience.rings.join(","),
+            since_unix_ms: machines.iter().filter_map(|node| self.lost_since(node)).min(),
+            machines,
+            silenced_until: silences::until(&self.silences, Some(&group.component), None),
+            ..Item::new(TroubleKind::ReplicaMissing, title, self.why_missing(group, &stopped))
+        };
+
+        let names = &self.wording.names;
+        for node in stopped.iter().take(MACHINES_MENDED) {
+            item.remedies.push(Operation::new(Verb::Start).of(&group.component).on(&names.argument(node)));
+        }
+        for (node, _) in replicas::drained(&status.placement).take(MACHINES_NAMED) {
+            item.remedies.push(Operation::new(Verb::Undrain).on(&names.argument(&node)));
+        }
+        if stopped.is_empty() {
+            item.advice = Some("the fleet places it as soon as a machine can take it".to_owned());
+        }
+        Some(item)
+    }
+
+    /// Counts the replicas that a group lacks. One that is there and unhealthy is its machine's trouble instead.
+    fn count_missing(&self, group: &GroupStatus) -> usize {
+        let is_unhealthy = |node: NodeId| {
+            self.agent.health.troubles.iter().any(|trouble| {
+                trouble.kind == TroubleKind::Unhealthy
+                    && trouble.node == node
+                    && trouble.component.as_ref() == Some(&group.component)
+            })
+        };
+        let present = group
+            .replicas
+            .iter()
+            .filter(|replica| replica.is_ready() || (!replica.is_silent && is_unhealthy(replica.node)));
+        usize::from(group.wanted).saturating_sub(present.count())
+    }
+
+    fn is_rolling(&self, group: &GroupStatus) -> bool {
+        self.agent.node.rollouts.iter().any(|rollout| {
+            rollout.component == group.component
+                && rollout.ending.is_none()
+                && rollout.select.overlaps(&group.audience)
+                && !needs_operator(rollout)
+        })
+    }
+
+    fn is_stopped(&self, component: &ComponentName, node: &NodeId) -> bool {
+        let report = self.agent.health.report_of(node).and_then(|machine| machine.component(component));
+        report.is_some_and(|report| report.state == ComponentState::Stopped)
+    }
+
+    fn why_missing(&self, group: &GroupStatus, stopped: &[NodeId]) -> String {
+        if !stopped.is_empty() {
+            return format!(
+                "it is stopped on {}, and a stopped replica is not replaced",
+                self.names(stopped)
+            );
+        }
+        let problems = replicas::problems(&self.agent.node.placement, [group], self.wording);
+        if problems.is_empty() {
+            return format!("its replicas are on {}", replicas::describe_machines(group, self.wording));
+        }
+        problems.join("; ")
+    }
+
+    fn held_rollout(&self, rollout: &RolloutStatus) -> Item {
+        // A rule lets it go on by itself when the numbers recover.
+        let state = if rollout.hold == Hold::Rule { "is held" } else { "waits for an operator" };
+        let title = format!("the rollout of {} {state}", release_name(rollout));
+        let argument = audiences::name_for_commands(&self.agent.node, rollout);
+        Item {
+            component: Some(rollout.component.clone()),
+            rollout: Some(rollout.rollout),
+            advice: Some(format!("`swell rollout explain {argument}`")),
+            ..Item::new(TroubleKind::RolloutHeld, title, describe_waiting(rollout).to_owned())
+        }
+    }
+
+    fn title(&self, kind: TroubleKind, component: Option<&ComponentName>, machines: &[NodeId]) -> String {
+        let names = self.names(machines);
+        let component = component.map_or("something", ComponentName::as_str);
+        let is = if machines.len() == 1 { "is" } else { "are" };
+        match kind {
+            TroubleKind::Unhealthy => format!("{component} is unhealthy on {names}"),
+            TroubleKind::Stopped => format!("{component} is stopped on {names}"),
+            TroubleKind::Behind => format!("{names} {is} behind with {component}"),
+            TroubleKind::Unsent => format!("{names} cannot send notifications"),
+            TroubleKind::Disk => format!("{names} {is} short of disk space"),
+            _ => format!("{component} has a warning on {names}"),
+        }
+    }
+
+    fn names(&self, nodes: &[NodeId]) -> String {
+        let mut names: Vec<String> = nodes.iter().map(|node| self.wording.machine(node)).collect();
+        names.sort();
+        truncated_list(&names, MACHINES_NAMED)
+    }
+
+    pub(super) fn environment(&self, node: &NodeId) -> &str {
+        if self.has_environments { environment_of(&self.agent.node, node) } else { "" }
+    }
+}

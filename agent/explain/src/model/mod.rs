@@ -1,0 +1,160 @@
+//! The one model of a fleet that `swell status`, the console and the web page draw from.
+//!
+//! What a view concludes from an agent's status belongs here, as data. A view chooses how much of it fits, and lays it out.
+//!
+//! | part | has |
+//! |---|---|
+//! | [`FleetModel`] | what needs attention, the components' rows, and all about one component or one machine |
+//! | [`members`] | who is heard and linked, and what each runs |
+//! | [`rollouts`] | their order, and those that are stopped or blocked |
+//! | [`waves`] | how far each machine of a rollout has got |
+
+pub mod members;
+pub mod rollouts;
+#[cfg(test)]
+mod tests;
+pub mod waves;
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+
+use groundswell_api::messages::AgentStatus;
+use groundswell_api::reports::{ComponentReport, MachineReport, TroubleKind};
+use groundswell_api::rollouts::RolloutRecord;
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::status::{BehindStatus, Status};
+use groundswell_protocol::trust::census::Enrolment;
+
+use crate::health::attention::{self, Item};
+use crate::health::components::{self, Installation, Row, Standing};
+use crate::health::member;
+use crate::past::release_names;
+use crate::{Wording, behind};
+
+/// A fleet's health, as one agent sees it at one moment.
+pub struct FleetModel<'a> {
+    pub agent: &'a AgentStatus,
+    /// The agent's records of rollouts, which name the releases that the fleet no longer tracks. They may be left out.
+    pub history: &'a [RolloutRecord],
+    pub wording: &'a Wording,
+    /// What needs attention, the most urgent first.
+    pub attention: Vec<Item>,
+    installations: Vec<Installation<'a>>,
+    /// The rows are summed up when first asked for, since most web pages show none.
+    rows: OnceCell<Vec<Row>>,
+}
+
+/// One component on all its machines.
+pub struct ComponentDetail<'a> {
+    pub attention: Vec<&'a Item>,
+    /// Its sums in each environment.
+    pub rows: Vec<&'a Row>,
+    /// Its installations, the worst first and then by the machine's name.
+    pub installations: Vec<Installation<'a>>,
+    /// The first report among those, from which its settings and tasks are known.
+    pub report: Option<&'a ComponentReport>,
+}
+
+/// One machine with all its components.
+pub struct MachineDetail<'a> {
+    pub attention: Vec<&'a Item>,
+    /// The names and values of its zone, ring and class, as far as it has them.
+    pub labels: Vec<(&'static str, &'a str)>,
+    /// Its installations, the worst first.
+    pub installations: Vec<Installation<'a>>,
+    pub report: Option<&'a MachineReport>,
+}
+
+impl<'a> FleetModel<'a> {
+    pub fn new(agent: &'a AgentStatus, history: &'a [RolloutRecord], wording: &'a Wording) -> Self {
+        let installations = components::installations(agent, history);
+        let attention = attention::find(agent, &installations, wording);
+        Self { agent, history, wording, attention, installations, rows: OnceCell::new() }
+    }
+
+    /// Returns a row for each component and environment. Those that lack ready machines come first.
+    pub fn rows(&self) -> &[Row] {
+        self.rows.get_or_init(|| components::rows(self.agent, &self.installations))
+    }
+
+    /// Returns for each of the [`Self::rows`] its installations that have a report or are not ready, the worst first.
+    pub fn notable_installations_by_row(&self) -> Vec<Vec<Installation<'a>>> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for installation in self.worst_first(|installation| {
+            installation.report.is_some() || installation.standing != Standing::Ready
+        }) {
+            let environment = components::environment_of(self.agent, &installation);
+            groups.entry((installation.component, environment)).or_default().push(installation);
+        }
+        let keys = self.rows().iter().map(|row| (&row.component, row.environment.as_str()));
+        keys.map(|key| groups.remove(&key).unwrap_or_default()).collect()
+    }
+
+    /// Returns `None` if the component is neither installed anywhere nor released.
+    pub fn component(&self, name: &str) -> Option<ComponentDetail<'_>> {
+        let rows: Vec<&Row> = self.rows().iter().filter(|row| row.component.as_str() == name).collect();
+        let is_released = self.agent.node.rollouts.iter().any(|rollout| rollout.component.as_str() == name);
+        if rows.is_empty() && !is_released {
+            return None;
+        }
+
+        let attention =
+            self.attention.iter().filter(|item| item.concerns(name, &self.installations)).collect();
+        let installations = self.worst_first(|installation| installation.component.as_str() == name);
+        let report = installations.iter().find_map(|installation| installation.report);
+        Some(ComponentDetail { attention, rows, installations, report })
+    }
+
+    pub fn machine(&self, node: NodeId) -> MachineDetail<'_> {
+        let mut labels = Vec::new();
+        if let Some(member) = member(&self.agent.node, &node) {
+            let Enrolment { zone, ring, class, .. } = &member.enrolment;
+            labels = vec![("zone", zone.as_str()), ("ring", ring.as_str()), ("class", class.as_str())];
+            labels.retain(|(_, value)| !value.is_empty());
+        }
+        MachineDetail {
+            attention: self.attention.iter().filter(|item| item.machines.contains(&node)).collect(),
+            labels,
+            installations: self.worst_first(|installation| installation.node() == node),
+            report: self.agent.health.report_of(&node),
+        }
+    }
+
+    /// Returns the machines that lack a release and need no attention: they are catching up, or are held back on purpose.
+    pub fn only_behind(&self) -> Vec<&'a BehindStatus> {
+        let needs_attention = |lacking: &BehindStatus| {
+            self.attention.iter().any(|item| {
+                item.kind == TroubleKind::Behind
+                    && item.component.as_ref() == Some(&lacking.component)
+                    && item.machines.contains(&lacking.node)
+            })
+        };
+        let mut machines = behind::by_urgency(&self.agent.node);
+        machines.retain(|lacking| !needs_attention(lacking));
+        machines
+    }
+
+    fn worst_first(&self, is_wanted: impl Fn(&Installation<'a>) -> bool) -> Vec<Installation<'a>> {
+        let mut wanted: Vec<_> = self.installations.iter().copied().filter(is_wanted).collect();
+        wanted.sort_by_cached_key(|installation| {
+            (installation.standing, self.wording.machine(&installation.node()))
+        });
+        wanted
+    }
+}
+
+/// The names of releases, as `component version`.
+#[derive(Clone, Debug, Default)]
+pub struct ReleaseNames(BTreeMap<RolloutId, String>);
+
+impl ReleaseNames {
+    pub fn new(status: &Status, history: &[RolloutRecord]) -> Self {
+        Self(release_names(status, history))
+    }
+
+    /// Returns a release's name, or its short id if it is no longer known.
+    pub fn get(&self, id: RolloutId) -> String {
+        self.0.get(&id).cloned().unwrap_or_else(|| id.0.short())
+    }
+}
