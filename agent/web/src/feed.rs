@@ -23,6 +23,8 @@ use tokio::task::JoinHandle;
 pub(crate) const REFRESH_EVERY: Duration = Duration::from_secs(1);
 /// The agent spends at most this part of its time on pages, however large the fleet.
 const REST_FACTOR: u32 = 5;
+/// The shortest rest is a little less than [`REFRESH_EVERY`].
+const REST_MIN: Duration = REFRESH_EVERY.saturating_sub(Duration::from_millis(100));
 const SMALL_REST_MAX: Duration = Duration::from_secs(3);
 const PAST_FRESH_FOR: Duration = Duration::from_secs(5);
 const PASTS_KEPT: usize = 8;
@@ -36,7 +38,7 @@ const TIMELINES_KEPT: usize = 8;
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     pub agent: AgentStatus,
-    /// The newest first.
+    /// The agent's records of rollouts, the newest first.
     pub records: Arc<[RolloutRecord]>,
     /// The end of the audit log, the oldest first.
     pub entries: Arc<[Entry]>,
@@ -47,6 +49,7 @@ impl Snapshot {
         Self::after(client, None).await
     }
 
+    /// Takes a snapshot, and reuses the history of the one `before` if that has not changed.
     async fn after(client: &Client, before: Option<&Self>) -> Result<Self, ClientError> {
         let mut agent = client.fleet_status().await?;
         agent.remove_output();
@@ -87,20 +90,38 @@ struct Cache {
     reconnecting: Option<JoinHandle<()>>,
 }
 
-/// With the start of the agent that it is from.
-type Timeline = (RolloutId, u64, Arc<Vec<Step>>);
+struct CachedTimeline {
+    rollout: RolloutId,
+    /// When the agent started that the steps are from.
+    agent_started_unix_ms: u64,
+    steps: Arc<Vec<Step>>,
+}
 
-/// Of one component, from each machine that has answered.
+struct CachedPasts {
+    component: ComponentName,
+    period: Period,
+    fetched_at: Instant,
+    pasts: Pasts,
+}
+
+/// One component's past, from each machine that has answered.
 pub(crate) type Pasts = Arc<[(NodeId, ComponentPast)]>;
 
-type KeptPasts = ((ComponentName, Period), Instant, Pasts);
-
+/// The connection to the agent, with a cache for each kind of answer.
 pub struct Feed {
     client: std::sync::Mutex<Client>,
     reconnect: Option<Reconnect>,
     cache: Mutex<Cache>,
-    timelines: Mutex<VecDeque<Timeline>>,
-    pasts: Mutex<VecDeque<KeptPasts>>,
+    timelines: Mutex<VecDeque<CachedTimeline>>,
+    pasts: Mutex<VecDeque<CachedPasts>>,
+}
+
+/// Returns how long the agent is left alone after a snapshot that `took` this long.
+fn rest_after(snapshot: &Snapshot, took: Duration) -> Duration {
+    // A small fleet is slow only while the agent waits for a machine, and must be shown soon then.
+    let is_small = snapshot.agent.node.members.len() <= JURY_MAX;
+    let longest = if is_small { SMALL_REST_MAX } else { ANSWER_WITHIN };
+    (took * REST_FACTOR).clamp(REST_MIN, longest)
 }
 
 impl Feed {
@@ -118,7 +139,7 @@ impl Feed {
         self.client.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// After a command, whose effect the next page must show.
+    /// Makes the next page ask the agent again, so that it shows the effect of a command.
     pub(crate) async fn expire(&self) {
         self.cache.lock().await.stale_at = None;
     }
@@ -126,37 +147,35 @@ impl Feed {
     pub(crate) async fn latest(self: &Arc<Self>) -> Latest {
         let mut cache = self.cache.lock().await;
         if cache.stale_at.is_none_or(|at| at <= Instant::now()) {
-            let began = Instant::now();
-            let client = self.client();
-            let taken = tokio::time::timeout(
-                ANSWER_WITHIN,
-                Snapshot::after(&client, cache.latest.snapshot.as_deref()),
-            )
-            .await;
-            let mut rest = REFRESH_EVERY * 9 / 10;
-            cache.latest.problem = match taken {
-                Ok(Ok(snapshot)) => {
-                    // A small fleet is slow only while the agent waits for a machine, and must be shown soon then.
-                    let most = if snapshot.agent.node.members.len() <= JURY_MAX {
-                        SMALL_REST_MAX
-                    } else {
-                        ANSWER_WITHIN
-                    };
-                    cache.latest.snapshot = Some(Arc::new(snapshot));
-                    rest = rest.max(began.elapsed() * REST_FACTOR).min(most);
-                    None
-                }
-                Ok(Err(error)) => Some(error.to_string()),
-                Err(_) => Some(format!("the agent has not answered for {} s", ANSWER_WITHIN.as_secs())),
-            };
-            cache.stale_at = Some(Instant::now() + rest);
-            if let Some(reconnect) = self.reconnect.clone().filter(|_| cache.latest.problem.is_some())
-                && cache.reconnecting.as_ref().is_none_or(JoinHandle::is_finished)
-            {
-                cache.reconnecting = Some(tokio::spawn(Arc::clone(self).log_in_again(reconnect)));
-            }
+            self.refresh(&mut cache).await;
         }
         cache.latest.clone()
+    }
+
+    async fn refresh(self: &Arc<Self>, cache: &mut Cache) {
+        let began = Instant::now();
+        match self.fetch_snapshot(cache.latest.snapshot.as_deref()).await {
+            Ok(snapshot) => {
+                cache.stale_at = Some(Instant::now() + rest_after(&snapshot, began.elapsed()));
+                cache.latest = Latest { snapshot: Some(Arc::new(snapshot)), problem: None };
+            }
+            Err(problem) => {
+                cache.stale_at = Some(Instant::now() + REST_MIN);
+                cache.latest.problem = Some(problem);
+                let is_reconnecting = cache.reconnecting.as_ref().is_some_and(|task| !task.is_finished());
+                if !is_reconnecting && let Some(reconnect) = self.reconnect.clone() {
+                    cache.reconnecting = Some(tokio::spawn(Arc::clone(self).log_in_again(reconnect)));
+                }
+            }
+        }
+    }
+
+    async fn fetch_snapshot(&self, before: Option<&Snapshot>) -> Result<Snapshot, String> {
+        let client = self.client();
+        match tokio::time::timeout(ANSWER_WITHIN, Snapshot::after(&client, before)).await {
+            Ok(answer) => answer.map_err(|error| error.to_string()),
+            Err(_) => Err(format!("the agent has not answered for {} s", ANSWER_WITHIN.as_secs())),
+        }
     }
 
     async fn log_in_again(self: Arc<Self>, reconnect: Reconnect) {
@@ -172,12 +191,14 @@ impl Feed {
         period: Period,
         agent: &AgentStatus,
     ) -> Pasts {
-        let mut kept = self.pasts.lock().await;
-        let subject = (component.clone(), period);
-        kept.retain(|(_, at, _)| at.elapsed() < PAST_FRESH_FOR);
-        if let Some((.., pasts)) = kept.iter().find(|(of, ..)| *of == subject) {
-            return Arc::clone(pasts);
+        let mut cache = self.pasts.lock().await;
+        cache.retain(|entry| entry.fetched_at.elapsed() < PAST_FRESH_FOR);
+        if let Some(entry) =
+            cache.iter().find(|entry| entry.component == *component && entry.period == period)
+        {
+            return Arc::clone(&entry.pasts);
         }
+
         let machines = agent.health.reports.iter().filter(|report| report.component(component).is_some());
         let ask = |report: &MachineReport| {
             let client = self.client();
@@ -188,32 +209,41 @@ impl Feed {
         let calls: Vec<_> = machines.map(ask).collect();
         let answers: Vec<_> = futures::stream::iter(calls).buffered(CALLS_AT_ONCE).collect().await;
         let pasts: Pasts = answers.into_iter().flatten().collect();
-        kept.truncate(PASTS_KEPT - 1);
-        kept.push_front((subject, Instant::now(), Arc::clone(&pasts)));
+
+        cache.truncate(PASTS_KEPT - 1);
+        cache.push_front(CachedPasts {
+            component: component.clone(),
+            period,
+            fetched_at: Instant::now(),
+            pasts: Arc::clone(&pasts),
+        });
         pasts
     }
 
-    /// Fetches only the steps that are new. Empty if the agent is too old to have any.
-    pub(crate) async fn timeline(
-        &self,
-        rollout: RolloutId,
-        agent: &AgentStatus,
-        asks: bool,
-    ) -> Arc<Vec<Step>> {
-        let mut kept = self.timelines.lock().await;
-        let start = agent.started_unix_ms;
-        let found = kept.iter().position(|(id, of, _)| (*id, *of) == (rollout, start));
-        let mut steps =
-            found.and_then(|index| kept.remove(index)).map(|(.., steps)| steps).unwrap_or_default();
-        if asks
-            && let Ok(Ok(new)) =
-                tokio::time::timeout(ANSWER_WITHIN, self.client().timeline(rollout, steps.len())).await
-            && !new.is_empty()
-        {
-            Arc::make_mut(&mut steps).extend(new);
+    /// Returns a rollout's steps, of which an old agent has none. It fetches only the new ones, and nothing from an agent
+    /// that has just failed to answer.
+    pub(crate) async fn timeline(&self, rollout: RolloutId, latest: &Latest) -> Arc<Vec<Step>> {
+        let Some(snapshot) = &latest.snapshot else { return Arc::default() };
+        let agent_started_unix_ms = snapshot.agent.started_unix_ms;
+        let mut cache = self.timelines.lock().await;
+        let index = cache.iter().position(|entry| {
+            entry.rollout == rollout && entry.agent_started_unix_ms == agent_started_unix_ms
+        });
+        let cached = index.and_then(|index| cache.remove(index));
+        let mut steps = cached.map(|entry| entry.steps).unwrap_or_default();
+
+        if latest.problem.is_none() {
+            let answer =
+                tokio::time::timeout(ANSWER_WITHIN, self.client().timeline(rollout, steps.len())).await;
+            if let Ok(Ok(new)) = answer
+                && !new.is_empty()
+            {
+                Arc::make_mut(&mut steps).extend(new);
+            }
         }
-        kept.truncate(TIMELINES_KEPT - 1);
-        kept.push_front((rollout, start, Arc::clone(&steps)));
+
+        cache.truncate(TIMELINES_KEPT - 1);
+        cache.push_front(CachedTimeline { rollout, agent_started_unix_ms, steps: Arc::clone(&steps) });
         steps
     }
 }

@@ -5,7 +5,7 @@
 //! | module | job |
 //! |---|---|
 //! | [`feed`] | asks the agent, once for all readers |
-//! | [`page`] | each page as a pure function of that; also the pages that are saved as files |
+//! | [`page`] | each page as a pure function of that, through [`groundswell_explain::model`]; also the pages that are saved as files |
 //! | [`access`] | tokens, client certificates and TLS; slows wrong tries down |
 //! | [`signing`] | shows what a command would sign, and signs exactly that |
 //! | [`operations`] | likewise for restarts, rollbacks and the like; reads logs |
@@ -19,8 +19,9 @@ pub mod operations;
 pub mod page;
 pub mod server;
 pub mod signing;
+mod tickets;
 
-/// 128 bits, as hexadecimal digits.
+/// Returns 128 random bits as hexadecimal digits.
 pub fn random_token() -> String {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).expect("BUG: every supported system has random bytes");

@@ -2,9 +2,7 @@
 //!
 //! As in [`crate::signing`], a ticket ties what is done to what was shown.
 
-use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -14,13 +12,12 @@ use groundswell_explain::health::effects::Effects;
 use groundswell_explain::health::operation::Operation;
 use groundswell_release::problem::Problem;
 
-const TICKETS_MAX: usize = 64;
-const VALID_FOR: Duration = Duration::from_secs(600);
+use crate::tickets::Tickets;
 
 /// What an operation would do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preview {
-    /// With what was left open filled in, such as the version of a rollback.
+    /// The operation, with what was left open filled in, such as the version of a rollback.
     pub operation: Operation,
     pub effects: Effects,
     /// What would be signed, as the command line shows it. May be empty.
@@ -29,7 +26,7 @@ pub struct Preview {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// `None` if it still goes on.
+    /// Whether the command has succeeded, or `None` if it still goes on.
     pub has_succeeded: Option<bool>,
     /// What the command has printed.
     pub text: String,
@@ -45,43 +42,41 @@ pub struct LogQuery {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogNews {
-    /// With its machine's name.
+    /// A machine's name, and a line of output from there.
     Line(String, LogLine),
-    /// Such as that a machine does not answer.
+    /// A remark on the reading, such as that a machine does not answer.
     Note(String),
 }
 
-/// Has the operator's keys.
+/// Runs operations with the operator's keys.
 pub trait Runner: Send + Sync {
     fn preview(&self, client: Client, operation: Operation) -> BoxFuture<'static, Result<Preview, Problem>>;
-    /// It goes on if this is dropped.
+    /// Starts the operation, which goes on if the future is dropped.
     fn perform(&self, client: Client, operation: &Operation, reason: &str) -> BoxFuture<'static, Outcome>;
-    /// Dropping it ends the reading.
+    /// Reads logs until the stream is dropped.
     fn logs(&self, client: Client, operation: &Operation, query: &LogQuery) -> BoxStream<'static, LogNews>;
 }
 
 pub struct Operations {
     pub(crate) runner: Arc<dyn Runner>,
-    tickets: Mutex<VecDeque<(String, Operation, Instant)>>,
+    tickets: Mutex<Tickets<Operation>>,
 }
 
 impl Operations {
     pub fn new(runner: Arc<dyn Runner>) -> Self {
-        Self { runner, tickets: Mutex::default() }
+        Self { runner, tickets: Mutex::new(Tickets::new()) }
     }
 
     pub(crate) fn issue_ticket(&self, operation: Operation) -> String {
         let ticket = crate::random_token();
-        let mut all = self.tickets.lock().unwrap_or_else(PoisonError::into_inner);
-        all.truncate(TICKETS_MAX - 1);
-        all.push_front((ticket.clone(), operation, Instant::now()));
+        let mut tickets = self.tickets.lock().unwrap_or_else(PoisonError::into_inner);
+        tickets.insert(ticket.clone(), operation);
         ticket
     }
 
-    /// It works once.
+    /// Returns the ticket's operation. A ticket works once.
     pub(crate) fn redeem(&self, ticket: &str) -> Option<Operation> {
-        let mut all = self.tickets.lock().unwrap_or_else(PoisonError::into_inner);
-        let index = all.iter().position(|(own, _, made)| own == ticket && made.elapsed() < VALID_FOR)?;
-        all.remove(index).map(|(_, operation, _)| operation)
+        let mut tickets = self.tickets.lock().unwrap_or_else(PoisonError::into_inner);
+        tickets.redeem(ticket)
     }
 }

@@ -340,4 +340,11 @@ impl Entry {
         let parts = self.component.iter().map(ComponentName::as_str).chain(self.version.as_deref());
         parts.collect::<Vec<_>>().join(" ")
     }
+
+    /// Whether it records an operator's order to a machine, such as a restart.
+    ///
+    /// Stored entries are signed and have no field for that, so it is decoded from their words, here and nowhere else.
+    pub fn is_order(&self) -> bool {
+        self.what.contains(" asked for ")
+    }
 }

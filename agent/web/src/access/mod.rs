@@ -21,7 +21,7 @@ use self::tls::Tls;
 
 const TOKEN_MIN: usize = 16;
 const FILE_BYTES_MAX: usize = 1 << 20;
-/// So a renewed certificate or a removed token needs no restart.
+/// How soon the files are read again, so that a renewed certificate or a removed token needs no restart.
 const READ_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +36,7 @@ pub enum Role {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Visitor {
     pub(crate) role: Role,
-    /// For the log, and the note of a command. May be empty.
+    /// The name for the log and for the note of a command. It may be empty.
     pub(crate) name: String,
 }
 
@@ -47,9 +47,10 @@ pub(crate) enum Denial {
     Wait(Duration),
 }
 
+/// What was last read from the files of tokens and certificates.
 struct Files {
     read_at: Instant,
-    /// By their cookies. `blake3::Hash` compares in constant time.
+    /// The visitors, by the cookies of their tokens. `blake3::Hash` compares in constant time.
     tokens: Vec<(blake3::Hash, Visitor)>,
     tls: Option<Arc<Tls>>,
     problem: Option<Problem>,
@@ -57,7 +58,7 @@ struct Files {
 
 pub struct Access {
     config: WebConfig,
-    /// The one that `swell web` prints.
+    /// The token that `swell web` prints.
     own_token: Option<(String, Role)>,
     cookie_key: [u8; 32],
     files: Mutex<Files>,
@@ -68,14 +69,18 @@ impl Access {
     /// Fails if a file of `config` cannot be used.
     pub fn new(config: WebConfig, own_token: Option<(String, Role)>) -> Result<Self, Problem> {
         // With TLS, sessions outlast a restart.
-        let secret =
-            config.certificate_key.as_deref().map(read).transpose()?.unwrap_or_else(crate::random_token);
+        let secret = match &config.certificate_key {
+            Some(path) => read(path)?,
+            None => crate::random_token(),
+        };
         let cookie_key = blake3::derive_key("groundswell web cookie 1", secret.as_bytes());
         let files = Files { read_at: Instant::now(), tokens: Vec::new(), tls: None, problem: None };
         let access =
             Self { config, own_token, cookie_key, files: Mutex::new(files), throttle: Mutex::default() };
         let files = access.read_files(None);
-        files.problem.clone().map_or(Ok(()), Err)?;
+        if let Some(problem) = files.problem {
+            return Err(problem);
+        }
         Ok(Self { files: Mutex::new(files), ..access })
     }
 
@@ -86,28 +91,35 @@ impl Access {
     /// A token file that cannot be read lets nobody in. A certificate that cannot leaves the one `before`.
     fn read_files(&self, before: Option<Arc<Tls>>) -> Files {
         let mut problem = None;
-        let mut tokens: Vec<_> =
-            self.own_token.iter().map(|(token, role)| (token.clone(), String::new(), *role)).collect();
-        for (path, role) in [
+        let mut tokens = Vec::new();
+        if let Some((token, role)) = &self.own_token {
+            tokens.push((self.cookie_of(token), Visitor { role: *role, name: String::new() }));
+        }
+
+        let token_files = [
             (&self.config.admin_token_file, Role::Admin),
             (&self.config.operator_token_file, Role::Operator),
             (&self.config.token_file, Role::Reader),
-        ] {
-            match path.as_deref().map(read_tokens).transpose() {
-                Ok(read) => {
-                    tokens.extend(read.into_iter().flatten().map(|(name, token)| (token, name, role)));
+        ];
+        for (path, role) in token_files {
+            let Some(path) = path else { continue };
+            match read_tokens(path) {
+                Ok(entries) => {
+                    for (name, token) in entries {
+                        tokens.push((self.cookie_of(&token), Visitor { role, name }));
+                    }
                 }
-                Err(found) => problem = Some(found),
+                Err(error) => problem = Some(error),
             }
         }
-        let tokens = tokens
-            .into_iter()
-            .map(|(token, name, role)| (self.cookie_of(&token), Visitor { role, name }))
-            .collect();
-        let tls = Tls::read(&self.config).map(|tls| tls.map(Arc::new)).unwrap_or_else(|found| {
-            problem = Some(found);
-            before
-        });
+
+        let tls = match Tls::read(&self.config) {
+            Ok(tls) => tls.map(Arc::new),
+            Err(error) => {
+                problem = Some(error);
+                before
+            }
+        };
         Files { read_at: Instant::now(), tokens, tls, problem }
     }
 
@@ -115,7 +127,9 @@ impl Access {
         let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
         if files.read_at.elapsed() > READ_AGAIN_AFTER {
             let new = self.read_files(files.tls.clone());
-            if let Some(problem) = new.problem.as_ref().filter(|_| new.problem != files.problem) {
+            if let Some(problem) = &new.problem
+                && new.problem != files.problem
+            {
                 tracing::warn!("The web page: {}: {}.", problem.what, problem.why);
             }
             *files = new;
@@ -131,6 +145,7 @@ impl Access {
         blake3::keyed_hash(&self.cookie_key, token.as_bytes())
     }
 
+    /// Whether anybody may read the page.
     pub(crate) fn is_open(&self) -> bool {
         !self.config.has_credentials() && self.own_token.is_none()
     }
@@ -141,7 +156,8 @@ impl Access {
             || self.own_token.is_some()
     }
 
-    /// Without tokens, a foreign site could point its own name at 127.0.0.1 and read the page.
+    /// Whether the page answers to this name. Without tokens, a foreign site could point its own name at 127.0.0.1 and
+    /// read the page.
     pub(crate) fn knows_host(&self, host: &str) -> bool {
         let name = host_name(host);
         let host = host.to_lowercase();
@@ -158,18 +174,20 @@ impl Access {
         })
     }
 
-    /// Also returns the cookie.
+    /// Returns the token's visitor and cookie. A wrong token counts against the address.
     pub(crate) fn by_token(&self, token: &str, from: IpAddr) -> Result<(Visitor, String), Denial> {
         let mut throttle = self.throttle.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(wait) = throttle.wait(from, Instant::now()) {
             return Err(Denial::Wait(wait));
         }
         let cookie = self.cookie_of(token.split_whitespace().last().unwrap_or_default()).to_hex().to_string();
-        self.by_cookie(&cookie).map(|visitor| (visitor, cookie)).ok_or_else(|| {
-            let tries = throttle.count(from, Instant::now());
-            tracing::warn!(%from, tries, "The web page refused a wrong token.");
-            Denial::Wrong
-        })
+        if let Some(visitor) = self.by_cookie(&cookie) {
+            return Ok((visitor, cookie));
+        }
+
+        let tries = throttle.count(from, Instant::now());
+        tracing::warn!(%from, tries, "The web page refused a wrong token.");
+        Err(Denial::Wrong)
     }
 
     /// How long a client whose certificates were wrong must wait.
@@ -179,20 +197,19 @@ impl Access {
 
     pub(crate) fn refuse_certificate(&self, from: IpAddr, why: &str) {
         let tries = self.throttle.lock().unwrap_or_else(PoisonError::into_inner).count(from, Instant::now());
-        let why = match why {
-            _ if why.contains("UnsupportedCertVersion") => {
-                "it has version 1; make it with extendedKeyUsage=clientAuth"
-            }
-            _ if why.contains("CaUsedAsEndEntity") => {
-                "it is an authority's own; use one that the authority has signed"
-            }
-            why => why,
+        // These names are in the text of the TLS library's errors.
+        let why = if why.contains("UnsupportedCertVersion") {
+            "it has version 1; make it with extendedKeyUsage=clientAuth"
+        } else if why.contains("CaUsedAsEndEntity") {
+            "it is an authority's own; use one that the authority has signed"
+        } else {
+            why
         };
         tracing::warn!(%from, tries, "The web page refused a client certificate: {why}.");
     }
 }
 
-/// Of a `Host` header.
+/// Returns the name in a `Host` header, without its port.
 pub(crate) fn host_name(host: &str) -> String {
     let name = host.rsplit_once(':').filter(|(_, port)| !port.contains(']')).map_or(host, |(name, _)| name);
     name.trim_matches(['[', ']']).trim_end_matches('.').to_lowercase()
@@ -204,7 +221,7 @@ fn read(path: &Path) -> Result<String, Problem> {
     text::decode(read_bounded(path, FILE_BYTES_MAX)?).map_err(|error| unreadable(error.to_string()))
 }
 
-/// Each line is a token, or a name and a token.
+/// Returns the names and tokens in a file. Each line is a token, or a name and a token.
 fn read_tokens(path: &Path) -> Result<Vec<(String, String)>, Problem> {
     let refuse = |why: String| {
         let todo = "write a name and a token on each line; `openssl rand -hex 16` makes one";
@@ -213,18 +230,19 @@ fn read_tokens(path: &Path) -> Result<Vec<(String, String)>, Problem> {
     let mut tokens = Vec::new();
     for (number, line) in (1..).zip(read(path)?.lines()) {
         let line = line.split(" #").next().unwrap_or_default().trim();
-        match line.rsplit_once(char::is_whitespace).unwrap_or(("", line)) {
-            _ if line.is_empty() || line.starts_with('#') => {}
-            _ if line.starts_with("-----") => return Err(refuse("it is a certificate or a key".to_owned())),
-            (_, token) if token.len() < TOKEN_MIN => {
-                return Err(refuse(format!(
-                    "the token at the end of line {number} has fewer than {TOKEN_MIN} characters"
-                )));
-            }
-            (name, token) => {
-                tokens.push((name.trim_end_matches([' ', '\t', ':', '=']).to_owned(), token.to_owned()));
-            }
+        if line.is_empty() || line.starts_with('#') {
+            continue;
         }
+        if line.starts_with("-----") {
+            return Err(refuse("it is a certificate or a key".to_owned()));
+        }
+
+        let (name, token) = line.rsplit_once(char::is_whitespace).unwrap_or(("", line));
+        if token.len() < TOKEN_MIN {
+            let why = format!("the token at the end of line {number} has fewer than {TOKEN_MIN} characters");
+            return Err(refuse(why));
+        }
+        tokens.push((name.trim_end_matches([' ', '\t', ':', '=']).to_owned(), token.to_owned()));
     }
     if tokens.is_empty() { Err(refuse("there is none".to_owned())) } else { Ok(tokens) }
 }

@@ -10,33 +10,41 @@ const FORGET_AFTER: Duration = Duration::from_secs(900);
 /// Further addresses share one count.
 const ADDRESSES_MAX: usize = 4_096;
 
-/// Wrong tries, and the time of the last.
+struct WrongTries {
+    count: u32,
+    last: Instant,
+}
+
+/// The wrong tries of each address. Those for which there is no room are counted under `None`.
 #[derive(Default)]
-pub(super) struct Throttle(BTreeMap<Option<IpAddr>, (u32, Instant)>);
+pub(super) struct Throttle(BTreeMap<Option<IpAddr>, WrongTries>);
 
 impl Throttle {
-    /// One IPv6 customer has a whole /64.
+    /// Returns what an address is counted as. One IPv6 customer has a whole /64.
     fn key(&self, from: IpAddr) -> Option<IpAddr> {
         let from = match from.to_canonical() {
             IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
             other => other,
         };
-        Some(from).filter(|from| self.0.len() < ADDRESSES_MAX || self.0.contains_key(&Some(*from)))
+        let has_room = self.0.len() < ADDRESSES_MAX || self.0.contains_key(&Some(from));
+        if has_room { Some(from) } else { None }
     }
 
+    /// Returns how long the address must still wait, if at all.
     pub(super) fn wait(&self, from: IpAddr, now: Instant) -> Option<Duration> {
-        let (tries, last) = self.0.get(&self.key(from))?;
-        let wait = Duration::from_secs(1 << tries.checked_sub(FREE_TRIES)?.min(6)).min(WAIT_MAX);
-        (*last + wait).checked_duration_since(now).filter(|left| !left.is_zero())
+        let tries = self.0.get(&self.key(from))?;
+        let doublings = tries.count.checked_sub(FREE_TRIES)?.min(6);
+        let wait = Duration::from_secs(1 << doublings).min(WAIT_MAX);
+        (tries.last + wait).checked_duration_since(now).filter(|left| !left.is_zero())
     }
 
-    /// Returns how many there were.
+    /// Records a wrong try, and returns how many there were.
     pub(super) fn count(&mut self, from: IpAddr, now: Instant) -> u32 {
-        self.0.retain(|_, (_, last)| now < *last + FORGET_AFTER);
-        let (tries, last) = self.0.entry(self.key(from)).or_insert((0, now));
-        *tries = tries.saturating_add(1);
-        *last = now;
-        *tries
+        self.0.retain(|_, tries| now < tries.last + FORGET_AFTER);
+        let tries = self.0.entry(self.key(from)).or_insert(WrongTries { count: 0, last: now });
+        tries.count = tries.count.saturating_add(1);
+        tries.last = now;
+        tries.count
     }
 }
 

@@ -16,7 +16,7 @@ use super::{Role, Visitor, read};
 
 pub(crate) struct Tls {
     pub(crate) acceptor: TlsAcceptor,
-    /// The higher role first.
+    /// The authorities with the role that each grants, the higher role first.
     authorities: Vec<(Role, Arc<dyn ClientCertVerifier>)>,
 }
 
@@ -26,14 +26,16 @@ fn unusable(path: &Path, why: impl std::fmt::Display) -> Problem {
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Problem> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(read(path)?.as_bytes()).collect();
-    Some(all.map_err(|error| unusable(path, error))?)
-        .filter(|all| !all.is_empty())
-        .ok_or_else(|| unusable(path, "it has no certificate"))
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(read(path)?.as_bytes()).collect();
+    let certificates = parsed.map_err(|error| unusable(path, error))?;
+    if certificates.is_empty() {
+        return Err(unusable(path, "it has no certificate"));
+    }
+    Ok(certificates)
 }
 
 impl Tls {
-    /// `None` if there is no certificate.
+    /// Reads the files of `config`, or returns `None` if it names no certificate.
     pub(super) fn read(config: &WebConfig) -> Result<Option<Self>, Problem> {
         let (Some(chain), Some(key_file)) = (&config.certificate, &config.certificate_key) else {
             return Ok(None);
@@ -44,7 +46,8 @@ impl Tls {
             // Those without a certificate may have a token, and otherwise get a page that says what they lack.
             builder.allow_unauthenticated().build().map_err(|error| unusable(path, error))
         };
-        let mut all = RootCertStore::empty();
+
+        let mut all_roots = RootCertStore::empty();
         let mut authorities = Vec::new();
         for (path, role) in
             [(&config.operator_authority, Role::Operator), (&config.client_authority, Role::Reader)]
@@ -52,11 +55,15 @@ impl Tls {
             let Some(path) = path else { continue };
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(certificates(path)?);
-            all.extend(roots.roots.iter().cloned());
+            all_roots.extend(roots.roots.iter().cloned());
             authorities.push((role, verifier(roots, path)?));
         }
-        let clients =
-            if all.is_empty() { WebPkiClientVerifier::no_client_auth() } else { verifier(all, chain)? };
+        let clients = if all_roots.is_empty() {
+            WebPkiClientVerifier::no_client_auth()
+        } else {
+            verifier(all_roots, chain)?
+        };
+
         let key = PrivateKeyDer::from_pem_slice(read(key_file)?.as_bytes());
         let key = key.map_err(|_| unusable(key_file, "it has no private key, or a locked one"))?;
         let builder =
@@ -77,14 +84,14 @@ impl Tls {
 
     /// `chain` is what a client has shown in a handshake, which proved that it has the key.
     pub(crate) fn visitor(&self, chain: &[CertificateDer<'_>]) -> Option<Visitor> {
-        let (own, others) = chain.split_first()?;
-        let (role, _) = self
-            .authorities
-            .iter()
-            .find(|(_, one)| one.verify_client_cert(own, others, UnixTime::now()).is_ok())?;
-        let subject = x509_parser::parse_x509_certificate(own).ok();
-        let name =
-            subject.as_ref().and_then(|(_, one)| one.subject().iter_common_name().next()?.as_str().ok());
+        let (leaf, intermediates) = chain.split_first()?;
+        let (role, _) = self.authorities.iter().find(|(_, authority)| {
+            authority.verify_client_cert(leaf, intermediates, UnixTime::now()).is_ok()
+        })?;
+        let subject = x509_parser::parse_x509_certificate(leaf).ok();
+        let name = subject
+            .as_ref()
+            .and_then(|(_, certificate)| certificate.subject().iter_common_name().next()?.as_str().ok());
         Some(Visitor { role: *role, name: name.unwrap_or_default().to_owned() })
     }
 }

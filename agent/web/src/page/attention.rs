@@ -1,21 +1,17 @@
 //! What needs attention, the tables of components, and the buttons beside both.
 
 use groundswell_api::reports::Figures;
-use groundswell_explain::health::attention::Item;
-use groundswell_explain::health::components::{Figure, Installation, Row, Standing, has_errors};
+use groundswell_explain::Severity;
+use groundswell_explain::health::attention::{FactKind, Item};
+use groundswell_explain::health::components::{Figure, Installation, Row, Standing, has_errors, has_process};
 use groundswell_explain::health::operation::{Operation, Verb};
 use maud::{Markup, html};
 
-use super::parts::{ROWS, Tone, badge, cell, sentence, table};
+use super::parts::{ROWS, badge, capitalise, cell, css_class, sentence, table};
 use super::{Address, Mode, View, trends};
 
 const ITEMS_SHOWN: usize = 20;
 const MACHINES_LINKED: usize = 8;
-
-pub(super) struct Health<'a> {
-    pub(super) items: Vec<Item>,
-    pub(super) installations: &'a [Installation<'a>],
-}
 
 fn href(operation: &Operation) -> String {
     let Operation { verb, component, machines, environment, value } = operation;
@@ -36,51 +32,57 @@ fn href(operation: &Operation) -> String {
     format!("operate?{}", url::form_urlencoded::Serializer::new(String::new()).extend_pairs(filled).finish())
 }
 
-/// Each leads to a page that says what it would do. Nothing for those who may not.
-pub(super) fn buttons(view: &View<'_>, all: &[Operation]) -> Markup {
+/// Returns a button for each operation, if the visitor may use it. Each leads to a page that says what it would do.
+pub(super) fn buttons(view: &View<'_>, operations: &[Operation]) -> Markup {
     html! {
-        @if view.mode == Mode::Admin && !all.is_empty() {
-            p.actions { @for one in all { a.button href=(href(one)) { (one.label()) } } }
+        @if view.mode == Mode::Admin && !operations.is_empty() {
+            p.actions { @for operation in operations { a.button href=(href(operation)) { (operation.label()) } } }
         }
     }
 }
 
-/// For a table's cell, whose row says what they are about.
-fn short_links(view: &View<'_>, all: &[Operation]) -> Markup {
-    let word = |one: &Operation| {
-        if one.verb == Verb::Task { format!("Task {}", one.value) } else { format!("{:?}", one.verb) }
+/// Returns a link of one word for each operation, for a table whose row says what they are about.
+fn short_links(view: &View<'_>, operations: &[Operation]) -> Markup {
+    let word = |operation: &Operation| {
+        if operation.verb == Verb::Task {
+            format!("Task {}", operation.value)
+        } else {
+            format!("{:?}", operation.verb)
+        }
     };
     html! {
         @if view.mode == Mode::Admin {
-            @for one in all { a.operation href=(href(one)) aria-label=(one.label()) { (word(one)) } " " }
+            @for operation in operations {
+                a.operation href=(href(operation)) aria-label=(operation.label()) { (word(operation)) } " "
+            }
         }
     }
 }
 
-pub(super) fn items<'a>(view: &View<'_>, all: impl Iterator<Item = &'a Item>) -> Markup {
-    let all: Vec<&Item> = all.collect();
+pub(super) fn items<'a>(view: &View<'_>, items: impl Iterator<Item = &'a Item>) -> Markup {
+    let items: Vec<&Item> = items.collect();
     html! {
-        @for item in all.iter().take(ITEMS_SHOWN) { (card(view, item)) }
-        @if all.len() > ITEMS_SHOWN { p.soft { "And " (all.len() - ITEMS_SHOWN) " more; " code { "swell status --all" } " shows them." } }
+        @for item in items.iter().take(ITEMS_SHOWN) { (card(view, item)) }
+        @if items.len() > ITEMS_SHOWN {
+            p.soft { "And " (items.len() - ITEMS_SHOWN) " more; " code { "swell status --all" } " shows them." }
+        }
     }
 }
 
 fn card(view: &View<'_>, item: &Item) -> Markup {
-    let tone = if item.is_severe() && item.silenced_until.is_none() { Tone::Bad } else { Tone::Warn };
-    let operations: Vec<Operation> =
-        item.remedies.iter().chain(&item.tasks).cloned().chain(item.silence(view.wording)).collect();
     let mut linked = Vec::from_iter(item.machines.iter().take(MACHINES_LINKED));
     linked.sort_by_cached_key(|node| view.wording.machine(node));
     html! {
-        article.notice.trouble.(tone.class()) {
-            h3 { (item.title) @if !item.environment.is_empty() { " " (badge(Tone::Plain, &item.environment)) } }
+        article.notice.trouble.(css_class(item.severity())) {
+            h3 { (item.title) @if !item.environment.is_empty() { " " (badge(Severity::Plain, &item.environment)) } }
             dl {
-                @if let Some(since) = item.since(view.wording) { dt { "Since" } dd { (since) } }
-                dt { "Why" } dd { (sentence(&item.why)) }
-                @if let Some(change) = item.last_change() { dt { "After" } dd { (change) } }
-                @if let Some(change) = item.done_since(view.wording) { dt { "Then" } dd { (change) } }
-                @if let Some(until) = item.silenced_until { dt { "Silenced" } dd { "until " (view.wording.time(until)) } }
-                @if view.mode < Mode::Admin { @for remedy in &item.remedies { dt { "Try" } dd { code { (remedy.command_line()) } } } }
+                @for fact in item.facts(view.wording) {
+                    dt { (capitalise(fact.kind.label())) }
+                    dd { @if fact.kind == FactKind::Why { (sentence(&fact.text)) } @else { (fact.text) } }
+                }
+                @if view.mode < Mode::Admin {
+                    @for remedy in &item.remedies { dt { "Try" } dd { code { (remedy.command_line()) } } }
+                }
                 @if let Some(advice) = &item.advice { dt { "Advice" } dd { (sentence(advice)) } }
                 @if view.mode != Mode::File {
                     dt { "See" }
@@ -91,27 +93,21 @@ fn card(view: &View<'_>, item: &Item) -> Markup {
                     }
                 }
             }
-            (buttons(view, &operations))
+            (buttons(view, &item.operations(view.wording)))
         }
     }
 }
 
 fn figure_cell(figure: Figure, figures: &Figures) -> Markup {
     let text = figure.describe(figures);
-    if figure == Figure::Errors && has_errors(figures) { badge(Tone::Bad, &text) } else { cell(text) }
+    if figure == Figure::Errors && has_errors(figures) { badge(Severity::Bad, &text) } else { cell(text) }
 }
 
 pub(super) fn row_table<'a>(view: &View<'_>, rows: impl Iterator<Item = &'a Row>) -> Markup {
     let cells = |row: &Row| {
-        let tone = match row.wanted {
-            0 => Tone::Plain,
-            _ if row.is_well() => Tone::Good,
-            _ if row.ready == 0 => Tone::Bad,
-            _ => Tone::Warn,
-        };
         let [requests, errors, latency] = Figure::OF_REQUESTS.map(|figure| figure_cell(figure, &row.figures));
         let name = view.component_link(&row.component);
-        let ready = badge(tone, &row.describe_ready());
+        let ready = badge(row.severity(), &row.describe_ready());
         // A phone shows only the first columns.
         [
             name,
@@ -129,35 +125,14 @@ pub(super) fn row_table<'a>(view: &View<'_>, rows: impl Iterator<Item = &'a Row>
     table("Components", &headings, rows.take(ROWS * 2).map(cells))
 }
 
-/// `name` gives the first cell, under `heading`.
+/// Returns a table whose first column has `heading` and is filled by `name`.
 pub(super) fn installation_table(
     view: &View<'_>,
     heading: &str,
-    all: &[&Installation<'_>],
+    installations: &[Installation<'_>],
     name: impl Fn(&Installation<'_>) -> Markup,
 ) -> Markup {
-    let cells = |one: &&Installation<'_>| {
-        let tone = match one.standing {
-            Standing::Ready => Tone::Good,
-            Standing::Unhealthy | Standing::Missing => Tone::Bad,
-            Standing::OnTrial => Tone::Plain,
-            _ => Tone::Warn,
-        };
-        let runs = one.report.filter(|report| report.traits.downtime.is_some());
-        let note = one.report.map_or("as it last told", |report| &report.note);
-        let figures = [Figure::Requests, Figure::Errors, Figure::Latency, Figure::Memory];
-        let mut cells = vec![
-            name(one),
-            html! { (badge(tone, one.standing.describe())) @if one.standing != Standing::Ready || one.report.is_none() { div.soft.why { (sentence(note)) } } },
-            cell(one.version.unwrap_or("-")),
-            cell(runs.map_or_else(|| "-".to_owned(), |report| report.instances.to_string())),
-            cell(runs.map_or_else(|| "-".to_owned(), |report| report.restarts.to_string())),
-        ];
-        cells.extend(figures.map(|figure| figure_cell(figure, &one.figures())));
-        cells.extend((view.mode == Mode::Admin).then(|| short_links(view, &one.operations(view.wording))));
-        cells
-    };
-    let headings = [
+    let mut headings = vec![
         heading,
         "State",
         "Version",
@@ -167,11 +142,32 @@ pub(super) fn installation_table(
         "Errors",
         "Latency p95",
         "Memory",
-        "Actions",
     ];
-    table(
-        &format!("{heading}s"),
-        &headings[..headings.len() - usize::from(view.mode != Mode::Admin)],
-        all.iter().map(cells),
-    )
+    if view.mode == Mode::Admin {
+        headings.push("Actions");
+    }
+    let rows =
+        installations.iter().map(|installation| installation_row(view, name(installation), installation));
+    table(&format!("{heading}s"), &headings, rows)
+}
+
+fn installation_row(view: &View<'_>, name: Markup, installation: &Installation<'_>) -> Vec<Markup> {
+    let Installation { standing, report, version, .. } = *installation;
+    let state = html! {
+        (badge(standing.severity(), standing.describe()))
+        @if standing != Standing::Ready || report.is_none() { div.soft.why { (sentence(installation.note())) } }
+    };
+
+    let mut cells = vec![name, state, cell(version.unwrap_or("-"))];
+    match report {
+        Some(report) if has_process(report) => cells.extend([cell(report.instances), cell(report.restarts)]),
+        _ => cells.extend([cell("-"), cell("-")]),
+    }
+    for figure in [Figure::Requests, Figure::Errors, Figure::Latency, Figure::Memory] {
+        cells.push(figure_cell(figure, &installation.figures()));
+    }
+    if view.mode == Mode::Admin {
+        cells.push(short_links(view, &installation.operations(view.wording)));
+    }
+    cells
 }

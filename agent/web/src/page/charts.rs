@@ -7,13 +7,15 @@ use std::fmt::Write;
 use std::ops::Range;
 
 use groundswell_api::timeline::{Change, Step};
+use groundswell_explain::Severity;
+use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_units::formatting::{count, span};
 use maud::{Markup, html};
 
-use super::parts::{Tone, notice};
+use super::parts::notice;
 use super::{Mode, View};
 
 const COLUMNS: usize = 200;
@@ -32,7 +34,7 @@ enum State {
     GoingBack,
 }
 
-/// In the order of [`State`], with their classes.
+/// The name and the CSS class of each [`State`], in its order.
 const LEGEND: [(&str, &str); 8] = [
     ("no vote", "s1"),
     ("skips", "s2"),
@@ -59,6 +61,7 @@ impl State {
     }
 }
 
+/// The number of machines in each [`State`].
 type Counts = [i32; LEGEND.len()];
 
 fn describe(counts: &Counts) -> String {
@@ -72,11 +75,13 @@ fn describe(counts: &Counts) -> String {
 
 fn counts_now(rollout: &RolloutStatus) -> Counts {
     let mut counts = Counts::default();
-    rollout.votes.iter().for_each(|vote| counts[State::of(vote.state, rollout.ending) as usize] += 1);
+    for vote in &rollout.votes {
+        counts[State::of(vote.state, rollout.ending) as usize] += 1;
+    }
     counts
 }
 
-/// One bar of all machines by their votes, with a mark at the end of each wave.
+/// Draws one bar of all machines by their votes, with a mark at the end of each wave.
 pub(super) fn progress(rollout: &RolloutStatus) -> Markup {
     use State::{Confirmed, Failed, GoingBack, Healthy, Skipped, Staged, Trial, Waiting};
     let counts = counts_now(rollout);
@@ -91,15 +96,9 @@ pub(super) fn progress(rollout: &RolloutStatus) -> Markup {
             @for part in parts { (part) }
             @for end in &rollout.targets { path.wave d={ "M" (end) " 0v1" } {} }
         }
-        (legend(&counts, true))
-    }
-}
-
-fn legend(counts: &Counts, with_counts: bool) -> Markup {
-    html! {
         ul.legend {
-            @for (count, (name, class)) in counts.iter().zip(LEGEND).filter(|(count, _)| **count > 0) {
-                li { span.key.(class) {} @if with_counts { (count) " " } (name) }
+            @for (count, (name, class)) in counts.iter().zip(LEGEND) {
+                @if *count > 0 { li { span.key.(class) {} (count) " " (name) } }
             }
         }
     }
@@ -108,9 +107,10 @@ fn legend(counts: &Counts, with_counts: bool) -> Markup {
 /// How many machines are in each state, by row and column.
 struct Grid {
     rows: Vec<[Counts; COLUMNS]>,
-    /// Of all machines, also those without a row.
-    all: [Counts; COLUMNS],
+    /// The counts of all machines, also those without a row.
+    total: [Counts; COLUMNS],
     open: [u32; COLUMNS],
+    /// How many machines share a row.
     per_row: usize,
 }
 
@@ -126,10 +126,11 @@ impl Grid {
         let empty = [Counts::default(); COLUMNS];
         let mut grid = Self {
             rows: vec![empty; ranks.len().div_ceil(per_row)],
-            all: empty,
+            total: empty,
             open: [0; COLUMNS],
             per_row,
         };
+
         let mut votes: BTreeMap<_, Vec<(usize, VoteState)>> = BTreeMap::new();
         let mut end = None;
         for (at, change) in steps {
@@ -140,51 +141,47 @@ impl Grid {
                 Change::Began => {}
             }
         }
-        let end = rollout.ending.map(|_| end.unwrap_or(0));
+        let end = if rollout.ending.is_some() { end.or(Some(0)) } else { None };
+
         for (rank, vote) in rollout.votes.iter().enumerate() {
-            // A vote without a step is older than this agent's start.
-            let known = votes
-                .remove(&vote.node)
-                .unwrap_or_else(|| vote.state.map(|state| (0, state)).into_iter().collect());
-            let (before, after) =
-                known.split_at(known.partition_point(|(at, _)| end.is_none_or(|end| *at < end)));
-            let before_end = before.iter().map(|(at, vote)| (*at, State::of(Some(*vote), None)));
-            let at_end =
-                end.map(|end| (end, State::of(before.last().map(|(_, vote)| *vote), rollout.ending)));
-            let after_end = after.iter().map(|(at, vote)| (*at, State::of(Some(*vote), rollout.ending)));
-            let mut last: Option<State> = None;
-            for (at, state) in
-                [(0, State::Waiting)].into_iter().chain(before_end).chain(at_end).chain(after_end)
-            {
-                let row = ranks.contains(&rank).then(|| &mut grid.rows[(rank - ranks.start) / per_row]);
-                for counts in row.into_iter().chain([&mut grid.all]) {
-                    counts[at][state as usize] += 1;
-                    last.into_iter().for_each(|last| counts[at][last as usize] -= 1);
-                }
-                last = Some(state);
+            let history = match (votes.remove(&vote.node), vote.state) {
+                (Some(history), _) => history,
+                // A vote without a step is older than this agent's start.
+                (None, Some(state)) => vec![(0, state)],
+                (None, None) => Vec::new(),
+            };
+            let changes = state_changes(&history, end, rollout.ending);
+            add_changes(&mut grid.total, &changes);
+            if ranks.contains(&rank) {
+                add_changes(&mut grid.rows[(rank - ranks.start) / per_row], &changes);
             }
         }
-        for at in 1..COLUMNS {
-            grid.open[at] = grid.open[at].max(grid.open[at - 1]);
-            for row in grid.rows.iter_mut().chain([&mut grid.all]) {
-                row[at] = std::array::from_fn(|state| row[at][state] + row[at - 1][state]);
-            }
-        }
+        grid.accumulate();
         grid
     }
 
-    /// A path for each state. In a shared row a failure or a trial is never hidden.
+    /// Turns the changes in each column into the sums up to that column.
+    fn accumulate(&mut self) {
+        for at in 1..COLUMNS {
+            self.open[at] = self.open[at].max(self.open[at - 1]);
+            for row in self.rows.iter_mut().chain([&mut self.total]) {
+                row[at] = std::array::from_fn(|state| row[at][state] + row[at - 1][state]);
+            }
+        }
+    }
+
+    /// Counts all machines that are in one of the `states` in a column.
+    fn sum(&self, column: usize, states: &[State]) -> i64 {
+        states.iter().map(|state| i64::from(self.total[column][*state as usize])).sum()
+    }
+
+    /// Returns an SVG path for each state.
     fn raster(&self) -> [String; LEGEND.len()] {
         let mut paths: [String; LEGEND.len()] = Default::default();
         for (y, row) in self.rows.iter().enumerate() {
-            let states = row.map(|counts| {
-                let urgent = [State::Failed as usize, State::Trial as usize]
-                    .into_iter()
-                    .find(|state| counts[*state] > 0);
-                urgent.or_else(|| (0..LEGEND.len()).max_by_key(|state| counts[*state])).unwrap_or(0)
-            });
+            let states = row.each_ref().map(shown_state);
             let mut x = 0;
-            for run in states.chunk_by(|one, next| one == next) {
+            for run in states.chunk_by(|state, next| state == next) {
                 let _ = write!(paths[run[0]], "M{x} {y}.5h{}", run.len());
                 x += run.len();
             }
@@ -193,96 +190,179 @@ impl Grid {
     }
 }
 
-/// In steps, with 0 at the bottom of a box that is `top` high.
+/// Returns the states of one machine, each with the column where it begins. From the column `end` on, what a vote means
+/// depends on the rollout's `ending`.
+fn state_changes(
+    votes: &[(usize, VoteState)],
+    end: Option<usize>,
+    ending: Option<Ending>,
+) -> Vec<(usize, State)> {
+    let votes_before_end = votes.partition_point(|(column, _)| end.is_none_or(|end| *column < end));
+    let (before, after) = votes.split_at(votes_before_end);
+
+    let mut changes = vec![(0, State::Waiting)];
+    for &(column, vote) in before {
+        changes.push((column, State::of(Some(vote), None)));
+    }
+    if let Some(end) = end {
+        let last_vote = before.last().map(|(_, vote)| *vote);
+        changes.push((end, State::of(last_vote, ending)));
+    }
+    for &(column, vote) in after {
+        changes.push((column, State::of(Some(vote), ending)));
+    }
+    changes
+}
+
+/// Counts a machine into each state that it enters, and out of the one that it leaves.
+fn add_changes(row: &mut [Counts; COLUMNS], changes: &[(usize, State)]) {
+    let mut previous: Option<State> = None;
+    for &(column, state) in changes {
+        row[column][state as usize] += 1;
+        if let Some(left) = previous {
+            row[column][left as usize] -= 1;
+        }
+        previous = Some(state);
+    }
+}
+
+/// Picks the state that colours a cell: the commonest, except that a failure or a trial is never hidden.
+fn shown_state(counts: &Counts) -> usize {
+    for urgent in [State::Failed as usize, State::Trial as usize] {
+        if counts[urgent] > 0 {
+            return urgent;
+        }
+    }
+    (0..LEGEND.len()).max_by_key(|state| counts[*state]).unwrap_or(0)
+}
+
+/// Returns an SVG path in steps, with 0 at the bottom of a box that is `top` high.
 fn line(top: u32, value: impl Fn(usize) -> i64) -> String {
     let mut path = format!("M0 {top}");
     let mut last = 0;
     for at in 0..COLUMNS {
-        if value(at) != std::mem::replace(&mut last, value(at)) {
+        if value(at) != last {
+            last = value(at);
             let _ = write!(path, "H{at}V{}", i64::from(top) - last);
         }
     }
     format!("{path}H{COLUMNS}")
 }
 
-/// The heat map has the machines of `ranks`.
+/// Draws the adoption curve, and the heat map of the machines with these `ranks`.
 pub(super) fn over_time(
     view: &View<'_>,
     rollout: &RolloutStatus,
     steps: &[Step],
-    ranks: Range<usize>,
+    ranks: &Range<usize>,
 ) -> Markup {
-    let agent = &view.snapshot.agent;
-    let is_counted = rollout.members as usize <= rollout.ballots.len()
-        || rollout.ballots.len() < groundswell_protocol::bounds::JURY_MAX
-        || rollout.ballots.iter().any(|ballot| ballot.juror == agent.node.node);
-    let ask_juror = html! {
-        @if !is_counted {
-            @let jurors: Vec<_> = rollout.ballots.iter().filter(|ballot| ballot.fresh).map(|ballot| ballot.juror).collect();
-            (notice(Tone::Warn, &format!("In a fleet this large, votes go to the jurors alone. Open this page on one of them: {}.", view.wording.machines(&jurors))))
-        }
+    let warning = missing_votes_warning(view, rollout);
+    let (Some((start, first_change)), Some((last, _))) = (steps.first(), steps.last()) else {
+        return warning;
     };
-    let (Some((start, first)), Some((last, _))) = (steps.first(), steps.last()) else { return ask_juror };
-    // Some room after the end shows what became of each machine.
-    let length = if rollout.ending.is_some() {
+    let length_ms = if rollout.ending.is_some() {
+        // Some room after the end shows what became of each machine.
         (last - start) * 11 / 10
     } else {
-        agent.now_unix_ms.max(*last) - start
-    }
-    .max(1_000);
+        view.snapshot.agent.now_unix_ms.max(*last) - start
+    };
+    let length_ms = length_ms.max(1_000);
+
     let column = |at: u64| {
-        usize::try_from((at - start).saturating_mul(COLUMNS as u64) / length)
-            .unwrap_or(COLUMNS)
-            .min(COLUMNS - 1)
+        let column = (at - start).saturating_mul(COLUMNS as u64) / length_ms;
+        usize::try_from(column).unwrap_or(COLUMNS).min(COLUMNS - 1)
     };
-    let grid = Grid::new(rollout, steps, &ranks, column);
-    let top = rollout.members.max(1);
-    let sum = |at: usize, states: &[State]| {
-        states.iter().map(|state| i64::from(grid.all[at][*state as usize])).sum()
-    };
-    let running = line(top, |at| sum(at, &[State::Trial, State::Healthy, State::Confirmed]));
-    let open = line(top, |at| grid.open[at].into());
-    let failed = line(top, |at| sum(at, &[State::Failed]));
-    let now = describe(&grid.all[COLUMNS - 1]);
-    let paths = grid.raster();
-    let axis = html! { div.across aria-hidden="true" { span { "0" } span { (span(length / 2)) } span { (span(length)) } } };
+    let grid = Grid::new(rollout, steps, ranks, column);
     html! {
-        (ask_juror)
+        (warning)
         h2 { "Adoption" }
         p.soft {
             "Machines over time, from " (view.time(*start))
-            @if *first != Change::Began { ", when this agent started again" }
+            @if *first_change != Change::Began { ", when this agent started again" }
             "."
         }
-        ul.legend { li { span.stroke.goal {} "run it" } li { span.stroke.allowed {} "open" } li { span.stroke.failed {} "failed" } }
-        div.chart {
-            div.down aria-hidden="true" { span { (top) } span { "0" } }
-            svg.adoption viewBox={ "0 0 " (COLUMNS) " " (top) } preserveAspectRatio="none" role="img" aria-label={ "Adoption curve. Now: " (now) "." } {
-                @for target in &rollout.targets { path.target d={ "M0 " (top.saturating_sub(*target)) "H" (COLUMNS) } {} }
-                path.fill.allowed d={ (open) "V" (top) } {}
-                path.line.allowed d=(open) {}
-                path.fill.goal d={ (running) "V" (top) } {}
-                path.line.goal d=(running) {}
-                @if failed.contains('V') { path.line.failed d=(failed) {} }
-            }
-            (axis)
-        }
+        (adoption_curve(rollout, &grid, length_ms))
         h2 { "Each machine" }
         p.soft {
             @if grid.per_row == 1 { "A row for each machine, by rank." } @else {
                 "A row for every " (count(grid.per_row as u64, "machine")) ", by rank; a failure or trial of any shows."
-                @if view.mode != Mode::File { " " a #zoom href={ "rollout?id=" (rollout.rollout.to_string()) "&from=0" } { "Show a row for each" } }
+                @if view.mode != Mode::File {
+                    " " a #zoom href={ "rollout?id=" (rollout.rollout.to_string()) "&from=0" } { "Show a row for each" }
+                }
             }
         }
-        (legend(&std::array::from_fn(|state| i32::from(!paths[state].is_empty())), false))
+        (heat_map(&grid, ranks, length_ms))
+    }
+}
+
+fn missing_votes_warning(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
+    let ballots = &rollout.ballots;
+    let is_jury_drawn = ballots.len() >= JURY_MAX && rollout.members as usize > ballots.len();
+    let is_juror = ballots.iter().any(|ballot| ballot.juror == view.snapshot.agent.node.node);
+    if !is_jury_drawn || is_juror {
+        return html! {};
+    }
+
+    let jurors: Vec<_> = ballots.iter().filter(|ballot| ballot.fresh).map(|ballot| ballot.juror).collect();
+    let text = format!(
+        "In a fleet this large, votes go to the jurors alone. Open this page on one of them: {}.",
+        view.wording.machines(&jurors)
+    );
+    notice(Severity::Warn, &text)
+}
+
+fn time_axis(length_ms: u64) -> Markup {
+    html! {
+        div.across aria-hidden="true" { span { "0" } span { (span(length_ms / 2)) } span { (span(length_ms)) } }
+    }
+}
+
+fn adoption_curve(rollout: &RolloutStatus, grid: &Grid, length_ms: u64) -> Markup {
+    let top = rollout.members.max(1);
+    let running = line(top, |column| grid.sum(column, &[State::Trial, State::Healthy, State::Confirmed]));
+    let open = line(top, |column| grid.open[column].into());
+    let failed = line(top, |column| grid.sum(column, &[State::Failed]));
+    let has_failures = grid.total.iter().any(|counts| counts[State::Failed as usize] != 0);
+    let now = describe(&grid.total[COLUMNS - 1]);
+    html! {
+        ul.legend {
+            li { span.stroke.goal {} "run it" }
+            li { span.stroke.allowed {} "open" }
+            li { span.stroke.failed {} "failed" }
+        }
+        div.chart {
+            div.down aria-hidden="true" { span { (top) } span { "0" } }
+            svg.adoption viewBox={ "0 0 " (COLUMNS) " " (top) } preserveAspectRatio="none" role="img"
+                aria-label={ "Adoption curve. Now: " (now) "." } {
+                @for target in &rollout.targets {
+                    path.target d={ "M0 " (top.saturating_sub(*target)) "H" (COLUMNS) } {}
+                }
+                path.fill.allowed d={ (open) "V" (top) } {}
+                path.line.allowed d=(open) {}
+                path.fill.goal d={ (running) "V" (top) } {}
+                path.line.goal d=(running) {}
+                @if has_failures { path.line.failed d=(failed) {} }
+            }
+            (time_axis(length_ms))
+        }
+    }
+}
+
+fn heat_map(grid: &Grid, ranks: &Range<usize>, length_ms: u64) -> Markup {
+    let rows = grid.rows.len();
+    let now = describe(&grid.total[COLUMNS - 1]);
+    let mut layers: Vec<_> = grid.raster().into_iter().zip(LEGEND).collect();
+    layers.retain(|(path, _)| !path.is_empty());
+    html! {
+        ul.legend { @for (_, (name, class)) in &layers { li { span.key.(class) {} (name) } } }
         div.chart {
             div.down aria-hidden="true" { span { (ranks.start) } span { (ranks.end.saturating_sub(1)) } }
-            svg.raster.shared[grid.per_row > 1].spaced[grid.rows.len() <= 60] viewBox={ "0 0 " (COLUMNS) " " (grid.rows.len()) } preserveAspectRatio="none"
-                height=((grid.rows.len() * 16).clamp(48, ROWS_MAX)) role="img"
+            svg.raster.shared[grid.per_row > 1].spaced[rows <= 60] viewBox={ "0 0 " (COLUMNS) " " (rows) }
+                preserveAspectRatio="none" height=((rows * 16).clamp(48, ROWS_MAX)) role="img"
                 aria-label={ "Heat map of votes over time. Now: " (now) ". The table of votes has each machine." } {
-                @for (path, (_, class)) in paths.iter().zip(LEGEND).filter(|(path, _)| !path.is_empty()) { path class=(class) d=(path) {} }
+                @for (path, (_, class)) in &layers { path class=(class) d=(path) {} }
             }
-            (axis)
+            (time_axis(length_ms))
         }
     }
 }

@@ -1,18 +1,23 @@
 //! One component: its machines and versions, its figures over time, its settings and its history.
 
+use std::cmp::Reverse;
+
 use groundswell_api::reports::{Figures, Period};
+use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::settings::SettingsView;
-use groundswell_explain::describe::describe_ending;
-use groundswell_explain::health::components::{Installation, rows};
+use groundswell_explain::health::components::Row;
 use groundswell_explain::health::operation::{Operation, Verb};
-use groundswell_explain::replicas;
+use groundswell_explain::health::resources::correct_time;
+use groundswell_explain::model::{ComponentDetail, FleetModel};
+use groundswell_explain::{Severity, replicas};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::rollback::without_sequence;
 use maud::{Markup, html};
 
-use super::attention::{Health, buttons, installation_table, items, row_table};
-use super::parts::{Tone, badge, cell, notice, pager, sentence, shown, titled};
+use super::attention::{buttons, installation_table, items, row_table};
+use super::parts::{cell, ending_badge, notice, pager, sentence, shown, titled_table};
 use super::trends::{self, Mark};
 use super::{Address, Details, Sections, View};
 
@@ -25,48 +30,45 @@ const FILE_BYTES_SHOWN: usize = 16 << 10;
 pub(super) fn sections(
     view: &View<'_>,
     address: &Address,
-    health: &Health<'_>,
+    fleet: &FleetModel<'_>,
     details: &Details,
 ) -> Option<(String, Sections)> {
     let agent = &view.snapshot.agent;
     let name = address.component()?;
-    let mut all: Vec<Installation<'_>> =
-        health.installations.iter().filter(|one| *one.component == name).copied().collect();
-    let mut rows = rows(agent, &all);
-    rows.retain(|row| row.component == name);
-    if rows.is_empty() && agent.node.rollouts.iter().all(|one| one.component != name) {
-        return None;
-    }
-    all.sort_by_cached_key(|one| (one.standing, view.wording.machine(&one.node())));
-    let report = all.iter().find_map(|one| one.report);
+    let ComponentDetail { attention, rows, installations, report } = fleet.component(name.as_str())?;
     let settings = report.map_or(&[][..], |report| &report.traits.settings);
-    let operations: Vec<Operation> = rows.iter().flat_map(|row| row.operations(&rows)).collect();
+    let operations: Vec<Operation> = rows.iter().flat_map(|row| row.operations(fleet.rows())).collect();
     let groups = agent.node.placement.groups.iter().filter(|group| group.component == name);
+
     let summary = html! {
-        @if !rows.is_empty() { (row_table(view, rows.iter())) }
-        @for group in groups { p.soft { "Replicas of " (replicas::name(group)) ": " (replicas::describe_machines(group, view.wording)) ". " (replicas::describe_number(group)) } }
+        @if !rows.is_empty() { (row_table(view, rows.iter().copied())) }
+        @for group in groups {
+            p.soft {
+                "Replicas of " (replicas::name(group)) ": "
+                (replicas::describe_machines(group, view.wording)) ". "
+                (replicas::describe_number(group))
+            }
+        }
         (buttons(view, &operations))
     };
+    let page = &installations[shown(address, installations.len())];
     let machines = html! {
         h2 { "Machines" }
-        (installation_table(view, "Machine", &Vec::from_iter(&all[shown(address, all.len())]), |one| view.machine_link(&one.node())))
-        (pager(view, address, "component", all.len()))
-        @if let Some(rules) = report.and_then(|report| report.unwatched.as_ref()) { (notice(Tone::Plain, &format!("Not watched: {rules}."))) }
+        (installation_table(view, "Machine", page, |installation| view.machine_link(&installation.node())))
+        (pager(view, address, "component", installations.len()))
+        @if let Some(rules) = report.and_then(|report| report.unwatched.as_ref()) {
+            (notice(Severity::Plain, &format!("Not watched: {rules}.")))
+        }
     };
+
     let sections = vec![
         ("heading", html! { h1 { (name.as_str()) } }),
-        (
-            "attention",
-            items(
-                view,
-                health.items.iter().filter(|item| item.concerns(name.as_str(), health.installations)),
-            ),
-        ),
+        ("attention", items(view, attention.into_iter())),
         ("summary-table", summary),
-        ("charts", charts(view, address, (&name, settings), details)),
+        ("charts", charts(view, address, &name, settings, details)),
         ("machines", machines),
-        ("settings", settings_list(view, settings, health)),
-        ("files", html! { @for (of, files) in &details.settings { (settings_files(of, files)) } }),
+        ("settings", settings_list(view, settings, fleet)),
+        ("files", html! { @for (name, files) in &details.settings { (settings_files(name, files)) } }),
         ("releases", releases(view, &name)),
         ("entries", history(view, &name, details)),
     ];
@@ -76,43 +78,47 @@ pub(super) fn sections(
 fn charts(
     view: &View<'_>,
     address: &Address,
-    (name, settings): (&ComponentName, &[ComponentName]),
+    name: &ComponentName,
+    settings: &[ComponentName],
     details: &Details,
 ) -> Markup {
-    let points =
-        Figures::total_series(&details.pasts.iter().map(|(_, past)| &past.points[..]).collect::<Vec<_>>());
-    let own = view
-        .snapshot
-        .records
-        .iter()
-        .filter(|one| one.component == *name || settings.contains(&one.component));
-    let marks = own.filter_map(|one| {
-        let began = one.began_unix_ms?;
-        let age_s = view.snapshot.agent.now_unix_ms.checked_sub(began)? / 1000;
-        let label =
-            format!("{} {} at {}", one.component, one.version, view.wording.time_of_day(began / 1000));
-        (age_s < address.period.seconds()).then_some(Mark { label, age_s })
-    });
+    let series: Vec<_> = details.pasts.iter().map(|(_, past)| &past.points[..]).collect();
+    let points = Figures::total_series(&series);
+
+    let records = view.snapshot.records.iter();
+    let releases = records.filter(|record| record.component == *name || settings.contains(&record.component));
+    let marks = releases.filter_map(|record| release_mark(view, record, address.period));
     let mut marks: Vec<Mark> = marks.take(MARKS_MAX).collect();
     marks.reverse();
     html! {
         h2 { "Over time" }
         nav.periods aria-label="Period" {
             @for period in Period::ALL {
-                a href=(Address { period, ..Address::named(name) }.href("component")) aria-current=[(period == address.period).then_some("true")] { (period.to_string()) }
+                a href=(Address { period, ..Address::named(name) }.href("component")) aria-current=[(period == address.period).then_some("true")] {
+                    (period.to_string())
+                }
             }
         }
         (trends::large(&points, address.period, &marks))
     }
 }
 
-fn settings_list(view: &View<'_>, settings: &[ComponentName], health: &Health<'_>) -> Markup {
-    let own: Vec<Installation<'_>> =
-        health.installations.iter().filter(|one| settings.contains(one.component)).copied().collect();
-    let mut rows = rows(&view.snapshot.agent, &own);
-    rows.retain(|row| settings.contains(&row.component));
-    let operations =
-        rows.iter().flat_map(|row| row.operations(&rows)).filter(|one| one.verb == Verb::Rollback);
+/// Returns the mark of a release that began within the charts' period.
+fn release_mark(view: &View<'_>, record: &RolloutRecord, period: Period) -> Option<Mark> {
+    let began = record.began_unix_ms?;
+    let age_s = view.snapshot.agent.now_unix_ms.checked_sub(began)? / 1000;
+    if age_s >= period.seconds() {
+        return None;
+    }
+    let time = view.wording.time_of_day(began / 1000);
+    Some(Mark { label: format!("{} {} at {time}", record.component, record.version), age_s })
+}
+
+fn settings_list(view: &View<'_>, settings: &[ComponentName], fleet: &FleetModel<'_>) -> Markup {
+    let rows: Vec<&Row> = fleet.rows().iter().filter(|row| settings.contains(&row.component)).collect();
+    let mut rollbacks: Vec<Operation> = rows.iter().flat_map(|row| row.operations(fleet.rows())).collect();
+    rollbacks.retain(|operation| operation.verb == Verb::Rollback);
+
     let cells = rows.iter().map(|row| {
         [
             view.component_link(&row.component),
@@ -121,25 +127,24 @@ fn settings_list(view: &View<'_>, settings: &[ComponentName], health: &Health<'_
             cell(row.describe_ready()),
         ]
     });
-    html! { (titled("Settings", &["Component", "Environment", "Version", "Ready"], cells)) (buttons(view, &operations.collect::<Vec<_>>())) }
+    html! {
+        (titled_table("Settings", &["Component", "Environment", "Version", "Ready"], cells)) (buttons(view, &rollbacks))
+    }
 }
 
-/// As released, so with no secret's value. What was released encrypted is not shown.
-fn settings_files(of: &ComponentName, settings: &SettingsView) -> Markup {
-    let text = |base64: &str| {
-        let bytes = data_encoding::BASE64
-            .decode(base64.as_bytes())
-            .ok()
-            .filter(|bytes| bytes.len() <= FILE_BYTES_SHOWN)?;
-        String::from_utf8(bytes).ok()
-    };
+/// Shows the files as they were released, so without any secret's value, and not at all if they were encrypted.
+fn settings_files(name: &ComponentName, settings: &SettingsView) -> Markup {
     html! {
-        h2 { "Files of " (of.as_str()) " " (settings.version) }
+        h2 { "Files of " (name.as_str()) " " (settings.version) }
         @if settings.encrypted { p.soft { "They were released encrypted, and are not shown." } } @else {
             @for file in settings.files.iter().take(FILES_SHOWN) {
                 details open[settings.files.len() <= 3] {
                     summary { (file.path) }
-                    @if let Some(text) = text(&file.base64) { pre tabindex="0" { (text) } } @else { p.soft { "It is too large, or no text." } }
+                    @if let Some(text) = file_text(&file.base64) {
+                        pre tabindex="0" { (text) }
+                    } @else {
+                        p.soft { "It is too large, or no text." }
+                    }
                 }
             }
             @if settings.files.len() > FILES_SHOWN { p.soft { "And " (settings.files.len() - FILES_SHOWN) " more." } }
@@ -147,46 +152,64 @@ fn settings_files(of: &ComponentName, settings: &SettingsView) -> Markup {
     }
 }
 
+fn file_text(base64: &str) -> Option<String> {
+    let bytes = data_encoding::BASE64.decode(base64.as_bytes()).ok()?;
+    if bytes.len() > FILE_BYTES_SHOWN {
+        return None;
+    }
+    String::from_utf8(bytes).ok()
+}
+
 fn releases(view: &View<'_>, name: &ComponentName) -> Markup {
-    let own = view.snapshot.records.iter().filter(|one| one.component == *name).take(RELEASES_SHOWN);
-    let rows = own.map(|one| {
-        let state = one.ending.map_or("in progress", describe_ending);
-        let note =
-            view.wording.names.add_names(one.stopped_why.as_deref().unwrap_or(&without_sequence(&one.note)));
-        let began = one.began_unix_ms.map(|began| view.time(began)).unwrap_or_default();
+    let records =
+        view.snapshot.records.iter().filter(|record| record.component == *name).take(RELEASES_SHOWN);
+    let rows = records.map(|record| {
+        let note = view
+            .wording
+            .names
+            .add_names(record.stopped_why.as_deref().unwrap_or(&without_sequence(&record.note)));
+        let began = record.began_unix_ms.map(|began| view.time(began)).unwrap_or_default();
         [
-            view.rollout_link(one.rollout, &one.version),
-            badge(Tone::of_state(state), state),
-            cell(audiences::describe(&one.select)),
+            view.rollout_link(record.rollout, &record.version),
+            ending_badge(record.ending, "in progress"),
+            cell(audiences::describe(&record.select)),
             cell(began),
             cell(note),
         ]
     });
-    titled("Releases", &["Version", "State", "For", "Began", "Why, or note"], rows)
+    titled_table("Releases", &["Version", "State", "For", "Began", "Why, or note"], rows)
 }
 
-/// What each machine has done, and the orders that went through this agent.
+struct HistoryLine<'a> {
+    unix_ms: u64,
+    /// The machine that did it, or `None` for an order.
+    machine: Option<&'a NodeId>,
+    what: &'a str,
+}
+
+/// Shows what each machine has done, and the orders that went through this agent.
 fn history(view: &View<'_>, name: &ComponentName, details: &Details) -> Markup {
-    let health = &view.snapshot.agent.health;
-    let done = details.pasts.iter().flat_map(|(node, past)| {
-        let ahead_ms = health.report_of(node).map_or(0, |report| report.clock_ahead_ms);
-        past.history.iter().map(move |entry| {
-            (entry.unix_ms.saturating_add_signed(ahead_ms.saturating_neg()), Some(node), &entry.what)
-        })
-    });
-    let orders = view
-        .snapshot
-        .entries
-        .iter()
-        .filter(|entry| entry.component.as_ref() == Some(name) && entry.what.contains(" asked for "));
-    let mut all: Vec<_> = done.chain(orders.map(|entry| (entry.unix_ms, None, &entry.what))).collect();
-    all.sort_by_key(|(unix_ms, ..)| std::cmp::Reverse(*unix_ms));
-    let rows = all.into_iter().take(ENTRIES_SHOWN).map(|(unix_ms, node, what)| {
+    let mut lines = Vec::new();
+    for (node, past) in details.pasts.iter() {
+        let report = view.snapshot.agent.health.report_of(node);
+        for entry in &past.history {
+            let unix_ms = report.map_or(entry.unix_ms, |report| correct_time(report, entry.unix_ms));
+            lines.push(HistoryLine { unix_ms, machine: Some(node), what: &entry.what });
+        }
+    }
+    for entry in view.snapshot.entries.iter() {
+        if entry.component.as_ref() == Some(name) && entry.is_order() {
+            lines.push(HistoryLine { unix_ms: entry.unix_ms, machine: None, what: &entry.what });
+        }
+    }
+    lines.sort_by_key(|line| Reverse(line.unix_ms));
+
+    let rows = lines.iter().take(ENTRIES_SHOWN).map(|line| {
         [
-            cell(view.time(unix_ms)),
-            html! { @if let Some(node) = node { (view.machine_link(node)) } },
-            sentence(&view.wording.names.add_names(what)),
+            cell(view.time(line.unix_ms)),
+            html! { @if let Some(node) = line.machine { (view.machine_link(node)) } },
+            sentence(&view.wording.names.add_names(line.what)),
         ]
     });
-    titled("History", &["Time", "Machine", "What"], rows)
+    titled_table("History", &["Time", "Machine", "What"], rows)
 }

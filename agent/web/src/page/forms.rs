@@ -1,16 +1,18 @@
 //! The pages that do not change by themselves: signing in, confirming a command, and errors.
 
+use groundswell_explain::Severity;
 use groundswell_explain::describe::describe_instruction;
+use groundswell_explain::health::effects::Effects;
 use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_release::problem::Problem;
 use maud::{Markup, html};
 
 use super::Address;
-use super::parts::{Tone, document, notice, sentence};
+use super::parts::{capitalise, document, notice, sentence};
 use crate::operations::{Outcome, Preview};
 use crate::signing::{Order, Proposal};
 
-/// With the longest name before it, it fits a command's 256 bytes in most scripts.
+/// How long a reason may be. With the longest name before it, it fits a command's 256 bytes in most scripts.
 const NOTE_MAX: usize = 160;
 
 fn small_page(title: &str, content: &Markup) -> String {
@@ -20,24 +22,19 @@ fn small_page(title: &str, content: &Markup) -> String {
     )
 }
 
-fn capital(text: &str) -> String {
-    let mut letters = text.chars();
-    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect()
-}
-
 pub(crate) fn problem(problem: &Problem) -> String {
     let content = html! {
-        (notice(Tone::Bad, &capital(&problem.why)))
-        p { (sentence(&capital(&problem.todo))) "." }
+        (notice(Severity::Bad, &capitalise(&problem.why)))
+        p { (sentence(&capitalise(&problem.todo))) "." }
         p { a href="./" { "Back to the overview" } }
     };
-    small_page(&capital(&problem.what), &content)
+    small_page(&capitalise(&problem.what), &content)
 }
 
-/// `then` is the page to go to afterwards.
+/// Asks for a token. `then` is the page to go to afterwards.
 pub(crate) fn login(why: Option<&str>, then: &str, takes_tokens: bool) -> String {
     let content = html! {
-        @if let Some(why) = why { div role="alert" { (notice(Tone::Bad, why)) } }
+        @if let Some(why) = why { div role="alert" { (notice(Severity::Bad, why)) } }
         @if takes_tokens {
             form method="post" action="login" {
                 label for="token" { "Token" }
@@ -54,21 +51,24 @@ pub(crate) fn login(why: Option<&str>, then: &str, takes_tokens: bool) -> String
     small_page("Sign in", &content)
 }
 
-/// `signature` is how the note begins.
+/// Shows a rollout's command before it is signed. `signature` is how its note begins.
 pub(crate) fn confirmation(proposal: &Proposal, signature: &str) -> String {
     let label = proposal.order.label();
     let content = html! {
-        @for effect in &proposal.effects { p { (sentence(&capital(effect))) @if !effect.ends_with(['.', '?']) { "." } } }
+        @for effect in &proposal.effects {
+            p { (sentence(&capitalise(effect))) @if !effect.ends_with(['.', '?']) { "." } }
+        }
         h2 { "What you sign" }
         dl.signed {
             @for instruction in &proposal.instructions { dt { "Command" } dd { (describe_instruction(*instruction)) } }
             @for target in &proposal.targets {
                 dt { "Release" }
                 dd {
-                    (target.rollout.component.as_str()) " " (target.rollout.version) br; code { (target.rollout.rollout.to_string()) }
+                    (target.rollout.component.as_str()) " " (target.rollout.version) br;
+                    code { (target.rollout.rollout.to_string()) }
                     @match &target.vouched {
-                        Some(vouched) => (notice(Tone::Good, &format!("Verified against your own fleet bundle: {vouched}."))),
-                        None => (notice(Tone::Warn, "Not verified: this is the agent's word alone. Name your bundle with `swell web --dir DIR`.")),
+                        Some(vouched) => (notice(Severity::Good, &format!("Verified against your own fleet bundle: {vouched}."))),
+                        None => (notice(Severity::Warn, "Not verified: this is the agent's word alone. Name your bundle with `swell web --dir DIR`.")),
                     }
                 }
             }
@@ -86,7 +86,7 @@ pub(crate) fn confirmation(proposal: &Proposal, signature: &str) -> String {
     small_page(&format!("{label} {}?", proposal.name), &content)
 }
 
-/// The page of what an operation is about.
+/// Links to the page of what an operation is about.
 fn subject_href(operation: &Operation) -> String {
     match (operation.component.as_str(), operation.machines.as_str()) {
         ("", "" | "all") => "./".to_owned(),
@@ -117,14 +117,11 @@ pub(crate) fn number(operation: &Operation) -> String {
     small_page(&operation.label(), &html! { (form) p { a href=(subject_href(operation)) { "Cancel" } } })
 }
 
-/// `signature` is how the note begins.
+/// Shows an operation before it is performed. `signature` is how its note begins.
 pub(crate) fn preview(asked: &Operation, preview: &Preview, ticket: &str, signature: &str) -> String {
     let Preview { operation, effects, details } = preview;
     let content = html! {
-        // The first begins with a name.
-        @for (index, line) in effects.lines.iter().enumerate() {
-            @if line.contains("downtime:") { (notice(Tone::Warn, &format!("{}.", capital(line)))) } @else { p { (sentence(&if index == 0 { line.clone() } else { capital(line) })) "." } }
-        }
+        (effect_lines(effects))
         @if !details.is_empty() { details { summary { "What you sign" } pre tabindex="0" { (details) } } }
         p.soft { "The same as " code { (operation.command_line()) } }
         form method="post" action="operate" {
@@ -143,22 +140,41 @@ pub(crate) fn preview(asked: &Operation, preview: &Preview, ticket: &str, signat
     small_page(&format!("{}?", asked.label()), &content)
 }
 
-pub(crate) fn outcome(operation: &Operation, outcome: &Outcome) -> String {
-    let (tone, verdict) = match outcome.has_succeeded {
-        Some(true) if operation.verb == Verb::Rollback => {
-            (Tone::Good, "The rollback has begun. The overview follows it.")
+fn effect_lines(effects: &Effects) -> Markup {
+    html! {
+        @for (index, line) in effects.lines.iter().enumerate() {
+            @if effects.warns_of_downtime(index) {
+                (notice(Severity::Warn, &format!("{}.", capitalise(line))))
+            } @else if index == 0 {
+                // The first begins with a name.
+                p { (sentence(line)) "." }
+            } @else {
+                p { (sentence(&capitalise(line))) "." }
+            }
         }
-        Some(true) => (Tone::Good, "Done."),
-        Some(false) => (Tone::Bad, "It has failed."),
+    }
+}
+
+pub(crate) fn outcome(operation: &Operation, outcome: &Outcome) -> String {
+    let subject = if operation.component.is_empty() { &operation.machines } else { &operation.component };
+    let (severity, verdict) = match outcome.has_succeeded {
+        Some(true) if operation.verb == Verb::Rollback => {
+            (Severity::Good, "The rollback has begun. The overview follows it.")
+        }
+        Some(true) => (Severity::Good, "Done."),
+        Some(false) => (Severity::Bad, "It has failed."),
         None => (
-            Tone::Plain,
+            Severity::Plain,
             "It is still going on, for as long as `swell web` runs. The history will show how it ends.",
         ),
     };
     let content = html! {
-        div role="status" { (notice(tone, verdict)) }
+        div role="status" { (notice(severity, verdict)) }
         pre tabindex="0" { (outcome.text) }
-        p.actions { a.button #back href="./" { "To the overview" } a href=(subject_href(operation)) { "To the page of " (if operation.component.is_empty() { &operation.machines } else { &operation.component }) } }
+        p.actions {
+            a.button #back href="./" { "To the overview" }
+            a href=(subject_href(operation)) { "To the page of " (subject) }
+        }
     };
     small_page(&operation.label(), &content)
 }

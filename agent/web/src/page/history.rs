@@ -1,12 +1,14 @@
 //! Earlier rollouts, and the end of the audit log.
 
 use groundswell_api::rollouts::RolloutRecord;
-use groundswell_explain::describe::{describe_ending, describe_signers};
+use groundswell_explain::Severity;
+use groundswell_explain::describe::describe_signers;
 use groundswell_history::audit::Entry;
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_units::formatting::span;
 use maud::{Markup, html};
 
-use super::parts::{ROWS, Tone, badge, cell, notice, titled};
+use super::parts::{ROWS, cell, ending_badge, notice, titled_table};
 use super::{Sections, View};
 
 pub(super) fn sections(view: &View<'_>) -> Sections {
@@ -14,23 +16,26 @@ pub(super) fn sections(view: &View<'_>) -> Sections {
     let heading = html! {
         h1 { "History" }
         p.soft {
-            "This agent's log has " (log.entries) " entries. " code { "swell history" } " shows, verifies and exports them all."
+            "This agent's log has " (log.entries) " entries. "
+            code { "swell history" }
+            " shows, verifies and exports them all."
         }
-        @if let Some(warning) = log.warning() { (notice(Tone::Bad, &warning)) }
+        @if let Some(warning) = log.warning() { (notice(Severity::Bad, &warning)) }
     };
-    let row = |one: &RolloutRecord| {
-        let state = one.ending.map_or("in progress", describe_ending);
-        let took =
-            one.ended_unix_ms.zip(one.began_unix_ms).and_then(|(ended, began)| ended.checked_sub(began));
+    let row = |record: &RolloutRecord| {
+        let took = record
+            .ended_unix_ms
+            .zip(record.began_unix_ms)
+            .and_then(|(ended, began)| ended.checked_sub(began));
         [
-            view.rollout_link(one.rollout, format!("{} {}", one.component, one.version)),
-            badge(Tone::of_state(state), state),
-            cell(one.began_unix_ms.map(|began| view.time(began)).unwrap_or_default()),
+            view.rollout_link(record.rollout, format!("{} {}", record.component, record.version)),
+            ending_badge(record.ending, "in progress"),
+            cell(record.began_unix_ms.map(|began| view.time(began)).unwrap_or_default()),
             cell(took.filter(|ms| *ms > 0).map(span).unwrap_or_default()),
-            cell(view.wording.names.add_names(one.stopped_why.as_deref().unwrap_or(&one.note))),
+            cell(view.wording.names.add_names(record.stopped_why.as_deref().unwrap_or(&record.note))),
         ]
     };
-    let rollouts = titled(
+    let rollouts = titled_table(
         "Rollouts",
         &["Release", "State", "Began", "Took", "Why, or note"],
         view.snapshot.records.iter().take(ROWS).map(row),
@@ -47,15 +52,23 @@ pub(super) fn entry_table<'a>(
     title: &str,
     entries: impl Iterator<Item = &'a Entry>,
 ) -> Markup {
-    let row = |one: &Entry| {
+    let row = |entry: &Entry| {
         let subject =
-            one.rollout.map_or_else(|| cell(one.subject()), |id| view.rollout_link(id, one.subject()));
-        let what = html! { (view.wording.names.add_names(&one.what)) @if !one.signed_by.is_empty() { span.soft { " Signed by " (describe_signers(&one.signed_by)) "." } } };
+            entry.rollout.map_or_else(|| cell(entry.subject()), |id| view.rollout_link(id, entry.subject()));
+        let what = entry_text(entry, &view.wording.names);
         [
-            html! { @if one.late { "by " } (view.time(one.unix_ms)) },
-            if one.component.is_some() { subject } else { cell("") },
+            html! { @if entry.late { "by " } (view.time(entry.unix_ms)) },
+            if entry.component.is_some() { subject } else { cell("") },
             what,
         ]
     };
-    titled(title, &["Time", "Release", "What"], entries.map(row))
+    titled_table(title, &["Time", "Release", "What"], entries.map(row))
+}
+
+/// Shows what an entry says, and who signed it.
+pub(super) fn entry_text(entry: &Entry, names: &Admitted) -> Markup {
+    html! {
+        (names.add_names(&entry.what))
+        @if !entry.signed_by.is_empty() { span.soft { " Signed by " (describe_signers(&entry.signed_by)) "." } }
+    }
 }

@@ -23,19 +23,17 @@ use axum::http::StatusCode;
 use groundswell_api::reports::Period;
 use groundswell_api::settings::SettingsView;
 use groundswell_api::timeline::Step;
-use groundswell_explain::Wording;
-use groundswell_explain::describe::describe_rollout_state;
 use groundswell_explain::describe::gates::utc;
-use groundswell_explain::health::attention::find;
-use groundswell_explain::health::components::installations;
+use groundswell_explain::describe::{describe_rollout_state, release_name};
+use groundswell_explain::model::{FleetModel, rollouts};
+use groundswell_explain::{Severity, Wording};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use self::attention::Health;
-use self::parts::{Tone, document, notice};
+use self::parts::{document, notice};
 use crate::feed::{Pasts, Snapshot};
 use crate::operations::LogNews;
 
@@ -67,10 +65,10 @@ pub(crate) struct Address {
     pub(crate) zone: Option<String>,
     pub(crate) ring: Option<String>,
     pub(crate) search: String,
-    /// Of a component or a machine.
+    /// The name of a component or a machine.
     pub(crate) name: String,
     pub(crate) period: Period,
-    /// These three are for logs.
+    /// The machines whose logs are read. `since` and `follow` are for logs, too.
     pub(crate) machine: String,
     pub(crate) since: String,
     pub(crate) follow: String,
@@ -88,9 +86,12 @@ pub(crate) struct Details {
 impl Address {
     pub(crate) fn rollout(&self, snapshot: &Snapshot) -> Option<RolloutId> {
         let wanted = self.id.trim().to_lowercase();
-        let kept = snapshot.agent.node.rollouts.iter().map(|one| one.rollout);
-        let mut all = kept.chain(snapshot.records.iter().map(|one| one.rollout));
-        all.find(|id| wanted.len() >= 6 && id.to_string().starts_with(&wanted))
+        if wanted.len() < 6 {
+            return None;
+        }
+        let tracked = snapshot.agent.node.rollouts.iter().map(|rollout| rollout.rollout);
+        let recorded = snapshot.records.iter().map(|record| record.rollout);
+        tracked.chain(recorded).find(|id| id.to_string().starts_with(&wanted))
     }
 
     pub(crate) fn component(&self) -> Option<ComponentName> {
@@ -105,7 +106,7 @@ impl Address {
         Self { name: name.to_string(), ..Self::default() }
     }
 
-    /// Relative, and without empty fields.
+    /// Returns a relative link to `path` with this query, without its empty fields.
     fn href(&self, path: &str) -> String {
         let from = self.from.map(|from| from.to_string());
         let period = if self.period == Period::default() { String::new() } else { self.period.to_string() };
@@ -119,18 +120,30 @@ impl Address {
             ("follow", follow),
             ("period", &period),
         ];
-        let filled = texts.into_iter().filter(|(_, value)| !value.is_empty());
-        let given = [("zone", &self.zone), ("ring", &self.ring), ("from", &from)]
-            .map(|(key, value)| Some((key, value.as_ref()?)));
-        let query = url::form_urlencoded::Serializer::new(String::new())
-            .extend_pairs(filled.chain(given.into_iter().flatten()))
-            .finish();
-        format!("{path}{}{query}", if path.contains('?') { "&" } else { "?" })
-            .trim_end_matches(['?', '&'])
-            .to_owned()
+
+        let mut query = url::form_urlencoded::Serializer::new(String::new());
+        for (key, value) in texts {
+            if !value.is_empty() {
+                query.append_pair(key, value);
+            }
+        }
+        // An empty zone or ring is kept: it picks the machines that have none.
+        for (key, value) in [("zone", &self.zone), ("ring", &self.ring), ("from", &from)] {
+            if let Some(value) = value {
+                query.append_pair(key, value);
+            }
+        }
+
+        let query = query.finish();
+        if query.is_empty() {
+            return path.to_owned();
+        }
+        let separator = if path.contains('?') { '&' } else { '?' };
+        format!("{path}{separator}{query}")
     }
 }
 
+/// What a page offers. Each mode has all that those before it have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Mode {
     /// Saved as a file: no links and no script.
@@ -140,6 +153,7 @@ pub(crate) enum Mode {
     Admin,
 }
 
+/// What every page is drawn from, and for whom.
 pub(crate) struct View<'a> {
     pub(crate) snapshot: &'a Snapshot,
     pub(crate) wording: &'a Wording,
@@ -174,7 +188,7 @@ impl View<'_> {
     }
 }
 
-/// By their ids in HTML.
+/// A page's sections, each with its id in HTML.
 type Sections = Vec<(&'static str, Markup)>;
 
 pub(crate) struct Page {
@@ -189,45 +203,33 @@ pub(crate) struct Page {
 impl Page {
     pub(crate) fn new(view: &View<'_>, address: &Address, details: &Details) -> Self {
         let agent = &view.snapshot.agent;
-        let mut status = StatusCode::OK;
-        let installations = installations(agent, &view.snapshot.records);
-        let health =
-            Health { items: find(agent, &installations, view.wording), installations: &installations };
+        let fleet = FleetModel::new(agent, &view.snapshot.records, view.wording);
         let found = match address.page {
-            Name::Overview => Some(("Overview".to_owned(), overview::sections(view, &health))),
-            Name::Machines => Some(("Machines".to_owned(), machines::sections(view, address, &health))),
-            Name::Machine => machine::sections(view, address, &health),
-            Name::Component => component::sections(view, address, &health, details),
+            Name::Overview => Some(("Overview".to_owned(), overview::sections(view, &fleet))),
+            Name::Machines => Some(("Machines".to_owned(), machines::sections(view, address, &fleet))),
+            Name::Machine => machine::sections(view, address, &fleet),
+            Name::Component => component::sections(view, address, &fleet, details),
             Name::Logs => logs::sections(view, address, &details.logs),
             Name::History => Some(("History".to_owned(), history::sections(view))),
             Name::Rollout => rollout::sections(view, address, &details.steps),
         };
-        let (title, mut sections) = found.unwrap_or_else(|| {
-            status = StatusCode::NOT_FOUND;
-            let title = match address.page {
-                Name::Rollout => "No such rollout",
-                Name::Machine => "No such machine",
-                _ => "No such component",
-            };
-            let text =
-                html! { h1 { (title) } p { "This agent does not know it. It may still be on its way." } };
-            (title.to_owned(), vec![("missing", text)])
-        });
-        if address.page == Name::Logs && view.mode < Mode::Admin {
-            status = StatusCode::FORBIDDEN;
-        }
-        let old =
+        let status = if address.page == Name::Logs && view.mode < Mode::Admin {
+            StatusCode::FORBIDDEN
+        } else if found.is_none() {
+            StatusCode::NOT_FOUND
+        } else {
+            StatusCode::OK
+        };
+        let (title, mut sections) = found.unwrap_or_else(|| not_found(address.page));
+
+        let stale =
             view.problem.map(|why| format!("This is as of {}, since {why}.", view.time(agent.now_unix_ms)));
-        sections.insert(0, ("connection", html! { @if let Some(old) = &old { (notice(Tone::Bad, old)) } }));
-        let live = agent.node.rollouts.iter().filter(|one| one.ending.is_none()).take(3);
-        let states: Vec<String> = live
-            .map(|one| format!("{} {}: {}.", one.component, one.version, describe_rollout_state(one)))
-            .collect();
-        let states =
-            if states.is_empty() { "No rollout is in progress.".to_owned() } else { states.join(" ") };
-        let troubles: String = health.items.iter().take(3).map(|item| format!("{}. ", item.title)).collect();
-        let summary = old.unwrap_or(troubles + &states);
-        let title = if health.items.is_empty() { title } else { format!("({}) {title}", health.items.len()) };
+        let connection = html! { @if let Some(warning) = &stale { (notice(Severity::Bad, warning)) } };
+        sections.insert(0, ("connection", connection));
+
+        let summary = stale.unwrap_or_else(|| spoken_summary(&fleet));
+        let title =
+            if fleet.attention.is_empty() { title } else { format!("({}) {title}", fleet.attention.len()) };
         Self {
             status,
             address: address.clone(),
@@ -240,7 +242,7 @@ impl Page {
     pub(crate) fn without_agent(address: &Address, why: Option<&str>) -> Self {
         let title = "No answer from the agent".to_owned();
         let summary = why.unwrap_or_default().to_owned();
-        let sections = vec![("unreachable", html! { h1 { (title) } (notice(Tone::Bad, &summary)) })];
+        let sections = vec![("unreachable", html! { h1 { (title) } (notice(Severity::Bad, &summary)) })];
         Self { status: StatusCode::BAD_GATEWAY, address: address.clone(), title, summary, sections }
     }
 
@@ -248,6 +250,7 @@ impl Page {
         html! { @for (id, content) in &self.sections { section id=(id) { (content) } } }
     }
 
+    /// Returns the whole document, which then follows its changes.
     pub(crate) fn live(&self) -> String {
         let pages = [
             (Name::Overview, "./", "Overview"),
@@ -260,11 +263,15 @@ impl Page {
             header {
                 span.brand { "Groundswell" }
                 nav aria-label="Pages" {
-                    @for (name, href, label) in pages { a href=(href) aria-current=[(name == self.address.page).then_some("page")] { (label) } }
+                    @for (name, href, label) in pages {
+                        a href=(href) aria-current=[(name == self.address.page).then_some("page")] { (label) }
+                    }
                 }
                 button #live type="button" aria-pressed="true" hidden { "Live" }
             }
-            p #offline.notice.bad role="alert" hidden { "The connection is lost, and what you see is old. Trying again." }
+            p #offline.notice.bad role="alert" hidden {
+                "The connection is lost, and what you see is old. Trying again."
+            }
             p #summary.unseen role="status" { (self.summary) }
             main #main tabindex="-1" data-changes=(changes) { (self.body()) }
             @if self.address.page != Name::Logs || self.address.follows() { script src="page.js" defer {} }
@@ -272,7 +279,7 @@ impl Page {
         document(&self.title, &body)
     }
 
-    /// JSON for `page.js`.
+    /// Returns the JSON from which `page.js` updates the page that it was `sent`.
     pub(crate) fn changes_since(&self, sent: Option<&Self>) -> String {
         let is_sent = |id, html: &Markup| {
             sent.is_some_and(|sent| sent.sections.iter().any(|(old, text)| *old == id && text.0 == html.0))
@@ -289,6 +296,29 @@ impl Page {
     }
 }
 
+fn not_found(page: Name) -> (String, Sections) {
+    let title = match page {
+        Name::Rollout => "No such rollout",
+        Name::Machine => "No such machine",
+        _ => "No such component",
+    };
+    let text = html! { h1 { (title) } p { "This agent does not know it. It may still be on its way." } };
+    (title.to_owned(), vec![("missing", text)])
+}
+
+/// Names the first troubles and live rollouts, for a screen reader.
+fn spoken_summary(fleet: &FleetModel<'_>) -> String {
+    let troubles: String = fleet.attention.iter().take(3).map(|item| format!("{}. ", item.title)).collect();
+    let mut states = Vec::new();
+    for rollout in rollouts::live(&fleet.agent.node).take(3) {
+        states.push(format!("{}: {}.", release_name(rollout), describe_rollout_state(rollout)));
+    }
+    if states.is_empty() {
+        states.push("No rollout is in progress.".to_owned());
+    }
+    troubles + &states.join(" ")
+}
+
 fn saved(snapshot: &Snapshot, wording: &Wording, address: &Address, steps: &[Step]) -> String {
     let details = Details { steps: Arc::new(steps.to_vec()), ..Details::default() };
     let page = Page::new(&View { snapshot, wording, mode: Mode::File, problem: None }, address, &details);
@@ -296,12 +326,12 @@ fn saved(snapshot: &Snapshot, wording: &Wording, address: &Address, steps: &[Ste
     document(&page.title, &html! { main { p.soft { "Groundswell, as of " (made) } (page.body()) } })
 }
 
-/// The overview as one file, without scripts or links.
+/// Returns the overview as one file, without scripts or links.
 pub fn status_file(snapshot: &Snapshot, wording: &Wording) -> String {
     saved(snapshot, wording, &Address::default(), &[])
 }
 
-/// Likewise for one rollout.
+/// Returns one rollout's page as one file, without scripts or links.
 pub fn rollout_file(snapshot: &Snapshot, wording: &Wording, rollout: RolloutId, steps: &[Step]) -> String {
     saved(
         snapshot,

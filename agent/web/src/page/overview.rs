@@ -3,32 +3,31 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_api::maintenance::Resource;
-use groundswell_explain::describe::gates::marks;
-use groundswell_explain::describe::{describe_rollout_state, describe_waiting, needs_operator};
-use groundswell_explain::devices::{machines_reached, own_lines, summary};
-use groundswell_explain::health::attention::only_behind;
-use groundswell_explain::health::components::{coverage, rows};
+use groundswell_api::messages::AgentStatus;
+use groundswell_explain::describe::{describe_waiting, release_name};
+use groundswell_explain::devices::{describe_check_ins, machines_reached, summary};
+use groundswell_explain::health::components::coverage;
 use groundswell_explain::health::operation::{Operation, Verb};
-use groundswell_explain::health::silences;
-use groundswell_explain::past::release_names;
-use groundswell_explain::{behind, clock_warning, explain_with, missing_lines, replicas};
+use groundswell_explain::health::silences::{self, Silence};
+use groundswell_explain::model::members::is_lost;
+use groundswell_explain::model::rollouts::{ThenBy, by_urgency, has_successor};
+use groundswell_explain::model::{FleetModel, ReleaseNames};
+use groundswell_explain::{Severity, behind, clock_warning, explain_with, headline, missing_lines, replicas};
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::node::status::{BehindStatus, RolloutStatus, Signing};
-use groundswell_release::audiences;
+use groundswell_protocol::node::status::{RolloutStatus, Signing};
+use groundswell_protocol::trust::census::Enrolment;
 use groundswell_units::formatting::{bytes, count, when};
 use maud::{Markup, html};
 
-use super::attention::{Health, buttons, items, row_table};
-use super::machines::is_silent;
-use super::parts::{ROWS, Tone, badge, cell, notice, sentence, table, titled};
+use super::attention::{buttons, items, row_table};
+use super::parts::{ROWS, badge, cell, notice, sentence, state_badges, table, titled_table};
 use super::{Address, Mode, Sections, View, charts, history};
 
 /// Further live rollouts are rows of a table.
 const CARDS_MAX: usize = 6;
 const RINGS_MAX: usize = 12;
 
-pub(super) fn sections(view: &View<'_>, health: &Health<'_>) -> Sections {
-    let agent = &view.snapshot.agent;
+pub(super) fn sections(view: &View<'_>, fleet: &FleetModel<'_>) -> Sections {
     let status = &view.snapshot.agent.node;
     let name = if status.fleet_name.is_empty() { "Not in a fleet yet" } else { &status.fleet_name };
     let heading = html! {
@@ -38,14 +37,14 @@ pub(super) fn sections(view: &View<'_>, health: &Health<'_>) -> Sections {
             @if status.policy > 0 { " The policy expires " (when(status.policy_expires, view.wording.now)) "." }
         }
     };
-    let rows = rows(agent, health.installations);
+    let rows = fleet.rows();
     vec![
         ("heading", heading),
-        ("attention", attention(view, health)),
+        ("attention", attention(view, fleet)),
         ("components", html! { @if !rows.is_empty() { h2 { "Components" } (row_table(view, rows.iter())) } }),
         ("rollouts", rollouts(view)),
         ("devices", devices(view)),
-        ("fleet", fleet(view)),
+        ("fleet", zones_and_rings(view)),
         ("transfers", transfers(view)),
         ("receivers", receivers(view)),
         ("recent", history::entries(view, "Latest history", 5)),
@@ -54,195 +53,231 @@ pub(super) fn sections(view: &View<'_>, health: &Health<'_>) -> Sections {
 
 fn devices(view: &View<'_>) -> Markup {
     let status = &view.snapshot.agent.node;
-    let own = status.check_in.iter().flat_map(|own| own_lines(own, view.wording)).map(|line| (line, false));
-    let lines: Vec<(String, bool)> = own.chain(summary(status, view.wording)).collect();
+    let own = status.check_in.as_ref().map(|check_in| describe_check_ins(check_in, view.wording));
+    let others = summary(status, view.wording);
+    if own.is_none() && others.is_empty() {
+        return html! {};
+    }
     html! {
-        @if !lines.is_empty() {
-            h2 { "Devices" }
-            ul { @for (line, is_warning) in &lines { li { @if *is_warning { (badge(Tone::Warn, "look")) " " } (sentence(line)) } } }
+        h2 { "Devices" }
+        ul {
+            @if let Some(own) = own { li { (sentence(&own.schedule)) } li { (sentence(&own.line)) } }
+            @for line in others {
+                li { @if line.is_warning { (badge(Severity::Warn, "look")) " " } (sentence(&line.text)) }
+            }
         }
     }
 }
 
-fn attention(view: &View<'_>, health: &Health<'_>) -> Markup {
-    let agent = &view.snapshot.agent;
-    let status = &view.snapshot.agent.node;
-    let mut bad = agent.output_warnings();
-    bad.extend(
-        status
-            .conflict
-            .then(|| "two policies or censuses of one version are signed: a key is misused".to_owned()),
-    );
-    bad.extend(
-        (status.signing == Signing::Cloned).then(|| "another machine uses this machine's key".to_owned()),
-    );
-    let mut warnings: Vec<String> = agent
-        .maintenance
-        .warnings
-        .iter()
-        .filter(|one| one.of != Resource::Disk)
-        .map(|one| format!("{}; {}", one.what, one.todo))
-        .collect();
-    warnings.extend(agent.swarm.notices.iter().map(|one| format!("{}; {}", one.what, one.todo)));
-    warnings.extend(
-        status
-            .needs_agent
-            .iter()
-            .map(|newer| format!("{} needs agent {}: this one takes no part", newer.name, newer.needs)),
-    );
-    warnings.extend(clock_warning(status));
-    let placement = &status.placement;
-    let lacks =
-        |one: &BehindStatus| format!("Machine {} {}", view.wording.machine(&one.node), behind::describe(one));
-    let others = only_behind(status, &health.items).into_iter().take(CARDS_MAX).map(lacks);
-    let pins = status
-        .pins
-        .iter()
-        .filter(|one| one.in_force)
-        .map(|one| format!("Pinned: {}", view.wording.pin(&one.pin)))
-        .chain(
-            replicas::drained(placement).map(|(node, _)| format!("Drained: {}", view.wording.machine(&node))),
-        );
-    let coverage = coverage(agent);
-    let is_well = health.items.is_empty() && bad.is_empty() && warnings.is_empty();
+fn attention(view: &View<'_>, fleet: &FleetModel<'_>) -> Markup {
+    let alarms = local_alarms(fleet.agent);
+    let warnings = local_warnings(fleet.agent);
+    let coverage = coverage(fleet.agent);
+    let silences = silences::in_force(&fleet.agent.node, view.wording.now);
+    let is_well = fleet.attention.is_empty() && alarms.is_empty() && warnings.is_empty();
+    let knows_all = coverage.is_none() && view.problem.is_none();
     html! {
-        @if is_well && coverage.is_none() && view.problem.is_none() { (notice(Tone::Good, "Nothing needs attention.")) }
-        @else if is_well { (notice(Tone::Plain, "Nothing needs attention, as far as is known.")) }
+        @if is_well && knows_all { (notice(Severity::Good, "Nothing needs attention.")) }
+        @else if is_well { (notice(Severity::Plain, "Nothing needs attention, as far as is known.")) }
         @else { h2 { "Needs attention" } }
-        @for text in &bad { (notice(Tone::Bad, text)) }
-        (items(view, health.items.iter()))
-        @for text in warnings.iter().take(CARDS_MAX * 2) { (notice(Tone::Warn, text)) }
-        @for text in coverage.into_iter().chain(others).chain(pins.take(CARDS_MAX * 2)) { (notice(Tone::Plain, &text)) }
-        @for silence in silences::in_force(status, view.wording.now).iter().take(CARDS_MAX) {
-            @let machine = silence.node.map_or_else(|| "all".to_owned(), |node| view.wording.names.argument(&node));
-            (notice(Tone::Plain, &format!("Silenced: {}", silence.describe(view.wording))))
-            (buttons(view, &[Operation::new(Verb::Unsilence).of(silence.component.map_or("", |name| name.as_str())).on(&machine)]))
-        }
+        @for text in &alarms { (notice(Severity::Bad, text)) }
+        (items(view, fleet.attention.iter()))
+        @for text in warnings.iter().take(CARDS_MAX * 2) { (notice(Severity::Warn, text)) }
+        @if let Some(text) = &coverage { (notice(Severity::Plain, text)) }
+        @for text in &remarks(fleet) { (notice(Severity::Plain, text)) }
+        @for silence in silences.iter().take(CARDS_MAX) { (silence_notice(view, silence)) }
     }
 }
 
-pub(super) fn state_badges(rollout: &RolloutStatus) -> Markup {
-    let state = describe_rollout_state(rollout);
+fn local_alarms(agent: &AgentStatus) -> Vec<String> {
+    let mut alarms = agent.output_warnings();
+    if agent.node.conflict {
+        alarms.push("two policies or censuses of one version are signed: a key is misused".to_owned());
+    }
+    if agent.node.signing == Signing::Cloned {
+        alarms.push("another machine uses this machine's key".to_owned());
+    }
+    alarms
+}
+
+fn local_warnings(agent: &AgentStatus) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for warning in &agent.maintenance.warnings {
+        // A full disk is among the items that need attention.
+        if warning.of != Resource::Disk {
+            warnings.push(format!("{}; {}", warning.what, warning.todo));
+        }
+    }
+    for notice in &agent.swarm.notices {
+        warnings.push(format!("{}; {}", notice.what, notice.todo));
+    }
+    for newer in &agent.node.needs_agent {
+        warnings.push(format!("{} needs agent {}: this one takes no part", newer.name, newer.needs));
+    }
+    warnings.extend(clock_warning(&agent.node));
+    warnings
+}
+
+/// Lists what is unusual but needs no attention: machines that are behind, pins and drains.
+fn remarks(fleet: &FleetModel<'_>) -> Vec<String> {
+    let status = &fleet.agent.node;
+    let wording = fleet.wording;
+    let mut remarks = Vec::new();
+    for lacking in fleet.only_behind().into_iter().take(CARDS_MAX) {
+        remarks.push(format!("Machine {} {}", wording.machine(&lacking.node), behind::describe(lacking)));
+    }
+
+    let in_force = status.pins.iter().filter(|signed| signed.in_force);
+    let pins = in_force.map(|signed| format!("Pinned: {}", wording.pin(&signed.pin)));
+    let drains =
+        replicas::drained(&status.placement).map(|(node, _)| format!("Drained: {}", wording.machine(&node)));
+    remarks.extend(pins.chain(drains).take(CARDS_MAX * 2));
+    remarks
+}
+
+fn silence_notice(view: &View<'_>, silence: &Silence<'_>) -> Markup {
+    let component = silence.component.map_or("", |name| name.as_str());
+    let machine = silence.node.map_or_else(|| "all".to_owned(), |node| view.wording.names.argument(&node));
     html! {
-        (badge(if needs_operator(rollout) { Tone::Warn } else { Tone::of_state(state) }, state))
-        @for mark in marks(rollout) { " " (badge(Tone::Plain, &mark)) }
+        (notice(Severity::Plain, &format!("Silenced: {}", silence.describe(view.wording))))
+        (buttons(view, &[Operation::new(Verb::Unsilence).of(component).on(&machine)]))
     }
 }
 
 fn rollouts(view: &View<'_>) -> Markup {
     let status = &view.snapshot.agent.node;
-    let mut all: Vec<&RolloutStatus> = status.rollouts.iter().collect();
-    let is_unanswered_stop = |one: &RolloutStatus| {
-        one.ending == Some(Ending::Stopped)
-            && !status.rollouts.iter().any(|later| audiences::follows(later, one))
-    };
-    all.sort_by_key(|one| {
-        (one.ending.is_some(), !needs_operator(one), &one.component, std::cmp::Reverse(one.order))
-    });
+    let mut rollouts = by_urgency(status, ThenBy::Component);
     // The history has those that have ended.
-    all.retain(|one| one.ending.is_none() || view.mode == Mode::File || is_unanswered_stop(one));
-    let (cards, others) = all.split_at(all.iter().take(CARDS_MAX).filter(|one| one.ending.is_none()).count());
-    let name =
-        |one: &RolloutStatus| view.rollout_link(one.rollout, format!("{} {}", one.component, one.version));
-    let row = |one: &&RolloutStatus| {
-        let why = if one.ending.is_none() {
-            describe_waiting(one)
-        } else {
-            one.stopped_why.as_deref().unwrap_or_default()
-        };
-        [
-            name(one),
-            state_badges(one),
-            cell(format!("{} of {}", machines_reached(one), one.members)),
-            cell(why),
-        ]
-    };
+    if view.mode != Mode::File {
+        rollouts.retain(|rollout| match rollout.ending {
+            None => true,
+            Some(Ending::Stopped) => !has_successor(status, rollout),
+            Some(Ending::Done | Ending::Superseded) => false,
+        });
+    }
+
+    let live = rollouts.iter().filter(|rollout| rollout.ending.is_none()).count();
+    let (cards, others) = rollouts.split_at(live.min(CARDS_MAX));
+    let rows = others.iter().take(ROWS).map(|rollout| rollout_row(view, rollout));
     html! {
         h2 { "Rollouts" }
         @if cards.is_empty() { p.soft { "None is in progress." } }
-        @for one in cards {
-            @let explanation = explain_with(status, one, view.wording);
-            article.card {
-                h3 { (name(one)) " " (state_badges(one)) }
-                (charts::progress(one))
-                @if view.mode == Mode::File {
-                    @for line in explanation.lines() { p { (sentence(line)) } }
-                } @else {
-                    p { (explanation.lines().next().unwrap_or_default()) " Now: " (describe_waiting(one)) "." }
-                }
-            }
-        }
-        @if !others.is_empty() { (table("Other rollouts", &["Release", "State", "Open", "Why"], others.iter().take(ROWS).map(row))) }
+        @for rollout in cards { (rollout_card(view, rollout)) }
+        @if !others.is_empty() { (table("Other rollouts", &["Release", "State", "Open", "Why"], rows)) }
     }
 }
 
-fn or<'a>(name: &'a str, none: &'a str) -> &'a str {
-    if name.is_empty() { none } else { name }
+fn rollout_card(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
+    let status = &view.snapshot.agent.node;
+    html! {
+        article.card {
+            h3 { (view.rollout_link(rollout.rollout, release_name(rollout))) " " (state_badges(rollout)) }
+            (charts::progress(rollout))
+            @if view.mode == Mode::File {
+                @for line in explain_with(status, rollout, view.wording).lines() { p { (sentence(line)) } }
+            } @else {
+                p { (headline(status, rollout)) " Now: " (describe_waiting(rollout)) "." }
+            }
+        }
+    }
 }
 
-fn fleet(view: &View<'_>) -> Markup {
+fn rollout_row(view: &View<'_>, rollout: &RolloutStatus) -> [Markup; 4] {
+    let why = match rollout.ending {
+        None => describe_waiting(rollout),
+        Some(_) => rollout.stopped_why.as_deref().unwrap_or_default(),
+    };
+    [
+        view.rollout_link(rollout.rollout, release_name(rollout)),
+        state_badges(rollout),
+        cell(format!("{} of {}", machines_reached(rollout), rollout.members)),
+        cell(why),
+    ]
+}
+
+/// The machines that are in one zone and one ring.
+#[derive(Default)]
+struct MachineCount {
+    total: u64,
+    lost: u64,
+}
+
+fn zones_and_rings(view: &View<'_>) -> Markup {
     let agent = &view.snapshot.agent;
-    let mut zones = BTreeMap::<&str, BTreeMap<&str, (usize, usize)>>::new();
+    let mut zones = BTreeMap::<&str, BTreeMap<&str, MachineCount>>::new();
     let mut rings = BTreeSet::new();
     for member in &agent.node.members {
-        let (all, silent) =
-            zones.entry(&member.enrolment.zone).or_default().entry(&member.enrolment.ring).or_default();
-        *all += 1;
-        *silent += usize::from(is_silent(agent, member) == Some(true));
-        rings.insert(member.enrolment.ring.as_str());
+        let Enrolment { zone, ring, .. } = &member.enrolment;
+        let machines = zones.entry(zone).or_default().entry(ring).or_default();
+        machines.total += 1;
+        machines.lost += u64::from(is_lost(agent, member));
+        rings.insert(ring.as_str());
     }
     if zones.len() <= 1 && rings.len() <= 1 {
         return html! {};
     }
+
     let is_cut = rings.len() > RINGS_MAX || zones.len() > ROWS;
     let rings: Vec<&str> = rings.into_iter().take(RINGS_MAX).collect();
-    let headings: Vec<&str> =
-        ["Zone"].into_iter().chain(rings.iter().map(|ring| or(ring, "no ring"))).collect();
-    let rows = zones.iter().take(ROWS).map(|(zone, counts)| {
-        let cells = rings.iter().map(|ring| {
-            let address = Address {
-                zone: Some((*zone).to_owned()),
-                ring: Some((*ring).to_owned()),
-                ..Address::default()
-            };
-            html! {
-                @if let Some((all, silent)) = counts.get(ring) {
-                    (view.link(&address.href("machines"), count(*all as u64, "machine")))
-                    @if *silent > 0 { " " (badge(Tone::Bad, &format!("{silent} silent"))) }
-                }
-            }
-        });
-        [cell(or(zone, "no zone"))].into_iter().chain(cells).collect::<Vec<_>>()
-    });
+    let mut headings = vec!["Zone"];
+    headings.extend(rings.iter().map(|ring| name_or(ring, "no ring")));
+
+    let mut rows = Vec::new();
+    for (zone, counts) in zones.iter().take(ROWS) {
+        let mut cells = vec![cell(name_or(zone, "no zone"))];
+        cells.extend(rings.iter().map(|ring| count_cell(view, zone, ring, counts.get(ring))));
+        rows.push(cells);
+    }
     html! {
-        (titled("Zones and rings", &headings, rows))
+        (titled_table("Zones and rings", &headings, rows))
         @if is_cut { p.soft { "There are more zones or rings; the page of machines finds them." } }
+    }
+}
+
+fn name_or<'a>(name: &'a str, placeholder: &'a str) -> &'a str {
+    if name.is_empty() { placeholder } else { name }
+}
+
+fn count_cell(view: &View<'_>, zone: &str, ring: &str, machines: Option<&MachineCount>) -> Markup {
+    let Some(machines) = machines else { return html! {} };
+    let address = Address { zone: Some(zone.to_owned()), ring: Some(ring.to_owned()), ..Address::default() };
+    html! {
+        (view.link(&address.href("machines"), count(machines.total, "machine")))
+        @if machines.lost > 0 { " " (badge(Severity::Bad, &format!("{} silent", machines.lost))) }
     }
 }
 
 fn transfers(view: &View<'_>) -> Markup {
     let agent = &view.snapshot.agent;
-    let names = release_names(&agent.node, &[]);
-    let rows = agent.transfers.iter().take(ROWS).map(|one| {
-        let name = names.get(&one.rollout).cloned().unwrap_or_else(|| one.rollout.0.short());
+    let names = ReleaseNames::new(&agent.node, &[]);
+    let rows = agent.transfers.iter().take(ROWS).map(|transfer| {
         [
-            cell(name),
-            cell(format!("{} of {}", bytes(one.done_bytes), bytes(one.bytes))),
-            cell(one.peers),
-            cell(missing_lines(one).join("; ")),
+            cell(names.get(transfer.rollout)),
+            cell(format!("{} of {}", bytes(transfer.done_bytes), bytes(transfer.bytes))),
+            cell(transfer.peers),
+            cell(missing_lines(transfer).join("; ")),
         ]
     });
-    titled("Transfers of this machine", &["Release", "Fetched", "Peers", "Missing"], rows)
+    titled_table("Transfers of this machine", &["Release", "Fetched", "Peers", "Missing"], rows)
 }
 
 fn receivers(view: &View<'_>) -> Markup {
-    let rows = view.snapshot.agent.receivers.iter().map(|one| {
+    let rows = view.snapshot.agent.receivers.iter().map(|receiver| {
         let waiting = html! {
-            @if one.problem.is_some() { (badge(Tone::Bad, "failing")) " " }
-            (one.waiting)
-            @for message in one.messages.iter().take(3) { br; (message.title) span.soft { ", waits for " (message.why) } }
+            @if receiver.problem.is_some() { (badge(Severity::Bad, "failing")) " " }
+            (receiver.waiting)
+            @for message in receiver.messages.iter().take(3) {
+                br; (message.title) span.soft { ", waits for " (message.why) }
+            }
         };
-        [cell(&one.name), cell(&one.rules), cell(one.sent), cell(one.sent_by_others), cell(one.dropped), waiting]
+        [
+            cell(&receiver.name),
+            cell(&receiver.rules),
+            cell(receiver.sent),
+            cell(receiver.sent_by_others),
+            cell(receiver.dropped),
+            waiting,
+        ]
     });
-    titled("Notifications", &["Receiver", "Gets", "Sent", "By others", "Given up", "Waiting"], rows)
+    titled_table("Notifications", &["Receiver", "Gets", "Sent", "By others", "Given up", "Waiting"], rows)
 }

@@ -1,42 +1,33 @@
 //! The pieces that all pages are built from.
 
+use groundswell_explain::Severity;
+use groundswell_explain::describe::gates::marks;
+use groundswell_explain::describe::{RolloutState, needs_operator};
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::RolloutStatus;
 use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
 
 use super::{Address, Mode, View};
 
-/// Of a long table, at once.
+/// How many rows of a long table are shown at once.
 pub(super) const ROWS: usize = 200;
 
 /// A cell with more bytes of HTML wraps. Shorter ones do not.
 const LONG_CELL: usize = 24;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Tone {
-    Plain,
-    Good,
-    Warn,
-    Bad,
+pub(super) fn css_class(severity: Severity) -> &'static str {
+    match severity {
+        Severity::Plain => "plain",
+        Severity::Good => "good",
+        Severity::Warn => "warn",
+        Severity::Bad => "bad",
+    }
 }
 
-impl Tone {
-    pub(super) fn class(self) -> &'static str {
-        match self {
-            Self::Plain => "plain",
-            Self::Good => "good",
-            Self::Warn => "warn",
-            Self::Bad => "bad",
-        }
-    }
-
-    /// Of a rollout's state, in the words of `describe_rollout_state`.
-    pub(super) fn of_state(state: &str) -> Self {
-        match state {
-            "done" => Self::Good,
-            "stopped" => Self::Bad,
-            "held" | "paused" => Self::Warn,
-            _ => Self::Plain,
-        }
-    }
+pub(super) fn capitalise(text: &str) -> String {
+    let mut letters = text.chars();
+    let Some(first) = letters.next() else { return String::new() };
+    first.to_uppercase().chain(letters).collect()
 }
 
 pub(super) fn document(title: &str, body: &Markup) -> String {
@@ -56,12 +47,30 @@ pub(super) fn document(title: &str, body: &Markup) -> String {
     page.into_string()
 }
 
-pub(super) fn badge(tone: Tone, text: &str) -> Markup {
-    html! { span.badge.(tone.class()) { (text) } }
+pub(super) fn badge(severity: Severity, text: &str) -> Markup {
+    html! { span.badge.(css_class(severity)) { (text) } }
 }
 
-pub(super) fn notice(tone: Tone, text: &str) -> Markup {
-    html! { p.notice.(tone.class()) { (sentence(text)) } }
+/// Shows how a rollout ended, or the words `otherwise`.
+pub(super) fn ending_badge(ending: Option<Ending>, otherwise: &str) -> Markup {
+    match ending.map(RolloutState::Ended) {
+        Some(state) => badge(state.severity(), state.describe()),
+        None => badge(Severity::Plain, otherwise),
+    }
+}
+
+/// Shows a rollout's state, and what sets it apart.
+pub(super) fn state_badges(rollout: &RolloutStatus) -> Markup {
+    let state = RolloutState::of(rollout);
+    let severity = if needs_operator(rollout) { Severity::Warn } else { state.severity() };
+    html! {
+        (badge(severity, state.describe()))
+        @for mark in marks(rollout) { " " (badge(Severity::Plain, &mark)) }
+    }
+}
+
+pub(super) fn notice(severity: Severity, text: &str) -> Markup {
+    html! { p.notice.(css_class(severity)) { (sentence(text)) } }
 }
 
 /// Shows what stands in backticks as code.
@@ -69,7 +78,9 @@ pub(super) fn sentence(text: &str) -> Markup {
     let is_paired = text.matches('`').count().is_multiple_of(2);
     html! {
         @if is_paired {
-            @for (index, part) in text.split('`').enumerate() { @if index % 2 == 1 { code { (part) } } @else { (part) } }
+            @for (index, part) in text.split('`').enumerate() {
+                @if index % 2 == 1 { code { (part) } } @else { (part) }
+            }
         } @else { (text) }
     }
 }
@@ -90,7 +101,15 @@ pub(super) fn table<Row: IntoIterator<Item = Markup>>(
                 thead { tr { @for heading in headings { th scope="col" { (heading) } } } }
                 tbody {
                     @for row in rows {
-                        tr { @for (index, cell) in row.into_iter().enumerate() { @if index == 0 { th scope="row" { (cell) } } @else { td.long[cell.0.len() > LONG_CELL] { (cell) } } } }
+                        tr {
+                            @for (index, cell) in row.into_iter().enumerate() {
+                                @if index == 0 {
+                                    th scope="row" { (cell) }
+                                } @else {
+                                    td.long[cell.0.len() > LONG_CELL] { (cell) }
+                                }
+                            }
+                        }
                     }
                 }
             }
@@ -98,8 +117,8 @@ pub(super) fn table<Row: IntoIterator<Item = Markup>>(
     }
 }
 
-/// A heading and a table; nothing without rows.
-pub(super) fn titled<Row: IntoIterator<Item = Markup>>(
+/// Returns a heading and a table, or nothing without rows.
+pub(super) fn titled_table<Row: IntoIterator<Item = Markup>>(
     title: &str,
     headings: &[&str],
     rows: impl IntoIterator<Item = Row>,
@@ -108,26 +127,32 @@ pub(super) fn titled<Row: IntoIterator<Item = Markup>>(
     html! { @if rows.peek().is_some() { h2 { (title) } (table(title, headings, rows)) } }
 }
 
-pub(super) fn figures<const COUNT: usize>(all: [(&str, String); COUNT]) -> Markup {
-    html! { dl.figures { @for (name, value) in all { div { dt { (name) } dd { (value) } } } } }
+pub(super) fn figures<const COUNT: usize>(figures: [(&str, String); COUNT]) -> Markup {
+    html! { dl.figures { @for (name, value) in figures { div { dt { (name) } dd { (value) } } } } }
 }
 
-/// The rows that `address` asks for, of `all`.
-pub(super) fn shown(address: &Address, all: usize) -> std::ops::Range<usize> {
-    let first = address.from.unwrap_or(0).min(all.saturating_sub(1));
-    first..all.min(first + ROWS)
+/// Returns the rows that `address` asks for, of a table with `total` rows.
+pub(super) fn shown(address: &Address, total: usize) -> std::ops::Range<usize> {
+    let first = address.from.unwrap_or(0).min(total.saturating_sub(1));
+    first..total.min(first + ROWS)
 }
 
-pub(super) fn pager(view: &View<'_>, address: &Address, path: &str, all: usize) -> Markup {
-    let rows = shown(address, all);
-    let link = |id: &str, label: &str, from| html! { " " a id=(id) href=(Address { from: Some(from), ..address.clone() }.href(path)) { (label) } };
+pub(super) fn pager(view: &View<'_>, address: &Address, path: &str, total: usize) -> Markup {
+    let rows = shown(address, total);
+    let link = |id: &str, label: &str, from| {
+        html! {
+            " " a id=(id) href=(Address { from: Some(from), ..address.clone() }.href(path)) { (label) }
+        }
+    };
     html! {
-        @if all > ROWS {
+        @if total > ROWS {
             p.pager {
-                "Rows " (rows.start + 1) " to " (rows.end) " of " (all) "."
+                "Rows " (rows.start + 1) " to " (rows.end) " of " (total) "."
                 @if view.mode != Mode::File {
                     @if rows.start > 0 { (link("earlier", "Earlier", rows.start.saturating_sub(ROWS))) }
-                    @if rows.end < all { (link("later", "Later", rows.end)) (link("last", "Last", (all - 1) / ROWS * ROWS)) }
+                    @if rows.end < total {
+                        (link("later", "Later", rows.end)) (link("last", "Last", (total - 1) / ROWS * ROWS))
+                    }
                 }
             }
         }

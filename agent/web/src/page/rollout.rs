@@ -1,38 +1,42 @@
 //! One rollout: why it is where it is, its waves and rings, charts, numbers and votes.
 
-use groundswell_api::rollouts::next_unapproved;
-use groundswell_api::rollouts::{RolloutRecord, describe_ring};
+use groundswell_api::rollouts::{RolloutRecord, describe_ring, next_unapproved};
 use groundswell_api::timeline::Step;
 use groundswell_explain::describe::{
-    describe_ending, describe_health_numbers, describe_signers, describe_stop_reason, describe_vote,
+    describe_health_numbers, describe_signers, describe_stop_reason, describe_vote, release_name,
 };
-use groundswell_explain::{explain_with, past, rings, rules};
+use groundswell_explain::model::waves::{NodeProgress, Wave};
+use groundswell_explain::{Severity, explain_with, past, rings, rules};
 use groundswell_protocol::facts::VoteState;
+use groundswell_protocol::measure::panel::RuleSummary;
 use groundswell_protocol::measure::words::amount;
+use groundswell_protocol::node::status::gates::RingStatus;
 use groundswell_protocol::node::status::{RolloutStatus, VoteStatus};
 use groundswell_units::formatting::{bytes, seconds};
 use maud::{Markup, html};
 
-use super::overview::state_badges;
-use super::parts::{ROWS, Tone, badge, cell, figures, pager, sentence, shown, titled};
+use super::parts::{
+    ROWS, badge, cell, ending_badge, figures, pager, sentence, shown, state_badges, titled_table,
+};
 use super::{Address, Mode, Sections, View, charts, history};
 use crate::signing::Order;
 
-/// With its title. `None` if the agent knows nothing of it.
+/// Returns the page's title and sections, or `None` if the agent knows nothing of the rollout.
 pub(super) fn sections(view: &View<'_>, address: &Address, steps: &[Step]) -> Option<(String, Sections)> {
     let snapshot = view.snapshot;
     let id = address.rollout(view.snapshot)?;
     let status = &snapshot.agent.node;
     let entries = snapshot.entries.iter().rev().filter(|entry| entry.rollout == Some(id));
     let entries = ("entries", history::entry_table(view, "Its latest history", entries));
-    let Some(rollout) = status.rollouts.iter().find(|one| one.rollout == id) else {
-        let record = snapshot.records.iter().find(|one| one.rollout == id)?;
+    let Some(rollout) = status.rollouts.iter().find(|rollout| rollout.rollout == id) else {
+        let record = snapshot.records.iter().find(|record| record.rollout == id)?;
         return Some((
             format!("{} {}", record.component, record.version),
             vec![("past", of_record(view, record)), entries],
         ));
     };
-    let title = format!("{} {}", rollout.component, rollout.version);
+
+    let title = release_name(rollout);
     let heading = html! {
         h1 { (title) " " (state_badges(rollout)) }
         p.soft {
@@ -49,10 +53,10 @@ pub(super) fn sections(view: &View<'_>, address: &Address, steps: &[Step]) -> Op
     let rows = shown(address, rollout.votes.len());
     let ranks = if address.from.is_some() { rows.clone() } else { 0..rollout.votes.len() };
     let is_failed = |vote: &&VoteStatus| matches!(vote.state, Some(VoteState::Failed(_)));
-    let failures =
-        rollout.votes.iter().filter(is_failed).filter(|_| rollout.votes.len() > ROWS).take(ROWS / 4);
+
+    let failures = rollout.votes.iter().filter(is_failed).take(ROWS / 4);
     let votes = html! {
-        (votes(view, "First failures", failures, Some(rollout)))
+        @if rollout.votes.len() > ROWS { (votes(view, "First failures", failures, Some(rollout))) }
         (votes(view, "Votes", rollout.votes[rows].iter(), Some(rollout)))
         (pager(view, address, "rollout", rollout.votes.len()))
     };
@@ -61,7 +65,7 @@ pub(super) fn sections(view: &View<'_>, address: &Address, steps: &[Step]) -> Op
         ("actions", actions(view, rollout)),
         ("explanation", explanation),
         ("waves", waves(view, rollout)),
-        ("charts", charts::over_time(view, rollout, steps, ranks)),
+        ("charts", charts::over_time(view, rollout, steps, &ranks)),
         ("rules", measured(rollout)),
         ("votes", votes),
         ("jurors", jurors(view, rollout)),
@@ -70,33 +74,39 @@ pub(super) fn sections(view: &View<'_>, address: &Address, steps: &[Step]) -> Op
     Some((title, sections))
 }
 
+/// Shows a rollout that the fleet no longer tracks.
 fn of_record(view: &View<'_>, record: &RolloutRecord) -> Markup {
-    let state = record.ending.map_or("not known", describe_ending);
     html! {
-        h1 { (record.component.as_str()) " " (record.version) " " (badge(Tone::of_state(state), state)) }
-        p.soft { "Rollout " (record.rollout.0.short()) ", signed by " (describe_signers(&record.signed_by)) ". " (record.note) }
+        h1 { (record.component.as_str()) " " (record.version) " " (ending_badge(record.ending, "not known")) }
+        p.soft {
+            "Rollout " (record.rollout.0.short()) ", signed by " (describe_signers(&record.signed_by))
+            ". " (record.note)
+        }
         div.explanation { @for line in past::explain(record, &view.wording.names).lines() { p { (sentence(line)) } } }
         (votes(view, "Votes that the history keeps", record.votes.iter(), None))
     }
 }
 
 fn actions(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
-    let flow = if rollout.paused { Order::Resume } else { Order::Pause };
-    let orders = [
-        Some(flow),
-        next_unapproved(rollout).map(|_| Order::Approve),
-        Some(Order::Promote),
-        Some(Order::Abort),
-    ];
+    if rollout.ending.is_some() {
+        return html! {};
+    }
+    let mut orders = vec![if rollout.paused { Order::Resume } else { Order::Pause }];
+    if next_unapproved(rollout).is_some() {
+        orders.push(Order::Approve);
+    }
+    orders.extend([Order::Promote, Order::Abort]);
     html! {
-        @if rollout.ending.is_none() && view.mode >= Mode::Operator {
+        @if view.mode >= Mode::Operator {
             nav.actions aria-label="Commands" {
-                @for order in orders.into_iter().flatten() {
+                @for order in orders {
                     @let name = order.label().to_lowercase();
-                    a.button.danger[order == Order::Abort] id=(name) href={ "sign?order=" (name) "&id=" (rollout.rollout.to_string()) } { (order.label()) "…" }
+                    a.button.danger[order == Order::Abort] id=(name) href={ "sign?order=" (name) "&id=" (rollout.rollout.to_string()) } {
+                        (order.label()) "…"
+                    }
                 }
             }
-        } @else if rollout.ending.is_none() && view.mode == Mode::Reader {
+        } @else if view.mode == Mode::Reader {
             p.soft { "This page only shows. An operator can act on it with " code { "swell web" } "." }
         }
     }
@@ -105,41 +115,8 @@ fn actions(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
 fn waves(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
     let tally = &rollout.tally;
     let plan = &rollout.plan;
-    let starts = [0].into_iter().chain(rollout.targets.iter().copied());
-    let waves = (1..).zip(starts.zip(&rollout.targets)).map(|(number, (first, end))| {
-        let votes = rollout.votes.get(first as usize..*end as usize).unwrap_or_default();
-        let with =
-            |is: fn(VoteState) -> bool| cell(votes.iter().filter(|vote| vote.state.is_some_and(is)).count());
-        [
-            cell(format!("Wave {number}")),
-            cell(format!(
-                "{} of {}",
-                rollout.open.min(*end).saturating_sub(first),
-                end.saturating_sub(first)
-            )),
-            with(|state| state == VoteState::Trying),
-            with(|state| state == VoteState::Healthy),
-            with(|state| matches!(state, VoteState::Failed(_))),
-        ]
-    });
-    let rings = rollout.gates.rings.iter().map(|ring| {
-        let gate: Vec<String> =
-            rings::soak(ring, view.wording).into_iter().chain(rings::check(ring, view.wording)).collect();
-        let approval = if ring.approved {
-            "approved"
-        } else if ring.plan.approve {
-            "needed"
-        } else {
-            "-"
-        };
-        [
-            cell(&ring.plan.name),
-            cell(describe_ring(ring)),
-            cell(rings::votes(rollout, ring)),
-            cell(approval),
-            sentence(&gate.join("; ")),
-        ]
-    });
+    let waves = Wave::all_of(rollout);
+    let rings = rollout.gates.rings.iter().map(|ring| ring_row(view, rollout, ring));
     let time = |time: u32| if time == 0 { "none".to_owned() } else { seconds(time) };
     html! {
         h2 { "Gate" }
@@ -149,25 +126,55 @@ fn waves(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
             ("Jurors heard", format!("{} (needs {})", tally.fresh_jurors, rollout.quorum.quorum)),
             ("Trial, then bake", format!("{}, {}", time(plan.trial_s), time(plan.bake_s))),
         ]))
-        (titled("Waves", &["Wave", "Open", "On trial", "Healthy", "Failed"], waves))
-        (titled("Rings", &["Ring", "State", "Machines", "Approval", "Soak and check"], rings))
+        (titled_table("Waves", &["Wave", "Open", "On trial", "Healthy", "Failed"], waves.iter().map(wave_row)))
+        (titled_table("Rings", &["Ring", "State", "Machines", "Approval", "Soak and check"], rings))
     }
+}
+
+fn wave_row(wave: &Wave) -> [Markup; 5] {
+    [
+        cell(format!("Wave {}", wave.number)),
+        cell(format!("{} of {}", wave.open, wave.nodes.len())),
+        cell(wave.count(NodeProgress::Trying)),
+        cell(wave.count(NodeProgress::Healthy)),
+        cell(wave.count(NodeProgress::Failed)),
+    ]
+}
+
+fn ring_row(view: &View<'_>, rollout: &RolloutStatus, ring: &RingStatus) -> [Markup; 5] {
+    let mut gates = Vec::new();
+    gates.extend(rings::soak(ring, view.wording));
+    gates.extend(rings::check(ring, view.wording));
+    let approval = if ring.approved {
+        "approved"
+    } else if ring.plan.approve {
+        "needed"
+    } else {
+        "-"
+    };
+    [
+        cell(&ring.plan.name),
+        cell(describe_ring(ring)),
+        cell(rings::votes(rollout, ring)),
+        cell(approval),
+        sentence(&gates.join("; ")),
+    ]
 }
 
 fn measured(rollout: &RolloutStatus) -> Markup {
     let summary = rollout.measured.as_ref().filter(|summary| summary.is_counted_here);
-    let rows = summary.into_iter().flat_map(|summary| &summary.rules).map(|one| {
-        let group = |group| rules::group(group, one.rule.metric.unit());
+    let rows = summary.into_iter().flat_map(|summary| &summary.rules).map(|result| {
+        let group = |group| rules::group(group, result.rule.metric.unit());
         [
-            one.rule.to_string(),
-            one.rule.then.to_string(),
-            group(&one.canaries),
-            group(&one.controls),
-            rules::state(one),
+            result.rule.to_string(),
+            result.rule.then.to_string(),
+            group(&result.canaries),
+            group(&result.controls),
+            rules::state(result),
         ]
         .map(cell)
     });
-    titled("Rules", &["Rule", "Then", "Canaries", "Controls", "State"], rows)
+    titled_table("Rules", &["Rule", "Then", "Canaries", "Controls", "State"], rows)
 }
 
 fn votes<'a>(
@@ -179,44 +186,52 @@ fn votes<'a>(
     let rules =
         rollout.and_then(|rollout| rollout.measured.as_ref()).map_or(&[][..], |summary| &summary.rules);
     let row = |vote: &VoteStatus| {
-        let tone = match vote.state {
-            Some(VoteState::Healthy) => Tone::Good,
-            Some(VoteState::Failed(_)) => Tone::Bad,
-            Some(VoteState::Trying) => Tone::Warn,
-            _ => Tone::Plain,
+        let severity = match vote.state {
+            Some(VoteState::Healthy) => Severity::Good,
+            Some(VoteState::Failed(_)) => Severity::Bad,
+            Some(VoteState::Trying) => Severity::Warn,
+            _ => Severity::Plain,
         };
-        let mut numbers = vec![describe_health_numbers(&vote.numbers)];
-        for one in rules {
-            let value = one
-                .canaries
-                .machines
-                .iter()
-                .chain(&one.controls.machines)
-                .find(|(rank, _)| *rank == vote.rank);
-            let value = value
-                .map(|(_, value)| format!("{} {}", one.rule.metric, amount(*value, one.rule.metric.unit())));
-            numbers.extend(value.filter(|value| !numbers.contains(value)));
-        }
-        numbers.retain(|text| !text.is_empty());
+
         [
             cell(view.wording.machine(&vote.node)),
             html! { (vote.rank) @if rollout.is_some_and(|rollout| vote.rank < rollout.open) { ", open" } },
-            html! { @if let Some(state) = vote.state { (badge(tone, describe_vote(state))) } @else { "-" } },
-            cell(numbers.join("; ")),
+            html! { @if let Some(state) = vote.state { (badge(severity, describe_vote(state))) } @else { "-" } },
+            cell(vote_numbers(vote, rules)),
             cell(&vote.note),
         ]
     };
-    titled(title, &["Machine", "Rank", "Vote", "Numbers", "Note"], votes.map(row))
+    titled_table(title, &["Machine", "Rank", "Vote", "Numbers", "Note"], votes.map(row))
+}
+
+/// Lists the results of a machine's probes, and its value for each rule.
+fn vote_numbers(vote: &VoteStatus, rules: &[RuleSummary]) -> String {
+    let mut numbers = vec![describe_health_numbers(&vote.numbers)];
+    for result in rules {
+        let mut machines = result.canaries.machines.iter().chain(&result.controls.machines);
+        let Some((_, value)) = machines.find(|(rank, _)| *rank == vote.rank) else { continue };
+        let metric = &result.rule.metric;
+        let text = format!("{metric} {}", amount(*value, metric.unit()));
+        // Two rules may be on one metric.
+        if !numbers.contains(&text) {
+            numbers.push(text);
+        }
+    }
+    numbers.retain(|text| !text.is_empty());
+    numbers.join("; ")
 }
 
 fn jurors(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
     let rows = rollout.ballots.iter().map(|ballot| {
         [
-            html! { (view.wording.machine(&ballot.juror)) @if ballot.juror == rollout.leader { " " (badge(Tone::Plain, "leads")) } },
+            html! {
+                (view.wording.machine(&ballot.juror))
+                @if ballot.juror == rollout.leader { " " (badge(Severity::Plain, "leads")) }
+            },
             cell(if ballot.fresh { "fresh" } else { "silent" }),
             cell(ballot.open.min(rollout.members)),
             cell(ballot.stop.map_or("-", describe_stop_reason)),
         ]
     });
-    titled("Jurors", &["Juror", "Heard", "Opens", "Says stop"], rows)
+    titled_table("Jurors", &["Juror", "Heard", "Opens", "Says stop"], rows)
 }

@@ -7,9 +7,9 @@ use groundswell_explain::health::components::{Figure, has_errors};
 use groundswell_units::formatting::roughly;
 use maud::{Markup, html};
 
-/// Both ways, before a chart is stretched to its place.
+/// The width and height of a chart, before it is stretched to its place.
 const SIZE: i128 = 1_000;
-/// A machine reports so many for a small chart, or fewer if it has just begun.
+/// How many points a machine reports for a small chart. They are fewer if it has just begun.
 const SMALL_POINTS: usize = 20;
 
 /// A release, and how long ago it began.
@@ -22,31 +22,37 @@ fn highest(points: &[Figures], figure: Figure) -> Option<i64> {
     points.iter().filter_map(|point| figure.of(point)).max()
 }
 
-/// It ends at the right edge, and has gaps where nothing was measured.
+/// Returns the SVG path of a figure. It ends at the right edge, and has gaps where nothing was measured.
 fn line(points: &[Figures], figure: Figure, places: usize) -> String {
     let top = i128::from(highest(points, figure).unwrap_or(0).max(1));
     let places = places.max(points.len()).max(2);
     let mut path = String::new();
-    let mut is_down = false;
+    let mut is_pen_down = false;
     for (place, point) in (places - points.len()..).zip(points) {
         let value = figure.of(point);
         if let Some(value) = value {
             let x = place as i128 * SIZE / (places as i128 - 1);
             let y = SIZE - i128::from(value.max(0)) * SIZE / top;
-            let _ = if is_down { write!(path, "L{x} {y}") } else { write!(path, "M{x} {y}h0") };
+            let _ = if is_pen_down { write!(path, "L{x} {y}") } else { write!(path, "M{x} {y}h0") };
         }
-        is_down = value.is_some();
+        is_pen_down = value.is_some();
     }
     path
 }
 
+/// Returns an SVG path with a line of full height at each position.
+fn vertical_lines(positions: impl Iterator<Item = i128>) -> String {
+    positions.map(|x| format!("M{x} 0v{SIZE}")).collect()
+}
+
+/// Draws the requests for a table's row, and marks the times with errors.
 pub(super) fn small(points: &[Figures]) -> Markup {
     let Some(top) = highest(points, Figure::Requests) else { return html! {} };
     let places = (SMALL_POINTS.saturating_sub(points.len())..).zip(points);
     let failing = places
         .filter(|(_, point)| has_errors(point))
         .map(|(place, _)| place as i128 * SIZE / (SMALL_POINTS as i128 - 1));
-    let failing = failing.fold(String::new(), |path, x| format!("{path}M{x} 0v{SIZE}"));
+    let failing = vertical_lines(failing);
     let label = format!(
         "Requests, up to {}{}",
         Figure::Requests.amount(top),
@@ -60,7 +66,7 @@ pub(super) fn small(points: &[Figures]) -> Markup {
     }
 }
 
-/// One for each figure that was measured.
+/// Draws a chart for each figure that was measured.
 pub(super) fn large(points: &[Figures], period: Period, marks: &[Mark]) -> Markup {
     let titles = [
         (Figure::Requests, "Requests"),
@@ -74,7 +80,7 @@ pub(super) fn large(points: &[Figures], period: Period, marks: &[Mark]) -> Marku
         .filter_map(|(figure, title)| Some((figure, title, highest(points, figure)?)))
         .collect();
     let x = |mark: &Mark| SIZE - i128::from(mark.age_s) * SIZE / i128::from(period.seconds());
-    let marked = marks.iter().fold(String::new(), |path, mark| format!("{path}M{} 0v{SIZE}", x(mark)));
+    let marked = vertical_lines(marks.iter().map(x));
     html! {
         @if charts.is_empty() { p.soft { "Nothing is measured of it." } }
         div.trends {

@@ -9,7 +9,7 @@ use axum::http::header::{
     AUTHORIZATION, CACHE_CONTROL, CONTENT_SECURITY_POLICY, COOKIE, HOST, REFERRER_POLICY, RETRY_AFTER,
     SET_COOKIE, X_CONTENT_TYPE_OPTIONS,
 };
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::Next;
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use groundswell_release::problem::Problem;
@@ -33,12 +33,13 @@ pub(super) fn refusal(status: StatusCode, problem: &Problem) -> Response {
     (status, Html(forms::problem(problem))).into_response()
 }
 
-/// Pages on two ports of one host would otherwise replace each other's.
+/// Names the cookie after the port. Pages on two ports of one host would otherwise replace each other's.
 fn cookie_name(peer: &Peer) -> String {
     format!("groundswell-{}", peer.port)
 }
 
-/// By certificate or cookie, whichever allows more. Cheap enough to ask again while a stream runs.
+/// Finds the visitor by certificate or cookie, whichever allows more. This is cheap enough to repeat while a stream
+/// runs.
 pub(super) fn known_visitor(site: &Site, peer: &Peer, headers: &HeaderMap) -> Option<Visitor> {
     if site.access.is_open() {
         return Some(Visitor { role: Role::Reader, name: String::new() });
@@ -73,11 +74,27 @@ pub(super) async fn guard(
     response
 }
 
+fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+/// Returns the page that a request is for, as a relative address without its token.
+fn target_without_token(uri: &Uri) -> String {
+    let path = uri.path().trim_start_matches('/');
+    let fields = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+    let fields = fields.filter(|(key, _)| key != "token");
+    let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
+    if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }
+}
+
+fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = header(headers, AUTHORIZATION.as_str()).split_once(' ')?;
+    if scheme.eq_ignore_ascii_case("bearer") { Some(token) } else { None }
+}
+
+/// Refuses the request, signs its visitor in, or passes it to its route with the [`Visitor`] attached.
 async fn admit(site: &Site, peer: &Peer, mut request: Request, next: Next) -> Response {
-    let [host, origin, authorization] =
-        [HOST.as_str(), "sec-fetch-site", AUTHORIZATION.as_str()].map(|name| {
-            request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
-        });
+    let host = header(request.headers(), HOST.as_str()).to_owned();
     if site.access.is_open() && !site.access.knows_host(&host) {
         let why = format!("it has no token, and is not called {host:?}");
         let todo = "open it as localhost, or add the name to `hosts` in [web]";
@@ -86,39 +103,42 @@ async fn admit(site: &Site, peer: &Peer, mut request: Request, next: Next) -> Re
             &Problem::refused("this page does not answer", why, todo),
         );
     }
-    if request.method() == Method::POST && matches!(origin.as_str(), "cross-site" | "same-site") {
+    let is_from_other_site =
+        matches!(header(request.headers(), "sec-fetch-site"), "cross-site" | "same-site");
+    if request.method() == Method::POST && is_from_other_site {
         return refusal(
             StatusCode::FORBIDDEN,
             &Problem::refused("nothing was done", "the form is another site's", "use this page's own"),
         );
     }
-    let path = request.uri().path().trim_start_matches('/').to_owned();
-    if path == "login" || path == "login.js" {
+    if matches!(request.uri().path().trim_start_matches('/'), "login" | "login.js") {
         return next.run(request).await;
     }
+
     let query = request.uri().query().unwrap_or_default().as_bytes();
-    let others = form_urlencoded::parse(query).filter(|(key, _)| key != "token");
-    let others = form_urlencoded::Serializer::new(String::new()).extend_pairs(others).finish();
-    let here = if others.is_empty() { path } else { format!("{path}?{others}") };
-    if let Some(token) = field(query, "token").filter(|_| !site.access.is_open()) {
+    let here = target_without_token(request.uri());
+    if let Some(token) = field(query, "token")
+        && !site.access.is_open()
+    {
         let again = request.uri().path_and_query().map_or("/", |target| target.as_str());
         let Room(room) = request.extensions().get().cloned().unwrap_or_default();
-        return enter(site, peer, &Arrival { host: &host, room, again }, &token, &here);
+        return sign_in(site, peer, &Arrival { host: &host, room, again }, &token, &here);
     }
-    let bearer = authorization.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-    let visitor = match (known_visitor(site, peer, request.headers()), bearer) {
-        (Some(visitor), _) => visitor,
-        (None, Some((_, token))) => match site.access.by_token(token, peer.address) {
-            Ok((visitor, cookie)) => {
-                // A stream checks its cookie again and again.
-                let cookie = HeaderValue::try_from(format!("{}={cookie}", cookie_name(peer)));
-                request.headers_mut().extend(cookie.map(|cookie| (COOKIE, cookie)));
-                visitor
-            }
-            Err(denial) => return denied(site, Some(denial), &here),
-        },
-        (None, None) => return denied(site, None, &here),
+
+    if let Some(visitor) = known_visitor(site, peer, request.headers()) {
+        request.extensions_mut().insert(visitor);
+        return next.run(request).await;
+    }
+
+    let Some(token) = bearer_token(request.headers()) else { return denied(site, None, &here) };
+    let (visitor, cookie) = match site.access.by_token(token, peer.address) {
+        Ok(session) => session,
+        Err(denial) => return denied(site, Some(denial), &here),
     };
+    // A stream checks its cookie again and again.
+    if let Ok(cookie) = HeaderValue::try_from(format!("{}={cookie}", cookie_name(peer))) {
+        request.headers_mut().append(COOKIE, cookie);
+    }
     request.extensions_mut().insert(visitor);
     next.run(request).await
 }
@@ -147,30 +167,30 @@ struct Arrival<'a> {
     again: &'a str,
 }
 
-fn enter(site: &Site, peer: &Peer, arrival: &Arrival<'_>, token: &str, then: &str) -> Response {
-    match site.access.by_token(token, peer.address) {
-        Ok((visitor, cookie)) => {
-            let has_tls = site.access.config().certificate.is_some();
-            let own = room::of_cookie(&cookie);
-            // With TLS, another port would need the certificate.
-            if !has_tls && room::is_loopback(arrival.host) && arrival.room.as_ref() != Some(&own) {
-                // The cookie gets the folder that the browser sees, of which a proxy may hide a part.
-                let up = if arrival.room.is_some() { ".." } else { "." };
-                return Redirect::temporary(&format!("{up}/{own}{}", arrival.again)).into_response();
-            }
-            tracing::info!(from = %peer.address, name = visitor.name, role = ?visitor.role, "Somebody signed in to the web page.");
-            let secure = if has_tls { "; Secure" } else { "" };
-            let cookie = format!(
-                "{}={cookie}; Max-Age={COOKIE_AGE_S}; HttpOnly; SameSite=Lax{secure}",
-                cookie_name(peer)
-            );
-            let is_plain =
-                then.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"?=&%+-_.*".contains(&byte));
-            ([(SET_COOKIE, cookie)], Redirect::to(&format!("./{}", if is_plain { then } else { "" })))
-                .into_response()
-        }
-        Err(denial) => denied(site, Some(denial), then),
+/// Checks a token, sets its cookie, and sends the browser on to the page `then`.
+fn sign_in(site: &Site, peer: &Peer, arrival: &Arrival<'_>, token: &str, then: &str) -> Response {
+    let (visitor, cookie) = match site.access.by_token(token, peer.address) {
+        Ok(session) => session,
+        Err(denial) => return denied(site, Some(denial), then),
+    };
+
+    let has_tls = site.access.config().certificate.is_some();
+    let session_room = room::of_cookie(&cookie);
+    // With TLS, another port would need the certificate.
+    let needs_room = !has_tls && room::is_loopback(arrival.host);
+    if needs_room && arrival.room.as_ref() != Some(&session_room) {
+        // The cookie gets the folder that the browser sees, of which a proxy may hide a part.
+        let up = if arrival.room.is_some() { ".." } else { "." };
+        return Redirect::temporary(&format!("{up}/{session_room}{}", arrival.again)).into_response();
     }
+
+    tracing::info!(from = %peer.address, name = visitor.name, role = ?visitor.role, "Somebody signed in to the web page.");
+    let secure = if has_tls { "; Secure" } else { "" };
+    let cookie =
+        format!("{}={cookie}; Max-Age={COOKIE_AGE_S}; HttpOnly; SameSite=Lax{secure}", cookie_name(peer));
+    let is_plain = then.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"?=&%+-_.*".contains(&byte));
+    let target = if is_plain { then } else { "" };
+    ([(SET_COOKIE, cookie)], Redirect::to(&format!("./{target}"))).into_response()
 }
 
 pub(super) async fn login_form(State(site): State<Arc<Site>>) -> Response {
@@ -184,7 +204,8 @@ pub(super) async fn login(
     headers: HeaderMap,
     form: Bytes,
 ) -> Response {
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let [token, then] = ["token", "then"].map(|name| field(&form, name).unwrap_or_default());
-    enter(&site, &peer, &Arrival { host, room, again: "/login" }, &token, &then)
+    let host = header(&headers, HOST.as_str());
+    let token = field(&form, "token").unwrap_or_default();
+    let then = field(&form, "then").unwrap_or_default();
+    sign_in(&site, &peer, &Arrival { host, room, again: "/login" }, &token, &then)
 }

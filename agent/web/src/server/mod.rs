@@ -4,7 +4,8 @@
 //! and one that does read connects again without a gap.
 
 mod entrance;
-mod operating;
+mod log_tail;
+mod operations;
 mod room;
 mod routes;
 
@@ -31,14 +32,14 @@ use crate::operations::Operations;
 use crate::signing::Signing;
 
 pub const CONNECTIONS_MAX: usize = 256;
-/// Not for loopback, where a proxy may speak for many.
+/// How many connections one address may have, except loopback, where a proxy may speak for many.
 const PER_ADDRESS_MAX: usize = 64;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(15);
 /// One connection more is accepted, to be turned away at once.
 const LIMITS: Limits =
     Limits { connections: CONNECTIONS_MAX + 1, buffer: 64 << 10, head_time: HEAD_TIMEOUT, unread_time: None };
 const LIFETIME: Duration = Duration::from_secs(240);
-/// After that, for an answer in progress. A hardware token may wait for its owner.
+/// How long after its lifetime a connection may finish an answer. A hardware token may wait for its owner.
 const GRACE: Duration = Duration::from_secs(60);
 const NOT_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: 36\r\nConnection: close\r\n\r\n\
                          This page needs https, and not http\n";
@@ -47,11 +48,11 @@ const NOT_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\
 pub struct Site {
     pub access: Access,
     pub feed: Arc<Feed>,
-    /// `None` on an agent, which has no key.
+    /// Signs commands for rollouts. It is `None` on an agent, which has no key.
     pub signing: Option<Signing>,
-    /// Likewise.
+    /// Runs restarts and the like. It is `None` on an agent, too.
     pub operations: Option<Operations>,
-    /// Those of the fleet directory. The agent knows others.
+    /// Reads the machines' names from the fleet directory. The agent knows others.
     pub names: Arc<dyn Fn() -> Admitted + Send + Sync>,
 }
 
@@ -62,7 +63,7 @@ struct Peer {
     certificates: Arc<[CertificateDer<'static>]>,
     /// The port that it came to.
     port: u16,
-    /// Streams end then.
+    /// Tells the connection's streams to end.
     closing: CancellationToken,
 }
 
@@ -74,24 +75,28 @@ pub async fn bind(address: SocketAddr) -> Result<TcpListener, Problem> {
 }
 
 /// A connection's place among those of its address.
-struct AddressPlace(Arc<Mutex<BTreeMap<IpAddr, usize>>>, IpAddr);
+struct AddressPlace {
+    connections: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
+    address: IpAddr,
+}
 
 impl AddressPlace {
-    fn take(all: &Arc<Mutex<BTreeMap<IpAddr, usize>>>, address: IpAddr) -> Option<Self> {
-        let mut counts = all.lock().unwrap_or_else(PoisonError::into_inner);
+    fn take(connections: &Arc<Mutex<BTreeMap<IpAddr, usize>>>, address: IpAddr) -> Option<Self> {
+        let mut counts = connections.lock().unwrap_or_else(PoisonError::into_inner);
         let has_room = counts.values().sum::<usize>() < CONNECTIONS_MAX
             && (address.is_loopback() || counts.get(&address).is_none_or(|count| *count < PER_ADDRESS_MAX));
-        has_room.then(|| {
-            *counts.entry(address).or_default() += 1;
-            Self(Arc::clone(all), address)
-        })
+        if !has_room {
+            return None;
+        }
+        *counts.entry(address).or_default() += 1;
+        Some(Self { connections: Arc::clone(connections), address })
     }
 }
 
 impl Drop for AddressPlace {
     fn drop(&mut self) {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        counts.entry(self.1).and_modify(|count| *count -= 1);
+        let mut counts = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        counts.entry(self.address).and_modify(|count| *count -= 1);
         counts.retain(|_, count| *count > 0);
     }
 }
@@ -101,14 +106,15 @@ pub async fn serve(listener: TcpListener, site: Site) {
     let site = Arc::new(site);
     let places = Arc::default();
     let router = routes::router(Arc::clone(&site));
-    let port = listener.local_addr().map_or(0, |own| own.port());
+    let port = listener.local_addr().map_or(0, |local| local.port());
     server::accept(listener, LIMITS, |stream, from, place| {
         let address = from.ip().to_canonical();
         let Some(address_place) = AddressPlace::take(&places, address) else {
-            return tracing::debug!(%from, "The web page has too many connections.");
+            tracing::debug!(%from, "The web page has too many connections.");
+            return;
         };
         let peer = Peer { address, certificates: Arc::default(), port, closing: CancellationToken::new() };
-        let serving = secure(stream, peer, Arc::clone(&site), router.clone());
+        let serving = handshake_and_answer(stream, peer, Arc::clone(&site), router.clone());
         tokio::spawn(async move {
             let _ = timeout(LIFETIME + GRACE, serving).await;
             drop((address_place, place));
@@ -117,19 +123,24 @@ pub async fn serve(listener: TcpListener, site: Site) {
     .await;
 }
 
-async fn secure(mut stream: TcpStream, peer: Peer, site: Arc<Site>, router: Router) {
+async fn handshake_and_answer(mut stream: TcpStream, peer: Peer, site: Arc<Site>, router: Router) {
     let Some(tls) = site.access.tls() else { return answer(Box::new(stream), peer, router).await };
     let mut first = [0; 4096];
     match timeout(HEAD_TIMEOUT, stream.peek(&mut first[..1])).await {
+        // A plain HTTP request begins with its method.
         Ok(Ok(1)) if first[0].is_ascii_uppercase() => {
             // Unread input would reset the connection before the answer arrives.
             let _ = stream.read(&mut first).await;
-            return drop(stream.write_all(NOT_TLS).await);
+            let _ = stream.write_all(NOT_TLS).await;
+            return;
         }
         Ok(Ok(1)) => {}
         _ => return,
     }
-    if let Some(wait) = site.access.wait(peer.address).filter(|_| tls.asks_for_certificates()) {
+
+    if tls.asks_for_certificates()
+        && let Some(wait) = site.access.wait(peer.address)
+    {
         tokio::time::sleep(wait).await;
     }
     match timeout(HEAD_TIMEOUT, tls.acceptor.accept(stream.compat())).await {

@@ -6,7 +6,7 @@
 
 use std::net::IpAddr;
 
-use axum::http::Request;
+use axum::http::{Request, Uri};
 
 use crate::access::host_name;
 
@@ -22,7 +22,7 @@ pub(super) fn of_cookie(cookie: &str) -> String {
     format!("{MARK}{}", &name.to_hex()[..DIGITS])
 }
 
-/// Under another name, the browser talks to a proxy.
+/// Whether a `Host` header names loopback. Under another name, the browser talks to a proxy.
 pub(super) fn is_loopback(host: &str) -> bool {
     let name = host_name(host);
     name == "localhost"
@@ -32,15 +32,19 @@ pub(super) fn is_loopback(host: &str) -> bool {
 
 /// Moves the room from the path into a [`Room`]. All links are relative, so no page knows of it.
 pub(super) fn take_from<B>(request: &mut Request<B>) {
-    let target = request.uri().path_and_query().map_or("", |target| target.as_str());
-    let found = target.strip_prefix('/').and_then(|target| {
-        let (room, rest) = target.split_at_checked(1 + DIGITS)?;
-        let is_room = room.starts_with(MARK) && rest.starts_with('/');
-        Some((room.to_owned(), rest.parse().ok().filter(|_| is_room)?))
-    });
-    let room = found.map(|(room, rest)| {
+    let mut room = Room(None);
+    if let Some((name, rest)) = split_room(request.uri()) {
         *request.uri_mut() = rest;
-        room
-    });
-    request.extensions_mut().insert(Room(room));
+        room = Room(Some(name));
+    }
+    request.extensions_mut().insert(room);
+}
+
+fn split_room(uri: &Uri) -> Option<(String, Uri)> {
+    let target = uri.path_and_query()?.as_str().strip_prefix('/')?;
+    let (name, rest) = target.split_at_checked(1 + DIGITS)?;
+    if !name.starts_with(MARK) || !rest.starts_with('/') {
+        return None;
+    }
+    Some((name.to_owned(), rest.parse().ok()?))
 }

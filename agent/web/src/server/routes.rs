@@ -12,15 +12,19 @@ use axum::response::sse::{Event, Sse};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::get;
 use axum::{Extension, Router, middleware};
-use futures::{FutureExt, StreamExt, stream};
+use futures::{StreamExt, stream};
+use groundswell_api::settings::SettingsView;
 use groundswell_explain::Wording;
+use groundswell_explain::health::components::has_process;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 
 use super::entrance::{self, field, known_visitor, refusal};
-use super::operating::{self, LogTail, note_of, signature};
+use super::log_tail::LogTail;
+use super::operations::{self, note_of, signature};
 use super::{Peer, Site};
 use crate::access::{Role, Visitor};
 use crate::feed::{Latest, REFRESH_EVERY, Snapshot};
@@ -30,13 +34,13 @@ use crate::signing::{Order, Signing};
 
 const FORM_BYTES_MAX: usize = 16 << 10;
 
-/// Pages that are drawn at once. One of a large fleet takes much more memory than its HTML.
+/// Limits the pages that are drawn at once. One of a large fleet takes much more memory than its HTML.
 static DRAWING: Semaphore = Semaphore::const_new(4);
 
-type Asked = Result<Query<Address>, QueryRejection>;
+type PageQuery = Result<Query<Address>, QueryRejection>;
 
 pub(super) fn router(site: Arc<Site>) -> Router {
-    let named = |name| get(move |site, visitor, asked| show(name, site, visitor, asked));
+    let named = |name| get(move |site, visitor, query| show(name, site, visitor, query));
     Router::new()
         .route("/", named(Name::Overview))
         .route("/rollout", named(Name::Rollout))
@@ -44,7 +48,7 @@ pub(super) fn router(site: Arc<Site>) -> Router {
         .route("/machine", named(Name::Machine))
         .route("/component", named(Name::Component))
         .route("/logs", named(Name::Logs))
-        .route("/operate", get(operating::preview).post(operating::perform))
+        .route("/operate", get(operations::preview).post(operations::perform))
         .route("/history", named(Name::History))
         .route("/changes", get(changes))
         .route("/sign", get(propose).post(sign))
@@ -63,7 +67,7 @@ fn no_such_page(why: String) -> Problem {
     Problem::not_found("no such page", why, "begin at the overview")
 }
 
-/// What a page needs besides the snapshot.
+/// Fetches what a page needs besides the snapshot.
 async fn details(
     site: &Site,
     mode: Mode,
@@ -72,20 +76,42 @@ async fn details(
     snapshot: &Snapshot,
 ) -> Details {
     let mut details = Details::default();
-    let asks = latest.problem.is_none();
-    if let Some(id) = address.rollout(snapshot).filter(|_| address.page == Name::Rollout) {
-        details.steps = site.feed.timeline(id, &snapshot.agent, asks).await;
+    if address.page == Name::Rollout
+        && let Some(id) = address.rollout(snapshot)
+    {
+        details.steps = site.feed.timeline(id, latest).await;
     }
-    if let Some(component) = address.component().filter(|_| address.page == Name::Component && asks) {
+    if address.page == Name::Component
+        && latest.problem.is_none()
+        && let Some(component) = address.component()
+    {
         details.pasts = site.feed.pasts(&component, address.period, &snapshot.agent).await;
-        let mut own = snapshot.agent.health.reports.iter().filter_map(|report| report.component(&component));
-        let traits = own.next().map(|own| own.traits.clone()).filter(|_| mode == Mode::Admin);
-        let names = traits.map(|own| if own.downtime.is_none() { vec![component] } else { own.settings });
-        for name in names.unwrap_or_default() {
-            details.settings.extend(site.feed.client().settings(&name).await.ok().map(|files| (name, files)));
+        if mode == Mode::Admin {
+            details.settings = fetch_settings(site, component, snapshot).await;
         }
     }
     details
+}
+
+/// Fetches the settings that a component reads. One without a process may be settings itself.
+async fn fetch_settings(
+    site: &Site,
+    component: ComponentName,
+    snapshot: &Snapshot,
+) -> Vec<(ComponentName, SettingsView)> {
+    let machines = &snapshot.agent.health.reports;
+    let Some(report) = machines.iter().find_map(|machine| machine.component(&component)) else {
+        return Vec::new();
+    };
+    let names = if has_process(report) { report.traits.settings.clone() } else { vec![component] };
+
+    let mut settings = Vec::new();
+    for name in names {
+        if let Ok(files) = site.feed.client().settings(&name).await {
+            settings.push((name, files));
+        }
+    }
+    settings
 }
 
 async fn render(site: &Arc<Site>, visitor: &Visitor, address: &Address, logs: Arc<[LogNews]>) -> Page {
@@ -101,10 +127,10 @@ async fn render(site: &Arc<Site>, visitor: &Visitor, address: &Address, logs: Ar
     let details = Details { logs, ..details(site, mode, address, &latest, &snapshot).await };
     let site = Arc::clone(site);
     let address = address.clone();
-    let turn = DRAWING.acquire().await;
+    let permit = DRAWING.acquire().await;
     // An agent's own tasks run on these threads too.
     let draw = move || {
-        let _turn = turn;
+        let _permit = permit;
         let status = &snapshot.agent.node;
         let wording = Wording { names: (site.names)().with_names_in(status), ..Wording::of(status) };
         Page::new(
@@ -121,20 +147,22 @@ async fn show(
     page: Name,
     State(site): State<Arc<Site>>,
     Extension(visitor): Extension<Visitor>,
-    asked: Asked,
+    query: PageQuery,
 ) -> Response {
-    match asked {
-        Ok(Query(address)) => {
-            let address = Address { page, ..address };
-            let logs = match LogTail::start(&site, &visitor, &address, false) {
-                Some(tail) => tail.until_end().await,
-                None => Arc::default(),
-            };
-            let page = render(&site, &visitor, &address, logs).await;
-            (page.status, Html(page.live())).into_response()
-        }
-        Err(error) => refusal(StatusCode::BAD_REQUEST, &no_such_page(error.body_text())),
-    }
+    let address = match query {
+        Ok(Query(address)) => Address { page, ..address },
+        Err(error) => return refusal(StatusCode::BAD_REQUEST, &no_such_page(error.body_text())),
+    };
+    // A page that follows its logs gets them from the stream of changes.
+    let logs = if !address.follows()
+        && let Some(tail) = LogTail::start(&site, &visitor, &address)
+    {
+        tail.until_end().await
+    } else {
+        Arc::default()
+    };
+    let page = render(&site, &visitor, &address, logs).await;
+    (page.status, Html(page.live())).into_response()
 }
 
 /// Sends the sections that have changed. It draws only when the browser has taken the last, so nothing queues up.
@@ -142,29 +170,50 @@ async fn changes(
     State(site): State<Arc<Site>>,
     Extension(peer): Extension<Peer>,
     headers: HeaderMap,
-    asked: Asked,
+    query: PageQuery,
 ) -> Response {
-    let Ok(Query(address)) = asked else { return StatusCode::BAD_REQUEST.into_response() };
-    let tail = known_visitor(&site, &peer, &headers)
-        .and_then(|visitor| LogTail::start(&site, &visitor, &address, true));
+    let Ok(Query(address)) = query else { return StatusCode::BAD_REQUEST.into_response() };
+    let tail = match known_visitor(&site, &peer, &headers) {
+        Some(visitor) if address.follows() => LogTail::start(&site, &visitor, &address),
+        _ => None,
+    };
     let closing = peer.closing.clone();
-    let shared = Arc::new((site, peer, headers, address));
-    let events = stream::unfold((None, tail), move |(sent, mut tail): (Option<Page>, Option<LogTail>)| {
-        let shared = Arc::clone(&shared);
-        async move {
-            let (site, peer, headers, address) = shared.as_ref();
-            let logs = match &mut tail {
-                Some(tail) => tail.read_for(REFRESH_EVERY).await,
-                None if sent.is_some() => tokio::time::sleep(REFRESH_EVERY).map(|()| Arc::default()).await,
-                None => Arc::default(),
-            };
-            let page = render(site, &known_visitor(site, peer, headers)?, address, logs).await;
-            let event = Event::default().retry(REFRESH_EVERY).data(page.changes_since(sent.as_ref()));
-            Some((Ok::<_, Infallible>(event), (Some(page), tail)))
-        }
+    let subscription = Subscription { site, peer, headers, address, tail, sent: None };
+    let events = stream::unfold(subscription, |mut subscription| async move {
+        let event = subscription.next_event().await?;
+        Some((Ok::<_, Infallible>(event), subscription))
     });
     // nginx would otherwise wait until its buffer is full.
     ([("x-accel-buffering", "no")], Sse::new(events.take_until(closing.cancelled_owned()))).into_response()
+}
+
+/// One browser that follows one page.
+struct Subscription {
+    site: Arc<Site>,
+    peer: Peer,
+    headers: HeaderMap,
+    address: Address,
+    tail: Option<LogTail>,
+    /// The page as the browser has it.
+    sent: Option<Page>,
+}
+
+impl Subscription {
+    /// Waits until the next refresh is due, and returns what has changed. Returns `None` once the visitor has lost access.
+    async fn next_event(&mut self) -> Option<Event> {
+        let mut logs = Arc::default();
+        if let Some(tail) = &mut self.tail {
+            logs = tail.read_for(REFRESH_EVERY).await;
+        } else if self.sent.is_some() {
+            tokio::time::sleep(REFRESH_EVERY).await;
+        }
+
+        let visitor = known_visitor(&self.site, &self.peer, &self.headers)?;
+        let page = render(&self.site, &visitor, &self.address, logs).await;
+        let event = Event::default().retry(REFRESH_EVERY).data(page.changes_since(self.sent.as_ref()));
+        self.sent = Some(page);
+        Some(event)
+    }
 }
 
 fn signing<'a>(site: &'a Site, visitor: &Visitor) -> Result<&'a Signing, Problem> {
@@ -179,7 +228,7 @@ fn signing<'a>(site: &'a Site, visitor: &Visitor) -> Result<&'a Signing, Problem
 }
 
 #[derive(Deserialize)]
-struct Wanted {
+struct OrderQuery {
     order: Order,
     id: RolloutId,
 }
@@ -187,7 +236,7 @@ struct Wanted {
 async fn propose(
     State(site): State<Arc<Site>>,
     Extension(visitor): Extension<Visitor>,
-    wanted: Result<Query<Wanted>, QueryRejection>,
+    wanted: Result<Query<OrderQuery>, QueryRejection>,
 ) -> Response {
     match (signing(&site, &visitor), wanted) {
         (Err(problem), _) => refusal(StatusCode::FORBIDDEN, &problem),
