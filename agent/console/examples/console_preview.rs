@@ -256,7 +256,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
                 no_color,
                 explain,
             };
-            Ok(console::run(options).await?)
+            Ok(groundswell_console::run(options).await?)
         }
         _ => Err("usage: `serve SOCKET` or `show SOCKET`".into()),
     }

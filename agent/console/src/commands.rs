@@ -15,7 +15,7 @@ use groundswell_release::problem::Problem;
 
 use super::model::OperatorCommand;
 
-/// Note attached to every command.
+/// The note that every command carries into the history.
 const NOTE: &str = "from the console";
 
 pub(super) enum CommandStep {
@@ -27,12 +27,12 @@ pub(super) enum CommandStep {
 
 pub(super) struct UnsignedCommand {
     order: OperatorCommand,
-    /// For an approval all parts of the bundle, otherwise one rollout.
-    subjects: Vec<CommandTarget>,
+    /// What is signed for: all parts of the bundle for an approval, otherwise one rollout.
+    targets: Vec<CommandTarget>,
     keys: Vec<AnySigner>,
 }
 
-/// Commands in flight.
+/// The commands that are in flight.
 pub(super) struct CommandQueue {
     client: Client,
     operator: Box<dyn Operator>,
@@ -44,7 +44,7 @@ impl CommandQueue {
         Self { client, operator, steps: FuturesUnordered::new() }
     }
 
-    /// `None` if no command is in flight.
+    /// Waits for the next step of any command, or returns `None` if none is in flight.
     pub(super) async fn next(&mut self) -> Option<CommandStep> {
         self.steps.next().await
     }
@@ -58,7 +58,7 @@ impl CommandQueue {
     ) -> Result<(), Problem> {
         let keys = self.operator.keys()?;
         let public: Vec<PublicKey> = keys.iter().map(|key| key.public()).collect();
-        let own = self.operator.bundle(&public, status.fleet)?;
+        let local_bundle = self.operator.bundle(&public, status.fleet)?;
         let claimed = match order {
             OperatorCommand::Approve(_) => approval::parts(status, claimed)?,
             _ => vec![claimed],
@@ -66,10 +66,10 @@ impl CommandQueue {
         let client = self.client.clone();
         let claimed = Vec::from_iter(claimed.into_iter().cloned());
         let look_up = async move {
-            match try_join_all(claimed.iter().map(|one| CommandTarget::look_up(&client, one, own.as_ref())))
-                .await
-            {
-                Ok(subjects) => CommandStep::Sign(Box::new(UnsignedCommand { order, subjects, keys })),
+            let lookups =
+                claimed.iter().map(|part| CommandTarget::look_up(&client, part, local_bundle.as_ref()));
+            match try_join_all(lookups).await {
+                Ok(targets) => CommandStep::Sign(Box::new(UnsignedCommand { order, targets, keys })),
                 Err(error) => CommandStep::Finished(Err(format!("{}; {}.", error.why, error.todo))),
             }
         };
@@ -83,7 +83,8 @@ impl CommandQueue {
         let facts = unsigned.sign()?;
         let client = self.client.clone();
         let submit = async move {
-            CommandStep::Finished(match try_join_all(facts.iter().map(|fact| client.submit(fact))).await {
+            let submitted = try_join_all(facts.iter().map(|fact| client.submit(fact))).await;
+            CommandStep::Finished(match submitted {
                 Ok(outcomes) if outcomes.contains(&SubmitOutcome::Accepted) => {
                     Ok(format!("{name}: signed and on its way."))
                 }
@@ -105,8 +106,8 @@ impl UnsignedCommand {
             OperatorCommand::Abort => "Abort",
             OperatorCommand::Approve(_) => "Approve",
         };
-        let rollout = &self.subjects[0].rollout;
-        let vouched = match &self.subjects[0].vouched {
+        let rollout = &self.targets[0].rollout;
+        let vouched = match &self.targets[0].vouched {
             Some(vouched) => vouched.to_string(),
             None => "(by the agent's word alone)".to_owned(),
         };
@@ -114,14 +115,14 @@ impl UnsignedCommand {
     }
 
     fn sign(&self) -> Result<Vec<SignedFact>, Problem> {
-        let subject = &self.subjects[0];
+        let target = &self.targets[0];
         let instruction = match self.order {
-            OperatorCommand::Pause => command::pause(&subject.rollout),
-            OperatorCommand::Resume => command::resume(&subject.rollout),
+            OperatorCommand::Pause => command::pause(&target.rollout),
+            OperatorCommand::Resume => command::resume(&target.rollout),
             OperatorCommand::Abort => Instruction::Stop,
-            OperatorCommand::Approve(ring) => return approval::sign(&self.subjects, ring, NOTE, &self.keys),
+            OperatorCommand::Approve(ring) => return approval::sign(&self.targets, ring, NOTE, &self.keys),
         };
-        let (policy, signers) = subject.signers(&self.keys)?;
-        Ok(vec![subject.sign(instruction, NOTE, policy, &signers)?])
+        let (policy, signers) = target.signers(&self.keys)?;
+        Ok(vec![target.sign(instruction, NOTE, policy, &signers)?])
     }
 }

@@ -9,20 +9,21 @@ use groundswell_protocol::bounds::JURY_MAX;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// Poll interval while idle.
+/// How often the status is polled while no events arrive.
 const STATUS_EVERY: Duration = Duration::from_secs(1);
-/// Poll interval while events arrive.
+/// How soon after an event the status is polled.
 const STATUS_AFTER_EVENT: Duration = Duration::from_millis(200);
 /// How long a status may take before the agent counts as gone.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The poll interval is at least this multiple of a poll's duration, to limit the load on the agent.
 const STATUS_SHARE: u32 = 10;
+/// The longest that a small fleet's poll counts as having taken.
 const SMALL_FLEET_TIME_MAX: Duration = Duration::from_millis(300);
-/// Reconnect interval.
+/// How often a lost agent is tried again.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
-/// Most event lines per update.
+/// How many event lines one update has at most.
 const BURST_MAX: usize = 256;
-/// Capacity of the channel to the screen.
+/// How many updates may wait for the screen.
 const MESSAGES_MAX: usize = 64;
 
 #[derive(Debug)]
@@ -131,6 +132,7 @@ impl Feed {
     }
 }
 
+/// Why the agent is unreachable, and what to do about it.
 struct Disconnect {
     why: String,
     todo: String,

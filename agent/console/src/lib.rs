@@ -2,6 +2,7 @@
 //!
 //! [`run`] feeds statuses, events and key presses into a [`model::Model`], which [`screen::draw`] renders. The console
 //! reaches the agent only through the control API. The caller supplies signing keys and rollout explanations.
+//! What a status means comes from [`groundswell_explain::model`], as it does for `swell status` and the web page.
 
 mod commands;
 mod feed;
@@ -35,7 +36,7 @@ pub struct ConsoleOptions {
     pub client: Client,
     /// Signs commands.
     pub operator: Box<dyn Operator>,
-    /// Restarts, rolls back and the like. Without it the overview only shows.
+    /// Runs restarts, rollbacks and the like. Without it the overview only shows.
     pub runner: Option<Arc<dyn Runner>>,
     /// Use only bold, dim and symbols.
     pub no_color: bool,
@@ -101,14 +102,15 @@ fn handle_update(model: &mut Model, update: FeedUpdate) {
 
 fn begin_command(model: &mut Model, queue: &mut CommandQueue, rollout: RolloutId, order: OperatorCommand) {
     let known = model.status.as_ref().and_then(|status| {
-        let rollout = status.node.rollouts.iter().find(|it| it.rollout == rollout)?;
+        let rollout = status.node.rollouts.iter().find(|known| known.rollout == rollout)?;
         Some((&status.node, rollout))
     });
     let Some((status, rollout)) = known else {
-        return model.notify("That rollout is no longer known here.", true);
+        model.notify_error("That rollout is no longer known here.");
+        return;
     };
     if let Err(problem) = queue.begin(order, rollout, status) {
-        model.notify(&format!("{}: {}", problem.what, problem.why), true);
+        model.notify_error(&format!("{}: {}", problem.what, problem.why));
     }
 }
 
@@ -116,11 +118,11 @@ fn handle_step(model: &mut Model, queue: &mut CommandQueue, step: CommandStep) {
     match step {
         CommandStep::Sign(unsigned) => {
             if let Err(problem) = queue.sign(&unsigned) {
-                model.notify(&format!("{}: {}", problem.what, problem.why), true);
+                model.notify_error(&format!("{}: {}", problem.what, problem.why));
             }
         }
-        CommandStep::Finished(Ok(message)) => model.notify(&message, false),
-        CommandStep::Finished(Err(message)) => model.notify(&message, true),
+        CommandStep::Finished(Ok(message)) => model.notify(&message),
+        CommandStep::Finished(Err(message)) => model.notify_error(&message),
     }
 }
 

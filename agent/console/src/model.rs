@@ -1,24 +1,26 @@
 //! The console's state, updated from statuses, events and key presses. It does no I/O and reads no clock.
 
-use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use groundswell_api::approval;
 use groundswell_api::messages::{AgentStatus, EventLine, StreamLine};
 use groundswell_explain::Wording;
-use groundswell_explain::describe::needs_operator;
+use groundswell_explain::describe::release_name;
+use groundswell_explain::model::rollouts::{ThenBy, by_urgency, live};
+use groundswell_explain::model::{FleetModel, ReleaseNames};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::node::{Event, Status};
 use groundswell_release::joining::admitted::Admitted;
 
-pub use super::key::Key;
 use super::overview::{Overview, Request};
+
+pub use super::key::Key;
 
 /// Explains a rollout's state in sentences.
 pub type Explain = fn(&Status, &RolloutStatus, &Wording) -> String;
 
-/// Lines that each tail keeps.
+/// How many votes are kept, and how many other events.
 pub const TAIL_MAX: usize = 512;
 
 /// State of the connection to the agent.
@@ -53,7 +55,7 @@ pub enum Overlay {
     },
 }
 
-/// Measured on the agent's clock.
+/// How long a notice is shown, by the agent's clock.
 const NOTICE_MS: u64 = 8_000;
 
 /// A message shown until the next key press, or for `NOTICE_MS`.
@@ -61,7 +63,7 @@ const NOTICE_MS: u64 = 8_000;
 pub struct Notice {
     pub text: String,
     pub is_error: bool,
-    /// On the agent's clock.
+    /// When it appeared, by the agent's clock.
     since_unix_ms: u64,
 }
 
@@ -84,7 +86,7 @@ pub enum OperatorCommand {
     Pause,
     Resume,
     Abort,
-    /// The ring at this position, in all parts of a bundle.
+    /// Approves the ring at this position, in all parts of a bundle.
     Approve(usize),
 }
 
@@ -105,7 +107,7 @@ pub enum Action {
 pub struct Model {
     pub link: AgentLink,
     pub status: Option<AgentStatus>,
-    /// `None` until the first status, which decides it.
+    /// The view on the screen. It is `None` until the first status, which decides it.
     pub view: Option<View>,
     pub overview: Overview,
     /// Recent votes, oldest first.
@@ -119,6 +121,7 @@ pub struct Model {
     pub colour: bool,
     /// The names of machines.
     pub names: Admitted,
+    pub releases: ReleaseNames,
     explain: Explain,
 }
 
@@ -136,6 +139,7 @@ impl Model {
             notice: None,
             colour,
             names: Admitted::default(),
+            releases: ReleaseNames::default(),
             explain,
         }
     }
@@ -145,8 +149,12 @@ impl Model {
         let now = status.now_unix_ms;
         self.notice.take_if(|notice| now.saturating_sub(notice.since_unix_ms) > NOTICE_MS);
         self.names = std::mem::take(&mut self.names).with_names_in(&status.node);
-        self.overview.update(&status, &self.wording(&status));
-        let is_rolling = status.node.rollouts.iter().any(|one| one.ending.is_none());
+        self.releases = ReleaseNames::new(&status.node, &[]);
+        let wording = self.wording(&status);
+        self.overview.update(&FleetModel::new(&status, &[], &wording));
+
+        // The console opens on the rollouts if one is live and nothing else needs attention.
+        let is_rolling = live(&status.node).next().is_some();
         let is_about_rollouts = is_rolling && self.overview.items.iter().all(|item| item.rollout.is_some());
         self.view.get_or_insert(if is_about_rollouts { View::Rollouts } else { View::Overview });
         self.status = Some(status);
@@ -178,53 +186,25 @@ impl Model {
         self.link = AgentLink::Gone { why, todo };
     }
 
-    /// Rollouts in display order: those that need an operator, other live ones by lane, then by descending sequence.
+    /// Returns the rollouts in the order of their list.
     pub fn rollouts(&self) -> Vec<&RolloutStatus> {
-        let mut rollouts: Vec<_> = self.status.iter().flat_map(|status| &status.node.rollouts).collect();
-        rollouts.sort_by(|a, b| {
-            let group = |one: &RolloutStatus| {
-                (
-                    one.ending.is_some(),
-                    !needs_operator(one),
-                    one.ending.is_none().then_some(Reverse(one.gates.lane)),
-                )
-            };
-            (group(a), b.order, &a.component).cmp(&(group(b), a.order, &b.component))
-        });
-        rollouts
+        let Some(status) = &self.status else { return Vec::new() };
+        by_urgency(&status.node, ThenBy::LaneAndNewest)
     }
 
-    /// The rollout shown in the detail pane.
+    /// Returns the rollout that the detail pane shows.
     pub fn selected(&self) -> Option<&RolloutStatus> {
         let rollouts = self.rollouts();
         let chosen = rollouts.iter().find(|rollout| Some(rollout.rollout) == self.chosen);
         chosen.or(rollouts.first()).copied()
     }
 
-    /// `component version`, if the rollout is still known.
-    pub fn name_of(&self, id: RolloutId) -> Option<String> {
-        let node = &self.status.as_ref()?.node;
-        if let Some(rollout) = node.rollouts.iter().find(|rollout| rollout.rollout == id) {
-            return Some(format!("{} {}", rollout.component, rollout.version));
-        }
-        node.components.iter().find_map(|component| {
-            let slots = &component.installed;
-            let known = [&slots.active, &slots.previous, &slots.anchor, &slots.trial];
-            let slot = known.into_iter().flatten().find(|slot| slot.rollout == id)?;
-            Some(format!("{} {}", component.component, slot.version))
-        })
-    }
-
     pub fn explanation(&self) -> String {
-        match (&self.status, self.selected()) {
-            (Some(status), Some(rollout)) => (self.explain)(
-                &status.node,
-                rollout,
-                &Wording { names: self.names.clone(), ..Wording::of(&status.node) },
-            ),
-
-            _ => "There is no rollout to explain.".to_owned(),
-        }
+        let Some((status, rollout)) = self.status.as_ref().zip(self.selected()) else {
+            return "There is no rollout to explain.".to_owned();
+        };
+        let wording = Wording { names: self.names.clone(), ..Wording::of(&status.node) };
+        (self.explain)(&status.node, rollout, &wording)
     }
 
     pub fn handle_key(&mut self, key: Key) -> Action {
@@ -233,30 +213,31 @@ impl Model {
             return Action::Quit;
         }
         match self.overlay {
-            Overlay::ConfirmAbort { rollout } => self.handle_confirm_key(rollout, key),
+            Overlay::ConfirmAbort { rollout } => self.handle_abort_key(rollout, key),
             Overlay::ConfirmApproval { rollout, ring } => self.handle_approval_key(rollout, ring, key),
             Overlay::Explain { scroll } => self.handle_explain_key(scroll, key),
             Overlay::Help => {
                 self.overlay = Overlay::None;
                 Action::None
             }
-            Overlay::None
-                if self.view == Some(View::Overview)
-                    && (self.overview.dialogue.is_some()
-                        || !matches!(key, Key::Letter('q' | '?' | 'h' | 'v'))) =>
-            {
+            Overlay::None if self.is_for_overview(key) => {
                 self.overview.handle_key(key).map_or(Action::None, Action::Request)
             }
             Overlay::None => self.handle_main_key(key),
         }
     }
 
-    fn handle_confirm_key(&mut self, rollout: RolloutId, key: Key) -> Action {
+    fn is_for_overview(&self, key: Key) -> bool {
+        let is_global = matches!(key, Key::Letter('q' | '?' | 'h' | 'v'));
+        self.view == Some(View::Overview) && (self.overview.dialogue.is_some() || !is_global)
+    }
+
+    fn handle_abort_key(&mut self, rollout: RolloutId, key: Key) -> Action {
         self.overlay = Overlay::None;
         if matches!(key, Key::Letter('y' | 'Y')) {
             return Action::Command { rollout, order: OperatorCommand::Abort };
         }
-        self.notify("Nothing was aborted.", false);
+        self.notify("Nothing was aborted.");
         Action::None
     }
 
@@ -265,30 +246,36 @@ impl Model {
         if matches!(key, Key::Letter('y' | 'Y')) {
             return Action::Command { rollout, order: OperatorCommand::Approve(ring) };
         }
-        self.notify("Nothing was approved.", false);
+        self.notify("Nothing was approved.");
         Action::None
     }
 
     fn ask_for_approval(&mut self) {
+        match self.approval_prompt() {
+            Ok(prompt) => self.overlay = prompt,
+            Err(why) => self.notify_error(&why),
+        }
+    }
+
+    fn approval_prompt(&self) -> Result<Overlay, String> {
         let (Some(status), Some(rollout), AgentLink::Live) = (&self.status, self.selected(), &self.link)
         else {
-            return self.notify("There is no rollout to approve, or no agent.", true);
+            return Err("There is no rollout to approve, or no agent.".to_owned());
         };
         if rollout.ending.is_some() {
-            return self.notify("That rollout has ended and accepts no commands.", true);
+            return Err("That rollout has ended and accepts no commands.".to_owned());
         }
-        match approval::parts(&status.node, rollout)
+        let ring = approval::parts(&status.node, rollout)
             .and_then(|parts| approval::choose_ring(rollout, &parts, None))
-        {
-            Ok(ring) => self.overlay = Overlay::ConfirmApproval { rollout: rollout.rollout, ring },
-            Err(problem) => self.notify(&format!("Not approved: {}.", problem.why), true),
-        }
+            .map_err(|problem| format!("Not approved: {}.", problem.why))?;
+        Ok(Overlay::ConfirmApproval { rollout: rollout.rollout, ring })
     }
 
     fn handle_explain_key(&mut self, scroll: u16, key: Key) -> Action {
         match key {
             Key::Up => self.overlay = Overlay::Explain { scroll: scroll.saturating_sub(1) },
             Key::Down => {
+                // This is only an estimate, since the model does not know the screen's width.
                 let lines = u16::try_from(self.explanation().len() / 40).unwrap_or(u16::MAX);
                 self.overlay = Overlay::Explain { scroll: scroll.saturating_add(1).min(lines) };
             }
@@ -328,32 +315,40 @@ impl Model {
 
     fn order(&mut self, order: OperatorCommand) -> Action {
         if self.link != AgentLink::Live {
-            self.notify("There is no agent to send this command to.", true);
+            self.notify_error("There is no agent to send this command to.");
             return Action::None;
         }
         let Some(selected) = self.selected() else {
-            self.notify("There is no rollout to send a command for.", true);
+            self.notify_error("There is no rollout to send a command for.");
             return Action::None;
         };
         let rollout = selected.rollout;
         let paused = selected.paused;
-        let name = format!("{} {}", selected.component, selected.version);
+        let name = release_name(selected);
         if selected.ending.is_some() {
-            self.notify(&format!("{name} has ended and accepts no commands."), true);
+            self.notify_error(&format!("{name} has ended and accepts no commands."));
             return Action::None;
         }
         match order {
-            OperatorCommand::Pause if paused => self.notify(&format!("{name} is paused already."), false),
-            OperatorCommand::Resume if !paused => self.notify(&format!("{name} is not paused."), false),
+            OperatorCommand::Pause if paused => self.notify(&format!("{name} is paused already.")),
+            OperatorCommand::Resume if !paused => self.notify(&format!("{name} is not paused.")),
             OperatorCommand::Abort => self.overlay = Overlay::ConfirmAbort { rollout },
             _ => return Action::Command { rollout, order },
         }
         Action::None
     }
 
-    pub fn notify(&mut self, text: &str, is_error: bool) {
+    pub fn notify(&mut self, text: &str) {
+        self.notice = Some(self.new_notice(text));
+    }
+
+    pub fn notify_error(&mut self, text: &str) {
+        self.notice = Some(Notice { is_error: true, ..self.new_notice(text) });
+    }
+
+    fn new_notice(&self, text: &str) -> Notice {
         let since_unix_ms = self.status.as_ref().map_or(0, |status| status.now_unix_ms);
-        self.notice = Some(Notice { text: text.to_owned(), is_error, since_unix_ms });
+        Notice { text: text.to_owned(), is_error: false, since_unix_ms }
     }
 }
 

@@ -1,10 +1,9 @@
 //! The console's first view: what needs attention, the components, and the steps from one of them to an operation.
 
-use groundswell_api::messages::AgentStatus;
-use groundswell_explain::Wording;
-use groundswell_explain::health::attention::{self, Item};
-use groundswell_explain::health::components::{Row, Standing, environment_of, installations, rows};
+use groundswell_explain::health::attention::Item;
+use groundswell_explain::health::components::{Installation, Row, Standing};
 use groundswell_explain::health::operation::{Operation, Verb};
+use groundswell_explain::model::FleetModel;
 use groundswell_web::operations::Preview;
 
 use super::key::Key;
@@ -20,18 +19,36 @@ pub struct Machine {
     pub operations: Vec<Operation>,
 }
 
+impl Machine {
+    fn new(installation: &Installation<'_>, fleet: &FleetModel<'_>) -> Self {
+        let node = installation.node();
+        let mut operations = installation.operations(fleet.wording);
+        let groups = &fleet.agent.node.placement.groups;
+        if groups.iter().any(|group| group.component == *installation.component) {
+            operations.push(Operation::new(Verb::Drain).on(&fleet.wording.names.argument(&node)));
+        }
+        Self {
+            name: fleet.wording.machine(&node),
+            standing: installation.standing,
+            version: installation.version.unwrap_or("-").to_owned(),
+            operations,
+        }
+    }
+}
+
 /// One step on the way to an operation. It covers the view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Dialogue {
-    /// Fixed when it opens, because the lists change.
+    /// Offers operations. They are fixed when it opens, because the lists change.
     Menu {
         operations: Vec<Operation>,
         chosen: usize,
     },
+    /// Asks for the number of a scale.
     Number(Operation),
     Waiting(Operation),
     Confirm(Box<Preview>),
-    /// `scroll` counts lines from the end.
+    /// Shows a result. `scroll` counts lines from the end.
     Text {
         title: String,
         text: String,
@@ -47,76 +64,71 @@ pub enum Request {
     Logs(Operation),
 }
 
+/// A component in one environment, with its machines.
+#[derive(Clone, Debug)]
+pub struct ComponentEntry {
+    pub row: Row,
+    pub machines: Vec<Machine>,
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Overview {
     pub items: Vec<Item>,
-    pub rows: Vec<(Row, Vec<Machine>)>,
-    /// Among the items, and then the rows.
+    pub components: Vec<ComponentEntry>,
+    /// The selected line, counted through the items and then the components.
     pub chosen: usize,
     pub dialogue: Option<Dialogue>,
-    /// For each item.
-    operations: Vec<Vec<Operation>>,
+    /// The menu of each item.
+    item_operations: Vec<Vec<Operation>>,
 }
 
 impl Overview {
-    /// The choice stays on its component.
-    pub fn update(&mut self, agent: &AgentStatus, wording: &Wording) {
-        let before = self.chosen_row().map(|(row, _)| (row.component.clone(), row.environment.clone()));
-        let had_trouble = !self.items.is_empty();
-        let all = installations(agent, &[]);
-        self.items = attention::find(agent, &all, wording);
-        let operations = |item: &Item| {
-            item.remedies.iter().chain(&item.tasks).cloned().chain(item.silence(wording)).collect()
-        };
-        self.operations = self.items.iter().map(operations).collect();
-        let mut grouped = std::collections::BTreeMap::<_, Vec<Machine>>::new();
-        for one in all.iter().filter(|one| one.report.is_some() || one.standing != Standing::Ready) {
-            let mut operations = one.operations(wording);
-            if agent.node.placement.groups.iter().any(|group| group.component == *one.component) {
-                operations.push(Operation::new(Verb::Drain).on(&wording.names.argument(&one.node())));
-            }
-            let name = wording.machine(&one.node());
-            let version = one.version.unwrap_or("-").to_owned();
-            let machine = Machine { name, standing: one.standing, version, operations };
-            grouped
-                .entry((one.component.clone(), environment_of(agent, one).to_owned()))
-                .or_default()
-                .push(machine);
-        }
-        let with_machines = |row: Row| {
-            let mut machines =
-                grouped.remove(&(row.component.clone(), row.environment.clone())).unwrap_or_default();
-            machines.sort_by(|one, other| (one.standing, &one.name).cmp(&(other.standing, &other.name)));
-            (row, machines)
-        };
-        self.rows = rows(agent, &all).into_iter().map(with_machines).collect();
-        let same = self.rows.iter().position(|(row, _)| {
-            before.as_ref().is_some_and(|(name, ring)| (name, ring) == (&row.component, &row.environment))
+    /// Takes a new status. The selection stays on its component, unless the first trouble appears.
+    pub fn update(&mut self, fleet: &FleetModel<'_>) {
+        let same_row = self.chosen_component().and_then(|ComponentEntry { row: chosen, .. }| {
+            fleet
+                .rows()
+                .iter()
+                .position(|row| row.component == chosen.component && row.environment == chosen.environment)
         });
-        self.chosen = match same {
-            _ if !had_trouble && !self.items.is_empty() => 0,
-            Some(index) => self.items.len() + index,
-            None => self.chosen.min(self.last()),
+        let is_first_trouble = self.items.is_empty() && !fleet.attention.is_empty();
+
+        self.items = fleet.attention.clone();
+        self.item_operations = self.items.iter().map(|item| item.operations(fleet.wording)).collect();
+        self.components.clear();
+        for (row, installations) in fleet.rows().iter().zip(fleet.notable_installations_by_row()) {
+            let machines = installations.iter().map(|installation| Machine::new(installation, fleet));
+            self.components.push(ComponentEntry { row: row.clone(), machines: machines.collect() });
+        }
+
+        self.chosen = if is_first_trouble {
+            0
+        } else if let Some(index) = same_row {
+            self.items.len() + index
+        } else {
+            self.chosen.min(self.last_line())
         };
     }
 
-    fn last(&self) -> usize {
-        (self.items.len() + self.rows.len()).saturating_sub(1)
+    fn last_line(&self) -> usize {
+        (self.items.len() + self.components.len()).saturating_sub(1)
     }
 
-    pub fn chosen_row(&self) -> Option<&(Row, Vec<Machine>)> {
-        self.rows.get(self.chosen.checked_sub(self.items.len())?)
+    /// Returns `None` while an item is selected.
+    pub fn chosen_component(&self) -> Option<&ComponentEntry> {
+        self.components.get(self.chosen.checked_sub(self.items.len())?)
     }
 
     fn chosen_operations(&self) -> Vec<Operation> {
-        let Some((row, machines)) = self.chosen_row() else {
-            return self.operations.get(self.chosen).cloned().unwrap_or_default();
+        let Some(component) = self.chosen_component() else {
+            return self.item_operations.get(self.chosen).cloned().unwrap_or_default();
         };
-        let all: Vec<Row> = self.rows.iter().map(|(row, _)| row.clone()).collect();
-        row.operations(&all)
-            .into_iter()
-            .chain(machines.iter().flat_map(|machine| machine.operations.clone()))
-            .collect()
+        let rows: Vec<Row> = self.components.iter().map(|entry| entry.row.clone()).collect();
+        let mut operations = component.row.operations(&rows);
+        for machine in &component.machines {
+            operations.extend_from_slice(&machine.operations);
+        }
+        operations
     }
 
     fn begin(&mut self, operation: Operation) -> Option<Request> {
@@ -132,7 +144,7 @@ impl Overview {
         })
     }
 
-    /// Shows the answer to a request, unless the operator has gone on to something else.
+    /// Shows the answer to a request, unless the operator has gone on to something else. Returns whether it is shown.
     pub fn answer(&mut self, to: &Operation, dialogue: Dialogue) -> bool {
         let waits = matches!(&self.dialogue, Some(Dialogue::Waiting(operation)) if operation == to);
         if waits {
@@ -142,57 +154,71 @@ impl Overview {
     }
 
     pub fn handle_key(&mut self, key: Key) -> Option<Request> {
-        let Some(dialogue) = self.dialogue.take() else {
-            match key {
-                Key::Up => self.chosen = self.chosen.saturating_sub(1),
-                Key::Down => self.chosen = self.last().min(self.chosen + 1),
-                Key::Letter('l') => {
-                    return self
-                        .begin(self.chosen_operations().into_iter().find(|one| one.verb == Verb::Logs)?);
-                }
-                Key::Letter('\n') => {
-                    let operations = Some(self.chosen_operations()).filter(|all| !all.is_empty())?;
+        match self.dialogue.take() {
+            Some(dialogue) => self.handle_dialogue_key(dialogue, key),
+            None => self.handle_list_key(key),
+        }
+    }
+
+    fn handle_list_key(&mut self, key: Key) -> Option<Request> {
+        match key {
+            Key::Up => self.chosen = self.chosen.saturating_sub(1),
+            Key::Down => self.chosen = self.last_line().min(self.chosen + 1),
+            Key::Letter('l') => {
+                let logs =
+                    self.chosen_operations().into_iter().find(|operation| operation.verb == Verb::Logs)?;
+                return self.begin(logs);
+            }
+            Key::Letter('\n') => {
+                let operations = self.chosen_operations();
+                if !operations.is_empty() {
                     self.dialogue = Some(Dialogue::Menu { operations, chosen: 0 });
                 }
-                _ => {}
             }
+            _ => {}
+        }
+        None
+    }
+
+    /// Applies a key to the `dialogue` that was taken out of `self`. Returning early closes or replaces it.
+    fn handle_dialogue_key(&mut self, mut dialogue: Dialogue, key: Key) -> Option<Request> {
+        if matches!(key, Key::Escape | Key::Letter('q')) {
             return None;
-        };
-        self.dialogue = Some(match (dialogue, key) {
-            (_, Key::Escape | Key::Letter('q')) => return None,
-            (Dialogue::Menu { operations, chosen }, Key::Up) => {
-                Dialogue::Menu { operations, chosen: chosen.saturating_sub(1) }
-            }
-            (Dialogue::Menu { operations, chosen }, Key::Down) => {
-                Dialogue::Menu { chosen: (chosen + 1).min(operations.len() - 1), operations }
-            }
-            (Dialogue::Menu { mut operations, chosen }, Key::Letter('\n')) => {
-                return self.begin(operations.swap_remove(chosen));
-            }
-            (Dialogue::Number(operation), Key::Letter('\n')) => return self.begin(operation),
-            (Dialogue::Number(mut operation), Key::Letter(letter))
-                if letter.is_ascii_alphanumeric() && operation.value.len() < NUMBER_LENGTH_MAX =>
-            {
-                operation.value.push(letter);
-                Dialogue::Number(operation)
-            }
-            (Dialogue::Number(mut operation), Key::Backspace) => {
-                operation.value.pop();
-                Dialogue::Number(operation)
-            }
-            (Dialogue::Confirm(preview), Key::Letter('y' | 'Y')) => {
+        }
+        match &mut dialogue {
+            Dialogue::Menu { operations, chosen } => match key {
+                Key::Up => *chosen = chosen.saturating_sub(1),
+                Key::Down => *chosen = (*chosen + 1).min(operations.len() - 1),
+                Key::Letter('\n') => return self.begin(operations[*chosen].clone()),
+                _ => {}
+            },
+            Dialogue::Number(operation) => match key {
+                Key::Letter('\n') => return self.begin(operation.clone()),
+                Key::Letter(letter)
+                    if letter.is_ascii_alphanumeric() && operation.value.len() < NUMBER_LENGTH_MAX =>
+                {
+                    operation.value.push(letter);
+                }
+                Key::Backspace => {
+                    operation.value.pop();
+                }
+                _ => {}
+            },
+            Dialogue::Waiting(_) => {}
+            Dialogue::Confirm(preview) => {
+                if !matches!(key, Key::Letter('y' | 'Y')) {
+                    return None;
+                }
                 self.dialogue = Some(Dialogue::Waiting(preview.operation.clone()));
-                return Some(Request::Perform(preview.operation));
+                return Some(Request::Perform(preview.operation.clone()));
             }
-            (Dialogue::Text { title, text, scroll }, Key::Up) => {
-                Dialogue::Text { title, scroll: (scroll + 1).min(text.lines().count()), text }
-            }
-            (Dialogue::Text { title, text, scroll }, Key::Down) => {
-                Dialogue::Text { title, text, scroll: scroll.saturating_sub(1) }
-            }
-            (Dialogue::Confirm(_) | Dialogue::Text { .. }, _) => return None,
-            (dialogue, _) => dialogue,
-        });
+            Dialogue::Text { text, scroll, .. } => match key {
+                Key::Up => *scroll = (*scroll + 1).min(text.lines().count()),
+                Key::Down => *scroll = scroll.saturating_sub(1),
+                _ => return None,
+            },
+        }
+        self.dialogue = Some(dialogue);
         None
     }
 }

@@ -8,7 +8,7 @@ use futures::stream::FuturesUnordered;
 use groundswell_api::Client;
 use groundswell_explain::health::operation::Operation;
 use groundswell_terminal::clock::local_time;
-use groundswell_web::operations::{LogNews, LogQuery, Runner};
+use groundswell_web::operations::{LogNews, LogQuery, Outcome, Runner};
 
 use super::model::Model;
 use super::overview::{Dialogue, Request};
@@ -19,15 +19,27 @@ const LOG_LINES: usize = 200;
 pub(super) struct Answer {
     operation: Operation,
     dialogue: Dialogue,
-    /// For an operator who has closed the dialogue meanwhile, with whether it is an error.
-    notice: Option<(String, bool)>,
+    /// How the operation ended, if it was performed.
+    outcome: Option<Outcome>,
 }
 
 impl Answer {
     pub(super) fn show(self, model: &mut Model) {
-        if !model.overview.answer(&self.operation, self.dialogue) {
-            self.notice.iter().for_each(|(text, is_error)| model.notify(text, *is_error));
+        let is_shown = model.overview.answer(&self.operation, self.dialogue);
+        // An operator who has closed the dialogue meanwhile still learns how it ended.
+        if !is_shown && let Some(outcome) = &self.outcome {
+            let text = describe_outcome(&self.operation, outcome);
+            if outcome.has_succeeded == Some(false) {
+                model.notify_error(&text);
+            } else {
+                model.notify(&text);
+            }
         }
+    }
+
+    fn text(operation: Operation, text: String) -> Self {
+        let dialogue = Dialogue::Text { title: operation.label(), text, scroll: 0 };
+        Self { operation, dialogue, outcome: None }
     }
 }
 
@@ -42,7 +54,7 @@ impl Requests {
         Self { client, runner, running: FuturesUnordered::new() }
     }
 
-    /// `None` if none runs.
+    /// Waits for the next answer, or returns `None` if no request runs.
     pub(super) async fn next(&mut self) -> Option<Answer> {
         self.running.next().await
     }
@@ -53,47 +65,58 @@ impl Requests {
 }
 
 async fn answer(client: Client, runner: Option<Arc<dyn Runner>>, request: Request) -> Answer {
-    let (Request::Preview(operation) | Request::Perform(operation) | Request::Logs(operation)) =
-        request.clone();
-    let label = operation.label();
-    let mut notice = None;
-    let text = |title: String, text: String| Dialogue::Text { title, text, scroll: 0 };
-    let dialogue = match (runner, request) {
-        (None, _) => text(label, "This console only shows.".to_owned()),
-        (Some(runner), Request::Preview(operation)) => match runner.preview(client, operation).await {
-            Ok(preview) => Dialogue::Confirm(Box::new(preview)),
-            Err(problem) => text(label, format!("{}: {}\n{}", problem.what, problem.why, problem.todo)),
-        },
-        (Some(runner), Request::Perform(operation)) => {
-            let outcome = runner.perform(client, &operation, REASON).await;
-            let verdict = outcome
-                .has_succeeded
-                .map_or("goes on while the console runs", |well| if well { "done" } else { "FAILED" });
-            notice = Some((format!("{label}: {verdict}"), outcome.has_succeeded == Some(false)));
-            text(format!("{label}: {verdict}"), outcome.text)
-        }
-        (Some(runner), Request::Logs(operation)) => {
-            let news: Vec<LogNews> = runner
-                .logs(client, &operation, &LogQuery { lines: LOG_LINES, ..LogQuery::default() })
-                .collect()
-                .await;
-            let mut lines = Vec::new();
-            let mut notes = Vec::new();
-            for one in news {
-                match one {
-                    LogNews::Line(machine, line) => {
-                        lines.push(format!(
-                            "{} {machine} | {}",
-                            line.unix_ms.map(local_time).unwrap_or_default(),
-                            line.text
-                        ));
-                    }
-                    LogNews::Note(note) => notes.push(note),
-                }
-            }
-            notes.extend((lines.is_empty() && notes.is_empty()).then(|| "No lines.".to_owned()));
-            text(label, [lines, notes].concat().join("\n"))
-        }
+    let Some(runner) = runner else {
+        let (Request::Preview(operation) | Request::Perform(operation) | Request::Logs(operation)) = request;
+        return Answer::text(operation, "This console only shows.".to_owned());
     };
-    Answer { operation, dialogue, notice }
+    match request {
+        Request::Preview(operation) => match runner.preview(client, operation.clone()).await {
+            Ok(preview) => {
+                Answer { operation, dialogue: Dialogue::Confirm(Box::new(preview)), outcome: None }
+            }
+            Err(problem) => {
+                Answer::text(operation, format!("{}: {}\n{}", problem.what, problem.why, problem.todo))
+            }
+        },
+        Request::Perform(operation) => {
+            let outcome = runner.perform(client, &operation, REASON).await;
+            let title = describe_outcome(&operation, &outcome);
+            let dialogue = Dialogue::Text { title, text: outcome.text.clone(), scroll: 0 };
+            Answer { operation, dialogue, outcome: Some(outcome) }
+        }
+        Request::Logs(operation) => {
+            let query = LogQuery { lines: LOG_LINES, ..LogQuery::default() };
+            let news = runner.logs(client, &operation, &query).collect().await;
+            Answer::text(operation, format_logs(news))
+        }
+    }
+}
+
+fn describe_outcome(operation: &Operation, outcome: &Outcome) -> String {
+    let verdict = match outcome.has_succeeded {
+        Some(true) => "done",
+        Some(false) => "FAILED",
+        None => "goes on while the console runs",
+    };
+    format!("{}: {verdict}", operation.label())
+}
+
+/// Returns the lines, followed by the notes.
+fn format_logs(news: Vec<LogNews>) -> String {
+    if news.is_empty() {
+        return "No lines.".to_owned();
+    }
+    let mut lines = Vec::new();
+    let mut notes = Vec::new();
+    for entry in news {
+        match entry {
+            LogNews::Line(machine, line) => {
+                let time = line.unix_ms.map(local_time).unwrap_or_default();
+                lines.push(format!("{time} {machine} | {}", line.text));
+            }
+            LogNews::Note(note) => notes.push(note),
+        }
+    }
+    lines.extend(notes);
+    lines.join("\n")
 }

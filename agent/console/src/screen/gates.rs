@@ -3,10 +3,12 @@
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::rollouts::describe_ring;
 use groundswell_explain::clock_warning;
-use groundswell_explain::describe::gates::{PIN_ENDS_SOON_S, describe_pin, pins_in_force, pins_of, urgency};
+use groundswell_explain::describe::gates::{describe_pin, pin_ends_soon, pins_in_force, pins_of, urgency};
+use groundswell_explain::describe::release_name;
+use groundswell_explain::model::rollouts::blocked_by_pins;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::status::RolloutStatus;
-use groundswell_protocol::node::status::gates::{PinStatus, RingState, RingStatus};
+use groundswell_protocol::node::status::gates::{PinStatus, RingState, RingStatus, WindowStatus};
 use groundswell_units::formatting::roughly;
 use ratatui::style::Style;
 use ratatui::text::{Line, Span};
@@ -14,7 +16,9 @@ use ratatui::text::{Line, Span};
 use super::palette::Palette;
 use super::text::cut;
 
-/// In Unix seconds.
+const LABEL_COLUMNS: usize = 7;
+
+/// Returns the time that the agent goes by, in Unix seconds.
 fn now(status: &AgentStatus) -> u64 {
     status.node.clock.now.unwrap_or(status.now_unix_ms / 1000)
 }
@@ -23,51 +27,76 @@ fn time_left(until: u64, status: &AgentStatus) -> String {
     roughly(until.saturating_sub(now(status)))
 }
 
-/// At most one line each, the most important first.
+/// Returns at most one line each for rings, pins and window, the most important first.
 pub(super) fn lines(
     status: &AgentStatus,
     rollout: &RolloutStatus,
     columns: usize,
     palette: Palette,
 ) -> Vec<Line<'static>> {
+    let gates = [
+        ("rings", describe_rings(&rollout.gates.rings)),
+        ("pinned", describe_pins(status, rollout, palette)),
+        ("window", describe_window(status, &rollout.gates.windows, palette)),
+    ];
     let mut lines = Vec::new();
-    let mut add = |label: &str, text: &str, style| {
-        let text = Span::styled(cut(text, columns.saturating_sub(7)), style);
-        lines.push(Line::from(vec![Span::styled(format!("{label:7}"), palette.dim()), text]));
-    };
-    let rings = &rollout.gates.rings;
-    if !rings.is_empty() {
-        // Only the last that has passed is shown, so that the present one fits.
-        let first = rings.iter().rposition(|ring| ring.state == RingState::Passed).unwrap_or(0);
-        let ring = |ring: &RingStatus| {
-            let left =
-                ring.soak_left_ms.map(|left| format!(", {} left", roughly(left / 1000))).unwrap_or_default();
-            format!("{}: {}{left}", ring.plan.name, describe_ring(ring))
-        };
-        add("rings", &rings[first..].iter().map(ring).collect::<Vec<_>>().join(" › "), Style::new());
-    }
-    let pins = pins_of(&status.node, rollout);
-    if let Some(first) = pins.first() {
-        let more = if pins.len() > 1 { format!("{} pins; ", pins.len()) } else { String::new() };
-        let style = if urgency(rollout).is_some() { palette.bad() } else { palette.busy() };
-        add("pinned", &format!("{more}{}", pin_text(first, status)), style);
-    }
-    let windows = &rollout.gates.windows;
-    let next =
-        windows.iter().min_by_key(|window| (window.open, window.changes_at.is_none(), window.changes_at));
-    if let Some(window) = next {
-        let (state, change) = if window.open { ("open", "closes") } else { ("closed", "opens") };
-        let closed = windows.iter().filter(|window| !window.open).count();
-        let place = if (1..windows.len()).contains(&closed) { " in some zones" } else { "" };
-        let change = window.changes_at.map(|at| format!(", {change} in {}", time_left(at, status)));
-        let style = if window.open { Style::new() } else { palette.busy() };
-        add("window", &format!("{state}{place}{}", change.unwrap_or_default()), style);
+    for (label, text) in gates {
+        let Some(text) = text else { continue };
+        lines.push(Line::from(vec![
+            Span::styled(format!("{label:LABEL_COLUMNS$}"), palette.dim()),
+            Span::styled(cut(&text.content, columns.saturating_sub(LABEL_COLUMNS)), text.style),
+        ]));
     }
     lines
 }
 
-fn pin_text(one: &PinStatus, status: &AgentStatus) -> String {
-    let pin = &one.pin;
+fn describe_rings(rings: &[RingStatus]) -> Option<Span<'static>> {
+    if rings.is_empty() {
+        return None;
+    }
+    // Only the last that has passed is shown, so that the present one fits.
+    let first = rings.iter().rposition(|ring| ring.state == RingState::Passed).unwrap_or(0);
+    let mut parts = Vec::new();
+    for ring in &rings[first..] {
+        let mut part = format!("{}: {}", ring.plan.name, describe_ring(ring));
+        if let Some(left_ms) = ring.soak_left_ms {
+            part += &format!(", {} left", roughly(left_ms / 1000));
+        }
+        parts.push(part);
+    }
+    Some(Span::raw(parts.join(" › ")))
+}
+
+fn describe_pins(status: &AgentStatus, rollout: &RolloutStatus, palette: Palette) -> Option<Span<'static>> {
+    let pins = pins_of(&status.node, rollout);
+    let first = pin_text(pins.first()?, status);
+    let text = if pins.len() > 1 { format!("{} pins; {first}", pins.len()) } else { first };
+    let style = if urgency(rollout).is_some() { palette.bad() } else { palette.busy() };
+    Some(Span::styled(text, style))
+}
+
+/// Describes the closed window that opens next, or else the open one that closes next.
+fn describe_window(
+    status: &AgentStatus,
+    windows: &[WindowStatus],
+    palette: Palette,
+) -> Option<Span<'static>> {
+    let next =
+        windows.iter().min_by_key(|window| (window.open, window.changes_at.is_none(), window.changes_at))?;
+    let mut text = if next.open { "open" } else { "closed" }.to_owned();
+    if windows.iter().any(|window| window.open != next.open) {
+        text += " in some zones";
+    }
+    if let Some(at) = next.changes_at {
+        let change = if next.open { "closes" } else { "opens" };
+        text += &format!(", {change} in {}", time_left(at, status));
+    }
+    let style = if next.open { Style::new() } else { palette.busy() };
+    Some(Span::styled(text, style))
+}
+
+fn pin_text(signed: &PinStatus, status: &AgentStatus) -> String {
+    let pin = &signed.pin;
     format!(
         "{} for {} more: {}",
         describe_pin(pin, PublicKey::short),
@@ -76,32 +105,24 @@ fn pin_text(one: &PinStatus, status: &AgentStatus) -> String {
     )
 }
 
-/// For the Fleet panel: how many pins there are, and when the first ends.
+/// Says for the Fleet panel how many pins there are, and when the first ends.
 pub(super) fn pins_line(status: &AgentStatus, palette: Palette) -> Option<Line<'static>> {
     let pins = pins_in_force(&status.node);
-    let until = pins.first()?.pin.until;
+    let next = &pins.first()?.pin;
+    let until = next.until;
     let text = match pins.len() {
         1 => format!("‖ 1 pin, ends in {}", time_left(until, status)),
         several => format!("‖ {several} pins, next ends in {}", time_left(until, status)),
     };
-    Some(Line::styled(
-        text,
-        if until < now(status) + PIN_ENDS_SOON_S { palette.busy() } else { palette.dim() },
-    ))
+    let style = if pin_ends_soon(next, now(status)) { palette.busy() } else { palette.dim() };
+    Some(Line::styled(text, style))
 }
 
-/// An urgent release that pins block, or else wrong clocks.
+/// Warns of an urgent release that pins block, or else of wrong clocks.
 pub(super) fn alarm(status: &AgentStatus) -> Option<String> {
-    let node = &status.node;
-    let blocked = node.rollouts.iter().find_map(|rollout| {
-        let urgency = urgency(rollout)?;
-        let pins = pins_of(node, rollout);
-        let component = &rollout.component;
-        let version = &rollout.version;
-        Some(format!(
-            "Pins block the {urgency} {component} {version}: {}. See `swell pins`.",
-            pin_text(pins.first()?, status)
-        ))
-    });
-    blocked.or_else(|| clock_warning(node))
+    let releases = blocked_by_pins(&status.node);
+    let Some(blocked) = releases.first() else { return clock_warning(&status.node) };
+    let name = release_name(blocked.rollout);
+    let pin = pin_text(blocked.pins[0], status);
+    Some(format!("Pins block the {} {name}: {pin}. See `swell pins`.", blocked.urgency))
 }

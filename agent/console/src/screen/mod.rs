@@ -1,8 +1,8 @@
 //! Renders a [`Model`]. It does no I/O, so tests need no terminal.
 //!
-//! There are two views, of which `overview` draws one. The other has, from top to bottom: a title line, an alarm if there is one, fleet beside rollouts, health if it is measured, the
-//! chosen rollout with its waves, votes beside other events, and a line of keys. Colours only repeat what symbols and
-//! words say.
+//! The screen has a title line, an alarm if there is one, one of two views, and a line of keys. `overview` draws the first
+//! view. The view of rollouts has, from top to bottom: fleet beside rollouts, health if it is measured, the chosen rollout
+//! with its waves, and votes beside other events. Colours only repeat what symbols and words say.
 
 mod fleet;
 mod gates;
@@ -16,6 +16,8 @@ mod text;
 mod waves;
 
 use groundswell_api::rollouts::next_unapproved;
+use groundswell_explain::Severity;
+use groundswell_explain::model::rollouts::worst_rule;
 use groundswell_protocol::node::status::Signing;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
@@ -30,9 +32,10 @@ use text::{clock, cut, wrap};
 pub const TERMINAL_SIZE_MIN: (u16, u16) = (72, 20);
 /// From this height on, the top panels are taller.
 const TALL_ROWS: u16 = 32;
-/// Rows that an alarm may take.
+/// How many rows an alarm may take.
 const ALARM_ROWS: usize = 2;
 const HEALTH_ROWS_MAX: usize = 10;
+const DETAIL_ROWS_MIN: u16 = 6;
 
 pub fn draw(frame: &mut Frame<'_>, model: &Model) {
     let palette = Palette::new(model.colour);
@@ -46,18 +49,16 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model) {
         frame.render_widget(Paragraph::new(message).wrap(Wrap { trim: true }), area);
         return;
     }
+
     let alarm =
         alarm(model).map_or(Vec::new(), |message| wrap(&message, usize::from(area.width) - 4, ALARM_ROWS));
     let alarm_rows = u16::try_from(alarm.len()).unwrap_or(0);
     let heights =
         [Constraint::Length(1), Constraint::Length(alarm_rows), Constraint::Fill(1), Constraint::Length(1)];
     let [title_row, alarm_row, view, key_row] = Layout::vertical(heights).areas(area);
+
     draw_title(frame, title_row, model, palette);
-    let alarm = alarm.iter().enumerate().map(|(row, message)| {
-        let mark = if row == 0 { "!" } else { " " };
-        Line::from(format!(" {mark} {message}"))
-    });
-    frame.render_widget(Paragraph::new(Vec::from_iter(alarm)).style(palette.alarm()), alarm_row);
+    draw_alarm(frame, alarm_row, &alarm, palette);
     match model.view {
         Some(View::Overview) => overview::draw(frame, view, model, palette),
         Some(View::Rollouts) | None => draw_rollouts(frame, view, model, palette),
@@ -68,21 +69,16 @@ pub fn draw(frame: &mut Frame<'_>, model: &Model) {
 
 fn draw_rollouts(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
     let top = if frame.area().height >= TALL_ROWS { 9 } else { 6 };
-    let waves =
-        model.selected().map_or(1, |one| one.targets.len() + usize::from(rollout::finding(one).is_some()));
-    let selected = model.status.as_ref().zip(model.selected());
-    let gates = selected.map_or(0, |(status, one)| gates::lines(status, one, 0, palette).len());
-    let detail = u16::try_from(waves + gates + 5).unwrap_or(u16::MAX);
-    let fixed = top;
-    // A third of what the other panels and its own border can spare.
-    let health_rows = usize::from(area.height.saturating_sub(fixed + 11));
-    let health_rows = (health_rows / 3).clamp(health_rows.min(1), HEALTH_ROWS_MAX);
-    let health = health::lines(model, usize::from(area.width) - 4, health_rows, palette);
+
+    let health = health::lines(
+        model,
+        usize::from(area.width) - 4,
+        health_rows_max(area.height.saturating_sub(top)),
+        palette,
+    );
     let health_rows = if health.is_empty() { 0 } else { u16::try_from(health.len() + 2).unwrap_or(0) };
-    let fixed = fixed + health_rows;
-    // Rings, pins and windows matter more than the last events.
-    let tails = 6 - u16::try_from(gates.min(3)).unwrap_or(0);
-    let detail = detail.clamp(6, area.height.saturating_sub(fixed + tails).max(6));
+    let detail = detail_height(model, area.height.saturating_sub(top + health_rows), palette);
+
     let [top_rows, health_area, detail_rows, tail_rows] = Layout::vertical([
         Constraint::Length(top),
         Constraint::Length(health_rows),
@@ -92,7 +88,7 @@ fn draw_rollouts(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Pale
     .areas(area);
     let [fleet_area, rollouts_area] =
         Layout::horizontal([Constraint::Percentage(42), Constraint::Fill(1)]).areas(top_rows);
-    let [votes_area, gossip_area] =
+    let [votes_area, events_area] =
         Layout::horizontal([Constraint::Percentage(50), Constraint::Fill(1)]).areas(tail_rows);
 
     fleet::draw(frame, fleet_area, model, palette);
@@ -100,7 +96,35 @@ fn draw_rollouts(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Pale
     health::draw(frame, health_area, health, model, palette);
     rollout::draw_details(frame, detail_rows, model, palette);
     tails::draw_votes(frame, votes_area, model, palette);
-    tails::draw_events(frame, gossip_area, model, palette);
+    tails::draw_events(frame, events_area, model, palette);
+}
+
+/// Gives the Health panel a third of what the panels below it and its own border can spare of `available` rows.
+fn health_rows_max(available: u16) -> usize {
+    let spare = usize::from(available.saturating_sub(11));
+    if spare == 0 { 0 } else { (spare / 3).clamp(1, HEALTH_ROWS_MAX) }
+}
+
+/// Returns how many of the `available` rows the chosen rollout gets. Votes and events get the rest.
+fn detail_height(model: &Model, available: u16, palette: Palette) -> u16 {
+    let Some((status, rollout)) = model.status.as_ref().zip(model.selected()) else { return DETAIL_ROWS_MIN };
+    let gate_rows = gates::lines(status, rollout, 0, palette).len();
+    let rule_rows = usize::from(worst_rule(rollout).is_some());
+    // The border, the leader, the reason and this node take five rows.
+    let wanted = u16::try_from(rollout.targets.len() + rule_rows + gate_rows + 5).unwrap_or(u16::MAX);
+
+    // Rings, pins and windows matter more than the last events.
+    let tail_rows = 6 - u16::try_from(gate_rows.min(3)).unwrap_or(0);
+    wanted.min(available.saturating_sub(tail_rows)).max(DETAIL_ROWS_MIN)
+}
+
+fn draw_alarm(frame: &mut Frame<'_>, area: Rect, message: &[String], palette: Palette) {
+    let mut lines = Vec::new();
+    for text in message {
+        let mark = if lines.is_empty() { "!" } else { " " };
+        lines.push(Line::from(format!(" {mark} {text}")));
+    }
+    frame.render_widget(Paragraph::new(lines).style(palette.alarm()), area);
 }
 
 /// Draws a panel's border and returns the inner area.
@@ -128,6 +152,7 @@ fn draw_title(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette
     let right_columns = u16::try_from(right.width()).unwrap_or(u16::MAX);
     let [left_area, right_area] =
         Layout::horizontal([Constraint::Fill(1), Constraint::Length(right_columns)]).areas(area);
+
     let mut left = vec![Span::styled(" groundswell ", palette.heading())];
     if let Some(status) = &model.status {
         let node = &status.node;
@@ -145,12 +170,13 @@ fn draw_title(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette
     frame.render_widget(right, right_area);
 }
 
-/// The most urgent warning, if any.
+/// Returns the most urgent warning, if there is any.
 fn alarm(model: &Model) -> Option<String> {
     if let AgentLink::Gone { why, todo } = &model.link {
         return Some(format!("No agent: {why}; {todo}. It is looked for each second."));
     }
-    let node = &model.status.as_ref()?.node;
+    let status = model.status.as_ref()?;
+    let node = &status.node;
     if node.conflict {
         return Some(
             "Two policies or censuses of one version are signed: ask whoever holds the keys.".into(),
@@ -162,13 +188,17 @@ fn alarm(model: &Model) -> Option<String> {
         Signing::Recovering { heard, needed } => {
             Some(format!("This node may not sign yet: it has heard from {heard} of {needed} electors."))
         }
-        Signing::Yes => gates::alarm(model.status.as_ref()?).or_else(|| {
-            let item =
-                model.overview.items.iter().find(|item| item.is_severe() && item.silenced_until.is_none());
-            item.filter(|_| model.view != Some(View::Overview))
-                .map(|item| format!("{}: v shows it.", item.title))
-        }),
+        Signing::Yes => gates::alarm(status).or_else(|| unseen_trouble(model)),
     }
+}
+
+/// Points to the worst trouble while the overview, which lists it, is not on the screen.
+fn unseen_trouble(model: &Model) -> Option<String> {
+    if model.view == Some(View::Overview) {
+        return None;
+    }
+    let item = model.overview.items.iter().find(|item| item.severity() == Severity::Bad)?;
+    Some(format!("{}: v shows it.", item.title))
 }
 
 fn draw_keys(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
@@ -177,22 +207,27 @@ fn draw_keys(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette)
         frame.render_widget(Line::from(Span::styled(format!(" {mark} {}", notice.text), style)), area);
         return;
     }
-    let of_overview =
-        [("↑↓", "choose"), ("Enter", "act"), ("l", "logs"), ("v", "rollouts"), ("?", "help"), ("q", "quit")];
-    let of_rollouts = [
-        ("v", "overview"),
-        ("p", "pause"),
-        ("r", "resume"),
-        ("a", "abort"),
-        ("g", "approve"),
-        ("e", "explain"),
-        ("?", "help"),
-        ("q", "quit"),
-    ];
-    let can_approve = model.selected().and_then(next_unapproved).is_some();
-    let keys = if model.view == Some(View::Overview) { &of_overview[..] } else { &of_rollouts };
-    let spans = keys.iter().filter(|(key, _)| *key != "g" || can_approve).flat_map(|(key, what)| {
-        [Span::styled(format!(" {key}"), palette.heading()), Span::styled(format!(" {what} "), palette.dim())]
-    });
-    frame.render_widget(Line::from_iter(spans), area);
+
+    let mut line = Line::default();
+    for (key, action) in key_hints(model) {
+        line.push_span(Span::styled(format!(" {key}"), palette.heading()));
+        line.push_span(Span::styled(format!(" {action} "), palette.dim()));
+    }
+    frame.render_widget(line, area);
+}
+
+/// Returns the keys that work in the present view, each with what it does.
+fn key_hints(model: &Model) -> Vec<(&'static str, &'static str)> {
+    let mut hints = Vec::new();
+    if model.view == Some(View::Overview) {
+        hints.extend([("↑↓", "choose"), ("Enter", "act"), ("l", "logs"), ("v", "rollouts")]);
+    } else {
+        hints.extend([("v", "overview"), ("p", "pause"), ("r", "resume"), ("a", "abort")]);
+        if model.selected().and_then(next_unapproved).is_some() {
+            hints.push(("g", "approve"));
+        }
+        hints.push(("e", "explain"));
+    }
+    hints.extend([("?", "help"), ("q", "quit")]);
+    hints
 }

@@ -1,6 +1,8 @@
 //! Pop-ups: help, the rollout explanation and confirmations.
 
 use groundswell_explain::approval_question;
+use groundswell_explain::model::waves::NodeProgress;
+use groundswell_protocol::facts::RolloutId;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Rect};
 use ratatui::text::{Line, Span};
@@ -8,83 +10,109 @@ use ratatui::widgets::{Block, BorderType, Clear, Padding, Paragraph, Wrap};
 
 use super::palette::Palette;
 use super::text::wrap;
-use super::waves::NodeProgress;
+use super::waves;
 use crate::model::{Model, Overlay};
 
-pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
-    match model.overlay {
-        Overlay::None => {}
-        Overlay::Help => draw_box(frame, area, "Help", help(palette), (64, 22), 0, palette),
-        Overlay::Explain { scroll } => {
-            let width = area.width.saturating_sub(8).min(96);
-            let text = model.explanation();
-            let wrapped = text.lines().flat_map(|line| match line.trim() {
-                "" => vec![String::new()],
-                line => wrap(line, usize::from(width).saturating_sub(6), usize::MAX),
-            });
-            let lines: Vec<_> = wrapped.map(Line::from).collect();
-            let needed = u16::try_from(lines.len()).unwrap_or(u16::MAX).saturating_add(4);
-            let height = needed.min(area.height.saturating_sub(4));
-            let scroll = scroll.min(needed - height);
-            draw_box(frame, area, "Explanation", lines, (width, height), scroll, palette);
-        }
-        Overlay::ConfirmApproval { rollout, ring } => {
-            let width = area.width.saturating_sub(8).min(96);
-            let text = model.status.as_ref().map(|status| approval_question(&status.node, rollout, ring));
-            let wrapped =
-                text.iter().flatten().flat_map(|line| wrap(line, usize::from(width).saturating_sub(6), 3));
-            // The last line must stay in sight, however much evidence there is.
-            let mut lines: Vec<_> =
-                wrapped.map(Line::from).take(usize::from(area.height).saturating_sub(8)).collect();
-            lines.push(Line::default());
-            lines.push(Line::from(vec![
-                Span::styled("y", palette.accent()),
-                Span::raw(" approves, any other key does nothing"),
-            ]));
-            let height = u16::try_from(lines.len() + 4).unwrap_or(u16::MAX);
-            draw_box(frame, area, "Approve a ring", lines, (width, height), 0, palette);
-        }
-        Overlay::ConfirmAbort { rollout } => {
-            let name = model.name_of(rollout).unwrap_or_else(|| rollout.0.short());
-            let lines = vec![
-                Line::from(vec![
-                    Span::raw("Abort "),
-                    Span::styled(name, palette.heading()),
-                    Span::styled(format!("  {}", rollout.0.short()), palette.dim()),
-                    Span::raw("?"),
-                ]),
-                Line::default(),
-                Line::from("Every node on it goes back to the version before, and"),
-                Line::from("this is permanent: a fix needs a new release."),
-                Line::default(),
-                Line::from(vec![
-                    Span::styled("y", palette.bad()),
-                    Span::raw(" aborts, any other key does nothing"),
-                ]),
-            ];
-            draw_box(frame, area, "Abort a rollout", lines, (60, 10), 0, palette);
-        }
+/// What a pop-up's border and padding take of its width.
+pub(super) const FRAME_COLUMNS: usize = 6;
+/// What they take of its height.
+const FRAME_ROWS: usize = 4;
+pub(super) const WIDTH_MAX: u16 = 96;
+
+/// A box in the middle of the screen.
+pub(super) struct Popup {
+    title: String,
+    lines: Vec<Line<'static>>,
+    width: u16,
+    height: u16,
+    scroll: u16,
+}
+
+impl Popup {
+    /// Makes a pop-up that is as high as its lines need.
+    pub(super) fn new(title: &str, lines: Vec<Line<'static>>, width: u16) -> Self {
+        let height = u16::try_from(lines.len() + FRAME_ROWS).unwrap_or(u16::MAX);
+        Self { title: title.to_owned(), lines, width, height, scroll: 0 }
+    }
+
+    pub(super) fn draw(self, frame: &mut Frame<'_>, area: Rect, palette: Palette) {
+        let area = area.centered(Constraint::Length(self.width), Constraint::Length(self.height));
+        let block = Block::bordered()
+            .border_type(BorderType::Thick)
+            .border_style(palette.accent())
+            .padding(Padding::symmetric(2, 1))
+            .title(super::heading(&self.title, palette));
+        let text = Paragraph::new(self.lines).wrap(Wrap { trim: false }).scroll((self.scroll, 0));
+        frame.render_widget(Clear, area);
+        frame.render_widget(text.block(block), area);
     }
 }
 
-pub(super) fn draw_box(
-    frame: &mut Frame<'_>,
-    area: Rect,
-    title: &str,
-    lines: Vec<Line<'_>>,
-    (width, height): (u16, u16),
-    scroll: u16,
-    palette: Palette,
-) {
-    let area = area.centered(Constraint::Length(width), Constraint::Length(height));
-    let block = Block::bordered()
-        .border_type(BorderType::Thick)
-        .border_style(palette.accent())
-        .padding(Padding::symmetric(2, 1))
-        .title(Line::from(Span::styled(format!(" {title} "), palette.heading())));
-    frame.render_widget(Clear, area);
-    let text = Paragraph::new(lines).wrap(Wrap { trim: false }).scroll((scroll, 0)).block(block);
-    frame.render_widget(text, area);
+pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
+    let popup = match model.overlay {
+        Overlay::None => return,
+        Overlay::Help => Popup { height: 22, ..Popup::new("Help", help(palette), 64) },
+        Overlay::Explain { scroll } => explanation(model, scroll, area),
+        Overlay::ConfirmApproval { rollout, ring } => {
+            let question = model.status.as_ref().map(|status| approval_question(&status.node, rollout, ring));
+            approval_prompt(&question.unwrap_or_default(), area, palette)
+        }
+        Overlay::ConfirmAbort { rollout } => abort_prompt(model, rollout, palette),
+    };
+    popup.draw(frame, area, palette);
+}
+
+fn wide_popup_width(area: Rect) -> u16 {
+    area.width.saturating_sub(8).min(WIDTH_MAX)
+}
+
+fn explanation(model: &Model, scroll: u16, area: Rect) -> Popup {
+    let width = wide_popup_width(area);
+    let columns = usize::from(width).saturating_sub(FRAME_COLUMNS);
+    let mut lines = Vec::new();
+    for paragraph in model.explanation().lines() {
+        if paragraph.trim().is_empty() {
+            lines.push(Line::default());
+        } else {
+            lines.extend(wrap(paragraph, columns, usize::MAX).into_iter().map(Line::from));
+        }
+    }
+
+    let whole = Popup::new("Explanation", lines, width);
+    let height = whole.height.min(area.height.saturating_sub(4));
+    Popup { height, scroll: scroll.min(whole.height - height), ..whole }
+}
+
+fn approval_prompt(question: &[String], area: Rect, palette: Palette) -> Popup {
+    let width = wide_popup_width(area);
+    let columns = usize::from(width).saturating_sub(FRAME_COLUMNS);
+    let mut lines: Vec<_> = question.iter().flat_map(|line| wrap(line, columns, 3)).map(Line::from).collect();
+
+    // The last line must stay in sight, however much evidence there is.
+    lines.truncate(usize::from(area.height).saturating_sub(8));
+    lines.push(Line::default());
+    lines.push(Line::from(vec![
+        Span::styled("y", palette.accent()),
+        Span::raw(" approves, any other key does nothing"),
+    ]));
+    Popup::new("Approve a ring", lines, width)
+}
+
+fn abort_prompt(model: &Model, rollout: RolloutId, palette: Palette) -> Popup {
+    let lines = vec![
+        Line::from(vec![
+            Span::raw("Abort "),
+            Span::styled(model.releases.get(rollout), palette.heading()),
+            Span::styled(format!("  {}", rollout.0.short()), palette.dim()),
+            Span::raw("?"),
+        ]),
+        Line::default(),
+        Line::from("Every node on it goes back to the version before, and"),
+        Line::from("this is permanent: a fix needs a new release."),
+        Line::default(),
+        Line::from(vec![Span::styled("y", palette.bad()), Span::raw(" aborts, any other key does nothing")]),
+    ];
+    Popup::new("Abort a rollout", lines, 60)
 }
 
 fn help(palette: Palette) -> Vec<Line<'static>> {
@@ -110,12 +138,12 @@ fn help(palette: Palette) -> Vec<Line<'static>> {
         "A wave's bar shows its nodes in the order of their turn:",
         palette.dim(),
     )));
-    let standings = NodeProgress::ALL.map(|progress| {
-        let symbol = progress.symbol();
-        let style = progress.style(palette);
+    let legend = NodeProgress::ALL.map(|progress| {
+        let symbol = waves::symbol(progress);
+        let style = waves::style(progress, palette);
         [Span::styled(format!("{symbol} "), style), Span::raw(format!("{:<13}", progress.label()))]
     });
-    for row in standings.chunks(3) {
+    for row in legend.chunks(3) {
         lines.push(Line::from_iter(row.iter().flatten().cloned()));
     }
     lines.push(Line::default());

@@ -1,172 +1,219 @@
 //! The overview: what needs attention, the components, what is known of the chosen line, and the dialogues.
 
 use groundswell_api::messages::AgentStatus;
-use groundswell_explain::health::attention::{Item, verdict};
-use groundswell_explain::health::components::{Row, Standing, coverage};
-use groundswell_explain::health::operation::Operation;
+use groundswell_explain::Wording;
+use groundswell_explain::health::attention::{FactKind, Item, verdict};
+use groundswell_explain::health::components::{Standing, coverage};
+use groundswell_explain::model::rollouts::live;
 use groundswell_terminal::screen::literal;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
+use ratatui::style::Style;
 use ratatui::text::{Line, Span};
 use ratatui::widgets::Paragraph;
 
-use super::overlay::draw_box;
+use super::overlay::{FRAME_COLUMNS, Popup, WIDTH_MAX};
 use super::palette::Palette;
 use super::text::{cut, fit, width, wrap};
 use super::{heading, panel};
 use crate::model::Model;
-use crate::overview::Dialogue;
+use crate::overview::{Dialogue, Machine, Overview};
 
 const ITEMS_SHOWN: usize = 5;
 const DETAIL_ROWS: u16 = 8;
+const MACHINES_SHOWN: usize = 100;
+const LABEL_COLUMNS: usize = 6;
+const CELL_COLUMNS_MAX: usize = 20;
 
 fn mark(is_chosen: bool, palette: Palette) -> Span<'static> {
     Span::styled(if is_chosen { "› " } else { "  " }, palette.accent())
 }
 
-/// The `rows` lines among which the chosen one is.
-fn window(mut lines: Vec<Line<'static>>, chosen: usize, rows: usize) -> Vec<Line<'static>> {
+/// Drops lines from the top until the chosen one is among the first `rows`.
+fn scroll_to(mut lines: Vec<Line<'static>>, chosen: usize, rows: usize) -> Vec<Line<'static>> {
     lines.drain(..(chosen + 1).saturating_sub(rows).min(lines.len()));
     lines
 }
 
 pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
-    let (Some(agent), overview) = (&model.status, &model.overview) else { return };
-    let items = &overview.items;
-    let columns = usize::from(area.width) - 6;
-    let item_rows = u16::try_from(items.len().clamp(1, ITEMS_SHOWN) + 2).unwrap_or(0);
+    let Some(agent) = &model.status else { return };
+    let overview = &model.overview;
+    let item_rows = u16::try_from(overview.items.len().clamp(1, ITEMS_SHOWN) + 2).unwrap_or(0);
     let heights = [Constraint::Length(item_rows), Constraint::Min(4), Constraint::Length(DETAIL_ROWS)];
     let [items_area, rows_area, detail_area] = Layout::vertical(heights).areas(area);
+    // A panel's border and padding take four columns, and the mark of the chosen line two more.
+    let columns = usize::from(area.width) - 4;
 
-    let item_line = |(index, item): (usize, &Item)| {
-        let style =
-            if item.is_severe() && item.silenced_until.is_none() { palette.bad() } else { palette.busy() };
-        let text = cut(&literal(&format!("{}: {}", item.title, item.why)), columns);
-        Line::from(vec![mark(index == overview.chosen, palette), Span::styled(text, style)])
-    };
-    let mut lines: Vec<Line<'_>> = items.iter().enumerate().map(item_line).collect();
-    lines.extend(items.is_empty().then(|| match coverage(agent) {
-        Some(coverage) => Line::styled(cut(&format!("Nothing so far: {coverage}"), columns), palette.dim()),
-        None => Line::styled("Nothing.", palette.good()),
-    }));
-    let title = if items.is_empty() { "Needs attention".to_owned() } else { verdict(items) };
-    let inside = panel(frame, items_area, heading(&title, palette), palette);
-    let chosen = if overview.chosen < items.len() { overview.chosen } else { 0 };
-    frame.render_widget(Paragraph::new(window(lines, chosen, ITEMS_SHOWN)), inside);
-
-    let live = agent.node.rollouts.iter().filter(|one| one.ending.is_none()).count();
     let title =
-        if live == 0 { "Components".to_owned() } else { format!("Components; rollouts in progress: {live}") };
-    let inside = panel(frame, rows_area, heading(&title, palette), palette);
-    frame.render_widget(Paragraph::new(table(model, usize::from(inside.height), palette)), inside);
+        if overview.items.is_empty() { "Needs attention".to_owned() } else { verdict(&overview.items) };
+    let inside = panel(frame, items_area, heading(&title, palette), palette);
+    frame.render_widget(Paragraph::new(item_lines(overview, agent, columns - 2, palette)), inside);
 
+    let title = match live(&agent.node).count() {
+        0 => "Components".to_owned(),
+        rollouts => format!("Components; rollouts in progress: {rollouts}"),
+    };
+    let inside = panel(frame, rows_area, heading(&title, palette), palette);
+    frame.render_widget(
+        Paragraph::new(component_table(overview, usize::from(inside.height), palette)),
+        inside,
+    );
+
+    let details = if let Some(component) = overview.chosen_component() {
+        machine_lines(&component.machines, columns, palette)
+    } else if let Some(item) = overview.items.get(overview.chosen) {
+        item_details(item, &model.wording(agent), columns, palette)
+    } else {
+        Vec::new()
+    };
     let inside = panel(frame, detail_area, heading("Chosen", palette), palette);
-    frame.render_widget(Paragraph::new(details(model, agent, columns + 2, palette)), inside);
-    overview.dialogue.iter().for_each(|dialogue| draw_dialogue(frame, area, dialogue, palette));
+    frame.render_widget(Paragraph::new(details), inside);
+
+    if let Some(dialogue) = &overview.dialogue {
+        dialogue_popup(dialogue, area, palette).draw(frame, area, palette);
+    }
 }
 
-fn table(model: &Model, rows: usize, palette: Palette) -> Vec<Line<'static>> {
-    let overview = &model.overview;
-    let cells = |row: &Row| row.cells().map(|cell| literal(&cell));
+fn item_lines(
+    overview: &Overview,
+    agent: &AgentStatus,
+    columns: usize,
+    palette: Palette,
+) -> Vec<Line<'static>> {
+    if overview.items.is_empty() {
+        return vec![match coverage(agent) {
+            Some(coverage) => {
+                Line::styled(cut(&format!("Nothing so far: {coverage}"), columns), palette.dim())
+            }
+            None => Line::styled("Nothing.", palette.good()),
+        }];
+    }
+
+    let mut lines = Vec::new();
+    for (index, item) in overview.items.iter().enumerate() {
+        let text = cut(&literal(&format!("{}: {}", item.title, item.why)), columns);
+        let style = palette.severity(item.severity());
+        lines.push(Line::from(vec![mark(index == overview.chosen, palette), Span::styled(text, style)]));
+    }
+    let chosen = if overview.chosen < lines.len() { overview.chosen } else { 0 };
+    scroll_to(lines, chosen, ITEMS_SHOWN)
+}
+
+fn component_table(overview: &Overview, rows: usize, palette: Palette) -> Vec<Line<'static>> {
     let headings =
         ["component", "in", "version", "ready", "requests", "errors", "p95", "15 min"].map(str::to_owned);
-    let all: Vec<[String; 8]> = overview.rows.iter().map(|(row, _)| cells(row)).collect();
+    let cells: Vec<_> =
+        overview.components.iter().map(|entry| entry.row.cells().map(|cell| literal(&cell))).collect();
     let widths: [usize; 8] = std::array::from_fn(|column| {
-        all.iter().chain([&headings]).map(|row| width(&row[column])).max().unwrap_or(0).min(20)
+        let widest = cells.iter().chain([&headings]).map(|row| width(&row[column])).max();
+        widest.unwrap_or(0).min(CELL_COLUMNS_MAX)
     });
-    let text = |cells: &[String; 8]| {
-        cells.iter().zip(widths).map(|(cell, width)| fit(cell, width)).collect::<Vec<_>>().join("  ")
-    };
+
     let chosen = overview.chosen.checked_sub(overview.items.len());
-    let lines = all.iter().zip(&overview.rows).enumerate().map(|(index, (cells, (row, _)))| {
-        let style = if row.is_well() { ratatui::style::Style::new() } else { palette.bad() };
-        Line::from(vec![mark(Some(index) == chosen, palette), Span::styled(text(cells), style)])
-    });
-    let lines = window(lines.collect(), chosen.unwrap_or(0), rows.saturating_sub(1));
-    [Line::styled(format!("  {}", text(&headings)), palette.dim())].into_iter().chain(lines).collect()
-}
-
-fn details(model: &Model, agent: &AgentStatus, columns: usize, palette: Palette) -> Vec<Line<'static>> {
-    if let Some((_, machines)) = model.overview.chosen_row() {
-        let mut lines = vec![Line::default()];
-        for machine in machines.iter().take(100) {
-            let text =
-                literal(&format!("{} {} {}", machine.name, machine.version, machine.standing.describe()));
-            if lines.last().is_some_and(|last| last.width() > 0 && last.width() + width(&text) > columns) {
-                lines.push(Line::default());
-            }
-            let style = if machine.standing == Standing::Ready { palette.good() } else { palette.bad() };
-            lines
-                .last_mut()
-                .into_iter()
-                .for_each(|last| last.push_span(Span::styled(format!("{text}   "), style)));
-        }
-        return lines;
+    let mut body = Vec::new();
+    for (index, entry) in overview.components.iter().enumerate() {
+        let style = if entry.row.is_well() { Style::new() } else { palette.bad() };
+        let text = join_cells(&cells[index], &widths);
+        body.push(Line::from(vec![mark(Some(index) == chosen, palette), Span::styled(text, style)]));
     }
-    let Some(item) = model.overview.items.get(model.overview.chosen) else { return Vec::new() };
-    let since = item.since(&model.wording(agent));
-    let first = item.remedies.first().map(Operation::command_line).or(item.advice.clone());
-    let facts = [
-        ("since", since),
-        ("why", Some(item.why.clone())),
-        ("after", item.last_change()),
-        ("then", item.done_since(&model.wording(agent))),
-        ("try", first),
-    ];
-    let lines = facts.into_iter().flat_map(|(label, text)| {
-        wrap(&literal(&text.unwrap_or_default()), columns - 6, 2).into_iter().enumerate().map(
-            move |(index, line)| {
-                Line::from(vec![
-                    Span::styled(fit(if index == 0 { label } else { "" }, 6), palette.dim()),
-                    Span::raw(line),
-                ])
-            },
-        )
-    });
-    lines.collect()
+
+    let mut lines = vec![Line::styled(format!("  {}", join_cells(&headings, &widths)), palette.dim())];
+    lines.extend(scroll_to(body, chosen.unwrap_or(0), rows.saturating_sub(1)));
+    lines
 }
 
-fn draw_dialogue(frame: &mut Frame<'_>, area: Rect, dialogue: &Dialogue, palette: Palette) {
-    let box_width = if matches!(dialogue, Dialogue::Text { .. }) { area.width } else { area.width.min(96) };
-    let columns = usize::from(box_width) - 6;
+fn join_cells(cells: &[String], widths: &[usize]) -> String {
+    let fitted: Vec<String> = cells.iter().zip(widths).map(|(cell, columns)| fit(cell, *columns)).collect();
+    fitted.join("  ")
+}
+
+/// Puts as many machines on each line as fit.
+fn machine_lines(machines: &[Machine], columns: usize, palette: Palette) -> Vec<Line<'static>> {
+    let mut lines = Vec::new();
+    let mut line = Line::default();
+    for machine in machines.iter().take(MACHINES_SHOWN) {
+        let text = literal(&format!("{} {} {}", machine.name, machine.version, machine.standing.describe()));
+        if line.width() > 0 && line.width() + width(&text) > columns {
+            lines.push(std::mem::take(&mut line));
+        }
+        let style = if machine.standing == Standing::Ready { palette.good() } else { palette.bad() };
+        line.push_span(Span::styled(format!("{text}   "), style));
+    }
+    lines.push(line);
+    lines
+}
+
+fn item_details(item: &Item, wording: &Wording, columns: usize, palette: Palette) -> Vec<Line<'static>> {
+    let mut lines = Vec::new();
+    for fact in item.facts(wording) {
+        if fact.kind != FactKind::Silenced {
+            lines.extend(labelled_lines(fact.kind.label(), &fact.text, columns, palette));
+        }
+    }
+    if let Some(suggestion) = item.suggestions().first() {
+        lines.extend(labelled_lines("try", suggestion, columns, palette));
+    }
+    lines
+}
+
+fn labelled_lines(label: &str, text: &str, columns: usize, palette: Palette) -> Vec<Line<'static>> {
+    let mut lines = Vec::new();
+    for part in wrap(&literal(text), columns - LABEL_COLUMNS, 2) {
+        let label = if lines.is_empty() { label } else { "" };
+        lines.push(Line::from(vec![Span::styled(fit(label, LABEL_COLUMNS), palette.dim()), Span::raw(part)]));
+    }
+    lines
+}
+
+fn dialogue_popup(dialogue: &Dialogue, area: Rect, palette: Palette) -> Popup {
+    let popup_width =
+        if matches!(dialogue, Dialogue::Text { .. }) { area.width } else { area.width.min(WIDTH_MAX) };
+    let columns = usize::from(popup_width) - FRAME_COLUMNS;
     let rows = usize::from(area.height).saturating_sub(6);
-    let wrapped = |text: &str| {
-        text.lines().flat_map(|line| wrap(&literal(line), columns, 4)).map(Line::from).collect::<Vec<_>>()
+    let title = match dialogue {
+        Dialogue::Menu { .. } => "What to do".to_owned(),
+        Dialogue::Number(_) => "Scale".to_owned(),
+        Dialogue::Waiting(operation) => operation.label(),
+        Dialogue::Confirm(preview) => preview.operation.label() + "?",
+        Dialogue::Text { title, .. } => title.clone(),
     };
-    let (title, mut lines, keys) = match dialogue {
-        Dialogue::Menu { operations, chosen } => {
-            let each = operations.iter().enumerate().map(|(index, one)| {
-                Line::from(vec![
-                    mark(index == *chosen, palette),
-                    Span::raw(cut(&literal(&one.label()), columns - 2)),
-                ])
-            });
-            (
-                "What to do".to_owned(),
-                window(each.collect(), *chosen, rows),
-                "Enter says what it would do; Esc closes this",
-            )
-        }
-        Dialogue::Number(operation) => (
-            "Scale".to_owned(),
-            wrapped(&format!("A number, or auto: {}_", operation.value)),
-            "Enter says what it would do; Esc closes this",
-        ),
-        Dialogue::Waiting(operation) => {
-            (operation.label(), wrapped("Working on it…"), "Esc closes this, and it goes on")
-        }
-        Dialogue::Confirm(preview) => {
-            let text = format!("{}\n{}", preview.effects.lines.join("\n"), preview.operation.command_line());
-            (preview.operation.label() + "?", wrapped(&text), "y signs it, any other key does nothing")
-        }
-        Dialogue::Text { title, text, scroll } => {
-            let all = wrapped(text);
-            let last = all.len().saturating_sub(scroll + 1);
-            (title.clone(), window(all, last, rows), "↑↓ scroll, any other key closes this")
-        }
+    let keys = match dialogue {
+        Dialogue::Menu { .. } | Dialogue::Number(_) => "Enter says what it would do; Esc closes this",
+        Dialogue::Waiting(_) => "Esc closes this, and it goes on",
+        Dialogue::Confirm(_) => "y signs it, any other key does nothing",
+        Dialogue::Text { .. } => "↑↓ scroll, any other key closes this",
     };
+
+    let mut lines = dialogue_lines(dialogue, columns, rows, palette);
     lines.truncate(rows);
     lines.extend([Line::default(), Line::styled(keys, palette.dim())]);
-    let height = u16::try_from(lines.len() + 4).unwrap_or(u16::MAX);
-    draw_box(frame, area, &cut(&literal(&title), columns), lines, (box_width, height), 0, palette);
+    Popup::new(&cut(&literal(&title), columns), lines, popup_width)
+}
+
+fn dialogue_lines(dialogue: &Dialogue, columns: usize, rows: usize, palette: Palette) -> Vec<Line<'static>> {
+    match dialogue {
+        Dialogue::Menu { operations, chosen } => {
+            let mut lines = Vec::new();
+            for (index, operation) in operations.iter().enumerate() {
+                let label = cut(&literal(&operation.label()), columns - 2);
+                lines.push(Line::from(vec![mark(index == *chosen, palette), Span::raw(label)]));
+            }
+            scroll_to(lines, *chosen, rows)
+        }
+        Dialogue::Number(operation) => wrapped(&format!("A number, or auto: {}_", operation.value), columns),
+        Dialogue::Waiting(_) => wrapped("Working on it…", columns),
+        Dialogue::Confirm(preview) => {
+            let text = format!("{}\n{}", preview.effects.lines.join("\n"), preview.operation.command_line());
+            wrapped(&text, columns)
+        }
+        Dialogue::Text { text, scroll, .. } => {
+            let lines = wrapped(text, columns);
+            let last = lines.len().saturating_sub(scroll + 1);
+            scroll_to(lines, last, rows)
+        }
+    }
+}
+
+fn wrapped(text: &str, columns: usize) -> Vec<Line<'static>> {
+    text.lines().flat_map(|line| wrap(&literal(line), columns, 4)).map(Line::from).collect()
 }

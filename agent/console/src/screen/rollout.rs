@@ -2,11 +2,13 @@
 
 use groundswell_explain::describe::gates::{describe_wait, marks};
 use groundswell_explain::describe::{
-    CONCERN_SERIOUS, describe_rollout_state, describe_stage, describe_waiting, is_planned_wait, rule_concern,
+    CONCERN_SERIOUS, RolloutState, describe_stage, describe_waiting, is_planned_wait, release_name,
+    rule_concern,
 };
 use groundswell_explain::devices::machines_reached;
+use groundswell_explain::model::rollouts::worst_rule;
+use groundswell_explain::model::waves::current_wave;
 use groundswell_explain::rules::unwatched_in;
-use groundswell_protocol::measure::panel::RuleSummary;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_units::formatting::{bytes, roughly};
@@ -42,36 +44,34 @@ pub(super) fn draw_list(frame: &mut Frame<'_>, area: Rect, model: &Model, palett
     frame.render_widget(Paragraph::new(Vec::from_iter(lines)), inside);
 }
 
-/// A rollout's state as a symbol, a word and a style.
-fn state_of(rollout: &RolloutStatus, palette: Palette) -> (&'static str, &'static str, Style) {
-    let word = describe_rollout_state(rollout);
-    let (symbol, style) = match (rollout.ending, word) {
-        (Some(Ending::Done), _) => ("✓", palette.good()),
-        (Some(Ending::Stopped), _) => ("■", palette.bad()),
-        (Some(Ending::Superseded), _) => ("−", palette.dim()),
-        (None, "held") => ("‖", palette.bad()),
-        (None, "paused" | "waiting") => ("‖", palette.busy()),
-        (None, _) => ("►", palette.busy()),
-    };
-    (symbol, word, style)
+fn symbol_and_style(state: RolloutState, palette: Palette) -> (&'static str, Style) {
+    match state {
+        RolloutState::Ended(Ending::Done) => ("✓", palette.good()),
+        RolloutState::Ended(Ending::Stopped) => ("■", palette.bad()),
+        RolloutState::Ended(Ending::Superseded) => ("−", palette.dim()),
+        RolloutState::Held => ("‖", palette.bad()),
+        RolloutState::Paused | RolloutState::Waiting => ("‖", palette.busy()),
+        RolloutState::GoingOn => ("►", palette.busy()),
+    }
 }
 
 fn list_line(rollout: &RolloutStatus, chosen: bool, columns: usize, palette: Palette) -> Line<'static> {
-    let (symbol, word, style) = state_of(rollout, palette);
-    let name = format!("{} {}", rollout.component, rollout.version);
+    let state = RolloutState::of(rollout);
+    let (symbol, style) = symbol_and_style(state, palette);
+    let name = release_name(rollout);
     let wave_columns = if columns < WIDE_COLUMNS { 0 } else { 14 };
     let name_columns = columns.saturating_sub(21 + wave_columns).max(8);
     let name_style = if chosen { palette.chosen() } else { Style::new() };
     let open = machines_reached(rollout);
     let waves = rollout.targets.len();
     let wave = match rollout.ending {
-        None if open > 0 => format!("wave {} of {waves}", waves::current_wave(rollout)),
+        None if open > 0 => format!("wave {} of {waves}", current_wave(rollout)),
         _ => String::new(),
     };
     let mut spans = vec![
         Span::styled(if chosen { "▸ " } else { "  " }, name_style),
         Span::styled(fit_name(&name, name_columns), name_style),
-        Span::styled(format!("{symbol} {word:<10}"), style),
+        Span::styled(format!("{symbol} {:<10}", state.describe()), style),
         Span::raw(format!("{:>7}", format!("{open}/{}", rollout.members))),
     ];
     if wave_columns > 0 {
@@ -91,28 +91,33 @@ pub(super) fn draw_details(frame: &mut Frame<'_>, area: Rect, model: &Model, pal
     let columns = usize::from(inside.width);
     let rows = usize::from(inside.height);
     let mut lines = vec![leader_line(rollout, model, palette), reason_line(rollout, columns, palette)];
-    if let Some(one) = finding(rollout).filter(|_| rows > 4) {
-        let style = if rule_concern(one) >= CONCERN_SERIOUS { palette.bad() } else { palette.busy() };
-        lines.push(Line::styled(cut(&format!("  {one}"), columns), style));
-    } else if let Some(what) = unwatched_in(rollout).filter(|_| rows > 4 && rollout.measured.is_some()) {
-        lines.push(Line::styled(cut(&format!("  not watched: {what}"), columns), palette.dim()));
+    if rows > 4 {
+        lines.extend(rule_line(rollout, columns, palette));
     }
+
     // One wave and this node's line come first.
     let spare = rows.saturating_sub(lines.len() + 2);
-    lines.extend(
-        model.status.iter().flat_map(|status| gates::lines(status, rollout, columns, palette)).take(spare),
-    );
+    if let Some(status) = &model.status {
+        lines.extend(gates::lines(status, rollout, columns, palette).into_iter().take(spare));
+    }
     lines.extend(waves::lines(rollout, columns, rows.saturating_sub(lines.len() + 1), palette));
     lines.resize(rows.saturating_sub(1), Line::default());
     lines.push(own_line(rollout, model, columns, palette));
     frame.render_widget(Paragraph::new(lines), inside);
 }
 
-/// The rule that deserves most attention, if any does.
-pub(super) fn finding(rollout: &RolloutStatus) -> Option<&RuleSummary> {
-    let least = if rollout.ending.is_some() { CONCERN_SERIOUS } else { 1 };
-    let summary = rollout.measured.as_ref().filter(|summary| summary.is_counted_here && rollout.open > 0)?;
-    summary.rules.iter().rev().filter(|one| rule_concern(one) >= least).max_by_key(|one| rule_concern(one))
+/// Shows the rule that deserves most attention, or else what is not watched.
+fn rule_line(rollout: &RolloutStatus, columns: usize, palette: Palette) -> Option<Line<'static>> {
+    if let Some(rule) = worst_rule(rollout) {
+        let style = if rule_concern(rule) >= CONCERN_SERIOUS { palette.bad() } else { palette.busy() };
+        return Some(Line::styled(cut(&format!("  {rule}"), columns), style));
+    }
+    if rollout.measured.is_some()
+        && let Some(metrics) = unwatched_in(rollout)
+    {
+        return Some(Line::styled(cut(&format!("  not watched: {metrics}"), columns), palette.dim()));
+    }
+    None
 }
 
 fn title(rollout: &RolloutStatus, palette: Palette) -> Line<'static> {
@@ -143,7 +148,9 @@ fn leader_line(rollout: &RolloutStatus, model: &Model, palette: Palette) -> Line
         Span::styled(model.names.name_or_id(&rollout.leader), palette.accent()),
         Span::styled(format!(" in term {}", rollout.term), palette.dim()),
     ];
-    if let Some(proposed) = rollout.proposed.filter(|_| rollout.ending.is_none()) {
+    if let Some(proposed) = rollout.proposed
+        && rollout.ending.is_none()
+    {
         spans.push(Span::styled(format!(" proposes {proposed}"), palette.dim()));
     }
     spans.push(Span::raw("   "));
@@ -155,7 +162,8 @@ fn leader_line(rollout: &RolloutStatus, model: &Model, palette: Palette) -> Line
 }
 
 fn reason_line(rollout: &RolloutStatus, columns: usize, palette: Palette) -> Line<'static> {
-    let (symbol, word, style) = state_of(rollout, palette);
+    let state = RolloutState::of(rollout);
+    let (symbol, style) = symbol_and_style(state, palette);
     let text = match rollout.ending {
         Some(Ending::Done) => "done: complete on the fleet".to_owned(),
         Some(Ending::Superseded) => "superseded by a later release".to_owned(),
@@ -163,7 +171,7 @@ fn reason_line(rollout: &RolloutStatus, columns: usize, palette: Palette) -> Lin
             format!("stopped: {}", rollout.stopped_why.as_deref().unwrap_or("the reason is not known here"))
         }
         None if rollout.ballots.iter().any(|ballot| ballot.stop.is_some()) => describe_stop_ballots(rollout),
-        None if rollout.paused => format!("{word} by an operator"),
+        None if rollout.paused => "paused by an operator".to_owned(),
         None if is_planned_wait(rollout) => describe_waiting(rollout).to_owned(),
         None => {
             let clock =
@@ -188,15 +196,17 @@ fn own_line(rollout: &RolloutStatus, model: &Model, columns: usize, palette: Pal
         }
         None => "this node: takes no part".to_owned(),
     };
-    text.extend(rollout.gates.my_wait.as_ref().map(|wait| format!(", {}", describe_wait(wait))));
+    if let Some(wait) = &rollout.gates.my_wait {
+        text.push_str(&format!(", {}", describe_wait(wait)));
+    }
     if let Some(left) = rollout.trial_left_ms {
         text.push_str(&format!(", {} left", roughly(left / 1000)));
     }
-    let transfers = model.status.iter().flat_map(|status| &status.transfers);
-    if let Some(transfer) = transfers.into_iter().find(|transfer| transfer.rollout == rollout.rollout) {
+    let mut transfers = model.status.iter().flat_map(|status| &status.transfers);
+    if let Some(transfer) = transfers.find(|transfer| transfer.rollout == rollout.rollout) {
         let done = bytes(transfer.done_bytes);
-        let all = bytes(transfer.bytes);
-        text.push_str(&format!(", {done} of {all} from {} peers", transfer.peers));
+        let total = bytes(transfer.bytes);
+        text.push_str(&format!(", {done} of {total} from {} peers", transfer.peers));
         if transfer.missing_blobs > 0 {
             text.push_str(", no peer has some pieces: see `swell status`");
         }

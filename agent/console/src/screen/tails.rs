@@ -6,6 +6,7 @@ use groundswell_protocol::facts::health::{Health, HealthNumbers};
 use groundswell_protocol::facts::{Failure, VoteState};
 use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::node::Event;
+use groundswell_protocol::node::status::RolloutStatus;
 use ratatui::Frame;
 use ratatui::layout::Rect;
 use ratatui::style::Style;
@@ -17,10 +18,20 @@ use super::text::{clock, cut, wrap};
 use super::{heading, panel};
 use crate::model::{Model, TailLine};
 
-/// Lines that one vote's reason or one event may take.
+/// How many lines one vote's reason or one event may take.
 const WRAP_LINES: usize = 3;
-/// Width of the time and symbol before an event's text.
+/// How wide the time and symbol before an event's text are.
 const LEAD_COLUMNS: usize = 11;
+
+/// A vote as the panel shows it.
+struct VoteEntry<'a> {
+    /// Its time of arrival, or else its machine's rank.
+    lead: String,
+    machine: String,
+    state: VoteState,
+    numbers: &'a HealthNumbers,
+    note: &'a str,
+}
 
 /// Draws the selected rollout's votes in order of arrival, or from the status if no vote event was received.
 pub(super) fn draw_votes(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette) {
@@ -28,43 +39,39 @@ pub(super) fn draw_votes(frame: &mut Frame<'_>, area: Rect, model: &Model, palet
     let columns = usize::from(inside.width);
     let rows = usize::from(inside.height);
     let Some(rollout) = model.selected() else { return };
+
+    let mut votes = votes_from_events(model, rollout, rows);
+    if votes.is_empty() {
+        votes = votes_from_status(model, rollout, rows);
+    }
+    let blocks = votes.iter().map(|vote| vote_lines(vote, columns, palette)).collect();
+    draw_blocks(frame, inside, blocks, palette);
+}
+
+/// Returns the last votes that have arrived, the newest first.
+fn votes_from_events<'a>(model: &'a Model, rollout: &RolloutStatus, most: usize) -> Vec<VoteEntry<'a>> {
     let arrived = model.votes.iter().rev().filter(|line| rollout_of(&line.event) == Some(rollout.rollout));
-    let mut blocks: Vec<Vec<Line<'static>>> = Vec::new();
-    for line in arrived.take(rows) {
+    let mut votes = Vec::new();
+    for line in arrived.take(most) {
         if let Event::Vote { node, state, numbers, note, .. } = &line.event {
-            blocks.push(vote_lines(
-                &clock(line.unix_ms),
-                &model.names.name_or_id(node),
-                *state,
-                numbers,
-                note,
-                columns,
-                palette,
-            ));
+            let machine = model.names.name_or_id(node);
+            votes.push(VoteEntry { lead: clock(line.unix_ms), machine, state: *state, numbers, note });
         }
     }
-    if blocks.is_empty() {
-        let cast = rollout.votes.iter().filter_map(|vote| Some((vote, vote.state?)));
-        let cast = cast.filter(|(_, state)| *state != VoteState::Staged).take(rows);
-        for (vote, state) in cast {
-            let rank = format!("rank {:<3}", vote.rank);
-            blocks.push(vote_lines(
-                &rank,
-                &model.names.name_or_id(&vote.node),
-                state,
-                &vote.numbers,
-                &vote.note,
-                columns,
-                palette,
-            ));
-        }
-        blocks.reverse();
+    votes
+}
+
+/// Returns the votes of the first ranks that have got past staging, the highest rank first.
+fn votes_from_status<'a>(model: &Model, rollout: &'a RolloutStatus, most: usize) -> Vec<VoteEntry<'a>> {
+    let cast = rollout.votes.iter().filter_map(|vote| Some((vote, vote.state?)));
+    let mut votes = Vec::new();
+    for (vote, state) in cast.filter(|(_, state)| *state != VoteState::Staged).take(most) {
+        let lead = format!("rank {:<3}", vote.rank);
+        let machine = model.names.name_or_id(&vote.node);
+        votes.push(VoteEntry { lead, machine, state, numbers: &vote.numbers, note: &vote.note });
     }
-    if blocks.is_empty() {
-        frame.render_widget(Line::from(Span::styled("none yet", palette.dim())), inside);
-        return;
-    }
-    frame.render_widget(Paragraph::new(newest_that_fit(blocks, rows)), inside);
+    votes.reverse();
+    votes
 }
 
 /// Draws all events but votes.
@@ -79,12 +86,16 @@ pub(super) fn draw_events(frame: &mut Frame<'_>, area: Rect, model: &Model, pale
             vec![Line::from(Span::styled(cut(&message, columns), palette.dim()))]
         }
     });
-    let blocks = Vec::from_iter(blocks);
+    draw_blocks(frame, inside, blocks.collect(), palette);
+}
+
+/// Draws groups of lines that are given newest first.
+fn draw_blocks(frame: &mut Frame<'_>, inside: Rect, blocks: Vec<Vec<Line<'static>>>, palette: Palette) {
     if blocks.is_empty() {
         frame.render_widget(Line::from(Span::styled("none yet", palette.dim())), inside);
         return;
     }
-    frame.render_widget(Paragraph::new(newest_that_fit(blocks, rows)), inside);
+    frame.render_widget(Paragraph::new(newest_that_fit(blocks, usize::from(inside.height))), inside);
 }
 
 /// Fits blocks, given newest first, into `rows` lines with the oldest on top. Only the newest may be truncated.
@@ -102,45 +113,45 @@ fn newest_that_fit(blocks: Vec<Vec<Line<'static>>>, rows: usize) -> Vec<Line<'st
     kept.into_iter().rev().flatten().collect()
 }
 
-fn vote_style(state: VoteState, palette: Palette) -> (&'static str, &'static str, Style) {
+fn vote_style(state: VoteState, palette: Palette) -> (&'static str, Style) {
     match state {
-        VoteState::Staged => ("▪", "staged", palette.dim()),
-        VoteState::Skip(_) => ("−", "skips", palette.dim()),
-        VoteState::Trying => ("▒", "trying", palette.busy()),
-        VoteState::Healthy => ("✓", "healthy", palette.good()),
-        VoteState::Failed(Failure::Unknown) => ("✗", "failed", palette.bad()),
-        VoteState::Failed(Failure::Doubt) => ("✗", "failed, doubt", palette.bad()),
-        VoteState::Failed(Failure::Recovered) => ("✗", "failed, bad", palette.bad()),
+        VoteState::Staged => ("▪", palette.dim()),
+        VoteState::Skip(_) => ("−", palette.dim()),
+        VoteState::Trying => ("▒", palette.busy()),
+        VoteState::Healthy => ("✓", palette.good()),
+        VoteState::Failed(_) => ("✗", palette.bad()),
     }
 }
 
-fn vote_lines(
-    lead: &str,
-    machine: &str,
-    state: VoteState,
-    numbers: &HealthNumbers,
-    note: &str,
-    columns: usize,
-    palette: Palette,
-) -> Vec<Line<'static>> {
-    let (symbol, word, style) = vote_style(state, palette);
+fn vote_word(state: VoteState) -> &'static str {
+    match state {
+        VoteState::Staged => "staged",
+        VoteState::Skip(_) => "skips",
+        VoteState::Trying => "trying",
+        VoteState::Healthy => "healthy",
+        VoteState::Failed(Failure::Unknown) => "failed",
+        VoteState::Failed(Failure::Doubt) => "failed, doubt",
+        VoteState::Failed(Failure::Recovered) => "failed, bad",
+    }
+}
+
+fn vote_lines(vote: &VoteEntry<'_>, columns: usize, palette: Palette) -> Vec<Line<'static>> {
+    let VoteEntry { lead, machine, state, numbers, note } = vote;
+    let (symbol, style) = vote_style(*state, palette);
     let mut first = vec![
         Span::styled(format!("{lead} "), palette.dim()),
         Span::styled(format!("{symbol} "), style),
         Span::raw(format!("{machine} ")),
-        Span::styled(word, style),
+        Span::styled(vote_word(*state), style),
     ];
     let tries = u64::from(numbers.passed) + u64::from(numbers.failed);
     if tries > 0 && note.is_empty() {
         first.push(Span::styled(format!(" {}/{tries}", numbers.passed), palette.dim()));
     }
     let mut lines = vec![Line::from(first)];
-    let reason = wrap(note, columns.saturating_sub(LEAD_COLUMNS), WRAP_LINES);
-    lines.extend(
-        reason
-            .into_iter()
-            .map(|line| Line::from(Span::styled(format!("{:LEAD_COLUMNS$}{line}", ""), palette.dim()))),
-    );
+    for line in wrap(note, columns.saturating_sub(LEAD_COLUMNS), WRAP_LINES) {
+        lines.push(Line::from(Span::styled(format!("{:LEAD_COLUMNS$}{line}", ""), palette.dim())));
+    }
     lines
 }
 
@@ -183,10 +194,9 @@ fn event_style(event: &Event, palette: Palette) -> (&'static str, Style) {
     }
 }
 
-/// A short description, with the rollout's name instead of its id.
+/// Describes an event briefly, with the rollout's name instead of its id.
 fn summarise_event(event: &Event, model: &Model) -> String {
-    let name = rollout_of(event).map(|id| model.name_of(id).unwrap_or_else(|| id.0.short()));
-    let name = name.unwrap_or_default();
+    let name = rollout_of(event).map(|id| model.releases.get(id)).unwrap_or_default();
     match event {
         Event::Rollout { component, version, members, .. } => {
             format!("release {component} {version} for {members} nodes")

@@ -2,13 +2,13 @@
 
 use ratatui::text::Span;
 
-/// The time of day, UTC.
+/// Returns the time of day in UTC.
 pub(super) fn clock(unix_ms: u64) -> String {
     let seconds = unix_ms / 1_000 % 86_400;
     format!("{:02}:{:02}:{:02}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
 }
 
-/// Display width in columns.
+/// Returns how many columns the text takes.
 pub(super) fn width(text: &str) -> usize {
     Span::raw(text).width()
 }
@@ -38,7 +38,10 @@ pub(super) fn fit(text: &str, columns: usize) -> String {
 
 /// Fits `component version` to exactly `columns`. Shortens the component first, since rows differ by version.
 pub(super) fn fit_name(name: &str, columns: usize) -> String {
-    let Some((component, version)) = name.split_once(' ').filter(|_| width(name) > columns) else {
+    if width(name) <= columns {
+        return fit(name, columns);
+    }
+    let Some((component, version)) = name.split_once(' ') else {
         return fit(name, columns);
     };
     let version = cut(version, columns.saturating_sub(4));
@@ -46,7 +49,7 @@ pub(super) fn fit_name(name: &str, columns: usize) -> String {
     fit(&format!("{} {version}", cut(component, available)), columns)
 }
 
-/// `text` broken into at most `lines` lines of `columns` at spaces; the last is cut.
+/// Breaks `text` at spaces into at most `lines` lines of `columns`, and cuts the last.
 pub(super) fn wrap(text: &str, columns: usize, lines: usize) -> Vec<String> {
     let mut wrapped: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
