@@ -4,45 +4,57 @@ use std::fmt::Write;
 
 use groundswell_api::components::{ComponentState, ComponentView};
 use groundswell_api::messages::AgentStatus;
-use groundswell_explain::describe::{describe_budget_left, notable_rules};
+use groundswell_explain::describe::{describe_budget_left, describe_values, notable_rules};
 use groundswell_explain::rules::unwatched_here;
 use groundswell_protocol::measure::condition::{AlertLevel, Condition};
 use groundswell_protocol::measure::{Metric, RuleState};
 use groundswell_protocol::node::status::ComponentStatus;
 use groundswell_terminal::screen::{Screen, literal, table};
 
-/// Its errors have ended, and only its rules still have them in their windows.
-pub(super) fn is_mended(one: &ComponentStatus, agent: &AgentStatus) -> bool {
-    let rules = one.condition.iter().flat_map(|condition| &condition.rules);
-    let mut raised = rules.filter(|rule| rule.level() >= AlertLevel::Warning).peekable();
-    let mut troubles = agent.health.troubles.iter().filter(|trouble| trouble.node == agent.node.node);
-    raised.peek().is_some()
-        && raised.all(|raised| raised.rule.metric == Metric::ErrorRatio)
-        && one.installed.trial.is_none()
-        && agent.health.report_of(&agent.node.node).is_some()
-        && troubles.all(|trouble| trouble.component.as_ref() != Some(&one.component))
+use super::layout::{Verbosity, paragraph};
+
+/// Whether the component's errors have ended, and only its rules still have them in their windows.
+pub(super) fn is_mended(component: &ComponentStatus, agent: &AgentStatus) -> bool {
+    let Some(condition) = &component.condition else { return false };
+    let alerts: Vec<_> = condition.rules.iter().filter(|rule| rule.level() >= AlertLevel::Warning).collect();
+    let alerts_only_on_errors =
+        !alerts.is_empty() && alerts.iter().all(|alert| alert.rule.metric == Metric::ErrorRatio);
+
+    let node = agent.node.node;
+    let has_reported = agent.health.report_of(&node).is_some();
+    let has_trouble = agent
+        .health
+        .troubles
+        .iter()
+        .any(|trouble| trouble.node == node && trouble.component.as_ref() == Some(&component.component));
+    alerts_only_on_errors && component.installed.trial.is_none() && has_reported && !has_trouble
 }
 
-/// Without `shows_all`, only what is not well.
+/// Shows the measured components that are not well, or with `--all` each of them.
 pub(super) fn render(
     components: &[ComponentStatus],
     views: &[ComponentView],
-    shows_all: bool,
+    verbosity: Verbosity,
     screen: Screen,
 ) -> String {
-    // What an operator has stopped is neither well nor ill.
-    let is_stopped = |one: &ComponentStatus| {
-        views.iter().any(|view| view.component == one.component && view.state == ComponentState::Stopped)
-    };
-    let shown = || components.iter().filter(|one| !is_stopped(one));
-    let measured = || shown().filter_map(|one| Some((one.component.as_str(), one.condition.as_ref()?)));
-    let measured = || measured().filter(|(_, condition)| shows_all || condition.level != AlertLevel::Ok);
-    let rows: Vec<_> = measured().map(|(name, condition)| row(name, condition)).collect();
+    let mut measured = Vec::new();
+    for component in components {
+        let Some(condition) = &component.condition else { continue };
+        // What an operator has stopped is neither well nor ill.
+        let is_stopped = views
+            .iter()
+            .any(|view| view.component == component.component && view.state == ComponentState::Stopped);
+        if !is_stopped && (verbosity == Verbosity::All || condition.level != AlertLevel::Ok) {
+            measured.push((component.component.as_str(), condition));
+        }
+    }
+
+    let rows: Vec<_> = measured.iter().map(|(name, condition)| row(name, condition)).collect();
     let mut text = String::new();
     if !rows.is_empty() {
         text = table(screen, ["COMPONENT", "SCORE", "TREND", "ALERT", "ERROR BUDGET"], &rows);
     }
-    for (name, condition) in measured() {
+    for (name, condition) in measured {
         text.push_str(&details(name, condition, screen));
     }
     for view in views {
@@ -57,7 +69,7 @@ pub(super) fn render(
             );
         }
     }
-    if text.is_empty() { text } else { format!("\n{text}") }
+    paragraph(&text)
 }
 
 fn row(name: &str, condition: &Condition) -> [String; 5] {
@@ -74,13 +86,13 @@ fn row(name: &str, condition: &Condition) -> [String; 5] {
 fn details(name: &str, condition: &Condition, screen: Screen) -> String {
     let mut text = String::new();
     for rule in notable_rules(condition) {
-        let label = match rule.state {
-            RuleState::Firing => "firing",
-            RuleState::Pending => "pending",
-            _ => "unknown",
+        let action = format!(" [{}]", rule.rule.then);
+        let (label, then) = match rule.state {
+            RuleState::Firing => ("firing", action),
+            RuleState::Pending => ("pending", action),
+            _ => ("unknown", String::new()),
         };
         let paint = if rule.level() == AlertLevel::Critical { Screen::bad } else { Screen::warn };
-        let then = if label == "unknown" { String::new() } else { format!(" [{}]", rule.rule.then) };
         let _ = writeln!(text, "{label:7} {}", paint(screen, &literal(&format!("{name}: {rule}{then}"))));
     }
     if let Some(what) = unwatched_here(condition) {
@@ -89,8 +101,7 @@ fn details(name: &str, condition: &Condition, screen: Screen) -> String {
     if let Some(nearest) = condition.nearest_rule().filter(|nearest| nearest.state == RuleState::Ok) {
         let _ = writeln!(text, "score   {name}: {}", literal(&nearest.to_string()));
     }
-    let values: Vec<String> =
-        condition.values.iter().map(|one| format!("{} {}", one.metric, one.text)).collect();
+    let values = describe_values(condition);
     if !values.is_empty() {
         let _ = writeln!(text, "values  {name}: {}", literal(&values.join(", ")));
     }
@@ -107,13 +118,14 @@ mod tests {
     #[test]
     fn only_measured_components_and_notable_rules_are_shown() {
         let mut components = [sample::component("web", "1.0"), sample::component("database", "2.0")];
-        assert_eq!(render(&components, &[], true, Screen::new(true)), "");
+        assert_eq!(render(&components, &[], Verbosity::All, Screen::new(true)), "");
         components[0].condition = Some(sample::condition());
         let view = serde_json::json!({
             "component": "web", "state": "running", "ports": [], "preview_ports": [], "instances": [],
             "measuring": ["no\nanswer"], "recommendation": "run 3 instances",
         });
-        let text = render(&components, &[serde_json::from_value(view).unwrap()], true, Screen::new(true));
+        let text =
+            render(&components, &[serde_json::from_value(view).unwrap()], Verbosity::All, Screen::new(true));
         let labels: Vec<&str> = text.lines().filter_map(|line| line.split_whitespace().next()).collect();
         assert_eq!(
             labels,
@@ -127,7 +139,7 @@ mod tests {
         let mut agent = fleet();
         let mut web = sample::component("web", "2");
         let mut condition = sample::condition();
-        condition.rules.retain(|one| one.rule.metric == Metric::ErrorRatio);
+        condition.rules.retain(|state| state.rule.metric == Metric::ErrorRatio);
         condition.rules[0].state = RuleState::Firing;
         web.installed.trial = None;
         web.condition = Some(condition);

@@ -2,169 +2,178 @@
 
 use std::fmt::Write;
 
+use groundswell_api::reports::{ComponentReport, MachineReport};
+use groundswell_explain::Wording;
 use groundswell_explain::health::attention::Item;
 use groundswell_explain::health::components::{Figure, Installation, coverage};
-use groundswell_explain::health::member;
 use groundswell_explain::health::operation::Verb;
 use groundswell_explain::health::resources;
+use groundswell_explain::model::{ComponentDetail, FleetModel, MachineDetail};
 use groundswell_protocol::identity::NodeId;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::{CommandOutput, Screen, literal, table};
-use groundswell_units::formatting::when;
 use serde_json::json;
 
-use super::health::{Overview, render_item, render_rows};
-use super::{MEMBERS_SHOWN, StatusArgs};
+use super::health::{render_item, render_rows};
+use super::layout::{MEMBERS_SHOWN, Verbosity, more_line, paragraph, split_shown};
 use crate::context::Context;
-use crate::members::Named;
 use crate::orders::{find_member, no_such_component};
 
-pub(super) fn run(
-    args: &StatusArgs,
-    overview: &Overview<'_>,
+pub(super) fn of_component_or_machine(
+    name: &str,
+    fleet: &FleetModel<'_>,
+    verbosity: Verbosity,
     context: &Context,
 ) -> Result<CommandOutput, CliError> {
-    let name = args.name.as_deref().map(|name| name.trim().to_lowercase());
-    let released = overview.agent.node.rollouts.iter().map(|one| &one.component);
-    let mut known = overview.rows.iter().map(|row| &row.component).chain(released);
-    if let Some(name) = name.as_ref().filter(|name| known.any(|one| one.as_str() == *name)) {
-        return Ok(component(name, overview, args.all, context.screen));
+    let name = name.trim().to_lowercase();
+    if let Some(component) = fleet.component(&name) {
+        return Ok(of_component(&component, fleet, verbosity, context.screen));
     }
-    match (
-        find_member(
-            args.machine.as_ref().or(name.as_ref()).map_or("", |text| text),
-            &overview.agent.node,
-            context,
-        ),
-        name,
-    ) {
-        (Ok(found), _) => Ok(machine(&found, overview, context.screen)),
-        (Err(error), Some(name)) if error.code == Code::NotFound => {
-            let what = format!("no component or machine is {name:?}");
-            Err(CliError {
-                what,
-                todo: no_such_component(&name, overview.agent).todo,
-                why: format!("as machines {}", error.why),
-                ..error
-            })
-        }
-        (Err(error), _) => Err(error),
+    match of_machine(&name, fleet, context) {
+        Err(error) if error.code == Code::NotFound => Err(CliError::new(
+            Code::NotFound,
+            format!("no component or machine is {name:?}"),
+            format!("as machines {}", error.why),
+            no_such_component(&name, fleet.agent).todo,
+        )),
+        other => other,
     }
 }
 
-fn items(all: &[&Item], overview: &Overview<'_>, screen: Screen) -> String {
-    all.iter().map(|item| render_item(item, overview.wording, screen) + "\n").collect()
-}
+fn of_component(
+    component: &ComponentDetail<'_>,
+    fleet: &FleetModel<'_>,
+    verbosity: Verbosity,
+    screen: Screen,
+) -> CommandOutput {
+    let ComponentDetail { attention, rows, installations, report } = component;
+    let mut text = render_items(attention, fleet.wording, screen);
+    text += &render_rows(rows.iter().copied(), screen);
+    text += "\n";
 
-fn installations(heading: &str, all: &[(String, &Installation<'_>)], screen: Screen) -> String {
-    let cells = |(name, one): &(String, &Installation<'_>)| {
-        let figure = |figure: Figure| figure.describe(&one.figures());
-        [
-            literal(name),
-            literal(one.version.unwrap_or("-")),
-            one.standing.describe().to_owned(),
-            one.report.map_or_else(|| "-".to_owned(), |report| report.restarts.to_string()),
-            figure(Figure::Requests),
-            figure(Figure::Errors),
-            figure(Figure::Latency),
-            figure(Figure::Memory),
-            literal(one.report.map_or("as it last told", |report| &report.note)),
-        ]
-    };
-    let heading = [heading, "VERSION", "STATE", "RESTARTS", "REQUESTS", "ERRORS", "P95", "MEMORY", "NOTE"];
-    if all.is_empty() {
-        String::new()
-    } else {
-        table(screen, heading, &all.iter().map(cells).collect::<Vec<_>>())
+    let (shown, hidden) = split_shown(installations, verbosity.limit(MEMBERS_SHOWN));
+    let machine_name = |installation: &Installation<'_>| fleet.wording.machine(&installation.node());
+    text += &installation_table("MACHINE", machine_name, shown, screen);
+    text += &more_line("", hidden, screen);
+
+    let lacks_reports = installations.iter().any(|installation| installation.report.is_none());
+    if lacks_reports && let Some(coverage) = coverage(fleet.agent) {
+        let _ = writeln!(text, "{}", literal(&coverage));
     }
-}
-
-fn to_json(all: &[(String, &Installation<'_>)]) -> Vec<serde_json::Value> {
-    let each = all.iter().map(|(_, one)| {
-        json!({ "node": one.node(), "machine": one.member.enrolment.description.name, "component": one.component,
-                "version": one.version, "state": one.standing, "report": one.report })
-    });
-    each.collect()
-}
-
-fn component(name: &str, overview: &Overview<'_>, shows_all: bool, screen: Screen) -> CommandOutput {
-    let attention = overview.attention.iter().filter(|item| item.concerns(name, overview.installations));
-    let attention: Vec<_> = attention.collect();
-    let rows: Vec<_> = overview.rows.iter().filter(|row| row.component.as_str() == name).collect();
-    let own = overview.installations.iter().filter(|one| one.component.as_str() == name);
-    let mut all: Vec<_> = own.map(|one| (overview.wording.machine(&one.node()), one)).collect();
-    all.sort_by(|(name, one), (other_name, other)| (one.standing, name).cmp(&(other.standing, other_name)));
-    let (shown, rest) = all.split_at(if shows_all { all.len() } else { all.len().min(MEMBERS_SHOWN) });
-    let mut text = items(&attention, overview, screen) + &render_rows(rows.iter().copied(), screen) + "\n";
-    text += &installations("MACHINE", shown, screen);
-    text.extend(
-        (!rest.is_empty())
-            .then(|| screen.faint(&format!("and {} more: --all shows them", rest.len())) + "\n"),
-    );
-    text.extend(
-        coverage(overview.agent)
-            .filter(|_| all.iter().any(|(_, one)| one.report.is_none()))
-            .map(|words| literal(&words) + "\n"),
-    );
-    if let Some(report) = all.iter().find_map(|(_, one)| one.report) {
-        let settings: Vec<String> = report.traits.settings.iter().map(ToString::to_string).collect();
-        for (label, list) in [
-            ("settings", settings),
-            ("tasks", report.traits.tasks.clone()),
-            ("not watched:", Vec::from_iter(report.unwatched.clone())),
-        ] {
-            text.extend((!list.is_empty()).then(|| format!("{label:8} {}\n", literal(&list.join(", ")))));
-        }
-    }
-    CommandOutput::new(text, &json!({ "attention": attention, "rows": rows, "machines": to_json(&all) }))
-}
-
-fn machine(found: &Named, overview: &Overview<'_>, screen: Screen) -> CommandOutput {
-    let Overview { agent, wording, .. } = overview;
-    let node = found.node;
-    let attention: Vec<&Item> =
-        overview.attention.iter().filter(|item| item.machines.contains(&node)).collect();
-    let report = agent.health.report_of(&node);
-    let enrolment = member(&agent.node, &node).map(|member| &member.enrolment);
-    let labels =
-        enrolment.iter().flat_map(|one| [("zone", &one.zone), ("ring", &one.ring), ("class", &one.class)]);
-    let labels: String = labels
-        .filter(|(_, value)| !value.is_empty())
-        .map(|(key, value)| format!("   {key} {value}"))
-        .collect();
-    let mut text = items(&attention, overview, screen)
-        + &format!("machine {}{}\n", screen.strong(&found.with_id()), literal(&labels));
     if let Some(report) = report {
-        let started =
-            (report.started_unix_ms.saturating_add_signed(report.clock_ahead_ms.saturating_neg())) / 1000;
-        let _ = writeln!(text, "agent   {}, started {}", literal(&report.agent), when(started, wording.now));
-        for (label, line) in resources::describe(report) {
-            let _ = writeln!(text, "{:7} {}", label.to_lowercase(), literal(&line));
-        }
-        let linked: Vec<NodeId> = report.routes.iter().map(|route| route.node).collect();
-        let _ = writeln!(
-            text,
-            "links   {}",
-            if linked.is_empty() { "none".to_owned() } else { wording.machines(&linked) }
-        );
-        text.extend(
-            report.warnings.iter().map(|warning| format!("warning {}\n", screen.warn(&literal(warning)))),
-        );
-    } else {
-        text += "it has sent no report; this is what it ran when it was last heard\n";
+        text += &component_lines(report);
     }
-    let own = overview.installations.iter().filter(|one| one.node() == node);
-    let mut all: Vec<_> = own.map(|one| (one.component.to_string(), one)).collect();
-    all.sort_by_key(|(_, one)| one.standing);
-    text.extend((!all.is_empty()).then(|| format!("\n{}", installations("COMPONENT", &all, screen))));
-    let tasks = all.iter().flat_map(|(_, one)| one.operations(wording)).filter(|one| one.verb == Verb::Task);
-    if let tasks @ [_, ..] =
-        &tasks.map(|task| format!("task    {}\n", literal(&task.command_line()))).collect::<Vec<_>>()[..]
-    {
-        text += &format!("\n{}", tasks.concat());
+
+    let json = json!({ "attention": attention, "rows": rows, "machines": to_json(installations) });
+    CommandOutput::new(text, &json)
+}
+
+fn component_lines(report: &ComponentReport) -> String {
+    let mut text = String::new();
+    let settings: Vec<String> = report.traits.settings.iter().map(ToString::to_string).collect();
+    if !settings.is_empty() {
+        let _ = writeln!(text, "settings {}", literal(&settings.join(", ")));
     }
-    CommandOutput::new(
-        text,
-        &json!({ "attention": attention, "machine": found, "report": report, "components": to_json(&all) }),
-    )
+    if !report.traits.tasks.is_empty() {
+        let _ = writeln!(text, "tasks    {}", literal(&report.traits.tasks.join(", ")));
+    }
+    if let Some(unwatched) = &report.unwatched {
+        let _ = writeln!(text, "not watched: {}", literal(unwatched));
+    }
+    text
+}
+
+pub(super) fn of_machine(
+    name: &str,
+    fleet: &FleetModel<'_>,
+    context: &Context,
+) -> Result<CommandOutput, CliError> {
+    let screen = context.screen;
+    let machine = find_member(name, &fleet.agent.node, context)?;
+    let MachineDetail { attention, labels, installations, report } = fleet.machine(machine.node);
+
+    let mut text = render_items(&attention, fleet.wording, screen);
+    let labels: String = labels.iter().map(|(key, value)| format!("   {key} {value}")).collect();
+    let _ = writeln!(text, "machine {}{}", screen.strong(&machine.with_id()), literal(&labels));
+    match report {
+        Some(report) => text += &machine_lines(report, fleet.wording, screen),
+        None => text += "it has sent no report; this is what it ran when it was last heard\n",
+    }
+
+    let component_name = |installation: &Installation<'_>| installation.component.to_string();
+    text += &paragraph(&installation_table("COMPONENT", component_name, &installations, screen));
+    text += &paragraph(&task_lines(&installations, fleet.wording));
+
+    let components = to_json(&installations);
+    let json =
+        json!({ "attention": attention, "machine": machine, "report": report, "components": components });
+    Ok(CommandOutput::new(text, &json))
+}
+
+fn machine_lines(report: &MachineReport, wording: &Wording, screen: Screen) -> String {
+    let mut text = format!("agent   {}\n", literal(&resources::describe_agent(report, wording.now)));
+    for (label, line) in resources::describe(report) {
+        let _ = writeln!(text, "{:7} {}", label.to_lowercase(), literal(&line));
+    }
+
+    let linked: Vec<NodeId> = report.routes.iter().map(|route| route.node).collect();
+    let links = if linked.is_empty() { "none".to_owned() } else { wording.machines(&linked) };
+    let _ = writeln!(text, "links   {links}");
+    for warning in &report.warnings {
+        let _ = writeln!(text, "warning {}", screen.warn(&literal(warning)));
+    }
+    text
+}
+
+fn task_lines(installations: &[Installation<'_>], wording: &Wording) -> String {
+    let operations = installations.iter().flat_map(|installation| installation.operations(wording));
+    let tasks = operations.filter(|operation| operation.verb == Verb::Task);
+    tasks.map(|task| format!("task    {}\n", literal(&task.command_line()))).collect()
+}
+
+fn render_items(items: &[&Item], wording: &Wording, screen: Screen) -> String {
+    items.iter().map(|item| render_item(item, wording, screen) + "\n").collect()
+}
+
+/// Returns a table whose first column has `heading` and is filled by `name`, or nothing without installations.
+fn installation_table(
+    heading: &str,
+    name: impl Fn(&Installation<'_>) -> String,
+    installations: &[Installation<'_>],
+    screen: Screen,
+) -> String {
+    if installations.is_empty() {
+        return String::new();
+    }
+    let mut rows = Vec::new();
+    for installation in installations {
+        let figures = installation.figures();
+        rows.push([
+            literal(&name(installation)),
+            literal(installation.version.unwrap_or("-")),
+            installation.standing.describe().to_owned(),
+            installation.report.map_or_else(|| "-".to_owned(), |report| report.restarts.to_string()),
+            Figure::Requests.describe(&figures),
+            Figure::Errors.describe(&figures),
+            Figure::Latency.describe(&figures),
+            Figure::Memory.describe(&figures),
+            literal(installation.note()),
+        ]);
+    }
+    let headings = [heading, "VERSION", "STATE", "RESTARTS", "REQUESTS", "ERRORS", "P95", "MEMORY", "NOTE"];
+    table(screen, headings, &rows)
+}
+
+fn to_json(installations: &[Installation<'_>]) -> Vec<serde_json::Value> {
+    let objects = installations.iter().map(|installation| {
+        json!({
+            "node": installation.node(),
+            "machine": installation.member.enrolment.description.name,
+            "component": installation.component,
+            "version": installation.version,
+            "state": installation.standing,
+            "report": installation.report,
+        })
+    });
+    objects.collect()
 }

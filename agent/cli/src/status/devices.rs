@@ -2,24 +2,28 @@
 
 use groundswell_api::messages::AgentStatus;
 use groundswell_explain::Wording;
-use groundswell_explain::devices::{own_lines, summary};
+use groundswell_explain::devices::{describe_check_ins, summary};
 use groundswell_terminal::screen::{Screen, literal};
 
 pub(super) fn lines(agent: &AgentStatus, wording: &Wording, most: usize, screen: Screen) -> String {
     let mut lines = Vec::new();
-    if let Some([check_in, line]) = agent.node.check_in.as_ref().map(|own| own_lines(own, wording)) {
-        lines.extend([format!("device  {check_in}"), format!("line    {line}")]);
+    if let Some(check_in) = &agent.node.check_in {
+        let own = describe_check_ins(check_in, wording);
+        lines.push(format!("device  {}", own.schedule));
+        lines.push(format!("line    {}", own.line));
     }
-    let summary = summary(&agent.node, wording).into_iter().enumerate();
-    for (_, (line, is_warning)) in summary.filter(|(index, (_, is_warning))| *index <= most || *is_warning) {
-        lines.push(format!(
-            "devices {}",
-            if is_warning { screen.warn(&literal(&line)) } else { literal(&line) }
-        ));
+    for (index, line) in summary(&agent.node, wording).iter().enumerate() {
+        let text = literal(&line.text);
+        if line.is_warning {
+            lines.push(format!("devices {}", screen.warn(&text)));
+        } else if index <= most {
+            lines.push(format!("devices {text}"));
+        }
     }
-    lines.extend(
-        agent.membership.busy.iter().map(|by| format!("busy    {}: switches are put off", literal(by))),
-    );
+
+    if let Some(program) = &agent.membership.busy {
+        lines.push(format!("busy    {}: switches are put off", literal(program)));
+    }
     for import in &agent.membership.imports {
         let outcome = match &import.outcome {
             None => "being read".to_owned(),

@@ -2,96 +2,81 @@
 
 use std::fmt::Write;
 
-use groundswell_api::messages::AgentStatus;
-use groundswell_explain::Wording;
-use groundswell_explain::health::attention::{self, Item, verdict};
-use groundswell_explain::health::components::{Installation, Row, coverage, rows};
-use groundswell_explain::health::operation::Operation;
+use groundswell_explain::health::attention::{Item, verdict};
+use groundswell_explain::health::components::{Row, coverage};
 use groundswell_explain::health::silences;
+use groundswell_explain::model::FleetModel;
+use groundswell_explain::{Severity, Wording};
 use groundswell_terminal::screen::{Screen, literal, table};
 
-/// Without --all.
+use super::layout::{Verbosity, more_line, paragraph, split_shown};
+
+/// How many things that need attention are shown without `--all`.
 const ITEMS_SHOWN: usize = 6;
+/// How many rows are shown without `--all`. It is up to three times as many if they are not well.
 const ROWS_SHOWN: usize = 9;
 
-pub(super) struct Overview<'a> {
-    pub(super) agent: &'a AgentStatus,
-    pub(super) wording: &'a Wording,
-    pub(super) installations: &'a [Installation<'a>],
-    pub(super) attention: Vec<Item>,
-    pub(super) rows: Vec<Row>,
+pub(super) fn render(fleet: &FleetModel<'_>, verbosity: Verbosity, screen: Screen) -> String {
+    let mut text = format!("health  {}\n", describe_health(fleet, screen));
+
+    let (shown, hidden) = split_shown(&fleet.attention, verbosity.limit(ITEMS_SHOWN));
+    for item in shown {
+        text += &paragraph(&render_item(item, fleet.wording, screen));
+    }
+    text += &paragraph(&more_line("", hidden, screen));
+
+    for silence in silences::in_force(&fleet.agent.node, fleet.wording.now) {
+        let _ = writeln!(text, "silence {}", literal(&silence.describe(fleet.wording)));
+    }
+    text + &component_table(fleet.rows(), verbosity, screen)
 }
 
-impl<'a> Overview<'a> {
-    pub(super) fn of(
-        agent: &'a AgentStatus,
-        installations: &'a [Installation<'a>],
-        wording: &'a Wording,
-    ) -> Self {
-        let attention = attention::find(agent, installations, wording);
-        let rows = rows(agent, installations);
-        Self { agent, wording, installations, attention, rows }
+fn describe_health(fleet: &FleetModel<'_>, screen: Screen) -> String {
+    let verdict = verdict(&fleet.attention);
+    let is_well = fleet.attention.is_empty();
+    match coverage(fleet.agent) {
+        None if is_well => screen.good(&verdict),
+        None => screen.bad(&verdict),
+        Some(coverage) if is_well => format!("{verdict} as far as is known: {coverage}"),
+        Some(coverage) => format!("{}; {coverage}", screen.bad(&verdict)),
     }
+}
 
-    pub(super) fn render(&self, shows_all: bool, screen: Screen) -> String {
-        let verdict = verdict(&self.attention);
-        let coverage = coverage(self.agent);
-        let mut text = match (self.attention.is_empty(), coverage) {
-            (true, None) => format!("health  {}\n", screen.good(&verdict)),
-            (true, Some(coverage)) => format!("health  {verdict} as far as is known: {coverage}\n"),
-            (false, None) => format!("health  {}\n", screen.bad(&verdict)),
-            (false, Some(coverage)) => format!("health  {}; {coverage}\n", screen.bad(&verdict)),
-        };
-        let (items, rest) = self
-            .attention
-            .split_at(if shows_all { usize::MAX } else { ITEMS_SHOWN }.min(self.attention.len()));
-        text.extend(items.iter().map(|item| format!("\n{}", render_item(item, self.wording, screen))));
-        if !rest.is_empty() {
-            let _ =
-                writeln!(text, "\n{}", screen.faint(&format!("and {} more: --all shows them", rest.len())));
-        }
-        for silence in silences::in_force(&self.agent.node, self.wording.now) {
-            let _ = writeln!(text, "silence {}", literal(&silence.describe(self.wording)));
-        }
-        let unwell = self.rows.iter().filter(|row| !row.is_well()).count();
-        let most = if shows_all { usize::MAX } else { unwell.clamp(ROWS_SHOWN, 3 * ROWS_SHOWN) };
-        let (shown, rest) = self.rows.split_at(most.min(self.rows.len()));
-        if !shown.is_empty() {
-            let _ = write!(text, "\n{}", render_rows(shown.iter(), screen));
-        }
-        if !rest.is_empty() {
-            let state = if rest.iter().all(Row::is_well) { ", all ready" } else { "" };
-            let _ = writeln!(
-                text,
-                "{}",
-                screen.faint(&format!("and {} more{state}: --all shows them", rest.len()))
-            );
-        }
-        text
+fn component_table(rows: &[Row], verbosity: Verbosity, screen: Screen) -> String {
+    if rows.is_empty() {
+        return String::new();
     }
+    let unwell = rows.iter().filter(|row| !row.is_well()).count();
+    let most = verbosity.limit(unwell.clamp(ROWS_SHOWN, 3 * ROWS_SHOWN));
+    let (shown, hidden) = split_shown(rows, most);
+
+    let mut text = render_rows(shown.iter(), screen);
+    if !hidden.is_empty() {
+        let state = if hidden.iter().all(Row::is_well) { ", all ready" } else { "" };
+        let hint = format!("and {} more{state}: --all shows them", hidden.len());
+        let _ = writeln!(text, "{}", screen.faint(&hint));
+    }
+    paragraph(&text)
 }
 
 pub(super) fn render_item(item: &Item, wording: &Wording, screen: Screen) -> String {
-    let paint = if item.is_severe() && item.silenced_until.is_none() { Screen::bad } else { Screen::warn };
+    let paint = if item.severity() == Severity::Bad { Screen::bad } else { Screen::warn };
     let place = if item.environment.is_empty() { String::new() } else { format!(" ({})", item.environment) };
-    let mut text = format!("{}\n", paint(screen, &literal(&format!("! {}{place}", item.title))));
-    let silenced = item.silenced_until.map(|until| format!("until {}", wording.time(until)));
-    let facts = [
-        ("since", item.since(wording)),
-        ("why", Some(item.why.clone())),
-        ("after", item.last_change()),
-        ("then", item.done_since(wording)),
-        ("silenced", silenced),
-    ];
-    let remedies = item.remedies.iter().map(Operation::command_line).chain(item.advice.clone());
-    let remedies =
-        remedies.enumerate().map(|(index, line)| (if index == 0 { "try" } else { "or" }, Some(line)));
-    for (label, line) in facts.into_iter().chain(remedies) {
-        line.iter().for_each(|line| {
-            _ = writeln!(text, "  {} {}", screen.faint(&format!("{label:5}")), literal(line));
-        });
+    let title = literal(&format!("! {}{place}", item.title));
+
+    let mut text = paint(screen, &title) + "\n";
+    for fact in item.facts(wording) {
+        text += &labelled_line(fact.kind.label(), &fact.text, screen);
+    }
+    for (index, suggestion) in item.suggestions().iter().enumerate() {
+        let label = if index == 0 { "try" } else { "or" };
+        text += &labelled_line(label, suggestion, screen);
     }
     text
+}
+
+fn labelled_line(label: &str, text: &str, screen: Screen) -> String {
+    format!("  {} {}\n", screen.faint(&format!("{label:5}")), literal(text))
 }
 
 pub(super) fn render_rows<'a>(rows: impl Iterator<Item = &'a Row>, screen: Screen) -> String {

@@ -1,5 +1,7 @@
 //! `swell status --links`: asks each member whom it reaches, and how.
 
+use std::collections::BTreeMap;
+
 use groundswell_api::calls::Call;
 use groundswell_api::network::Route;
 use groundswell_protocol::identity::NodeId;
@@ -10,6 +12,7 @@ use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use serde::Serialize;
 use serde_json::json;
 
+use super::layout::split_shown;
 use crate::daemon::Daemon;
 use crate::members::members_of;
 
@@ -28,32 +31,31 @@ pub(super) fn run(
 ) -> Result<CommandOutput, CliError> {
     let _spinner = spinner("asking the members", screen);
     let status = daemon.status()?.node;
-    let reached = status.members.iter().filter(|one| one.linked || !one.enrolment.is_device());
+    let reachable = status.members.iter().filter(|member| member.linked || !member.enrolment.is_device());
+    let reachable: Vec<NodeId> = reachable.map(|member| member.enrolment.node).collect();
+    let (asked, _) = split_shown(&reachable, most);
+
+    let mut answers = Vec::new();
+    for (node, answer) in daemon.call_each(asked, &Call::Routes) {
+        answers.push(match answer {
+            Ok(routes) => MemberLinks { node, routes, error: None },
+            Err(error) => MemberLinks { node, routes: Vec::new(), error: Some(error.to_string()) },
+        });
+    }
+
     let members = members_of(&status);
-    let asked: Vec<NodeId> = reached.map(|one| one.enrolment.node).collect();
-    let answers = daemon.call_each(&asked[..most.min(asked.len())], &Call::Routes).into_iter();
-    let all: Vec<_> = answers
-        .map(|(node, routes)| MemberLinks {
-            node,
-            error: routes.as_ref().err().map(ToString::to_string),
-            routes: routes.unwrap_or_default(),
-        })
-        .collect();
-    let mut text = table(
-        screen,
-        ["MEMBER", "LINK", "WITH"],
-        &all.iter().flat_map(|member| rows(member, &members, names)).collect::<Vec<_>>(),
-    );
-    let more = asked.len() - all.len();
+    let rows: Vec<_> = answers.iter().flat_map(|member| rows(member, &members, names)).collect();
+    let mut text = table(screen, ["MEMBER", "LINK", "WITH"], &rows);
+    let more = reachable.len() - answers.len();
     if more > 0 {
         text += &screen.faint(&format!("and {more} more: --all asks them\n"));
     }
-    Ok(CommandOutput::new(text, &json!({ "members": all, "not_asked": more })))
+    Ok(CommandOutput::new(text, &json!({ "members": answers, "not_asked": more })))
 }
 
-/// One for each kind of link.
+/// Returns a row for each kind of link that the member has.
 fn rows(member: &MemberLinks, members: &[NodeId], names: &Admitted) -> Vec<[String; 3]> {
-    let mut kinds = std::collections::BTreeMap::<String, Vec<String>>::new();
+    let mut kinds = BTreeMap::<String, Vec<String>>::new();
     for route in &member.routes {
         let guest = if members.binary_search(&route.node).is_ok() { "" } else { " (guest)" };
         kinds.entry(route.to_string()).or_default().push(names.describe(&route.node) + guest);

@@ -1,156 +1,107 @@
 //! The table of members in `swell status`, and the lines on those that are behind.
 
-use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use groundswell_api::messages::AgentStatus;
-use groundswell_api::rollouts::RolloutRecord;
-use groundswell_api::silence::{SILENT_AFTER_MS, is_silent};
-use groundswell_explain::behind::{by_machine, describe};
-use groundswell_explain::health::attention::{Item, only_behind};
-use groundswell_explain::member_health::MemberHealth;
+use groundswell_explain::behind::describe;
+use groundswell_explain::model::FleetModel;
+use groundswell_explain::model::members::{LastHeard, MemberRow, Members};
 use groundswell_explain::past::release_names;
-use groundswell_explain::{Wording, devices};
-use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::status::{BehindStatus, MemberStatus, Status};
-use groundswell_release::joining::admitted::Admitted;
+use groundswell_protocol::node::status::{BehindStatus, Status};
 use groundswell_terminal::screen::{Screen, literal, table};
-use groundswell_units::formatting::{count, span, truncated_list};
+use groundswell_units::formatting::{span, truncated_list};
 
-use super::MEMBERS_SHOWN;
+use super::layout::{MEMBERS_SHOWN, Verbosity, more_line, paragraph, split_shown};
 use crate::members::Named;
 
-/// Releases named in a member's row without --all.
+/// How many releases a member's row names without `--all`.
 const RUNS_SHOWN: usize = 4;
-/// Rows without --all while the members are well, so that all fits one screen.
+/// How many rows there are without `--all` while the members are well, so that all fits one screen.
 const WELL_SHOWN: usize = 6;
 
 /// Whether a member runs a release that only the history can name, as a pinned one may.
 pub(super) fn needs_history(status: &Status) -> bool {
     let names = release_names(status, &[]);
-    status.members.iter().flat_map(|member| &member.installed).any(|one| !names.contains_key(&one.rollout))
-}
-
-/// `2 of 3 members heard, `. Devices have a line of their own, and hear nobody.
-pub(super) fn heard(status: &Status) -> String {
-    let all = status.members.iter().filter(|member| !member.enrolment.is_device());
-    let heard = all
-        .clone()
-        .filter(|member| member.silent_ms.is_some() && !is_silent(status, member, SILENT_AFTER_MS))
-        .count();
-    if status.check_in.is_some() {
-        String::new()
-    } else {
-        format!("{heard} of {} heard, ", count(all.count() as u64, "member"))
-    }
-}
-
-/// Those that do not need attention yet, or are so on purpose.
-pub(super) fn behind(
-    status: &Status,
-    attention: &[Item],
-    wording: &Wording,
-    most: usize,
-    screen: Screen,
-) -> String {
-    let mut text = String::new();
-    let all = only_behind(status, attention);
-    for one in all.iter().take(most) {
-        let name =
-            if one.node == status.node { "this machine".to_owned() } else { wording.machine(&one.node) };
-        let _ = writeln!(text, "behind  {}", screen.warn(&literal(&format!("{name} {}", describe(one)))));
-    }
-    let more = all.len().saturating_sub(most);
-    if more > 0 {
-        let _ = writeln!(text, "behind  {}", screen.faint(&format!("and {more} more: --all shows them")));
-    }
-    if text.is_empty() { text } else { format!("\n{text}") }
-}
-
-pub(super) fn render(
-    agent: &AgentStatus,
-    admitted: &Admitted,
-    history: &[RolloutRecord],
-    shows_all: bool,
-    screen: Screen,
-) -> String {
-    let status = &agent.node;
-    let swarm = &agent.swarm;
-    let (most, most_runs) = if shows_all { (usize::MAX, usize::MAX) } else { (MEMBERS_SHOWN, RUNS_SHOWN) };
-    let names = release_names(status, history);
-    let behind = by_machine(status);
-    let row = |member: &MemberStatus| {
-        let me = member.enrolment.node == status.node;
-        let answered =
-            status.check_in.as_ref().filter(|own| own.hubs.first() == Some(&member.enrolment.node));
-        let heard = match answered.and_then(|own| own.answered_ms_ago).or(member.silent_ms) {
-            _ if me => "here".to_owned(),
-            _ if agent.health.report_of(&member.enrolment.node).is_some() => "now".to_owned(),
-            Some(ms) => format!("{} ago", span(ms)),
-            None => "never".to_owned(),
-        };
-        let link = match swarm.routes.iter().find(|route| route.node == member.enrolment.node) {
-            Some(route) => format!("up, {route}"),
-            None if member.linked => "up".to_owned(),
-            None => devices::describe_link(member).filter(|_| !me).unwrap_or("-").to_owned(),
-        };
-        let mut runs: Vec<(bool, String)> = member
-            .installed
-            .iter()
-            .map(|installed| {
-                let name = names.get(&installed.rollout).cloned();
-                let name = name.unwrap_or_else(|| installed.rollout.0.short());
-                match MemberHealth::of(status, member, installed) {
-                    _ if agent.health.is_unanswered(&member.enrolment.node) => {
-                        (false, format!("{name} (not known)"))
-                    }
-                    MemberHealth::Healthy => (true, name),
-                    other => (false, format!("{name} ({})", other.describe())),
-                }
-            })
-            .collect();
-        if runs.len() > most_runs {
-            runs.sort();
-        }
-        let runs: Vec<String> = runs.into_iter().map(|(_, name)| name).collect();
-        let mut runs = truncated_list(&runs, most_runs);
-        if let Some(lacking) = behind.get(&member.enrolment.node) {
-            runs = with_lacking(&runs, lacking, most_runs);
-        }
-        [
-            Named::of(member.enrolment.node, admitted).with_id(),
-            member.enrolment.zone.clone(),
-            member.enrolment.ring.clone(),
-            heard,
-            link,
-            member.agent.map_or_else(|| "-".to_owned(), |agent| agent.to_string()),
-            runs,
-        ]
-    };
-    let mut members: Vec<&MemberStatus> = devices::known_members(status).collect();
-    let troubled = agent
-        .health
-        .troubles
+    status
+        .members
         .iter()
-        .map(|one| one.node)
-        .chain(agent.health.unanswered.iter().map(|one| one.node));
-    let unwell: BTreeSet<NodeId> = troubled.chain(behind.keys().copied()).collect();
-    let is_well = |one: &MemberStatus| {
-        !unwell.contains(&one.enrolment.node) && !is_silent(status, one, SILENT_AFTER_MS)
-    };
-    members.sort_by_key(|one| (is_well(one), devices::unseen_order(one), admitted.name(&one.enrolment.node)));
-    let most = if shows_all {
-        most
-    } else {
-        members.iter().filter(|one| !is_well(one)).count().clamp(WELL_SHOWN, most)
-    };
-    let rows: Vec<[String; 7]> = members.iter().take(most).map(|member| row(member)).collect();
-    let mut text = table(screen, ["MEMBER", "ZONE", "RING", "HEARD", "LINK", "AGENT", "RUNS"], &rows);
-    let more = members.len().saturating_sub(most);
-    if more > 0 {
-        let _ = writeln!(text, "{}", screen.faint(&format!("and {more} more: --all shows them")));
+        .flat_map(|member| &member.installed)
+        .any(|installed| !names.contains_key(&installed.rollout))
+}
+
+/// Lists the machines that lack a release, but do not need attention yet or lack it on purpose.
+pub(super) fn behind(fleet: &FleetModel<'_>, most: usize, screen: Screen) -> String {
+    let machines = fleet.only_behind();
+    let (shown, hidden) = split_shown(&machines, most);
+
+    let mut text = String::new();
+    for behind in shown {
+        let name = if behind.node == fleet.agent.node.node {
+            "this machine".to_owned()
+        } else {
+            fleet.wording.machine(&behind.node)
+        };
+        let line = literal(&format!("{name} {}", describe(behind)));
+        let _ = writeln!(text, "behind  {}", screen.warn(&line));
     }
-    text
+    text += &more_line("behind  ", hidden, screen);
+    paragraph(&text)
+}
+
+pub(super) fn render(fleet: &FleetModel<'_>, verbosity: Verbosity, screen: Screen) -> String {
+    let members = Members::new(fleet);
+    let (unwell, well) = members.unwell_and_well();
+    let most = verbosity.limit(unwell.len().clamp(WELL_SHOWN, MEMBERS_SHOWN));
+    let sorted = [unwell, well].concat();
+    let (shown, hidden) = split_shown(&sorted, most);
+
+    let rows: Vec<_> = shown.iter().map(|member| cells(members.row(member), fleet, verbosity)).collect();
+    let mut text = table(screen, ["MEMBER", "ZONE", "RING", "HEARD", "LINK", "AGENT", "RUNS"], &rows);
+    text += &more_line("", hidden, screen);
+    paragraph(&text)
+}
+
+fn cells(row: MemberRow<'_>, fleet: &FleetModel<'_>, verbosity: Verbosity) -> [String; 7] {
+    let node = row.enrolment.node;
+    let link = match fleet.agent.swarm.routes.iter().find(|route| route.node == node) {
+        Some(route) => format!("up, {route}"),
+        None => row.link.to_owned(),
+    };
+    [
+        Named::of(node, &fleet.wording.names).with_id(),
+        row.enrolment.zone.clone(),
+        row.enrolment.ring.clone(),
+        heard_cell(&row, &fleet.agent.node),
+        link,
+        row.agent.clone(),
+        runs_cell(row, fleet.agent, verbosity.limit(RUNS_SHOWN)),
+    ]
+}
+
+fn heard_cell(row: &MemberRow<'_>, status: &Status) -> String {
+    // On a device, its hub counts as heard when it last answered a check-in.
+    let check_in =
+        status.check_in.as_ref().filter(|check_in| check_in.hubs.first() == Some(&row.enrolment.node));
+    let answered_ms_ago = check_in.and_then(|check_in| check_in.answered_ms_ago);
+    match (row.heard, answered_ms_ago) {
+        (LastHeard::Here, _) => "here".to_owned(),
+        (LastHeard::Now, _) => "now".to_owned(),
+        (_, Some(ms)) | (LastHeard::MsAgo(ms), None) => format!("{} ago", span(ms)),
+        (LastHeard::Never, None) => "never".to_owned(),
+    }
+}
+
+fn runs_cell(mut row: MemberRow<'_>, agent: &AgentStatus, most: usize) -> String {
+    if agent.health.is_unanswered(&row.enrolment.node) {
+        for release in &mut row.runs {
+            release.health = None;
+        }
+    }
+    if row.runs.len() > most {
+        row.sort_runs();
+    }
+    let runs = row.describe_runs(most);
+    if row.lacks.is_empty() { runs } else { with_lacking(&runs, row.lacks, most) }
 }
 
 /// Names what the machine lacks, so that the mark is not taken for that of the last component that it runs.
@@ -163,6 +114,7 @@ fn with_lacking(runs: &str, lacking: &[&BehindStatus], most: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use groundswell_api::rollouts::RolloutRecord;
     use groundswell_protocol::facts::BeaconInstalled;
     use groundswell_release::sample;
 

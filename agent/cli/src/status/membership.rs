@@ -9,7 +9,7 @@ use groundswell_units::formatting::{count, when};
 
 use crate::members::{fingerprint, members_of};
 
-/// All that there is to say of a machine without the fleet's documents.
+/// Returns all that there is to say of a machine without the fleet's documents.
 pub fn before_admission(agent: &AgentStatus, screen: Screen) -> String {
     format!(
         "fleet   {}\nnode    fingerprint {}\n{}",
@@ -22,8 +22,10 @@ pub fn before_admission(agent: &AgentStatus, screen: Screen) -> String {
 pub(super) fn lines(agent: &AgentStatus, screen: Screen) -> String {
     let view = &agent.membership;
     let members = members_of(&agent.node);
-    let mut lines: Vec<String> =
-        view.join.iter().flat_map(|join| join_lines(join, !agent.swarm.routes.is_empty(), screen)).collect();
+    let mut lines = Vec::new();
+    if let Some(join) = &view.join {
+        lines.extend(join_lines(join, agent, screen));
+    }
     if view.waiting > 0 {
         lines.push(format!(
             "waiting {}: see `swell fleet admit`",
@@ -43,29 +45,42 @@ pub(super) fn lines(agent: &AgentStatus, screen: Screen) -> String {
     lines.into_iter().map(|line| line + "\n").collect()
 }
 
-fn join_lines(join: &JoinView, is_linked: bool, screen: Screen) -> Vec<String> {
-    let state = match (&join.refused, join.heard_by) {
-        _ if join.guest && is_linked => return vec!["join    a guest: it takes completed releases, and has no vote".to_owned()],
-        (Some(why), _) => screen.bad(&format!("refused, because {why}: join with a new one from `swell fleet token`")),
-        _ if join.guest => screen.warn("a guest without a link: name a member with `swell join TOKEN --peer HOST`"),
-        (_, Some(node)) => format!("waits for `swell fleet admit`; {} has its request", node.short()),
-        (_, None) => screen.warn("waits for `swell fleet admit`; no other machine has answered (unless this is the first, join again with --peer HOST)"),
+fn join_lines(join: &JoinView, agent: &AgentStatus, screen: Screen) -> Vec<String> {
+    let is_linked = !agent.swarm.routes.is_empty();
+    if join.guest && is_linked {
+        return vec!["join    a guest: it takes completed releases, and has no vote".to_owned()];
+    }
+
+    let state = if let Some(why) = &join.refused {
+        screen.bad(&format!("refused, because {why}: join with a new one from `swell fleet token`"))
+    } else if join.guest {
+        screen.warn("a guest without a link: name a member with `swell join TOKEN --peer HOST`")
+    } else if let Some(node) = join.heard_by {
+        format!("waits for `swell fleet admit`; {} has its request", node.short())
+    } else {
+        screen.warn("waits for `swell fleet admit`; no other machine has answered (unless this is the first, join again with --peer HOST)")
     };
-    std::iter::once(format!("join    {state}"))
-        .chain(join.problems.iter().map(|why| format!("peer    {}", screen.warn(why))))
-        .collect()
+    let mut lines = vec![format!("join    {state}")];
+    for why in &join.problems {
+        lines.push(format!("peer    {}", screen.warn(why)));
+    }
+    lines
 }
 
 fn copy_line(copy: &CopyView, now_unix_ms: u64, screen: Screen) -> String {
-    let holders: Vec<String> = copy.holders.iter().map(NodeId::short).collect();
-    let kept = copy.unix_ms.filter(|_| !holders.is_empty()).map(|time| {
-        format!("state of {} on {}", when(time / 1_000, now_unix_ms / 1_000), holders.join(", "))
-    });
-    let parts: Vec<String> =
-        kept.into_iter().chain(copy.problem.iter().map(|why| screen.warn(why))).collect();
-    format!(
-        "copies  {}: {}",
-        copy.component,
-        if parts.is_empty() { "none yet".to_owned() } else { parts.join("; ") }
-    )
+    let mut parts = Vec::new();
+    if let Some(unix_ms) = copy.unix_ms
+        && !copy.holders.is_empty()
+    {
+        let holders: Vec<String> = copy.holders.iter().map(NodeId::short).collect();
+        let time = when(unix_ms / 1_000, now_unix_ms / 1_000);
+        parts.push(format!("state of {time} on {}", holders.join(", ")));
+    }
+    if let Some(why) = &copy.problem {
+        parts.push(screen.warn(why));
+    }
+    if parts.is_empty() {
+        parts.push("none yet".to_owned());
+    }
+    format!("copies  {}: {}", copy.component, parts.join("; "))
 }

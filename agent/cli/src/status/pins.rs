@@ -2,51 +2,48 @@
 
 use std::fmt::Write;
 
-use groundswell_explain::describe::gates::{PIN_ENDS_SOON_S, describe_pin, pins_in_force, pins_of, urgency};
+use groundswell_explain::describe::gates::{describe_pin, pin_ends_soon, pins_in_force};
+use groundswell_explain::describe::release_name;
+use groundswell_explain::model::rollouts::{BlockedRelease, blocked_by_pins};
 use groundswell_explain::{Wording, unpin_command};
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::node::status::gates::PinStatus;
 use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::truncated_list;
 
+use super::layout::{paragraph, split_shown};
+
 const COMMANDS_SHOWN: usize = 4;
 
-/// At most `most` pins, the first to end first. Empty without pins.
+/// Lists at most `most` pins in the order in which they end, and then what they block.
 pub(super) fn render(status: &Status, wording: &Wording, most: usize, screen: Screen) -> String {
     let pins = pins_in_force(status);
+    let (shown, hidden) = split_shown(&pins, most);
+
     let mut text = String::new();
-    for pin in pins.iter().take(most).map(|one| &one.pin) {
-        let line = match pin.until < wording.now + PIN_ENDS_SOON_S {
-            true => screen.warn(&format!("{}; it ends within a day", wording.pin(pin))),
-            false => wording.pin(pin),
-        };
+    for PinStatus { pin, .. } in shown {
+        let mut line = wording.pin(pin);
+        if pin_ends_soon(pin, wording.now) {
+            line = screen.warn(&format!("{line}; it ends within a day"));
+        }
         let _ = writeln!(text, "pin     {line}");
     }
-    if pins.len() > most {
-        let _ = writeln!(
-            text,
-            "pin     {}",
-            screen.faint(&format!("and {} more: `swell pins` shows them", pins.len() - most))
-        );
+    if !hidden.is_empty() {
+        let hint = format!("and {} more: `swell pins` shows them", hidden.len());
+        let _ = writeln!(text, "pin     {}", screen.faint(&hint));
     }
-    for rollout in &status.rollouts {
-        let blocking = pins_of(status, rollout);
-        let Some(urgency) = urgency(rollout).filter(|_| !blocking.is_empty()) else { continue };
-        let pin = |one: &&PinStatus| {
-            format!(
-                "{} ({})",
-                describe_pin(&one.pin, |node| wording.machine(node)),
-                unpin_command(&one.pin, wording)
-            )
-        };
-        let blocking: Vec<String> = blocking.iter().map(pin).collect();
-        let line = format!(
-            "the {urgency} {} {}: {}",
-            rollout.component,
-            rollout.version,
-            truncated_list(&blocking, COMMANDS_SHOWN)
-        );
-        let _ = writeln!(text, "blocked {}", screen.bad(&line));
+    for blocked in blocked_by_pins(status) {
+        let _ = writeln!(text, "blocked {}", screen.bad(&describe_blocked(&blocked, wording)));
     }
-    if text.is_empty() { text } else { format!("\n{text}") }
+    paragraph(&text)
+}
+
+fn describe_blocked(blocked: &BlockedRelease<'_>, wording: &Wording) -> String {
+    let mut pins = Vec::new();
+    for PinStatus { pin, .. } in &blocked.pins {
+        let effect = describe_pin(pin, |node| wording.machine(node));
+        pins.push(format!("{effect} ({})", unpin_command(pin, wording)));
+    }
+    let name = release_name(blocked.rollout);
+    format!("the {} {name}: {}", blocked.urgency, truncated_list(&pins, COMMANDS_SHOWN))
 }

@@ -1,32 +1,31 @@
 //! The lines of `swell status` about replicas and drained machines.
 
 use groundswell_explain::Wording;
-use groundswell_explain::replicas::{describe_machines, describe_number, drained, name, problems};
+use groundswell_explain::replicas::{
+    describe_machines, describe_number, drained, lacks_replicas, name, problems,
+};
 use groundswell_protocol::placement::status::{GroupStatus, PlacementStatus};
 use groundswell_terminal::screen::{Screen, literal, table};
 
-/// Without `shows_all`, only the groups that are not settled.
-pub(super) fn render(status: &PlacementStatus, wording: &Wording, shows_all: bool, screen: Screen) -> String {
-    let most = if shows_all { usize::MAX } else { super::ITEMS_SHOWN };
+use super::layout::{ITEMS_SHOWN, Verbosity, paragraph};
+
+/// Shows the groups that are not settled, or with `--all` each of them.
+pub(super) fn render(
+    status: &PlacementStatus,
+    wording: &Wording,
+    verbosity: Verbosity,
+    screen: Screen,
+) -> String {
+    let most = verbosity.limit(ITEMS_SHOWN);
     let (mut shown, settled): (Vec<_>, Vec<_>) = status.groups.iter().partition(|group| !group.is_settled());
-    shown.extend(settled.into_iter().filter(|_| shows_all));
+    if verbosity == Verbosity::All {
+        shown.extend(settled);
+    }
     shown.sort_by_key(|group| (&group.component, group.order));
-    let row = |group: &&GroupStatus| {
-        let ready = if status.told_by.is_some() { group.ready().to_string() } else { "?".to_owned() };
-        let ready = format!("{ready} of {}", group.wanted);
-        let ready = if group.ready() < usize::from(group.wanted) { screen.warn(&ready) } else { ready };
-        let dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
-        [
-            name(group),
-            group.version.clone(),
-            ready,
-            dash(describe_number(group)),
-            dash(describe_machines(group, wording)),
-        ]
-    };
+
     let mut text = String::new();
     if !shown.is_empty() {
-        let rows: Vec<_> = shown.iter().map(row).collect();
+        let rows: Vec<_> = shown.iter().map(|group| cells(group, status, wording, screen)).collect();
         text += &table(screen, ["REPLICAS OF", "VERSION", "READY", "NUMBER", "ON"], &rows);
     }
     for problem in problems(status, shown.iter().copied(), wording).into_iter().take(most) {
@@ -40,5 +39,24 @@ pub(super) fn render(status: &PlacementStatus, wording: &Wording, shows_all: boo
         };
         text += &format!("drained {}{reason}\n", wording.machine(&node));
     }
-    if text.is_empty() { text } else { format!("\n{text}") }
+    paragraph(&text)
+}
+
+fn cells(group: &GroupStatus, status: &PlacementStatus, wording: &Wording, screen: Screen) -> [String; 5] {
+    let number = if status.told_by.is_some() { group.ready().to_string() } else { "?".to_owned() };
+    let mut ready = format!("{number} of {}", group.wanted);
+    if lacks_replicas(group) {
+        ready = screen.warn(&ready);
+    }
+    [
+        name(group),
+        group.version.clone(),
+        ready,
+        or_dash(describe_number(group)),
+        or_dash(describe_machines(group, wording)),
+    ]
+}
+
+fn or_dash(text: String) -> String {
+    if text.is_empty() { "-".to_owned() } else { text }
 }

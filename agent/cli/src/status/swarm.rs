@@ -7,7 +7,7 @@ use groundswell_api::network::Caps;
 use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::{bytes, count, thousandths};
 
-/// Most `built` lines shown; `--json` has all.
+/// How many `built` lines are shown. `--json` has all.
 const CHOICES_SHOWN: usize = 3;
 
 pub(super) fn warnings(swarm: &SwarmView, screen: Screen) -> String {
@@ -24,8 +24,13 @@ pub(super) fn warnings(swarm: &SwarmView, screen: Screen) -> String {
     text
 }
 
-/// For `--all`.
+/// Returns the lines that only `--all` shows.
 pub(super) fn numbers(swarm: &SwarmView, screen: Screen) -> String {
+    [build_lines(swarm, screen), limit_lines(swarm, screen), traffic_lines(swarm, screen)].concat()
+}
+
+/// Says how the latest releases were put together here.
+fn build_lines(swarm: &SwarmView, screen: Screen) -> String {
     let mut text = String::new();
     for choice in swarm.choices.iter().rev().take(CHOICES_SHOWN) {
         let method = if choice.method == FetchMethod::Delta { "a delta" } else { "chunks" };
@@ -35,6 +40,11 @@ pub(super) fn numbers(swarm: &SwarmView, screen: Screen) -> String {
     if more > 0 {
         let _ = writeln!(text, "built   {}", screen.faint(&format!("and {more} more: --json shows them")));
     }
+    text
+}
+
+fn limit_lines(swarm: &SwarmView, screen: Screen) -> String {
+    let mut text = String::new();
     if swarm.caps != Caps::default() {
         let _ = writeln!(text, "caps    {}", swarm.caps.describe());
     }
@@ -47,6 +57,11 @@ pub(super) fn numbers(swarm: &SwarmView, screen: Screen) -> String {
         };
         let _ = writeln!(text, "yields  {others}   {left}");
     }
+    text
+}
+
+fn traffic_lines(swarm: &SwarmView, screen: Screen) -> String {
+    let mut text = String::new();
     let site = &swarm.site;
     if !site.zone.is_empty() && site.inside_bytes + site.outside_bytes > 0 {
         let _ = writeln!(

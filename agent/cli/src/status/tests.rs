@@ -1,0 +1,128 @@
+//! Tests single parts of `swell status` on made-up statuses.
+
+use groundswell_api::messages::WrittenView;
+use groundswell_api::messages::{BackgroundLimitView, FetchChoiceView};
+use groundswell_api::messages::{FetchMethod, SwarmView};
+use groundswell_explain::Wording;
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::health::Health;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::LocalError;
+use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::rollout::quorum::Quorum;
+use groundswell_protocol::transfer::egress::EgressReport;
+use groundswell_release::sample;
+use groundswell_terminal::screen::Screen;
+
+use super::components::{describe_written_files, errors, notable_components};
+use super::header::guarantee;
+use super::layout::ITEMS_SHOWN;
+use super::{rollouts, swarm};
+
+#[test]
+fn budgets_show_the_remainder_or_the_overrun() {
+    let budget = EgressReport {
+        release: Digest([0xab; 32]),
+        permille: 1_050,
+        payload_bytes: 2_000_000,
+        distinct_bytes: 2_000_000,
+        sent_bytes: 2_060_000,
+        left_bytes: 40_000,
+        beyond_bytes: 0,
+        referred: 3,
+    };
+    let spent = EgressReport { sent_bytes: 2_110_000, left_bytes: 0, beyond_bytes: 10_000, ..budget };
+    let rendered =
+        swarm::numbers(&SwarmView { egress: vec![budget, spent], ..SwarmView::default() }, Screen::new(true));
+    let lines: Vec<&str> = rendered.lines().collect();
+    assert_eq!(
+        lines,
+        [
+            "egress  abababab   sent 2.06 MB of 2.00 MB, 1.03 copies   budget 1.05x, 40.0 kB left",
+            "egress  abababab   sent 2.11 MB of 2.00 MB, 1.055 copies   budget 1.05x, 10.0 kB beyond it, \
+             because nobody else could be asked for them",
+        ]
+    );
+}
+
+#[test]
+fn files_written_into_the_version_folder_are_listed_with_advice() {
+    let mut node = sample::status(Vec::new());
+    node.components = vec![sample::component("web", "1.0")];
+    let active = node.components[0].installed.active.clone().expect("a version runs");
+    let paths = ["data.db", "uploads"].map(str::to_owned).to_vec();
+    let component = node.components[0].component.clone();
+    let written = WrittenView { component, tree: active.tree, paths, count: 5 };
+    let text = describe_written_files(&written, &node);
+    let start = format!("{} {} writes into", written.component, active.version);
+    assert!(text.starts_with(&start), "{text}");
+    assert!(text.contains("data.db, uploads and 3 more") && text.contains("STATE_DIRECTORY"), "{text}");
+    node.components.clear();
+    assert!(describe_written_files(&written, &node).contains(&active.tree.short()));
+}
+
+#[test]
+fn background_limit_is_shown_when_enabled() {
+    let describe = |others_send, bytes_per_second| {
+        let courtesy = Some(BackgroundLimitView { others_send, bytes_per_second });
+        swarm::numbers(&SwarmView { courtesy, ..SwarmView::default() }, Screen::new(true))
+    };
+    assert_eq!(
+        describe(true, Some(209_000)),
+        "yields  other programs send   209 kB a second left for transfers\n"
+    );
+    assert_eq!(
+        describe(false, Some(3_900_000)),
+        "yields  no other program sends   3.90 MB a second left for transfers\n"
+    );
+    assert!(describe(false, None).contains("name it with transfer.interface"));
+    assert_eq!(swarm::numbers(&SwarmView::default(), Screen::new(true)), "");
+}
+
+#[test]
+fn fault_tolerance_is_described_for_every_jury_size() {
+    let describe = |jurors| guarantee(&Quorum::of(jurors));
+    assert_eq!(describe(1), "1 juror: local revert only, nobody else judges");
+    assert_eq!(describe(2), "2 jurors: both needed");
+    assert_eq!(describe(3), "3 jurors, 2 must agree: one crash is tolerated, no liar");
+    assert_eq!(describe(5), "5 jurors, 4 must agree: one liar or crash is tolerated");
+    assert_eq!(describe(12), "12 jurors, 8 must agree: 3 may lie, 4 may be gone");
+}
+
+#[test]
+fn a_local_error_is_shown_although_the_rollout_is_done() {
+    let mut rollout = sample::rollout("py", 1);
+    rollout.ending = Some(Ending::Done);
+    rollout.local_error = Some(LocalError { what: "disk full".to_owned(), retry_in_ms: Some(20_000) });
+    assert_eq!(
+        errors(&sample::status(vec![rollout]), Screen::new(true)),
+        "error   py 1.1.0 could not be installed here: disk full. It is retried in 20 s.\n"
+    );
+}
+
+#[test]
+fn of_a_hundred_components_those_in_trouble_are_shown() {
+    use groundswell_protocol::node::event::Hold;
+    let names = || (0..100).map(|number| format!("c{number:02}"));
+    let mut status = sample::status(names().map(|name| sample::rollout(&name, 1)).collect());
+    status.components = names().map(|name| sample::component(&name, "1.0")).collect();
+    status.components[70].health.as_mut().unwrap().health = Health::Unhealthy;
+    status.rollouts[90].hold = Hold::Failures;
+    let shown = notable_components(&status.components, &[], ITEMS_SHOWN);
+    assert_eq!((shown.len(), shown.last()), (ITEMS_SHOWN, Some(&status.components[70])));
+    let text = rollouts::render(&status, &Wording::sample(), ITEMS_SHOWN, Screen::new(true));
+    let lines: Vec<&str> = text.trim().lines().collect();
+    assert!(
+        lines[0].contains("c90") && lines[ITEMS_SHOWN].starts_with("and 88 more (88 × nothing"),
+        "{text}"
+    );
+}
+
+#[test]
+fn builds_that_are_not_shown_are_counted() {
+    let RolloutStatus { component, rollout, .. } = sample::rollout("py", 1);
+    let choices =
+        vec![FetchChoiceView { component, rollout, method: FetchMethod::Chunks, why: String::new() }; 5];
+    let lines = swarm::numbers(&SwarmView { choices, ..SwarmView::default() }, Screen::new(true));
+    assert!(lines.ends_with("and 2 more: --json shows them\n"), "{lines}");
+}
