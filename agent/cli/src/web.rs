@@ -3,37 +3,36 @@
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::ExitCode;
+use std::process::{ExitCode, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use groundswell_api::Client;
 use groundswell_api::command::Operator;
-use groundswell_config::logging;
-use groundswell_config::logging::LogFormat;
+use groundswell_config::logging::{self, LogFormat};
 use groundswell_config::web::{WebConfig, parse_listen};
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::joining::admitted::Admitted;
-use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::prompt::print_note;
 use groundswell_terminal::runtime::runtime;
-use groundswell_terminal::screen::CommandOutput;
+use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_web::access::{Access, Role};
 use groundswell_web::feed::{Feed, Reconnect};
 use groundswell_web::operations::Operations;
 use groundswell_web::server::{self, Site};
 use groundswell_web::signing::Signing;
+use tokio::net::TcpListener;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::operations::operator::ConsoleOperator;
 use crate::own_bundle::LocalBundleArgs;
 
-/// An agent's own page may have 9747.
+/// The default port. An agent's own page may have 9747.
 const USUAL_PORT: u16 = 9748;
 const RETRY_EVERY: Duration = Duration::from_secs(5);
 
@@ -82,6 +81,12 @@ pub struct WebArgs {
     own: LocalBundleArgs,
 }
 
+/// Whether the page can sign.
+enum Keys {
+    Operator(Box<ConsoleOperator>),
+    ReadOnly { why: String },
+}
+
 impl WebArgs {
     fn config(&self) -> Result<WebConfig, Problem> {
         let config = WebConfig {
@@ -94,148 +99,179 @@ impl WebArgs {
             admin_token_file: self.admin_token_file.clone(),
             ..WebConfig::at(self.listen.unwrap_or(([127, 0, 0, 1], USUAL_PORT).into()))
         };
-        let checked = config.check(|name| format!("--{}", name.replace('_', "-")));
-        checked
-            .map(|()| config)
-            .map_err(|why| Problem::usage("cannot serve the page", why, "see `swell web --help`"))
+        let option_name = |key: &str| format!("--{}", key.replace('_', "-"));
+        config
+            .check(option_name)
+            .map_err(|why| Problem::usage("cannot serve the page", why, "see `swell web --help`"))?;
+        Ok(config)
     }
 
-    /// The inner error says why the page can only show. Keys that were asked for must work.
-    fn operator(
-        &self,
-        daemon: &Daemon,
-        context: &Context,
-    ) -> Result<Result<ConsoleOperator, String>, Problem> {
+    /// Finds the keys to sign with. Without any the page only shows, but keys that were asked for must work.
+    fn keys(&self, daemon: &Daemon, context: &Context) -> Result<Keys, Problem> {
         if self.read_only {
-            return Ok(Err("--read-only".to_owned()));
+            return Ok(Keys::ReadOnly { why: "--read-only".to_owned() });
         }
+        let lets_readers_in = self.token_file.is_some() || self.client_authority.is_some();
         let lets_operators_in = self.operator_token_file.is_some()
             || self.operator_authority.is_some()
             || self.admin_token_file.is_some();
-        if !lets_operators_in && (self.token_file.is_some() || self.client_authority.is_some()) {
-            return Ok(Err(
-                "without --operator-token-file or --operator-authority all visitors are readers".to_owned()
-            ));
+        if lets_readers_in && !lets_operators_in {
+            let why = "without --operator-token-file or --operator-authority all visitors are readers";
+            return Ok(Keys::ReadOnly { why: why.to_owned() });
         }
-        let operator = ConsoleOperator::new(&self.own, context)?;
-        let bundle = daemon.bundle();
-        let may_sign = |keys: Vec<AnySigner>| match &bundle {
-            Ok(bundle) => {
-                choose_signers(bundle.newest_policy(), RoleName::Operator, &keys, "cannot sign commands")
-                    .map(drop)
-            }
-            // Each command checks again.
-            Err(_) => Ok(()),
-        };
-        match operator.keys().and_then(may_sign) {
-            Ok(()) => Ok(Ok(operator)),
-            Err(problem) if lets_operators_in => Err(problem),
-            // It may be a key of `log_readers`.
-            Err(problem) if context.has_named_keys() => {
-                print_note(&format!(
-                    "note: {}: {}; logs can be read where `log_readers` has the key",
-                    problem.what, problem.why
-                ));
-                operator.keys().map(|_| Ok(operator))
-            }
-            Err(problem) => {
-                Ok(Err(format!("{}: {}; name an operator's key with --key", problem.what, problem.why)))
-            }
+
+        let operator = Box::new(ConsoleOperator::new(&self.own, context)?);
+        let Err(problem) = check_may_sign(&operator, daemon) else { return Ok(Keys::Operator(operator)) };
+        if lets_operators_in {
+            return Err(problem);
+        }
+        let Problem { what, why, .. } = problem;
+        if !context.has_named_keys() {
+            return Ok(Keys::ReadOnly { why: format!("{what}: {why}; name an operator's key with --key") });
+        }
+
+        // It may be a key of `log_readers`, so it only has to open.
+        print_note(&format!("note: {what}: {why}; logs can be read where `log_readers` has the key"));
+        operator.keys()?;
+        Ok(Keys::Operator(operator))
+    }
+
+    /// Listens at `address`. If that is only the default and is taken, any free port will do.
+    async fn bind(&self, address: SocketAddr) -> Result<TcpListener, Problem> {
+        match server::bind(address).await {
+            Err(_) if self.listen.is_none() => server::bind((address.ip(), 0).into()).await,
+            bound => bound,
         }
     }
+}
+
+fn check_may_sign(operator: &ConsoleOperator, daemon: &Daemon) -> Result<(), Problem> {
+    let bundle = daemon.bundle();
+    let keys = operator.keys()?;
+    // Without the bundle this check is left out, since each command checks again.
+    if let Ok(bundle) = bundle {
+        choose_signers(bundle.newest_policy(), RoleName::Operator, &keys, "cannot sign commands")?;
+    }
+    Ok(())
 }
 
 pub fn run(args: &WebArgs, context: &Context) -> Result<ExitCode, CliError> {
     let screen = context.screen;
     let config = args.config()?;
-    let operator = args.operator(&context.daemon()?, context)?;
-    let role = if operator.is_ok() { Role::Admin } else { Role::Reader };
+    let keys = args.keys(&context.daemon()?, context)?;
+    let role = match keys {
+        Keys::Operator(_) => Role::Admin,
+        Keys::ReadOnly { .. } => Role::Reader,
+    };
     // Other users of this machine can reach loopback too.
-    let token = (!config.has_credentials()).then(groundswell_web::random_token);
+    let token = if config.has_credentials() { None } else { Some(groundswell_web::random_token()) };
     let access = Access::new(config.clone(), token.clone().map(|token| (token, role)))?;
+
     let client = context.client()?;
     let runtime = runtime("serve the page")?;
-    let fleet = runtime.block_on(client.status())?.node.fleet_name;
-    let listener = match runtime.block_on(server::bind(config.listen)) {
-        Err(_) if args.listen.is_none() => runtime.block_on(server::bind((config.listen.ip(), 0).into())),
-        bound => bound,
-    }?;
-    let address = listener.local_addr().unwrap_or(config.listen);
-    let host = match address.ip().is_unspecified() {
-        true => format!("{}:{}", rustix::system::uname().nodename().to_string_lossy(), address.port()),
-        false => address.to_string(),
-    };
-    let scheme = if config.certificate.is_some() { "https" } else { "http" };
-    let url =
-        format!("{scheme}://{host}/{}", token.map(|token| format!("?token={token}")).unwrap_or_default());
-    let can = operator.as_ref().map_or_else(
-        |why| format!("It only shows ({why})."),
-        |_| "Operators can sign commands there.".to_owned(),
-    );
-    let text =
-        format!("The page of the fleet {fleet}:\n\n  {}\n\n{can} Ctrl-C ends it.\n", screen.strong(&url));
-    screen.print(&CommandOutput::new(text, &serde_json::json!({ "url": url, "signs": operator.is_ok() })))?;
+    let fleet_name = runtime.block_on(client.status())?.node.fleet_name;
+    let listener = runtime.block_on(args.bind(config.listen))?;
+
+    let url = page_url(&listener, &config, token.as_deref());
+    screen.print(&greeting(&fleet_name, &url, &keys, screen))?;
     let _ = logging::init(if screen.json { LogFormat::Json } else { LogFormat::Text }, "info");
-    let _link = args.open.then(|| open_browser(&url));
+    let _link_file = if args.open { open_browser(&url) } else { None };
 
     let directory = context.directory.clone();
+    let names = Arc::new(move || Admitted::read(&directory).unwrap_or_default());
     let reconnect: Reconnect = Arc::new(context.reconnector());
     let feed = Feed::new(client, Some(reconnect));
-    let operations = operator.as_ref().ok().map(|operator| Operations::new(operator.commands.clone()));
-    let (signing, signs) = operator.ok().map(|operator| Signing::new(operator, Arc::clone(&feed))).unzip();
-    let names = Arc::new(move || Admitted::read(&directory).unwrap_or_default());
-    let serving = runtime.spawn(server::serve(listener, Site { access, feed, signing, operations, names }));
-    // On this thread, so that a hardware token that waits for a touch stops no page.
-    let _ = runtime.block_on(async { tokio::join!(futures::future::OptionFuture::from(signs), serving) });
+    let site = Site { access, feed, signing: None, operations: None, names };
+    runtime.block_on(serve(listener, site, keys));
+    // The server never ends by itself.
     Ok(ExitCode::FAILURE)
 }
 
-/// Through a private file, since other users can read a command line. It lasts as long as what is returned.
+async fn serve(listener: TcpListener, mut site: Site, keys: Keys) {
+    let Keys::Operator(operator) = keys else {
+        let _ = tokio::spawn(server::serve(listener, site)).await;
+        return;
+    };
+    site.operations = Some(Operations::new(operator.commands.clone()));
+    let (signing, signer) = Signing::new(*operator, Arc::clone(&site.feed));
+    site.signing = Some(signing);
+
+    // Only the signer stays on this thread, so that a hardware token that waits for a touch stops no page.
+    let server = tokio::spawn(server::serve(listener, site));
+    let _ = tokio::join!(signer, server);
+}
+
+fn page_url(listener: &TcpListener, config: &WebConfig, token: Option<&str>) -> String {
+    let address = listener.local_addr().unwrap_or(config.listen);
+    let host = if address.ip().is_unspecified() {
+        format!("{}:{}", rustix::system::uname().nodename().to_string_lossy(), address.port())
+    } else {
+        address.to_string()
+    };
+    let scheme = if config.certificate.is_some() { "https" } else { "http" };
+    let query = token.map(|token| format!("?token={token}")).unwrap_or_default();
+    format!("{scheme}://{host}/{query}")
+}
+
+fn greeting(fleet_name: &str, url: &str, keys: &Keys, screen: Screen) -> CommandOutput {
+    let ability = match keys {
+        Keys::Operator(_) => "Operators can sign commands there.".to_owned(),
+        Keys::ReadOnly { why } => format!("It only shows ({why})."),
+    };
+    let link = screen.strong(url);
+    let text = format!("The page of the fleet {fleet_name}:\n\n  {link}\n\n{ability} Ctrl-C ends it.\n");
+    CommandOutput::new(text, &serde_json::json!({ "url": url, "signs": matches!(keys, Keys::Operator(_)) }))
+}
+
+/// Opens `url` through a private file, since other users can read a command line. Dropping the result deletes the file.
 fn open_browser(url: &str) -> Option<tempfile::NamedTempFile> {
     let program = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
-    let open = || {
-        let mut link = tempfile::Builder::new().prefix("swell-web-").suffix(".html").tempfile()?;
-        write!(link, "<!DOCTYPE html><meta http-equiv=\"refresh\" content=\"0;url={url}\">")?;
-        std::process::Command::new(program).arg(link.path()).stdin(std::process::Stdio::null()).spawn()?;
-        Ok::<_, io::Error>(link)
-    };
-    open()
-        .map_err(|error| {
-            writeln!(io::stderr(), "note: open the link yourself, since {program} failed: {error}")
-        })
-        .ok()
+    match open_link_file(program, url) {
+        Ok(file) => Some(file),
+        Err(error) => {
+            let _ = writeln!(io::stderr(), "note: open the link yourself, since {program} failed: {error}");
+            None
+        }
+    }
+}
+
+fn open_link_file(program: &str, url: &str) -> io::Result<tempfile::NamedTempFile> {
+    let mut file = tempfile::Builder::new().prefix("swell-web-").suffix(".html").tempfile()?;
+    write!(file, "<!DOCTYPE html><meta http-equiv=\"refresh\" content=\"0;url={url}\">")?;
+    std::process::Command::new(program).arg(file.path()).stdin(Stdio::null()).spawn()?;
+    Ok(file)
 }
 
 /// Serves an agent's own page. Nothing about it stops the agent: a port or a certificate may come later.
 pub async fn serve_for_agent(config: WebConfig, socket: PathBuf) {
     let client = Client::new(socket);
-    // By then logging is set up.
+    // Once this very process answers, logging is set up.
     while !client.status().await.is_ok_and(|status| status.pid == std::process::id()) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     let mut logged = None;
-    loop {
-        let ready = async {
-            Ok::<_, Problem>((Access::new(config.clone(), None)?, server::bind(config.listen).await?))
+    let (access, listener) = loop {
+        let problem = match listen(&config).await {
+            Ok(ready) => break ready,
+            Err(problem) => problem,
         };
-        match ready.await {
-            Ok((access, listener)) => {
-                tracing::info!(target: "groundswell", address = %listener.local_addr().unwrap_or(config.listen), "The web page is served.");
-                let site = Site {
-                    access,
-                    feed: Feed::new(client, None),
-                    signing: None,
-                    operations: None,
-                    names: Arc::new(Admitted::default),
-                };
-                return server::serve(listener, site).await;
-            }
-            Err(problem) if logged.as_ref() != Some(&problem) => {
-                tracing::warn!(target: "groundswell", "No web page yet: {}: {}; {}.", problem.what, problem.why, problem.todo);
-                logged = Some(problem);
-            }
-            Err(_) => {}
+        if logged.as_ref() != Some(&problem) {
+            tracing::warn!(target: "groundswell", "No web page yet: {}: {}; {}.", problem.what, problem.why, problem.todo);
+            logged = Some(problem);
         }
         tokio::time::sleep(RETRY_EVERY).await;
-    }
+    };
+
+    let address = listener.local_addr().unwrap_or(config.listen);
+    tracing::info!(target: "groundswell", %address, "The web page is served.");
+    let feed = Feed::new(client, None);
+    let site = Site { access, feed, signing: None, operations: None, names: Arc::new(Admitted::default) };
+    server::serve(listener, site).await;
+}
+
+async fn listen(config: &WebConfig) -> Result<(Access, TcpListener), Problem> {
+    let access = Access::new(config.clone(), None)?;
+    let listener = server::bind(config.listen).await?;
+    Ok((access, listener))
 }

@@ -3,6 +3,7 @@
 //! So each exists once, with its checks and its words, and none can block a screen or ask on its terminal.
 
 pub(crate) mod operator;
+mod output;
 mod preview;
 mod process;
 
@@ -13,24 +14,24 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use groundswell_api::Client;
-use groundswell_api::logs::LogLine;
 use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::literal;
 use groundswell_web::operations::{LogNews, LogQuery, Outcome, Preview, Runner};
-use serde::Deserialize;
 use tokio::sync::watch;
 
+use self::output::{DiagnosticKind, MachineLogLine};
 use self::process::{Line, Process};
 use crate::context::Context;
 use crate::own_bundle::LocalBundleArgs;
 
-/// A browser does not wait for ever.
+/// How long a command's end is waited for, since a browser does not wait for ever.
 const OUTCOME_WITHIN: Duration = Duration::from_secs(50);
-/// The last so many are shown of a task's output.
+/// How many of a command's last lines are shown.
 const LINES_KEPT: usize = 200;
 
+/// The [`Runner`] that starts a child `swell` for each operation.
 pub(crate) struct Commands {
     context: Mutex<Context>,
     own: LocalBundleArgs,
@@ -46,19 +47,13 @@ impl Commands {
         self.context.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn process(&self, client: Client, operation: &Operation, more: &[&str]) -> Process {
+    fn process(&self, client: Client, operation: &Operation, extra_options: &[&str]) -> Process {
         let role = if operation.verb == Verb::Rollback { RoleName::Release } else { RoleName::Operator };
         let mut options = self.context().options_for(role);
-        let scales_replicas = operation.verb == Verb::Scale && operation.machines.is_empty();
-        if scales_replicas
-            || matches!(
-                operation.verb,
-                Verb::Rollback | Verb::Drain | Verb::Undrain | Verb::Silence | Verb::Unsilence
-            )
-        {
+        if takes_bundle_options(operation) {
             options.extend(self.own.options());
         }
-        options.extend(more.iter().map(|word| (*word).to_owned()));
+        options.extend(extra_options.iter().map(|word| (*word).to_owned()));
         Process { client, operation: operation.clone(), options, passphrases: Arc::clone(&self.passphrases) }
     }
 }
@@ -74,7 +69,7 @@ impl Runner for Commands {
                 .fleet_status()
                 .await
                 .map_err(|error| Problem::refused(error.what, error.why, error.todo))?;
-            preview::of(operation, &agent, &context)
+            preview::from_status(operation, &agent, &context)
                 .map_err(|error| Problem::refused(error.what, error.why, error.todo))
         }
         .boxed()
@@ -82,73 +77,103 @@ impl Runner for Commands {
 
     fn perform(&self, client: Client, operation: &Operation, reason: &str) -> BoxFuture<'static, Outcome> {
         let reason = format!("--reason={reason}");
-        let more = match operation.verb {
-            Verb::Rollback => &["--yes"][..],
-            Verb::Drain => &["--detach"],
-            Verb::Scale if operation.machines.is_empty() => &["--detach"],
-            _ => &[],
-        };
-        let mut lines = self.process(client, operation, &[more, &[&reason]].concat()).start();
-        let is_rollback = operation.verb == Verb::Rollback;
-        let (outcome, mut seen) = watch::channel((None, Vec::new()));
-        tokio::spawn(async move {
-            while let Some(line) = lines.next().await {
-                outcome.send_modify(|(has_succeeded, kept): &mut (_, Vec<String>)| match line {
-                    // A rollback repeats all that its preview has shown.
-                    Line::Error(text) if is_rollback && !text.starts_with("error") && kept.is_empty() => {}
-                    Line::Output(text) | Line::Error(text) => {
-                        kept.drain(..kept.len().saturating_sub(LINES_KEPT - 1));
-                        kept.push(text);
-                    }
-                    Line::End(success) => *has_succeeded = Some(success),
-                });
-            }
-        });
+        let mut options = Vec::new();
+        if operation.verb == Verb::Rollback {
+            options.push("--yes");
+        } else if operation.verb == Verb::Drain || operation.scales_replicas() {
+            options.push("--detach");
+        }
+        options.push(&reason);
+
+        // A task of its own reads the output, so that the command goes on when nobody waits for it.
+        let lines = self.process(client, operation, &options).start();
+        let (sender, mut receiver) = watch::channel(Transcript::default());
+        tokio::spawn(record(lines, operation.verb, sender));
+
         async move {
-            drop(
-                tokio::time::timeout(
-                    OUTCOME_WITHIN,
-                    seen.wait_for(|(has_succeeded, _)| has_succeeded.is_some()),
-                )
-                .await,
-            );
-            let (has_succeeded, lines) = seen.borrow().clone();
-            Outcome { has_succeeded, text: lines.join("\n") }
+            let ended = receiver.wait_for(|transcript| transcript.has_succeeded.is_some());
+            // After the timeout, the outcome says that it still goes on.
+            let _ = tokio::time::timeout(OUTCOME_WITHIN, ended).await;
+            let transcript = receiver.borrow();
+            Outcome { has_succeeded: transcript.has_succeeded, text: transcript.lines.join("\n") }
         }
         .boxed()
     }
 
     fn logs(&self, client: Client, operation: &Operation, query: &LogQuery) -> BoxStream<'static, LogNews> {
-        #[derive(Deserialize)]
-        struct Printed {
-            machine: String,
-            #[serde(flatten)]
-            line: LogLine,
+        let mut process = self.process(client, operation, &[]);
+        process.options.extend(log_options(query));
+        process.start().flat_map(|line| stream::iter(log_news(line))).boxed()
+    }
+}
+
+/// Whether the operation's command has the options of [`LocalBundleArgs`].
+fn takes_bundle_options(operation: &Operation) -> bool {
+    operation.scales_replicas()
+        || matches!(
+            operation.verb,
+            Verb::Rollback | Verb::Drain | Verb::Undrain | Verb::Silence | Verb::Unsilence
+        )
+}
+
+/// The last lines that a command has printed, and its result once it has ended.
+#[derive(Default)]
+struct Transcript {
+    lines: Vec<String>,
+    has_succeeded: Option<bool>,
+}
+
+impl Transcript {
+    fn push(&mut self, line: String) {
+        if self.lines.len() == LINES_KEPT {
+            self.lines.remove(0);
         }
-        let given =
-            [("--since", &query.since), ("--grep", &query.grep), ("--lines", &query.lines.to_string())];
-        let given = given
-            .iter()
-            .filter(|(_, value)| !value.is_empty())
-            .map(|(name, value)| format!("{name}={value}"));
-        let given: Vec<String> =
-            given.chain(["--json".to_owned()]).chain(query.follow.then(|| "--follow".to_owned())).collect();
-        let news = |line| match line {
-            Line::Output(text) => serde_json::from_str(&text).ok().map(|Printed { machine, line }| {
-                LogNews::Line(
-                    machine,
-                    LogLine { text: literal(&console::strip_ansi_codes(&line.text)), ..line },
-                )
-            }),
-            // The rest of a mistake in the command line is about `--help`.
-            Line::Error(text) if text.is_empty() || text.starts_with("For more information") => None,
-            Line::Error(text) => Some(LogNews::Note(match process::problem(&text) {
-                Some(problem) => format!("{}: {}; {}", problem.what, problem.why, problem.todo),
-                None => text.trim_start_matches("note: ").to_owned(),
-            })),
-            Line::End(_) => None,
-        };
-        let process = self.process(client, operation, &given.iter().map(String::as_str).collect::<Vec<_>>());
-        process.start().flat_map(move |line| stream::iter(news(line))).boxed()
+        self.lines.push(line);
+    }
+}
+
+async fn record(mut lines: BoxStream<'static, Line>, verb: Verb, sender: watch::Sender<Transcript>) {
+    while let Some(line) = lines.next().await {
+        sender.send_modify(|transcript| match line {
+            Line::Stdout(text) => transcript.push(text),
+            Line::Stderr(diagnostic) => {
+                // A rollback begins by repeating all that its preview has shown.
+                let repeats_preview = verb == Verb::Rollback
+                    && transcript.lines.is_empty()
+                    && !matches!(diagnostic.kind, DiagnosticKind::ErrorStart);
+                if !repeats_preview {
+                    transcript.push(diagnostic.text);
+                }
+            }
+            Line::End { success } => transcript.has_succeeded = Some(success),
+        });
+    }
+}
+
+fn log_options(query: &LogQuery) -> Vec<String> {
+    let mut options = Vec::new();
+    if !query.since.is_empty() {
+        options.push(format!("--since={}", query.since));
+    }
+    if !query.grep.is_empty() {
+        options.push(format!("--grep={}", query.grep));
+    }
+    options.push(format!("--lines={}", query.lines));
+    options.push("--json".to_owned());
+    if query.follow {
+        options.push("--follow".to_owned());
+    }
+    options
+}
+
+fn log_news(printed: Line) -> Option<LogNews> {
+    match printed {
+        Line::Stdout(json) => {
+            let MachineLogLine { machine, mut line } = serde_json::from_str(&json).ok()?;
+            line.text = literal(&console::strip_ansi_codes(&line.text));
+            Some(LogNews::Line(machine, line))
+        }
+        Line::Stderr(diagnostic) => diagnostic.message().map(LogNews::Note),
+        Line::End { .. } => None,
     }
 }

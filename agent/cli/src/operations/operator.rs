@@ -1,7 +1,8 @@
-//! Who signs for the console and the web page.
+//! Holds the keys with which the console and the web page sign.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -32,21 +33,16 @@ impl ConsoleOperator {
     /// Prompts for the passphrases of locked keys. Without them the console is read-only.
     pub(crate) fn new(own: &LocalBundleArgs, context: &Context) -> Result<Self, Problem> {
         let mut known = context.given_passphrases()?;
-        // A key that is missing or unreadable is reported when it is used.
-        let files = [(RoleName::Operator, "orders"), (RoleName::Release, "rollbacks")].map(|(role, job)| {
-            context.key_files(role).unwrap_or_default().into_iter().map(move |path| (path, job))
-        });
-        let mut asked = BTreeSet::new();
-        for (path, job) in files.into_iter().flatten().filter(|(path, _)| asked.insert(path.clone())) {
-            let Ok(KeyFile::Locked(locked)) = keys::read_file(&path) else { continue };
-            while prompt::is_interactive() && !can_unlock(&locked, &known)? {
-                let question = format!("Passphrase of {}, for {job} [none]: ", path.display());
-                match prompt::secret(&question)? {
-                    none if none.is_empty() => break,
-                    passphrase => known.push(passphrase),
+        let mut seen = BTreeSet::new();
+        for (role, purpose) in [(RoleName::Operator, "orders"), (RoleName::Release, "rollbacks")] {
+            // A key that is missing or unreadable is reported when it is used.
+            for path in context.key_files(role).unwrap_or_default() {
+                if seen.insert(path.clone()) {
+                    ask_for_passphrase(&path, purpose, &mut known)?;
                 }
             }
         }
+
         let commands = Arc::new(Commands::new(context, own, &known));
         let passphrases = Rc::new(Passphrases::new(known, None));
         Ok(Self {
@@ -57,6 +53,20 @@ impl ConsoleOperator {
             has_trusted: Rc::default(),
         })
     }
+}
+
+/// Asks until a `known` passphrase unlocks the key at `path`, or the answer is empty.
+fn ask_for_passphrase(path: &Path, purpose: &str, known: &mut Vec<String>) -> Result<(), Problem> {
+    let Ok(KeyFile::Locked(locked)) = keys::read_file(path) else { return Ok(()) };
+    while prompt::is_interactive() && !can_unlock(&locked, known)? {
+        let question = format!("Passphrase of {}, for {purpose} [none]: ", path.display());
+        let passphrase = prompt::secret(&question)?;
+        if passphrase.is_empty() {
+            break;
+        }
+        known.push(passphrase);
+    }
+    Ok(())
 }
 
 fn can_unlock(locked: &LockedKey, known: &[String]) -> Result<bool, Problem> {
@@ -79,7 +89,9 @@ impl Operator for ConsoleOperator {
 
     fn bundle(&self, keys: &[PublicKey], agent_fleet: FleetId) -> Result<Option<FleetBundle>, Problem> {
         let own = self.own.read(keys, agent_fleet, &self.context)?;
-        self.has_trusted.set(self.has_trusted.get() || own.is_none());
+        if own.is_none() {
+            self.has_trusted.set(true);
+        }
         Ok(own.map(|own| own.bundle))
     }
 }

@@ -10,9 +10,9 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_web::operations::Preview;
-use serde_json::Value;
 
-use super::process::{Line, Process, problem};
+use super::output::{Diagnostic, DiagnosticKind, RollbackDryRun};
+use super::process::{Line, Process};
 use crate::component::acting::choose;
 use crate::context::Context;
 use crate::options::{AudienceArgs, parse_time};
@@ -21,57 +21,43 @@ use crate::replicas::GroupArgs;
 
 const NOTHING: &str = "nothing was done";
 
-pub(super) fn of(
+/// Previews any operation but a rollback, which needs a dry run.
+pub(super) fn from_status(
     mut operation: Operation,
     agent: &AgentStatus,
     context: &Context,
 ) -> Result<Preview, CliError> {
-    let mistake = |why: String| CliError::new(Code::Usage, NOTHING, why, "go back, and correct it");
-    let status = &agent.node;
     let wording = context.wording(&agent.node);
     let value = operation.value.trim();
-    let component = || ComponentName::new(&operation.component).map_err(|error| mistake(error.to_string()));
-    let machine = || find_member(&operation.machines, status, context).map(|machine| machine.node);
-    let number = || match value.parse() {
-        _ if value.eq_ignore_ascii_case("auto") => Ok(None),
-        number => number.map(Some).map_err(|_| mistake(format!("{value:?} is neither a number nor `auto`"))),
-    };
-    let rings = Vec::from_iter(Some(operation.environment.clone()).filter(|ring| !ring.is_empty()));
-    let audience = Select { rings, ..Select::default() };
-    let only = |line: String| Effects { lines: vec![line], has_downtime: false };
+    let machine = || find_member(&operation.machines, &agent.node, context).map(|machine| machine.node);
+
     let effects = match operation.verb {
-        Verb::Restart | Verb::Start => {
-            let action = if operation.verb == Verb::Start { Action::Start } else { Action::Restart };
-            let texts: Vec<String> = operation.machines.split(',').map(str::to_owned).collect();
-            let (machines, effects) = choose((&texts, &audience), (&component()?, &action), agent, context)?;
-            // `all` could mean others by the time that it is confirmed.
-            operation.machines =
-                machines.iter().map(|one| wording.names.argument(&one.node)).collect::<Vec<_>>().join(",");
-            effects
+        Verb::Restart => resolve_machines(&mut operation, &Action::Restart, agent, context)?,
+        Verb::Start => resolve_machines(&mut operation, &Action::Start, agent, context)?,
+        Verb::Scale if operation.scales_replicas() => {
+            let audience = audience(&operation);
+            let group = GroupArgs { component: component(&operation)?, audience: AudienceArgs::of(audience) };
+            effects::of_replicas(group.find(&agent.node, NOTHING)?, parse_number(value)?)
         }
-        Verb::Scale if operation.machines.is_empty() => {
-            let group = GroupArgs { component: component()?, audience: AudienceArgs::of(audience) };
-            effects::of_replicas(group.find(status, NOTHING)?, number()?)
+        Verb::Scale => {
+            effects::of_instances(agent, &component(&operation)?, &machine()?, parse_number(value)?, &wording)
         }
-        Verb::Scale => effects::of_instances(agent, &component()?, &machine()?, number()?, &wording),
         Verb::Drain => effects::of_drain(agent, &machine()?, &wording),
-        Verb::Undrain => only(format!(
-            "{} may get replicas again; none comes back by itself",
-            wording.machine(&machine()?)
-        )),
-        Verb::Task => effects::of_task(&component()?, value, &machine()?, &wording),
-        Verb::Clean => only(format!(
+        Verb::Undrain => {
+            let name = wording.machine(&machine()?);
+            Effects::harmless(format!("{name} may get replicas again; none comes back by itself"))
+        }
+        Verb::Task => effects::of_task(&component(&operation)?, value, &machine()?, &wording),
+        Verb::Clean => Effects::harmless(format!(
             "{} removes all old versions, except those to go back to and those that a rollout needs; nothing is interrupted",
             wording.machine(&machine()?)
         )),
         Verb::Silence => {
-            let until = wording.now.saturating_add(parse_time(value).map_err(mistake)?.as_secs());
-            only(format!(
-                "nobody is told of its troubles until {}; they are still shown",
-                wording.time(until)
-            ))
+            let duration = parse_time(value).map_err(mistake)?;
+            let until = wording.time(wording.now.saturating_add(duration.as_secs()));
+            Effects::harmless(format!("nobody is told of its troubles until {until}; they are still shown"))
         }
-        Verb::Unsilence => only("people are told of its troubles again".to_owned()),
+        Verb::Unsilence => Effects::harmless("people are told of its troubles again".to_owned()),
         Verb::Logs | Verb::Rollback => {
             return Err(mistake("this is no operation that is confirmed here".to_owned()));
         }
@@ -79,32 +65,78 @@ pub(super) fn of(
     Ok(Preview { operation, effects, details: String::new() })
 }
 
-/// `process` is its dry run. The version that it finds is the one that is signed later.
-pub(super) async fn of_rollback(process: Process) -> Result<Preview, Problem> {
-    let operation = process.operation.clone();
-    let mut lines = process.start();
-    let mut output = String::new();
-    let mut errors = Vec::new();
+/// Writes the machines of a start or restart into the operation by name, since `all` could mean others by the time
+/// that it is confirmed. Returns its effects on them.
+fn resolve_machines(
+    operation: &mut Operation,
+    action: &Action,
+    agent: &AgentStatus,
+    context: &Context,
+) -> Result<Effects, CliError> {
+    let wanted: Vec<String> = operation.machines.split(',').map(str::to_owned).collect();
+    let audience = audience(operation);
+    let component = component(operation)?;
+    let (machines, effects) = choose((&wanted, &audience), (&component, action), agent, context)?;
+
+    let names = context.wording(&agent.node).names;
+    let arguments: Vec<String> = machines.iter().map(|machine| names.argument(&machine.node)).collect();
+    operation.machines = arguments.join(",");
+    Ok(effects)
+}
+
+fn component(operation: &Operation) -> Result<ComponentName, CliError> {
+    ComponentName::new(&operation.component).map_err(|error| mistake(error.to_string()))
+}
+
+fn audience(operation: &Operation) -> Select {
+    if operation.environment.is_empty() {
+        return Select::default();
+    }
+    Select { rings: vec![operation.environment.clone()], ..Select::default() }
+}
+
+/// Returns `None` for `auto`.
+fn parse_number(value: &str) -> Result<Option<u16>, CliError> {
+    if value.eq_ignore_ascii_case("auto") {
+        return Ok(None);
+    }
+    value.parse().map(Some).map_err(|_| mistake(format!("{value:?} is neither a number nor `auto`")))
+}
+
+fn mistake(why: String) -> CliError {
+    CliError::new(Code::Usage, NOTHING, why, "go back, and correct it")
+}
+
+/// Previews a rollback by its dry run. The version that this finds is the one that is signed later.
+pub(super) async fn of_rollback(dry_run: Process) -> Result<Preview, Problem> {
+    let operation = dry_run.operation.clone();
+    let mut lines = dry_run.start();
+    let mut json = String::new();
+    let mut diagnostics = Vec::new();
     while let Some(line) = lines.next().await {
         match line {
-            Line::Output(text) => output += &text,
-            Line::Error(text) => errors.push(text),
-            Line::End(_) => {}
+            Line::Stdout(text) => json += &text,
+            Line::Stderr(diagnostic) => diagnostics.push(diagnostic),
+            Line::End { .. } => {}
         }
     }
-    let report: Value = serde_json::from_str(&output).map_err(|_| {
-        let other = || Problem::refused(NOTHING, errors.join(" "), "try it on the command line");
-        errors.iter().find_map(|line| problem(line)).unwrap_or_else(other)
-    })?;
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let Some(effects) = report["effects"].as_array() else {
-        let why = format!("{} is the fleet's version already, or on its way", text(&report["version"]));
+
+    let report: RollbackDryRun = serde_json::from_str(&json).map_err(|_| why_failed(diagnostics))?;
+    let Some(effects) = report.effects() else {
+        let why = format!("{} is the fleet's version already, or on its way", report.version);
         return Err(Problem::refused(NOTHING, why, "see its rollout, or restart the component"));
     };
-    let details = text(&report["text"]);
-    let warnings = details.lines().filter(|line| line.starts_with("warning")).map(str::to_owned);
-    let lines: Vec<String> = effects.iter().map(text).chain(warnings).collect();
-    let effects = Effects { has_downtime: lines.iter().any(|line| line.starts_with("downtime")), lines };
-    let target: String = text(&report["target"]).chars().take(16).collect();
-    Ok(Preview { operation: operation.with(&target), effects, details })
+    let target: String = report.target.chars().take(16).collect();
+    Ok(Preview { operation: operation.with(&target), effects, details: report.text })
+}
+
+fn why_failed(diagnostics: Vec<Diagnostic>) -> Problem {
+    let mut lines = Vec::new();
+    for diagnostic in diagnostics {
+        if let DiagnosticKind::Problem(problem) = diagnostic.kind {
+            return problem;
+        }
+        lines.push(diagnostic.text);
+    }
+    Problem::refused(NOTHING, lines.join(" "), "try it on the command line")
 }

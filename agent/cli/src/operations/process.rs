@@ -12,19 +12,21 @@ use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use groundswell_api::Client;
 use groundswell_explain::health::operation::Operation;
-use groundswell_release::problem::Problem;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::net::UnixListener;
 use tokio::process::Command;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::output::Diagnostic;
+
+/// The first file descriptor after standard error. Each passphrase reaches the child through a pipe.
 const FIRST_PIPE: i32 = 3;
 
+/// The next thing that the child does.
 pub(super) enum Line {
-    Output(String),
-    Error(String),
-    /// Whether it has succeeded.
-    End(bool),
+    Stdout(String),
+    Stderr(Diagnostic),
+    End { success: bool },
 }
 
 pub(super) struct Process {
@@ -35,10 +37,11 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// Dropping its lines kills it.
+    /// Starts the child. Dropping the stream kills it.
     pub(super) fn start(self) -> BoxStream<'static, Line> {
         self.spawn().unwrap_or_else(|error| {
-            stream::iter([Line::Error(format!("cannot start `swell`: {error}")), Line::End(false)]).boxed()
+            let diagnostic = Diagnostic::decode(format!("cannot start `swell`: {error}"));
+            stream::iter([Line::Stderr(diagnostic), Line::End { success: false }]).boxed()
         })
     }
 
@@ -47,8 +50,9 @@ impl Process {
         let folder =
             tempfile::Builder::new().prefix("swell-").permissions(Permissions::from_mode(0o700)).tempdir()?;
         let socket = folder.path().join("agent.sock");
-        let passing =
-            AbortOnDropHandle::new(tokio::spawn(pass_on(UnixListener::bind(&socket)?, self.client)));
+        let forwarder =
+            AbortOnDropHandle::new(tokio::spawn(forward_to_agent(UnixListener::bind(&socket)?, self.client)));
+
         let mut pipes = Vec::new();
         for (child_fd, passphrase) in (FIRST_PIPE..).zip(self.passphrases.iter()) {
             let (reader, mut writer) = io::pipe()?;
@@ -56,6 +60,7 @@ impl Process {
             pipes.push(FdMapping { parent_fd: reader.into(), child_fd });
             self.options.push(format!("--passphrase-file=/dev/fd/{child_fd}"));
         }
+
         let mut command = std::process::Command::new(own_program()?);
         command.args(self.operation.words(&self.options)).fd_mappings(pipes).map_err(io::Error::other)?;
         command
@@ -64,43 +69,45 @@ impl Process {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let mut child = Command::from(command).kill_on_drop(true).spawn()?;
-        let both = stream::select(
-            lines(child.stdout.take()).map(Line::Output),
-            lines(child.stderr.take()).map(Line::Error),
+
+        let output = stream::select(
+            lines(child.stdout.take()).map(Line::Stdout),
+            lines(child.stderr.take()).map(Diagnostic::decode).map(Line::Stderr),
         );
         let end = async move {
-            let _held = (folder, passing);
-            Line::End(child.wait().await.is_ok_and(|status| status.success()))
+            // The child needs the socket until it has ended.
+            let _held = (folder, forwarder);
+            Line::End { success: child.wait().await.is_ok_and(|status| status.success()) }
         };
-        Ok(both.chain(stream::once(end)).boxed())
+        Ok(output.chain(stream::once(end)).boxed())
     }
 }
 
-/// On Linux this works after the file was replaced by an upgrade, too.
+/// Returns the path of this program. On Linux it works after the file was replaced by an upgrade, too.
 fn own_program() -> io::Result<PathBuf> {
     if cfg!(target_os = "linux") { Ok("/proc/self/exe".into()) } else { std::env::current_exe() }
 }
 
 fn lines(pipe: Option<impl AsyncRead + Send + Unpin + 'static>) -> BoxStream<'static, String> {
-    let lines = pipe.map(|pipe| BufReader::new(pipe).lines());
-    stream::unfold(lines, |mut lines| async { Some((lines.as_mut()?.next_line().await.ok()??, lines)) })
-        .boxed()
+    let Some(pipe) = pipe else { return stream::empty().boxed() };
+    stream::unfold(BufReader::new(pipe).lines(), |mut reader| async move {
+        match reader.next_line().await {
+            Ok(Some(line)) => Some((line, reader)),
+            Ok(None) | Err(_) => None,
+        }
+    })
+    .boxed()
 }
 
-async fn pass_on(listener: UnixListener, client: Client) {
-    while let Ok((mut near, _)) = listener.accept().await {
+/// Connects each client of `listener` to the agent.
+async fn forward_to_agent(listener: UnixListener, client: Client) {
+    while let Ok((mut child, _)) = listener.accept().await {
         let client = client.clone();
         tokio::spawn(async move {
-            if let Ok(mut far) = client.connect().await {
+            if let Ok(mut agent) = client.connect().await {
                 // The command says what went wrong.
-                let _ = tokio::io::copy_bidirectional(&mut near, &mut far).await;
+                let _ = tokio::io::copy_bidirectional(&mut child, &mut agent).await;
             }
         });
     }
-}
-
-/// The error that a command has printed with `--json`.
-pub(super) fn problem(line: &str) -> Option<Problem> {
-    let answer: groundswell_api::messages::ErrorAnswer = serde_json::from_str(line).ok()?;
-    Some(Problem::refused(answer.error.what, answer.error.why, answer.error.todo))
 }
