@@ -33,7 +33,7 @@
 //! | [`rollout`] | what facts imply: ranks, jury, leader, open ranks, stop; a juror's view and gate |
 //! | [`measure`] | health by numbers: rules, comparisons with waiting machines, the error budget |
 //! | [`committee`] | the few electors that answer for the fleet in one matter |
-//! | [`lease`] | the leases that keep machines on trial within a budget |
+//! | [`lease`] | leases: for a job that one machine of the fleet does, and for a budget of machines on trial |
 //! | [`placement`] | replicas: seats that machines lease, where they go, and how many the load asks for |
 //! | [`sync`] | anti-entropy between two nodes; gossip is left to the driver |
 //! | [`transfer`] | which piece to request from which peer |

@@ -1,41 +1,21 @@
-//! Leases, which keep the machines on trial within a plan's [budget](crate::trust::unavailable).
+//! Leases: rights that a machine gets from others, and that end unless it renews them.
 //!
-//! A budget of k machines has k numbered places. A grantor gives each place to one machine at a time, and a machine
-//! needs the same place from a quorum. Two quorums share an honest grantor, so at most k machines hold a lease, however
-//! the network is split. Counting alone would not do: each grantor could count k others.
 //!
-//! The grantors are the first [`JURY_MAX`](crate::bounds::JURY_MAX) electors of the newest census. A rollout's jury
-//! would not do, since the budget covers all rollouts.
+//! | a lease on | is granted by | needs | its rules are in |
+//! |---|---|---|---|
+//! | a place in a budget of unavailable machines | [`BudgetGrantors`] | a quorum, since grantors may lie | [`budget`] |
+//! | a replica's seat | [`SeatGrantors`] | a majority | [`crate::placement`] |
+//! | sending a notification | [`Witnesses`] | the first that answers, since twice is better than never | the agent |
+//! | fetching a piece into a site | one member of that site | that one, since it only saves traffic | [`crate::transfer`] |
 //!
-//! `book.rs` is a grantor's side. `node/leasing.rs` is the machine's, and `node/granting.rs` connects the book.
+//! Every grantor keeps what it has given in a [`LeaseTable`].
+//!
+//! [`BudgetGrantors`]: crate::committee::Committee::BudgetGrantors
+//! [`SeatGrantors`]: crate::committee::Committee::SeatGrantors
+//! [`Witnesses`]: crate::committee::Committee::Witnesses
 
-pub(crate) mod book;
+pub mod budget;
+mod table;
 
-use wincode::{SchemaRead, SchemaWrite};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub struct Place {
-    pub number: u32,
-    /// The budget.
-    pub of: u32,
-}
-
-/// What a machine asks for. A place is `None` where its plan sets no budget.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub struct Claim {
-    pub zone: Option<Place>,
-    pub fleet: Option<Place>,
-    /// After this long without a renewal, its trial has ended or the machine is down.
-    pub lasts_s: u32,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub enum Answer {
-    Granted,
-    /// A place is taken; these numbers are free.
-    Taken {
-        zone: u32,
-        fleet: u32,
-    },
-    Full,
-}
+pub use budget::{Answer, Claim, Place};
+pub use table::LeaseTable;

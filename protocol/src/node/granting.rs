@@ -6,9 +6,10 @@ use super::Node;
 use super::outbox::Outbox;
 use super::record::Record;
 use super::writes::AfterWrite;
-use crate::bounds::{BEACON_IDLE, DOWN_AFTER_MIN, FRESH_PERIODS, JURY_MAX, PENDING_MAX};
+use crate::bounds::{BEACON_IDLE, DOWN_AFTER_MIN, FRESH_PERIODS, PENDING_MAX};
+use crate::committee::Committee;
 use crate::identity::NodeId;
-use crate::lease::book::{Absent, Entry};
+use crate::lease::budget::book::{Absent, Entry};
 use crate::lease::{Answer, Claim};
 use crate::mutations::swappable;
 use crate::time::Time;
@@ -16,7 +17,7 @@ use crate::wire::frame::Frame;
 
 impl Node {
     pub(super) fn grantors(&self) -> &[NodeId] {
-        &self.members.electors[..self.members.electors.len().min(JURY_MAX)]
+        &self.members.electors[..self.members.electors.len().min(Committee::BudgetGrantors.size_max())]
     }
 
     pub(super) fn is_grantor(&self, node: &NodeId) -> bool {
@@ -41,7 +42,7 @@ impl Node {
             Some(entry) => (entry.claim, entry.is_being_written),
             None => (None, false),
         };
-        let mut entry = Entry { round, claim, zone, asked_at: now, reminded_at: now, is_being_written };
+        let mut entry = Entry { round, claim, zone, reminded_at: now, is_being_written };
         let mut answer = None;
         if claim == held {
             answer = claim.filter(|_| !is_being_written).map(|_| Answer::Granted);
@@ -58,7 +59,7 @@ impl Node {
         if held.is_some() && entry.claim.is_none() {
             Self::forget_leases(&[from], out);
         }
-        self.book.entries.insert(from, entry);
+        self.book.entries.grant(now, from, entry);
         let Some(answer) = answer else { return };
         self.send_answer(now, from, round, answer, out);
         if answer != Answer::Granted {
@@ -97,11 +98,9 @@ impl Node {
 
     pub(super) fn restore_lease(&mut self, node: NodeId, round: u64, claim: Claim) {
         swappable!(restore_lease());
-        let asked_at = Time(0);
         let reminded_at = Time(0);
-        let entry =
-            Entry { round, claim: Some(claim), zone: 0, asked_at, reminded_at, is_being_written: false };
-        self.book.entries.insert(node, entry);
+        let entry = Entry { round, claim: Some(claim), zone: 0, reminded_at, is_being_written: false };
+        self.book.entries.grant(Time(0), node, entry);
     }
 
     pub(super) fn update_leases_for_census(&mut self, out: &mut impl Outbox) {

@@ -102,7 +102,7 @@ use self::writes::Writes;
 use crate::bounds::{ADDRESS_BYTES_MAX, ADDRESSES_MAX, FRAME_MAX};
 use crate::facts::{BadFact, Fact, Registers, RolloutId, SignedFact};
 use crate::identity::{KeyPair, NodeId, Signature};
-use crate::lease::book::Book;
+use crate::lease::budget::book::Book;
 use crate::marks::mark;
 use crate::rollout::freshness::Freshness;
 use crate::small_map::{SmallMap, SmallSet};
@@ -370,7 +370,7 @@ impl Node {
             rollout.panel.iter_mut().for_each(|panel| panel.start(now));
             rollout.devices.view.restart(now);
         }
-        self.book.entries.values_mut().for_each(|entry| entry.asked_at = now);
+        self.book.entries.renew_all(now);
         self.freeze.start(now);
         if !self.is_device() {
             self.syncs.start(now);

@@ -23,7 +23,7 @@ use super::tombstones::{Tombstone, Tombstones};
 use super::versions::Versions;
 use super::writes::Writes;
 use crate::facts::{BadFact, Fact, Registers, RolloutId, SignedFact, Statement};
-use crate::lease::book::Book;
+use crate::lease::budget::book::Book;
 use crate::rollout::freshness::Freshness;
 use crate::small_map::SmallSet;
 use crate::time::{Span, Time};

@@ -6,14 +6,15 @@ use super::context::Context;
 use super::message::{Heartbeat, ReplicaState, Report, Round, SeatAnswer};
 use crate::bounds::{CLAIM_WITHIN, DOUBTED_FOR, FRESH_PERIODS, RESTART_GRACE};
 use crate::identity::NodeId;
+use crate::lease::LeaseTable;
 use crate::mutations::swappable;
 use crate::time::{Span, Time};
 use crate::trust::directive::GroupId;
 
 pub(super) struct Entry {
     pub(super) report: Report,
-    /// The seat that this grantor keeps for it, and until when.
-    lease: Option<(u16, Time)>,
+    /// The seat that this grantor keeps for it.
+    lease: Option<u16>,
     /// When it is forgotten.
     until: Time,
     pub(super) heard_at: Time,
@@ -35,16 +36,21 @@ impl Entry {
     }
 }
 
+struct SeatLease {
+    holder: NodeId,
+    duration: Span,
+}
+
 #[derive(Default)]
 pub(super) struct Seats {
     pub(super) entries: BTreeMap<NodeId, Entry>,
-    taken: BTreeMap<u16, NodeId>,
+    taken: LeaseTable<u16, SeatLease>,
 }
 
 impl Seats {
     fn release(&mut self, node: &NodeId) {
-        if let Some((seat, _)) = self.entries.get_mut(node).and_then(|entry| entry.lease.take()) {
-            self.taken.remove(&seat);
+        if let Some(seat) = self.entries.get_mut(node).and_then(|entry| entry.lease.take()) {
+            self.taken.release(&seat);
         }
     }
 
@@ -55,7 +61,7 @@ impl Seats {
 
     fn is_free(&self, seat: u16) -> bool {
         swappable!(is_seat_free());
-        !self.taken.contains_key(&seat)
+        self.taken.get(&seat).is_none()
     }
 
     /// Whether another machine has it from most grantors, whatever this one has granted.
@@ -77,7 +83,7 @@ impl Seats {
 
     /// All grantors pair seekers and free seats in the same order, so that claims rarely collide.
     fn suggest(&self, node: &NodeId, wanted: u16) -> SeatAnswer {
-        let own = self.entries.get(node).and_then(|entry| entry.lease).map(|(seat, _)| seat);
+        let own = self.entries.get(node).and_then(|entry| entry.lease);
         let before = self.seekers().take_while(|(other, _)| *other < node).count();
         let free = || (0..wanted).filter(|seat| self.is_free(*seat));
         // A claim that only a minority has granted would otherwise be renewed for ever.
@@ -150,7 +156,7 @@ impl Book {
             now >= self.informed_at(context, report.is_exclusive) || is_first && !report.is_exclusive;
         // By then a claim that it granted just before its restart has succeeded or failed.
         let may_renew = !report.is_exclusive || now >= self.listens_since + CLAIM_WITHIN;
-        let until = now + if is_last { RESTART_GRACE } else { context.lease(report.is_exclusive) };
+        let duration = if is_last { RESTART_GRACE } else { context.lease(report.is_exclusive) };
         let seats = self.groups.entry(report.group).or_default();
         let before = seats.entries.get(&from);
         let mut lease = before.and_then(|entry| entry.lease);
@@ -159,7 +165,7 @@ impl Book {
         // If such a seat were kept and suggested again, three rivals could split the grantors for ever.
         let was_only_claimed = !report.is_exclusive
             && before.is_some_and(|entry| entry.report.seat.is_some() && !entry.report.is_held);
-        let rival = report.seat.and_then(|seat| seats.taken.get(&seat).copied());
+        let rival = report.seat.and_then(|seat| seats.taken.get(&seat)).map(|lease| lease.holder);
         // A mere claim is no match for a seat that is held.
         let is_match = |rival: &NodeId| {
             report.is_held || seats.entries.get(rival).is_some_and(|entry| !entry.report.is_held)
@@ -170,7 +176,7 @@ impl Book {
         let entry = Entry {
             report,
             lease,
-            until,
+            until: now + duration,
             heard_at: now,
             is_restarting: is_last,
             state_since,
@@ -188,20 +194,20 @@ impl Book {
         let may_run = report.is_exclusive && report.state != ReplicaState::Waiting;
         let has_forgotten =
             |own: u16| report.seat.is_none() && !report.is_leaving && !was_only_claimed && own < wanted;
-        if lease.is_some_and(|(own, _)| report.seat != Some(own) && !may_run && !has_forgotten(own)) {
+        if lease.is_some_and(|own| report.seat != Some(own) && !may_run && !has_forgotten(own)) {
             seats.release(&from);
             lease = None;
         }
         let is_granted = report.seat.is_some_and(|seat| match lease {
-            Some((own, _)) => own == seat,
+            Some(own) => own == seat,
             None => {
                 seats.is_free(seat) && if report.is_held { may_renew } else { is_informed && seat < wanted }
             }
         });
         match report.seat {
             Some(seat) if is_granted => {
-                seats.taken.insert(seat, from);
-                seats.entries.entry(from).and_modify(|entry| entry.lease = Some((seat, until)));
+                seats.taken.grant(now, seat, SeatLease { holder: from, duration });
+                seats.entries.entry(from).and_modify(|entry| entry.lease = Some(seat));
                 SeatAnswer::Granted
             }
             _ if !is_informed && lease.is_none() => SeatAnswer::Wait,
@@ -215,7 +221,6 @@ impl Book {
         swappable!(expire_seats());
         let mut next = None::<Time>;
         for (group, seats) in &mut self.groups {
-            let mut ended = Vec::new();
             let mut gone = Vec::new();
             for (node, entry) in &seats.entries {
                 let is_retired = !entry.report.is_exclusive && context.census.member(node).is_none();
@@ -223,17 +228,18 @@ impl Book {
                 let is_given_up = entry.is_restarting
                     && context.is_sent_away(*group, node)
                     && now >= entry.heard_at + context.lease(entry.report.is_exclusive);
-                match entry.lease.map(|(_, until)| until) {
-                    _ if now >= entry.until || is_retired || is_given_up => gone.push(*node),
-                    Some(until) if now >= until => ended.push(*node),
-                    until => next = next.into_iter().chain(until).min(),
+                if now >= entry.until || is_retired || is_given_up {
+                    gone.push(*node);
                 }
             }
-            ended.iter().for_each(|node| seats.release(node));
             for node in gone {
                 seats.remove(&node);
                 self.lost.insert(node, now + DOUBTED_FOR);
             }
+            for (_, ended) in seats.taken.expire(now, |lease| lease.duration) {
+                seats.release(&ended.holder);
+            }
+            next = next.into_iter().chain(seats.taken.next_expiry(|lease| lease.duration)).min();
         }
         self.groups.retain(|_, seats| !seats.entries.is_empty());
         self.machines.retain(|_, (_, at, _)| now < *at + Span(RESTART_GRACE.0 + 1));

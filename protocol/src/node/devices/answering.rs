@@ -8,8 +8,9 @@ use super::super::outbox::Outbox;
 use super::super::rollout::Rollout;
 use super::{digest_of, send};
 use crate::bounds::{
-    CENSUS_MAX, DEVICE_LINKS_KEPT_MAX, HELD_MAX, HUBS_NAMED_MAX, NEWS_PAUSE, PATCHED_FROM_BYTES, TABLES_MAX,
+    CENSUS_MAX, DEVICE_LINKS_KEPT_MAX, HELD_MAX, NEWS_PAUSE, PATCHED_FROM_BYTES, TABLES_MAX,
 };
+use crate::committee::Committee;
 use crate::device::message::{Answer, CheckIn, Held, Message, Orders, prefix};
 use crate::device::patch::Table;
 use crate::facts::{BallotKind, BallotValue, Fact, Key, Statement};
@@ -281,7 +282,7 @@ impl Node {
 
     /// The electors that devices are told of. They keep the files of the releases for devices.
     pub fn hubs(&self) -> &[NodeId] {
-        &self.members.electors[..self.members.electors.len().min(HUBS_NAMED_MAX)]
+        &self.members.electors[..self.members.electors.len().min(Committee::Hubs.size_max())]
     }
 
     fn linked_devices(&self) -> impl Iterator<Item = &NodeId> {

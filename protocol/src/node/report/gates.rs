@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::facts::{Key, Statement};
 use crate::identity::NodeId;
-use crate::lease::book::Absent;
+use crate::lease::budget::book::Absent;
 use crate::node::event::Stage;
 use crate::node::rollout::Rollout;
 use crate::node::status::gates::{

@@ -20,6 +20,7 @@ use super::round_trip::RoundTrip;
 use super::wire::Ask;
 use crate::digest::Digest;
 use crate::identity::NodeId;
+use crate::lease::LeaseTable;
 use crate::time::{Span, Time};
 
 /// Every member connects to each coordinator.
@@ -73,12 +74,9 @@ impl Lease {
     }
 }
 
-/// The coordinator's record of one piece's lease.
+/// The coordinator's record of the requests for one piece.
 struct Assignment {
-    /// `None` while the window is full.
-    holder: Option<NodeId>,
     first_granted_at: Time,
-    granted_at: Time,
     /// Other requesters in order, at most [`NEXT_MAX`].
     next: Vec<NodeId>,
 }
@@ -95,6 +93,8 @@ pub(super) struct Leases {
     others: BTreeMap<u32, Time>,
     /// The pieces that this node coordinates.
     assignments: BTreeMap<u32, Assignment>,
+    /// The holder of each assignment. It has none while the window is full.
+    holders: LeaseTable<u32, NodeId>,
     /// Assignments without a holder, in request order.
     waiting: VecDeque<u32>,
     /// Arrivals of the pieces that this node coordinates.
@@ -212,23 +212,18 @@ impl Leases {
     pub(super) fn on_request(&mut self, now: Time, peer: NodeId, piece: u32) -> Option<NodeId> {
         let has_capacity = self.has_capacity(now);
         let assignment = self.assignments.entry(piece).or_insert_with(|| {
-            if !has_capacity {
+            if has_capacity {
+                self.holders.grant(now, piece, peer);
+            } else {
                 self.waiting.push_back(piece);
             }
-            Assignment {
-                holder: has_capacity.then_some(peer),
-                first_granted_at: now,
-                granted_at: now,
-                next: Vec::new(),
-            }
+            Assignment { first_granted_at: now, next: Vec::new() }
         });
-        if assignment.holder != Some(peer)
-            && assignment.next.len() < NEXT_MAX
-            && !assignment.next.contains(&peer)
-        {
+        let holder = self.holders.get(&piece).copied();
+        if holder != Some(peer) && assignment.next.len() < NEXT_MAX && !assignment.next.contains(&peer) {
             assignment.next.push(peer);
         }
-        assignment.holder
+        holder
     }
 
     fn lease_duration(&self) -> Span {
@@ -255,11 +250,11 @@ impl Leases {
         let Some(assignment) = self.assignments.get_mut(&piece) else { return };
         if assignment.next.is_empty() {
             self.assignments.remove(&piece);
+            self.holders.release(&piece);
             return;
         }
         let who = assignment.next.remove(0);
-        assignment.holder = Some(who);
-        assignment.granted_at = now;
+        self.holders.grant(now, piece, who);
         if self.me == Some(who) {
             self.accept_grant(piece, who);
         } else if let Some(blob) = self.blob {
@@ -271,7 +266,7 @@ impl Leases {
     pub(super) fn on_release(&mut self, now: Time, peer: NodeId, piece: u32) {
         let Some(assignment) = self.assignments.get_mut(&piece) else { return };
         assignment.next.retain(|next| *next != peer);
-        if assignment.holder == Some(peer) {
+        if self.holders.get(&piece) == Some(&peer) {
             self.grant_next(now, piece);
             self.grant_queued(now);
         }
@@ -298,8 +293,9 @@ impl Leases {
         if self.own.get(&piece).is_some_and(|lease| !lease.is_granted()) {
             self.own.remove(&piece);
         }
+        let was_granted = self.holders.release(&piece).is_some();
         match self.assignments.remove(&piece) {
-            Some(Assignment { holder: Some(_), first_granted_at, .. }) => {
+            Some(Assignment { first_granted_at, .. }) if was_granted => {
                 self.window.record_arrival(now);
                 self.fetch_time.sample(now.since(first_granted_at));
                 self.grant_queued(now);
@@ -311,10 +307,9 @@ impl Leases {
 
     /// Reassigns the peer's leases and suspends it as coordinator.
     pub(super) fn on_disconnect(&mut self, now: Time, peer: NodeId) {
-        let assigned = self
-            .assignments
-            .iter()
-            .filter(|(_, assignment)| assignment.holder == Some(peer) || assignment.next.contains(&peer));
+        let assigned = self.assignments.iter().filter(|(piece, assignment)| {
+            self.holders.get(piece) == Some(&peer) || assignment.next.contains(&peer)
+        });
         let assigned: Vec<u32> = assigned.map(|(piece, _)| *piece).collect();
         assigned.into_iter().for_each(|piece| self.on_release(now, peer, piece));
         self.suspend_coordinator(&peer);
@@ -342,16 +337,9 @@ impl Leases {
     /// Reassigns expired leases, drops timed-out requests so they can be retried, and suspends silent coordinators.
     pub(super) fn expire(&mut self, now: Time) {
         let good_for = self.lease_duration();
-        let lapsed = |assignment: &Assignment| {
-            assignment.holder.is_some() && now.since(assignment.granted_at) >= good_for
-        };
-        let lapsed: Vec<u32> = self
-            .assignments
-            .iter()
-            .filter(|(_, assignment)| lapsed(assignment))
-            .map(|(piece, _)| *piece)
-            .collect();
-        lapsed.into_iter().for_each(|piece| self.grant_next(now, piece));
+        for (piece, _) in self.holders.expire(now, |_| good_for) {
+            self.grant_next(now, piece);
+        }
         self.grant_queued(now);
         let timed_out =
             |lease: &Lease| matches!(lease.state, LeaseState::Queued(at) if now.since(at) >= QUEUED_TIMEOUT);

@@ -240,10 +240,10 @@ proptest! {
             }
             prop_assert!(leases.own.len() <= 20 && leases.others.len() <= 20 && leases.assignments.len() <= 20);
             prop_assert!(leases.assignments.values().all(|assignment| assignment.next.len() <= NEXT_MAX));
-            let waiting: Vec<u32> = leases.assignments.iter().filter(|(_, assignment)| assignment.holder.is_none()).map(|(piece, _)| *piece).collect();
+            let waiting: Vec<u32> = leases.assignments.keys().copied().filter(|piece| leases.holders.get(piece).is_none()).collect();
             prop_assert!(leases.waiting.len() == waiting.len() && waiting.iter().all(|piece| leases.waiting.contains(piece)));
             prop_assert!(leases.waiting.is_empty() || waiting.len() < leases.assignments.len(), "a queue implies an active lease");
-            prop_assert!(leases.assignments.values().all(|assignment| assignment.holder.is_none_or(|who| !assignment.next.contains(&who))));
+            prop_assert!(leases.holders.iter().all(|(piece, holder)| !leases.assignments[piece].next.contains(holder)));
         }
     }
 }

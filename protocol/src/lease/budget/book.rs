@@ -1,10 +1,11 @@
 //! The leases that one grantor has given.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::{Answer, Claim, Place};
 use crate::bounds::{LEASE_REMIND_EVERY, LEASE_ROUND_KEPT};
 use crate::identity::NodeId;
+use crate::lease::LeaseTable;
 use crate::mutations::swappable;
 use crate::time::{Span, Time};
 use crate::trust::census::Census;
@@ -17,7 +18,6 @@ pub(crate) struct Entry {
     pub(crate) claim: Option<Claim>,
     /// An index into the newest census' zones.
     pub(crate) zone: u16,
-    pub(crate) asked_at: Time,
     pub(crate) reminded_at: Time,
     pub(crate) is_being_written: bool,
 }
@@ -34,13 +34,16 @@ pub(crate) struct Absent {
 /// At most one entry for each member.
 #[derive(Debug, Default)]
 pub(crate) struct Book {
-    pub(crate) entries: BTreeMap<NodeId, Entry>,
+    pub(crate) entries: LeaseTable<NodeId, Entry>,
 }
 
 impl Entry {
-    fn has_ended(&self, now: Time) -> bool {
-        let lasts = self.claim.map_or(LEASE_ROUND_KEPT, |claim| Span::seconds(claim.lasts_s.into()));
-        now >= self.asked_at + lasts && !self.is_being_written
+    /// How long it is kept after the machine's latest request.
+    fn duration(&self) -> Span {
+        if self.is_being_written {
+            return Span(u64::MAX);
+        }
+        self.claim.map_or(LEASE_ROUND_KEPT, |claim| Span::seconds(claim.lasts_s.into()))
     }
 }
 
@@ -98,16 +101,23 @@ impl Book {
 
     /// Returns the machines whose leases ran out.
     pub(crate) fn expire(&mut self, now: Time) -> Vec<NodeId> {
-        self.remove_if(|_, entry| entry.has_ended(now))
+        let ended = self.entries.expire(now, Entry::duration);
+        ended.into_iter().filter(|(_, entry)| entry.claim.is_some()).map(|(node, _)| node).collect()
     }
 
     /// Returns the machines that lose their leases because they are members no more.
     pub(crate) fn follow(&mut self, census: &Census) -> Vec<NodeId> {
-        self.remove_if(|node, entry| census.member(node).map(|member| entry.zone = member.zone).is_none())
-    }
-
-    fn remove_if(&mut self, mut goes: impl FnMut(&NodeId, &mut Entry) -> bool) -> Vec<NodeId> {
-        let gone = self.entries.extract_if(.., |node, entry| goes(node, entry));
-        gone.filter(|(_, entry)| entry.claim.is_some()).map(|(node, _)| node).collect()
+        let mut retired = Vec::new();
+        for (node, entry) in self.entries.iter_mut() {
+            match census.member(node) {
+                Some(member) => entry.zone = member.zone,
+                None => retired.push(*node),
+            }
+        }
+        let holders = retired.iter().copied().filter(|node| self.holds(node)).collect();
+        for node in &retired {
+            self.entries.release(node);
+        }
+        holders
     }
 }

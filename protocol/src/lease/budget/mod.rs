@@ -1,0 +1,41 @@
+//! The leases that keep the machines on trial within a plan's [budget](crate::trust::unavailable).
+//!
+//! A budget of k machines has k numbered places. A grantor gives each place to one machine at a time, and a machine
+//! needs the same place from a quorum. Two quorums share an honest grantor, so at most k machines hold a lease, however
+//! the network is split. Counting alone would not do: each grantor could count k others.
+//!
+//! The [grantors](crate::committee::Committee::BudgetGrantors) are those of the newest census. A rollout's jury
+//! would not do, since the budget covers all rollouts.
+//!
+//! `book.rs` is a grantor's side. `node/leasing.rs` is the machine's, and `node/granting.rs` connects the book.
+
+pub(crate) mod book;
+
+use wincode::{SchemaRead, SchemaWrite};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
+pub struct Place {
+    pub number: u32,
+    /// The budget.
+    pub of: u32,
+}
+
+/// What a machine asks for. A place is `None` where its plan sets no budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
+pub struct Claim {
+    pub zone: Option<Place>,
+    pub fleet: Option<Place>,
+    /// After this long without a renewal, its trial has ended or the machine is down.
+    pub lasts_s: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
+pub enum Answer {
+    Granted,
+    /// A place is taken; these numbers are free.
+    Taken {
+        zone: u32,
+        fleet: u32,
+    },
+    Full,
+}
