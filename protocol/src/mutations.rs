@@ -168,6 +168,14 @@ mutations! {
     SeatsNeverEnd: ["L7"];
     /// Replicas are moved as if they were failing.
     HealthyMoved: ["L8"];
+    /// A grantor gives a duty that another machine has.
+    DutyGivenTwice: ["S17"];
+    /// A grantor forgets who has a duty when it restarts.
+    DutiesForgotten: ["S17"];
+    /// A migration goes on without its lease.
+    DutyOutlivesLease: ["S17"];
+    /// A migration goes on after its release is stopped.
+    AbortIgnored: ["S18"];
 }
 
 #[cfg(feature = "mutations")]

@@ -1,8 +1,10 @@
 //! Leases: rights that a machine gets from others, and that end unless it renews them.
 //!
+//! **For a job that one machine of the fleet does, use [`duty`].** The other kinds have needs of their own:
 //!
 //! | a lease on | is granted by | needs | its rules are in |
 //! |---|---|---|---|
+//! | a duty, such as a migration | [`DutyGrantors`] | a majority | [`duty`] |
 //! | a place in a budget of unavailable machines | [`BudgetGrantors`] | a quorum, since grantors may lie | [`budget`] |
 //! | a replica's seat | [`SeatGrantors`] | a majority | [`crate::placement`] |
 //! | sending a notification | [`Witnesses`] | the first that answers, since twice is better than never | the agent |
@@ -10,11 +12,13 @@
 //!
 //! Every grantor keeps what it has given in a [`LeaseTable`].
 //!
+//! [`DutyGrantors`]: crate::committee::Committee::DutyGrantors
 //! [`BudgetGrantors`]: crate::committee::Committee::BudgetGrantors
 //! [`SeatGrantors`]: crate::committee::Committee::SeatGrantors
 //! [`Witnesses`]: crate::committee::Committee::Witnesses
 
 pub mod budget;
+pub mod duty;
 mod table;
 
 pub use budget::{Answer, Claim, Place};

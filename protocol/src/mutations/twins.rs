@@ -101,6 +101,12 @@ twins! {
     expire_seats() -> Option<Time> { SeatsNeverEnd => None }
     must_move() -> bool { HealthyMoved => true }
 
+    // Duties
+    is_duty_taken() -> bool { DutyGivenTwice => false }
+    restore_duties() -> () { DutiesForgotten => () }
+    duty_hold_time() -> Span { DutyOutlivesLease => Span::seconds(86_400) }
+    abort_duty() -> () { AbortIgnored => () }
+
     // Durability
     must_persist(statement: &Statement) -> bool { StopForgotten if matches!(statement, Statement::Command(_)) => false }
     is_decisive(say: BallotValue) -> bool { StopForgotten if matches!(say, BallotValue::Stop(_)) => false }
