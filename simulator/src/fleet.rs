@@ -303,7 +303,7 @@ impl Fleet {
             left_out: LeftOut::default(),
             definition: None,
             rolls_back: false,
-            migrates: false,
+            migrates: spec.migration.is_some(),
             changes: Default::default(),
             removes: false,
             devices: LeftOut::default(),
@@ -415,6 +415,10 @@ impl Fleet {
             .into_iter()
             .filter_map(|node| self.index_of(node))
             .collect()
+    }
+
+    pub fn committee(&self, committee: Committee) -> Vec<NodeId> {
+        committee.members(&self.census_document)
     }
 
     pub fn is_enrolled(&self, index: u32) -> bool {

@@ -21,6 +21,8 @@ pub enum Property {
     S14,
     S15,
     S16,
+    S17,
+    S18,
     L1,
     L2,
     L3,
@@ -32,7 +34,7 @@ pub enum Property {
 }
 
 impl Property {
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 26] = [
         Self::S1,
         Self::S2,
         Self::S3,
@@ -49,6 +51,8 @@ impl Property {
         Self::S14,
         Self::S15,
         Self::S16,
+        Self::S17,
+        Self::S18,
         Self::L1,
         Self::L2,
         Self::L3,

@@ -17,10 +17,13 @@ pub(crate) struct ExtrasArgs {
     /// Adds components with replicas, their updates, drains and changes of their number.
     #[arg(long)]
     replicas: bool,
+    /// Adds migrations to the releases, and cuts off the machine that runs one.
+    #[arg(long)]
+    migrations: bool,
 }
 
 impl From<ExtrasArgs> for Extras {
-    fn from(ExtrasArgs { rules, gates, audiences, replicas }: ExtrasArgs) -> Self {
-        Self { rules, gates, audiences, replicas }
+    fn from(ExtrasArgs { rules, gates, audiences, replicas, migrations }: ExtrasArgs) -> Self {
+        Self { rules, gates, audiences, replicas, migrations }
     }
 }

@@ -7,6 +7,7 @@
 
 pub mod coverage;
 pub mod gates;
+mod migrations;
 mod replicas;
 pub mod scenarios;
 mod table;
@@ -74,6 +75,8 @@ pub fn play(mutation: Option<Mutation>, scenario: &Scenario, seed: u64) -> (RunR
 pub fn scenario_for(mutation: Mutation, seed: u64, (fewest, most): (u32, u32)) -> Scenario {
     if gates::MUTATIONS.contains(&mutation) {
         gates::generate(seed, &(fewest..=most))
+    } else if migrations::MUTATIONS.contains(&mutation) {
+        migrations::scenario()
     } else if replicas::MUTATIONS.contains(&mutation) {
         replicas::generate(seed, &(fewest..=most))
     } else {

@@ -129,6 +129,10 @@ impl Outbox for EffectBuffer {
         self.all.push(Effect::Probe { component: component.clone(), tree, probes: probes.to_vec() });
     }
 
+    fn migrate(&mut self, rollout: RolloutId, component: &ComponentName, tree: Digest) {
+        self.all.push(Effect::Migrate { rollout, component: component.clone(), tree });
+    }
+
     fn run_check(&mut self, rollout: RolloutId, component: &ComponentName, tree: Digest, check: &Check) {
         self.all.push(Effect::RunCheck { rollout, component: component.clone(), tree, check: check.clone() });
     }

@@ -69,7 +69,8 @@ mod tests {
     use crate::scenario::file;
     use crate::swarm::{Extras, generate};
 
-    const AUDIENCES: Extras = Extras { rules: false, gates: false, audiences: true, replicas: false };
+    const AUDIENCES: Extras =
+        Extras { rules: false, gates: false, audiences: true, replicas: false, migrations: false };
 
     #[test]
     fn scenarios_with_audiences_are_valid_and_some_share_a_sequence() {

@@ -76,6 +76,7 @@ shipped![
     "replicas",
     "replicas-lose-a-zone",
     "exclusive",
+    "migration",
 ];
 
 pub fn names() -> Vec<&'static str> {
@@ -120,6 +121,7 @@ pub fn release(version: &str, sequence: u64) -> ReleaseSpec {
         copies: 0,
         uses: Vec::new(),
         bundle: None,
+        migration: None,
         checks: std::collections::BTreeMap::new(),
         replicas: None,
         expect: None,

@@ -51,7 +51,7 @@ impl Scenario {
         }
         for (index, liar) in self.liars.iter().enumerate() {
             self.check_selector(("liar", index), liar.who)?;
-            if matches!(liar.who, Selector::OnTrial | Selector::Publisher) {
+            if matches!(liar.who, Selector::OnTrial | Selector::Migrating | Selector::Publisher) {
                 let what = "liars must be known when the scenario starts".to_owned();
                 return Err(invalid(("liar", index), &liar.who, what, Some("leader".to_owned())));
             }

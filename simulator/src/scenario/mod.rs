@@ -19,6 +19,7 @@ mod gates_tests;
 mod groups;
 pub mod links;
 pub mod load;
+pub mod migrations;
 pub mod notation;
 pub(crate) mod pace;
 pub mod random;

@@ -386,6 +386,8 @@ pub enum Selector {
     Leader,
     /// The machine that switched most recently.
     OnTrial,
+    /// The machines that run a migration.
+    Migrating,
     /// The machine on which the goal release was published.
     Publisher,
     /// A random running machine.
@@ -401,9 +403,10 @@ pub enum Selector {
 }
 
 /// One example of each selector, for suggestions.
-const SELECTORS: [&str; 10] = [
+const SELECTORS: [&str; 11] = [
     "leader",
     "on-trial",
+    "migrating",
     "publisher",
     "any",
     "everybody",
@@ -420,6 +423,7 @@ impl Selector {
         match words.as_slice() {
             ["leader"] => Ok(Self::Leader),
             ["on-trial"] => Ok(Self::OnTrial),
+            ["migrating"] => Ok(Self::Migrating),
             ["publisher"] => Ok(Self::Publisher),
             ["any"] => Ok(Self::Any),
             ["everybody"] => Ok(Self::OfFleet(1000)),
@@ -455,6 +459,7 @@ impl std::fmt::Display for Selector {
             Self::At(permille) => write!(f, "at {}", share(permille)),
             Self::Leader => write!(f, "leader"),
             Self::OnTrial => write!(f, "on-trial"),
+            Self::Migrating => write!(f, "migrating"),
             Self::Publisher => write!(f, "publisher"),
             Self::Any => write!(f, "any"),
             Self::OfFleet(1000) => write!(f, "everybody"),
@@ -551,6 +556,7 @@ mod tests {
         for text in [
             "leader",
             "on-trial",
+            "migrating",
             "publisher",
             "any",
             "everybody",

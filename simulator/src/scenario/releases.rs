@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::links::ClassName;
 use super::load::Regression;
+use super::migrations::MigrationSpec;
 use super::notation::{Bytes, Maybe, Milliseconds, Permille, Seconds, Written};
 use super::replicas::ReplicaSpec;
 use crate::generator::mix;
@@ -71,6 +72,9 @@ pub struct ReleaseSpec {
     /// Without it, it runs on every machine of its audience.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<ReplicaSpec>,
+    /// It runs on one machine before any switches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migration: Option<MigrationSpec>,
     /// How it must end, as the goal's release must.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect: Option<Expect>,

@@ -32,6 +32,8 @@ pub struct Extras {
     pub audiences: bool,
     /// Components with replicas, drains and changes of their number.
     pub replicas: bool,
+    /// Releases with a migration.
+    pub migrations: bool,
 }
 
 /// A range of seeds to run.
@@ -77,6 +79,9 @@ pub fn generate(seed: u64, sizes: &RangeInclusive<u32>, extras: Extras) -> Scena
     if extras.gates {
         scenario::gates::add(&mut scenario, seed);
     }
+    if extras.migrations {
+        scenario::migrations::add(&mut scenario, seed);
+    }
     if extras.replicas {
         scenario::replicas::add(&mut scenario, seed);
     }
@@ -89,11 +94,12 @@ pub fn command(seed: u64, sizes: &RangeInclusive<u32>, extras: Extras) -> String
     let gates = if extras.gates { " --gates" } else { "" };
     let audiences = if extras.audiences { " --audiences" } else { "" };
     let replicas = if extras.replicas { " --replicas" } else { "" };
+    let migrations = if extras.migrations { " --migrations" } else { "" };
     let range = format!("{}..{}", sizes.start(), sizes.end());
     if range == SIZES {
-        format!("swell-sim replay {seed}{rules}{gates}{audiences}{replicas}")
+        format!("swell-sim replay {seed}{rules}{gates}{audiences}{replicas}{migrations}")
     } else {
-        format!("swell-sim replay {seed} --nodes {range}{rules}{gates}{audiences}{replicas}")
+        format!("swell-sim replay {seed} --nodes {range}{rules}{gates}{audiences}{replicas}{migrations}")
     }
 }
 

@@ -6,6 +6,7 @@ use groundswell_protocol::node::Work;
 use groundswell_protocol::trust::names::ComponentName;
 
 use super::fetch::PartDelivery;
+use super::migrations::MigrationEvent;
 use super::overlay::cache::GossipMessage;
 use super::queue::WORLD;
 use crate::machine::fetch::FlowId;
@@ -113,6 +114,11 @@ pub(super) enum SimEvent {
         boot: u32,
         meter: usize,
     },
+    /// A call about a migration arrives, or its timer is due.
+    Migration {
+        node: u32,
+        event: Box<MigrationEvent>,
+    },
     /// The running service crashes the machine.
     HostDies {
         node: u32,
@@ -172,6 +178,7 @@ impl SimEvent {
             Self::FaultEnds { .. } => (22, WORLD),
             Self::Measure { node, .. } => (23, *node),
             Self::Checked { node, .. } => (24, *node),
+            Self::Migration { node, .. } => (25, *node),
         };
         kind << 32 | u64::from(node)
     }
@@ -189,7 +196,7 @@ impl SimEvent {
             | Self::Part { .. }
             | Self::Fetched { .. }
             | Self::Built { .. } => EventKind::Fetch,
-            Self::Switched { .. } => EventKind::Switch,
+            Self::Switched { .. } | Self::Migration { .. } => EventKind::Switch,
             Self::Probe { .. } | Self::Measure { .. } | Self::Checked { .. } => EventKind::Probe,
             Self::WallClock { .. } => EventKind::WallClock,
             Self::Lie { .. } => EventKind::Lie,

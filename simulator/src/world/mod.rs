@@ -8,7 +8,7 @@
 //! - `script` runs the scenario's steps, `select` picks their machines, `operator` submits signed documents.
 //! - `faults` injects faults; `lies` drives Byzantine members; `liveness` runs the periodic checks.
 //! - `gates` plays approvals, pins and ring checks; `skip` jumps over long waits; `settled` judges the final state.
-//! - `replicas` follows their processes, and plays drains.
+//! - `replicas` follows their processes, and plays drains; `migrations` runs those under their lease.
 //! - `closed_gates` tells when the plan or the operator keeps a fleet from settling.
 
 mod audiences;
@@ -25,6 +25,7 @@ mod lies;
 pub mod links;
 mod liveness;
 pub(crate) mod measure;
+mod migrations;
 mod operator;
 pub mod overlay;
 mod perform;
@@ -120,6 +121,7 @@ pub struct World {
     ended_at: BTreeMap<RolloutId, Moment>,
     skips: skip::Skips,
     replicas: replicas::Replicas,
+    migrations: migrations::Migrations,
     identified: IdentifiedPeers,
     /// Operator submissions that are not yet acknowledged.
     submissions: Vec<Submission>,
@@ -157,6 +159,7 @@ fn needs_later_agents(scenario: &Scenario) -> bool {
             || has_gates
             || is_tied
             || release.replicas.is_some()
+            || release.migration.is_some()
             || plan.whole_waves
             || plan.enough.is_some()
             || !plan.lane.is_normal()
@@ -292,6 +295,7 @@ impl World {
             ended_at: BTreeMap::new(),
             skips: skip::Skips::default(),
             replicas: replicas::Replicas::of(&releases),
+            migrations: migrations::Migrations::default(),
             identified: IdentifiedPeers::new(needs_later_agents(&scenario)),
             submissions: Vec::new(),
             serial: 0,
@@ -397,6 +401,7 @@ impl World {
                 }
             }
             SimEvent::WallClock { node, boot } => self.wall_clock(node, boot),
+            SimEvent::Migration { node, event } => self.handle_migration_event(node, *event),
             SimEvent::Heartbeat => self.heartbeat(),
             SimEvent::Step { step } => self.perform_step(step),
             SimEvent::FaultTurn { step } => self.repeat_fault(step),

@@ -27,8 +27,7 @@ impl World {
     pub(super) fn perform(&mut self, node: u32, effect: Effect) {
         match effect {
             Effect::RunCheck { rollout, check, .. } => self.run_check(node, rollout, &check),
-            // No simulated release has a migration.
-            Effect::Migrate { .. } => {}
+            Effect::Migrate { rollout, component, .. } => self.migrate(node, rollout, component),
             Effect::Send { to, frame } => {
                 self.checkers.on_send(self.now, node, &frame);
                 if let Some(to) = self.fleet.index_of(to)
@@ -290,6 +289,7 @@ impl World {
             Event::Stage { rollout, to: Stage::Confirmed, .. } => drop(self.failed.remove(&(node, *rollout))),
             Event::StopTakenBack { rollout } => {
                 self.endings.remove(&(node, *rollout));
+                self.migrations.on_stop_taken_back(node, *rollout);
             }
             Event::Proposed { .. } => self.last_leader = Some(node),
             Event::Done { rollout } => {
@@ -297,6 +297,7 @@ impl World {
             }
             Event::Stopped { rollout, .. } => {
                 self.endings.insert((node, *rollout), Ending::Stopped);
+                self.abort_migration(node, *rollout);
             }
             Event::Killed { kill } => self.count_kill(kill),
             Event::Refused { .. } => self.counters.refusals += 1,

@@ -57,6 +57,7 @@ impl World {
             self.checkers.on_durable(self.now, node, record);
         }
         self.replicas.on_crash(node);
+        self.migrations.on_crash(node);
         self.overlay.forget(node);
         self.drop_backlog(node);
         self.abort_flows_of(node);

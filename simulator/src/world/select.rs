@@ -84,6 +84,7 @@ impl World {
                 let first = || goal.roster.leader(0).and_then(|node| self.fleet.index_of(node));
                 self.last_leader.or_else(first).into_iter().collect()
             }
+            Selector::Migrating => self.migrations.running().collect(),
             Selector::OnTrial => self.last_switched.into_iter().collect(),
             Selector::Publisher => self.narrator.publisher(goal.rollout).into_iter().collect(),
             Selector::Any => {

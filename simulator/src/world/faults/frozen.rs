@@ -42,6 +42,7 @@ fn target_machine(event: &SimEvent) -> Option<u32> {
         | SimEvent::Built { node, .. }
         | SimEvent::Switched { node, .. }
         | SimEvent::Checked { node, .. }
+        | SimEvent::Migration { node, .. }
         | SimEvent::Probe { node, .. }
         | SimEvent::Measure { node, .. }
         | SimEvent::HostDies { node, .. }
