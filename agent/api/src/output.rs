@@ -52,6 +52,12 @@ pub fn without_output(text: &str) -> String {
     text.split_once(MARKER).map_or_else(|| text.to_owned(), |(why, _)| format!("{why}; see its logs."))
 }
 
+/// Rewords the note of a vote for a text that names its machine. A vote is signed, and has no field for
+/// [`OUTPUT_ELSEWHERE`].
+pub fn pointing_to_logs(note: &str) -> String {
+    note.replace(OUTPUT_ELSEWHERE, "; see its logs")
+}
+
 impl AgentStatus {
     /// For readers of the status who may not read logs.
     pub fn remove_output(&mut self) {

@@ -3,14 +3,13 @@
 //! A member that joined after the sealing asks others of the audience. They seal the key for it if their newest census
 //! puts it in that audience, and it keeps their answer in `keys/`.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use data_encoding::BASE64;
-use futures::future::{BoxFuture, select_ok};
-use groundswell_api::calls::Call;
+use futures::future::select_ok;
+use groundswell_api::calls::{Caller as _, Transport, request};
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_protocol::trust::census::Labels;
 use groundswell_release::bundle::FleetBundle;
@@ -23,15 +22,13 @@ use tokio::sync::watch;
 const ASKED_AT_ONCE: usize = 12;
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) type Ask = Box<dyn Fn(NodeId, Call) -> BoxFuture<'static, io::Result<String>> + Send + Sync>;
-
 pub struct Keyring {
     identity: KeyPair,
     documents: watch::Receiver<Option<Arc<FleetBundle>>>,
     guest: Option<Labels>,
     folder: PathBuf,
     /// Set once the link is up.
-    pub ask: OnceLock<Ask>,
+    pub transport: OnceLock<Box<dyn Transport>>,
 }
 
 impl Keyring {
@@ -41,7 +38,7 @@ impl Keyring {
         guest: Option<Labels>,
         data: &Path,
     ) -> Self {
-        Self { identity, documents, guest, folder: data.join("keys"), ask: OnceLock::new() }
+        Self { identity, documents, guest, folder: data.join("keys"), transport: OnceLock::new() }
     }
 
     pub fn node(&self) -> NodeId {
@@ -105,12 +102,13 @@ impl Keyring {
     async fn ask_for(&self, envelope: &Envelope<'_>, node: NodeId) -> Result<(DataKey, Vec<u8>), ()> {
         let header = envelope.binding.text.clone();
         let sealed = envelope.sealed_for(&node).map(|key| BASE64.encode(key));
-        let answer = self.ask.get().ok_or(())?(node, Call::Key { header, sealed }).await.map_err(drop)?;
+        let transport = self.transport.get().ok_or(())?;
+        let answer = transport.ask(node, &request::Key { header, sealed }).await.map_err(drop)?;
         let sealed = BASE64.decode(answer.as_bytes()).map_err(drop)?;
         Ok((self.open(&envelope.binding, Some(&sealed)).ok_or(())?, sealed))
     }
 
-    /// Answers [`Call::Key`]. `None` if this machine cannot open it, or the caller may not.
+    /// Answers [`request::Key`]. `None` if this machine cannot open it, or the caller may not.
     pub fn grant(&self, caller: &NodeId, header: &str, sealed: Option<&str>) -> Option<String> {
         let binding = Binding::parse(header)?;
         let bundle = self.documents.borrow().clone()?;

@@ -12,19 +12,19 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::{BATCH_BYTES, BATCH_ITEMS};
 
-/// Of either part. The names of two million objects fit.
+/// The largest size of either part of a message. The names of two million objects fit.
 pub const PART_MAX: usize = 64 << 20;
 /// Memory for all calls that are being answered, with their answers; and as much for answers that are being read.
 pub const MEMORY_MAX: usize = 256 << 20;
 /// A message of this size never waits for memory.
 pub const SMALL: usize = 256 << 10;
-/// Less than the shortest time limit of a call, so that its caller learns why.
+/// How long a large message waits for memory. It is less than the usual time limit, so that the caller learns why.
 pub(crate) const ROOM_WITHIN: Duration = Duration::from_secs(10);
 /// What a value of JSON takes once it is parsed, however few bytes it had.
 const VALUE_BYTES: usize = 64;
 
-/// Agents of all versions answer so.
-const UNKNOWN: &str = "one of the two programs is too old for this";
+/// Begins the answer to a call that cannot be parsed. It is part of the wire: agents of all versions answer so.
+pub(super) const NOT_UNDERSTOOD: &str = "one of the two programs is too old for this";
 
 static ANSWERS: LazyLock<Budget> = LazyLock::new(|| Budget::new(MEMORY_MAX, SMALL));
 
@@ -44,10 +44,12 @@ pub fn encode(json: &impl Serialize, bytes: &[u8]) -> io::Result<Vec<u8>> {
     Ok(message)
 }
 
+/// Encodes a successful answer.
 pub fn answer(value: impl Serialize, bytes: &[u8]) -> io::Result<Vec<u8>> {
     encode(&Answer::Ok(value), bytes)
 }
 
+/// Encodes the answer to a call that has failed.
 pub fn failure(error: &io::Error) -> Vec<u8> {
     let answer: Answer<()> = match error.kind() {
         io::ErrorKind::PermissionDenied => Answer::Refused(error.to_string()),
@@ -57,20 +59,16 @@ pub fn failure(error: &io::Error) -> Vec<u8> {
     encode(&answer, &[]).unwrap_or_default()
 }
 
+/// Returns the error that reaches the caller as a refusal.
 pub fn refusal(why: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, why.into())
-}
-
-/// Whether the other side did not understand the call, or this side its answer.
-pub fn is_unknown(error: &io::Error) -> bool {
-    error.to_string().starts_with(UNKNOWN)
 }
 
 pub fn no_room() -> io::Error {
     io::Error::other("the message is too large for the memory that other calls leave; try again later")
 }
 
-/// The `share` grows by the memory that the result takes.
+/// Reads a message. The `share` grows by the memory that the result takes.
 pub async fn read<T: DeserializeOwned>(
     from: &mut (impl AsyncRead + Unpin),
     share: &mut Share,
@@ -79,14 +77,19 @@ pub async fn read<T: DeserializeOwned>(
         io::Error::new(io::ErrorKind::ConnectionAborted, format!("the connection was lost ({error})"))
     };
     let json = read_part(from, share).await.map_err(lost)?;
-    let (json, bytes) = json.zip(read_part(from, share).await.map_err(lost)?).ok_or_else(no_room)?;
+    let bytes = read_part(from, share).await.map_err(lost)?;
+    let (Some(json), Some(bytes)) = (json, bytes) else { return Err(no_room()) };
+
     if !share.grow(parsed_size(&json), ROOM_WITHIN).await {
         return Err(no_room());
     }
-    let unknown = |error| io::Error::other(format!("{UNKNOWN} ({error})"));
-    Ok((serde_json::from_slice(&json).map_err(unknown)?, bytes))
+    match serde_json::from_slice(&json) {
+        Ok(value) => Ok((value, bytes)),
+        Err(error) => Err(io::Error::other(format!("{NOT_UNDERSTOOD} ({error})"))),
+    }
 }
 
+/// Reads an answer and the bytes that come with it. A [`failure`] becomes the error that it was made from.
 pub async fn read_answer<T: DeserializeOwned>(
     from: &mut (impl AsyncRead + Unpin),
 ) -> io::Result<(T, Vec<u8>)> {
@@ -99,30 +102,31 @@ pub async fn read_answer<T: DeserializeOwned>(
 }
 
 fn push_part(message: &mut Vec<u8>, part: &[u8]) -> io::Result<()> {
-    let length = u32::try_from(part.len())
-        .ok()
-        .filter(|_| part.len() <= PART_MAX)
-        .ok_or(io::ErrorKind::FileTooLarge)?;
+    if part.len() > PART_MAX {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    let length = u32::try_from(part.len()).map_err(io::Error::other)?;
     message.extend(length.to_le_bytes());
     message.extend_from_slice(part);
     Ok(())
 }
 
-/// `None` if there was no room for it. It is still read, since its sender writes all before it listens.
+/// Returns `None` if there was no room for the part. It is still read, since its sender writes all before it listens.
 async fn read_part(from: &mut (impl AsyncRead + Unpin), share: &mut Share) -> io::Result<Option<Vec<u8>>> {
     let length = from.read_u32_le().await?;
     if length as usize > PART_MAX {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
     if !share.grow(length as usize, ROOM_WITHIN).await {
-        return tokio::io::copy(&mut from.take(length.into()), &mut tokio::io::sink()).await.map(|_| None);
+        tokio::io::copy(&mut from.take(length.into()), &mut tokio::io::sink()).await?;
+        return Ok(None);
     }
     let mut part = vec![0; length as usize];
     from.read_exact(&mut part).await?;
     Ok(Some(part))
 }
 
-/// An estimate that needs no memory itself.
+/// Estimates the memory that `json` takes once it is parsed, without allocating any.
 fn parsed_size(json: &[u8]) -> usize {
     let mut values = 0_usize;
     let mut is_text = false;
@@ -156,7 +160,10 @@ pub fn fill_batch(
 ) -> io::Result<(Vec<u8>, usize)> {
     let mut batch = Vec::new();
     let mut count = 0;
-    while let Some(name) = names.get(count).filter(|_| count < BATCH_ITEMS && batch.len() < BATCH_BYTES) {
+    for name in names.iter().take(BATCH_ITEMS) {
+        if batch.len() >= BATCH_BYTES {
+            break;
+        }
         let item = match read(name) {
             // The next batch reports it. Another node may have what follows.
             Err(_) if count > 0 => break,
@@ -174,8 +181,8 @@ pub fn batch_items(mut batch: &[u8]) -> impl Iterator<Item = (Digest, &[u8])> {
     std::iter::from_fn(move || {
         let (name, rest) = batch.split_first_chunk()?;
         let (length, rest) = rest.split_first_chunk()?;
-        let item;
-        (item, batch) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        let (item, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        batch = rest;
         Some((Digest(*name), item))
     })
 }

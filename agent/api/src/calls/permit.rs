@@ -18,8 +18,11 @@ use crate::logs::LogRequest;
 use crate::versions::CleanRequest;
 
 const OPEN_MAX: usize = 1_024;
-/// Time to type a passphrase, or to touch a token.
+/// How long a challenge lasts. It leaves time to type a passphrase, or to touch a token.
 const VALID_FOR: Duration = Duration::from_secs(600);
+/// The refusal of a permit that cannot be decoded, or names another machine. It is part of the wire: callers know by it
+/// that an agent is too old for their order.
+pub(super) const UNREADABLE_PERMIT: &str = "the permit is not valid for this machine";
 
 #[derive(Clone, Debug, SchemaRead, SchemaWrite)]
 pub struct Permit {
@@ -44,10 +47,12 @@ impl Message for ExplainedPermit {
 }
 
 impl ExplainedPermit {
-    /// Takes a plain permit too.
+    /// Verifies and decodes a permit of either kind. A plain one gets an empty reason.
     pub fn open(signed: &Signed) -> Option<(Self, Signers)> {
-        let plain = signed.open().map(|(permit, signers)| (Self { permit, reason: String::new() }, signers));
-        plain.or_else(|| signed.open())
+        if let Some((permit, signers)) = signed.open::<Permit>() {
+            return Some((Self { permit, reason: String::new() }, signers));
+        }
+        signed.open()
     }
 }
 
@@ -80,9 +85,15 @@ pub enum Order {
     Clean { request: CleanRequest },
 }
 
-/// The challenges that this node has given out, and to whom.
+/// The challenges that this node has given out, the newest first.
 #[derive(Default)]
-pub struct Challenges(Mutex<VecDeque<(Digest, NodeId, Instant)>>);
+pub struct Challenges(Mutex<VecDeque<OpenChallenge>>);
+
+struct OpenChallenge {
+    challenge: Digest,
+    caller: NodeId,
+    issued_at: Instant,
+}
 
 impl Challenges {
     pub fn issue(&self, caller: NodeId) -> io::Result<Digest> {
@@ -90,25 +101,32 @@ impl Challenges {
         getrandom::fill(&mut challenge.0).map_err(|error| io::Error::other(error.to_string()))?;
         let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         open.truncate(OPEN_MAX - 1);
-        open.push_front((challenge, caller, Instant::now()));
+        open.push_front(OpenChallenge { challenge, caller, issued_at: Instant::now() });
         Ok(challenge)
     }
 
-    /// The caller must still decide whether these signers may give this order.
+    /// Opens a permit, and uses up its challenge. Whether its signers may give this order is still to be decided.
     pub fn redeem(
         &self,
         permit: &Signed,
         own: NodeId,
         caller: NodeId,
     ) -> io::Result<(ExplainedPermit, Signers)> {
-        let (explained, signers) = ExplainedPermit::open(permit)
-            .filter(|(explained, _)| explained.permit.node == own)
-            .ok_or_else(|| refusal("the permit is not valid for this machine"))?;
+        let (explained, signers) = ExplainedPermit::open(permit).ok_or_else(|| refusal(UNREADABLE_PERMIT))?;
+        if explained.permit.node != own {
+            return Err(refusal(UNREADABLE_PERMIT));
+        }
+
         let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = open.iter().position(|(challenge, to, at)| {
-            (*challenge, *to) == (explained.permit.challenge, caller) && at.elapsed() < VALID_FOR
-        });
-        open.remove(found.ok_or_else(|| refusal("the permit is used or too old"))?);
+        let is_answered = |open: &OpenChallenge| {
+            open.challenge == explained.permit.challenge
+                && open.caller == caller
+                && open.issued_at.elapsed() < VALID_FOR
+        };
+        let Some(index) = open.iter().position(is_answered) else {
+            return Err(refusal("the permit is used or too old"));
+        };
+        open.remove(index);
         Ok((explained, signers))
     }
 }

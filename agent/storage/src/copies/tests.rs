@@ -1,11 +1,12 @@
 //! Sends snapshots to stores in this process, and fetches them into another data folder.
 
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::{fs, io};
 
-use groundswell_api::calls::{Answers, Call, Caller, CopyView, message};
+use groundswell_api::calls::{Answers, Call, CopyView, Transport, message};
 use groundswell_protocol::identity::KeyPair;
 use groundswell_release::encryption::sealing::unseal;
 
@@ -21,8 +22,18 @@ struct Fleet {
     sent: AtomicUsize,
 }
 
-impl Caller for Fleet {
-    async fn send(&self, node: NodeId, bytes: Vec<u8>) -> io::Result<Answers> {
+impl Transport for Fleet {
+    fn deliver(
+        &self,
+        node: NodeId,
+        message: Vec<u8>,
+    ) -> Pin<Box<dyn Future<Output = io::Result<Answers>> + Send + '_>> {
+        Box::pin(self.answer(node, message))
+    }
+}
+
+impl Fleet {
+    async fn answer(&self, node: NodeId, bytes: Vec<u8>) -> io::Result<Answers> {
         self.sent.fetch_add(bytes.len(), Relaxed);
         let (Call::Copy { head, step }, bytes) =
             message::read(&mut &bytes[..], &mut groundswell_http::budget::Budget::new(usize::MAX, 0).share())
@@ -39,9 +50,7 @@ impl Caller for Fleet {
         .await?;
         Ok(Box::new(io::Cursor::new(message::answer((), &bytes)?)))
     }
-}
 
-impl Fleet {
     fn new(bytes_max: Option<u64>) -> Self {
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir_all(folder.path().join("old/state/db")).unwrap();

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use groundswell_api::calls::message::{batch_items, decode_names, encode_names, fill_batch};
-use groundswell_api::calls::{BATCH_ITEMS, Call, Caller, CopyStep};
+use groundswell_api::calls::{BATCH_ITEMS, Caller, CopyStep, request};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 
@@ -22,17 +22,18 @@ pub async fn push<F: Future<Output = ()>>(
     read: &ReadObject,
     sent: impl Fn(usize) -> F,
 ) -> io::Result<()> {
-    let missing = decode_names(&call(caller, holder, copy, CopyStep::Begin, &encode_names(names)).await?);
+    let missing = decode_names(&call(caller, holder, copy, CopyStep::Begin, encode_names(names)).await?);
     let mut rest = &missing[..];
     while !rest.is_empty() {
         let next = rest[..rest.len().min(BATCH_ITEMS)].to_vec();
         let read = Arc::clone(read);
         let (batch, count) = blocking(move || fill_batch(&next, &*read)).await?;
-        call(caller, holder, copy, CopyStep::Put, &batch).await?;
+        let batch_bytes = batch.len();
+        call(caller, holder, copy, CopyStep::Put, batch).await?;
         rest = &rest[count..];
-        sent(batch.len()).await;
+        sent(batch_bytes).await;
     }
-    call(caller, holder, copy, CopyStep::Commit, &[]).await.map(drop)
+    call(caller, holder, copy, CopyStep::Commit, Vec::new()).await.map(drop)
 }
 
 /// `received` is told the size of each batch.
@@ -43,12 +44,12 @@ pub async fn pull(
     store: &CopyStore,
     received: impl Fn(usize),
 ) -> io::Result<()> {
-    let list = call(caller, holder, copy, CopyStep::List, &[]).await?;
+    let list = call(caller, holder, copy, CopyStep::List, Vec::new()).await?;
     let missing = decode_names(&serve(store, copy, CopyStep::Begin, list).await?);
     let mut rest = &missing[..];
     while !rest.is_empty() {
         let batch =
-            call(caller, holder, copy, CopyStep::Get, &encode_names(&rest[..rest.len().min(BATCH_ITEMS)]))
+            call(caller, holder, copy, CopyStep::Get, encode_names(&rest[..rest.len().min(BATCH_ITEMS)]))
                 .await?;
         let names: Vec<Digest> = batch_items(&batch).map(|(name, _)| name).collect();
         rest = rest
@@ -85,7 +86,8 @@ async fn call(
     holder: NodeId,
     copy: &StateCopy,
     step: CopyStep,
-    bytes: &[u8],
+    bytes: Vec<u8>,
 ) -> io::Result<Vec<u8>> {
-    Ok(caller.call_with::<()>(holder, Call::Copy { head: copy.signed.clone(), step }, bytes).await?.1)
+    let request = request::MoveCopy { head: copy.signed.clone(), step, bytes };
+    Ok(caller.ask_for_bytes(holder, &request).await?)
 }

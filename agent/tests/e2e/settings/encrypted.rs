@@ -1,7 +1,7 @@
 //! An encrypted release: carried by a member that cannot read it.
 
 use data_encoding::BASE64;
-use groundswell_api::calls::{Call, Caller};
+use groundswell_api::calls::{CallErrorKind, Caller, request};
 use groundswell_release::encryption::envelope::Envelope;
 use groundswell_release::encryption::release::KEYS_FILE;
 
@@ -30,14 +30,13 @@ fn only_its_audience_reads_an_encrypted_release() {
     let keys = std::fs::read(fleet.current(1, "web").with_file_name("active").join(KEYS_FILE)).expect("keys");
     let envelope = Envelope::parse(&keys).expect("an envelope");
     let holder = fleet.machine(1).node();
-    let ask = Call::Key {
+    let ask = request::Key {
         header: envelope.binding.text.clone(),
         sealed: envelope.sealed_for(&holder).map(|key| BASE64.encode(key)),
     };
-    let refusal =
-        block_on(fleet.client(0).call::<String>(holder, ask.clone())).expect_err("no key for the carrier");
-    assert_eq!(refusal.kind(), std::io::ErrorKind::PermissionDenied);
-    block_on(fleet.client(2).call::<String>(holder, ask)).expect("a key for the audience");
+    let refusal = block_on(fleet.client(0).ask(holder, &ask)).expect_err("no key for the carrier");
+    assert_eq!(refusal.kind(), CallErrorKind::Refused);
+    block_on(fleet.client(2).ask(holder, &ask)).expect("a key for the audience");
 
     fleet.write("web/hidden-name", format!("{filler}private words 2"));
     let plain = "release build --component web --release-version 2.0 --tree web --from web-1.0.release";

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use groundswell_api::calls::{Call, Caller, message};
+use groundswell_api::calls::{Call, Caller, Request, Transport, message};
 use groundswell_config::addresses::Multiaddr;
 use groundswell_network::link::{Dialer, send_join_request};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
@@ -108,18 +108,31 @@ fn no_listener_lets_an_agent_outgrow_its_memory() {
     let values =
         [&u32::try_from(values.len()).expect("a length").to_le_bytes(), &values[..], &[0; 4]].concat();
     let refused = async {
-        let mut answers = Caller::send(&machine.client(), machine.node(), values).await?;
+        let mut answers = Transport::deliver(&machine.client(), machine.node(), values).await?;
         message::read_answer::<serde_json::Value>(&mut answers).await
     };
     // Directly, and through the other member.
-    let bytes = vec![0; 48 << 20];
+    let padded = PaddedRoutes(vec![0; 48 << 20]);
     let clients = [machine.client(), machine.client(), machine.client(), fleet.client(1)];
-    let calls = clients
-        .iter()
-        .map(|client| client.call_with::<serde_json::Value>(machine.node(), Call::Routes, &bytes));
+    let calls = clients.iter().map(|client| client.ask(machine.node(), &padded));
     let (refused, answers) = block_on(futures::future::join(refused, futures::future::join_all(calls)));
     assert!(refused.as_ref().is_err_and(|error| error.to_string().contains("too large")), "{refused:?}");
     assert!(answers.iter().any(Result::is_ok), "{answers:?}");
     report("the control socket and calls");
     fleet.ok("status");
+}
+
+/// Asks for the routes, and sends bytes along that the agent must read and has no use for.
+struct PaddedRoutes(Vec<u8>);
+
+impl Request for PaddedRoutes {
+    type Answer = serde_json::Value;
+
+    fn to_call(&self) -> Call {
+        Call::Routes
+    }
+
+    fn bytes(&self) -> &[u8] {
+        &self.0
+    }
 }

@@ -110,10 +110,10 @@ fn a_secret_reaches_late_members_and_restarted_ones_but_none_that_left() {
     let envelope = Envelope::parse(&sealed).expect("an envelope");
     assert!(envelope.recipients().count() == 4 && envelope.sealed_for(&gone).is_none());
 
-    let ask = groundswell_api::calls::Call::Key { header: envelope.binding.text.clone(), sealed: None };
+    let ask = groundswell_api::calls::request::Key { header: envelope.binding.text.clone(), sealed: None };
     let client = fleet.client(3);
     let holder = fleet.machine(0).node();
-    assert!(block_on(groundswell_api::calls::Caller::call::<String>(&client, holder, ask)).is_err());
+    assert!(block_on(groundswell_api::calls::Caller::ask(&client, holder, &ask)).is_err());
 
     std::fs::remove_file(fleet.path("site/secrets/db.secret")).expect("removed");
     fleet.write("site/other.conf", "x");

@@ -1,0 +1,435 @@
+//! A type for each request that a member answers, with the type of its answer and its limits.
+
+use std::io;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::placement::fit;
+use groundswell_protocol::placement::status::PlacementStatus;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::signed::Signed;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::permit::Order;
+use super::{Call, CopyStep, CopyView, message, migration};
+use crate::network::{Route, Waiting};
+use crate::reports::{self, ComponentPast, MachineReport, Period, Trouble};
+use crate::rollouts::RolloutRecord;
+use crate::{discovery, receivers};
+
+/// A peer may have died unnoticed, and an operator waits for the join requests of the others.
+const JOIN_TIME_LIMIT: Duration = Duration::from_secs(2);
+pub(super) const SHORT_TIME_LIMIT: Duration = Duration::from_secs(3);
+const NOTIFICATION_TIME_LIMIT: Duration = Duration::from_secs(4);
+const HEALTH_TIME_LIMIT: Duration = Duration::from_secs(8);
+pub(super) const USUAL_TIME_LIMIT: Duration = Duration::from_secs(20);
+pub(super) const BULK_TIME_LIMIT: Duration = Duration::from_secs(600);
+/// An order may move state that is as large as a disk. A lost link ends the call sooner.
+pub(super) const ORDER_TIME_LIMIT: Duration = Duration::from_secs(7 * 86_400);
+
+/// Something that a [`Caller`](super::Caller) can ask of a member.
+pub trait Request: Sync {
+    type Answer: Serialize + DeserializeOwned + Send + 'static;
+
+    /// How long one attempt may take.
+    const TIME_LIMIT: Duration = USUAL_TIME_LIMIT;
+    /// The pause before a second attempt, if the request gets one.
+    const RETRY_AFTER: Option<Duration> = None;
+    /// How much of the answer is read, if that is less than any message may have.
+    const ANSWER_BYTES_MAX: u64 = u64::MAX;
+
+    /// Returns the request as it travels. This is called for each attempt.
+    fn to_call(&self) -> Call;
+
+    /// Returns the plain bytes that travel with it.
+    fn bytes(&self) -> &[u8] {
+        &[]
+    }
+
+    /// Encodes an answer, so that the member that is called sends the type that the caller reads.
+    fn answer(answer: &Self::Answer) -> io::Result<Vec<u8>> {
+        message::answer(answer, &[])
+    }
+}
+
+// Members and their links
+
+/// Asks another member for the requests to join that it has heard.
+pub struct JoinRequests;
+
+impl Request for JoinRequests {
+    type Answer = Vec<Waiting>;
+    const TIME_LIMIT: Duration = JOIN_TIME_LIMIT;
+
+    fn to_call(&self) -> Call {
+        Call::Waiting
+    }
+}
+
+/// Asks an agent, on its own socket, for the requests to join that it and its peers have heard.
+pub struct AllJoinRequests;
+
+impl Request for AllJoinRequests {
+    type Answer = Vec<Waiting>;
+
+    fn to_call(&self) -> Call {
+        Call::Waiting
+    }
+}
+
+/// Passes requests to join on to a member that collects them.
+pub struct Heard {
+    pub requests: Vec<Waiting>,
+}
+
+impl Request for Heard {
+    type Answer = ();
+
+    fn to_call(&self) -> Call {
+        Call::Heard { requests: self.requests.clone() }
+    }
+}
+
+/// Asks how the member reaches its peers.
+pub struct Routes;
+
+impl Request for Routes {
+    type Answer = Vec<Route>;
+
+    fn to_call(&self) -> Call {
+        Call::Routes
+    }
+}
+
+/// Asks for the key of an envelope, sealed for the caller and in base64. The caller must be in its audience.
+pub struct Key {
+    pub header: String,
+    /// The key as the envelope has it for the member that is called, in base64.
+    pub sealed: Option<String>,
+}
+
+impl Request for Key {
+    type Answer = String;
+
+    fn to_call(&self) -> Call {
+        Call::Key { header: self.header.clone(), sealed: self.sealed.clone() }
+    }
+}
+
+// Releases
+
+/// Asks what a build must know of the machine.
+pub struct Platform;
+
+impl Request for Platform {
+    type Answer = super::Platform;
+
+    fn to_call(&self) -> Call {
+        Call::Platform
+    }
+}
+
+/// Asks whether the member would take such a release. The answer says why not, or is `None` if it would.
+pub struct Accepts {
+    pub component: ComponentName,
+    pub definition: Option<String>,
+    /// The platforms that the release has a build for. If this is empty, it is for all.
+    pub platforms: Vec<String>,
+}
+
+impl Request for Accepts {
+    type Answer = Option<String>;
+
+    fn to_call(&self) -> Call {
+        Call::Accepts {
+            component: self.component.clone(),
+            definition: self.definition.clone(),
+            platforms: self.platforms.clone(),
+        }
+    }
+}
+
+/// Asks for blobs. The answer's bytes are a batch of those that the member has, from the first on.
+pub struct Blobs {
+    pub digests: Vec<Digest>,
+}
+
+impl Request for Blobs {
+    type Answer = ();
+    const TIME_LIMIT: Duration = BULK_TIME_LIMIT;
+
+    fn to_call(&self) -> Call {
+        Call::Blobs { digests: self.digests.clone() }
+    }
+}
+
+/// Asks how a rollout ended. The answer's bytes are the facts that prove it.
+pub struct Outcome {
+    pub rollout: RolloutId,
+}
+
+impl Request for Outcome {
+    type Answer = ();
+    const TIME_LIMIT: Duration = BULK_TIME_LIMIT;
+
+    fn to_call(&self) -> Call {
+        Call::Outcome { rollout: self.rollout }
+    }
+}
+
+/// Adds the rollouts of a backup to the history. An agent takes this only on its own socket.
+pub struct AddHistory {
+    pub records: Vec<RolloutRecord>,
+}
+
+impl Request for AddHistory {
+    type Answer = ();
+    const TIME_LIMIT: Duration = BULK_TIME_LIMIT;
+
+    fn to_call(&self) -> Call {
+        Call::AddHistory { records: self.records.clone() }
+    }
+}
+
+/// Asks a grantor for one step with a migration's lease.
+pub struct Migration {
+    pub migration: migration::Migration,
+    /// Tells the attempts of one machine apart.
+    pub token: u64,
+    pub step: migration::Step,
+}
+
+impl Request for Migration {
+    type Answer = migration::Standing;
+
+    fn to_call(&self) -> Call {
+        Call::Migration { migration: self.migration.clone(), token: self.token, step: self.step.clone() }
+    }
+}
+
+// State and its copies
+
+/// Asks for the heads of the copies that the member keeps for others.
+pub struct Copies;
+
+impl Request for Copies {
+    type Answer = Vec<Signed>;
+
+    fn to_call(&self) -> Call {
+        Call::Copies
+    }
+}
+
+/// Takes one step of sending or fetching a copy. [`CopyStep`] says which bytes travel each way.
+pub struct MoveCopy {
+    pub head: Signed,
+    pub step: CopyStep,
+    pub bytes: Vec<u8>,
+}
+
+impl Request for MoveCopy {
+    type Answer = ();
+    const TIME_LIMIT: Duration = BULK_TIME_LIMIT;
+
+    fn to_call(&self) -> Call {
+        Call::Copy { head: self.head.clone(), step: self.step }
+    }
+
+    fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Asks which of the member's components have state, and how their copies fare.
+pub struct State;
+
+impl Request for State {
+    type Answer = Vec<CopyView>;
+
+    fn to_call(&self) -> Call {
+        Call::State
+    }
+}
+
+/// Asks whether the member has state or snapshots of a component.
+pub struct HasState {
+    pub component: ComponentName,
+}
+
+impl Request for HasState {
+    type Answer = bool;
+
+    fn to_call(&self) -> Call {
+        Call::HasState { component: self.component.clone() }
+    }
+}
+
+// Replicas and discovery
+
+/// Asks what the member has free for replicas. The answer is `None` until it knows.
+pub struct Offer;
+
+impl Request for Offer {
+    type Answer = Option<fit::Offer>;
+    const TIME_LIMIT: Duration = SHORT_TIME_LIMIT;
+
+    fn to_call(&self) -> Call {
+        Call::Offer
+    }
+}
+
+/// Asks for the member's own view of where replicas are.
+pub struct Placement;
+
+impl Request for Placement {
+    type Answer = PlacementStatus;
+
+    fn to_call(&self) -> Call {
+        Call::Placement
+    }
+}
+
+/// Subscribes to what the member serves of these components. It answers now, at each change, and regularly in between.
+pub struct Served {
+    pub components: Vec<ComponentName>,
+}
+
+impl Request for Served {
+    type Answer = discovery::Served;
+
+    fn to_call(&self) -> Call {
+        Call::Served { components: self.components.clone() }
+    }
+}
+
+// Health
+
+/// Asks for the member's figures and all its troubles.
+pub struct Report;
+
+impl Request for Report {
+    type Answer = (MachineReport, reports::Troubles);
+    const TIME_LIMIT: Duration = HEALTH_TIME_LIMIT;
+    const ANSWER_BYTES_MAX: u64 = 2 << 20;
+
+    fn to_call(&self) -> Call {
+        Call::Report
+    }
+}
+
+/// Tells the caller's urgent troubles, in the place of those that it told before.
+pub struct Troubled {
+    pub troubles: Vec<Trouble>,
+    /// Returns Unix milliseconds. Each attempt carries its own time, from which the member learns how the clocks
+    /// differ.
+    pub clock: fn() -> u64,
+}
+
+impl Request for Troubled {
+    type Answer = ();
+    const TIME_LIMIT: Duration = HEALTH_TIME_LIMIT;
+    const RETRY_AFTER: Option<Duration> = Some(Duration::from_secs(3));
+
+    fn to_call(&self) -> Call {
+        Call::Troubled { troubles: reports::Troubles { unix_ms: (self.clock)(), all: self.troubles.clone() } }
+    }
+}
+
+/// Asks a collector for the troubles that it was told.
+pub struct Troubles;
+
+impl Request for Troubles {
+    type Answer = reports::Troubles;
+
+    fn to_call(&self) -> Call {
+        Call::Troubles
+    }
+}
+
+/// Asks for a component's figures over a period, and for its history.
+pub struct Past {
+    pub component: ComponentName,
+    pub period: Period,
+}
+
+impl Request for Past {
+    type Answer = ComponentPast;
+    const TIME_LIMIT: Duration = SHORT_TIME_LIMIT;
+
+    fn to_call(&self) -> Call {
+        Call::Past { component: self.component.clone(), period: self.period }
+    }
+}
+
+// Notifications
+
+/// Asks for the names of the member's receivers.
+pub struct Receivers;
+
+impl Request for Receivers {
+    type Answer = Vec<String>;
+    const TIME_LIMIT: Duration = NOTIFICATION_TIME_LIMIT;
+
+    fn to_call(&self) -> Call {
+        Call::Receivers
+    }
+}
+
+/// Claims messages at a witness, or reports what came of them. The answer is what it knew of each.
+pub struct Witness {
+    pub step: receivers::Step,
+    /// The messages, each with the count to record if it was delivered.
+    pub items: Vec<(receivers::Item, u64)>,
+}
+
+impl Request for Witness {
+    type Answer = Vec<receivers::Answer>;
+    const TIME_LIMIT: Duration = NOTIFICATION_TIME_LIMIT;
+
+    fn to_call(&self) -> Call {
+        Call::Witness { step: self.step, items: self.items.clone() }
+    }
+}
+
+// Orders
+
+/// Asks for the challenge of one [permit](super::permit).
+pub struct Challenge;
+
+impl Request for Challenge {
+    type Answer = Digest;
+
+    fn to_call(&self) -> Call {
+        Call::Challenge
+    }
+}
+
+/// Gives an order. `A` is the type of its answers, which each variant of [`Order`] names.
+pub struct Obey<A> {
+    call: Call,
+    answer_type: PhantomData<fn() -> A>,
+}
+
+impl<A> Obey<A> {
+    /// Gives the order in a signed permit.
+    pub fn permitted(permit: Signed) -> Self {
+        Self { call: Call::Permitted { permit }, answer_type: PhantomData }
+    }
+
+    /// Gives an order without a permit. An agent takes this only on its own socket.
+    pub fn direct(order: Order) -> Self {
+        Self { call: Call::Direct { order }, answer_type: PhantomData }
+    }
+}
+
+impl<A: Serialize + DeserializeOwned + Send + 'static> Request for Obey<A> {
+    type Answer = A;
+    const TIME_LIMIT: Duration = ORDER_TIME_LIMIT;
+
+    fn to_call(&self) -> Call {
+        self.call.clone()
+    }
+}

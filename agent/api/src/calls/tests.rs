@@ -1,0 +1,162 @@
+//! Pins the bytes of calls, and tests the rules for time, retries and old agents.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::identity::KeyPair;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::sample::node;
+use groundswell_release::signed::Signed;
+use tokio::time::Instant;
+
+use super::memory::MemoryNetwork;
+use super::permit::{Order, Permit};
+use super::*;
+use crate::receivers::{Item, Step};
+use crate::reports::Period;
+
+const DIGEST: Digest = Digest([0xab; 32]);
+
+fn web() -> ComponentName {
+    ComponentName::new("web").unwrap()
+}
+
+fn signed() -> Signed {
+    let permit = Permit { node: node(1), challenge: DIGEST, order: Order::Vacate { component: web() } };
+    Signed::by(&permit, &[&KeyPair::from_seed(&[1; 32])])
+}
+
+#[track_caller]
+fn assert_json(request: &impl Request, expected: &str) {
+    let expected = expected.replace("DIGEST", &"ab".repeat(32));
+    let expected = expected.replace("SIGNED", &serde_json::to_string(&signed()).unwrap());
+    assert_eq!(serde_json::to_string(&request.to_call()).unwrap(), expected);
+}
+
+#[test]
+fn requests_have_the_json_that_released_agents_read() {
+    let rollout = RolloutId(DIGEST);
+    assert_json(&request::JoinRequests, r#"{"call":"waiting"}"#);
+    assert_json(&request::AllJoinRequests, r#"{"call":"waiting"}"#);
+    assert_json(&request::Heard { requests: Vec::new() }, r#"{"call":"heard","requests":[]}"#);
+    assert_json(&request::Routes, r#"{"call":"routes"}"#);
+    assert_json(&request::Challenge, r#"{"call":"challenge"}"#);
+    assert_json(&request::Obey::<()>::permitted(signed()), r#"{"call":"permitted","permit":SIGNED}"#);
+    assert_json(
+        &request::Obey::<()>::direct(Order::Vacate { component: web() }),
+        r#"{"call":"direct","order":{"vacate":{"component":"web"}}}"#,
+    );
+    assert_json(&request::Blobs { digests: vec![DIGEST] }, r#"{"call":"blobs","digests":["DIGEST"]}"#);
+    assert_json(&request::Outcome { rollout }, r#"{"call":"outcome","rollout":"DIGEST"}"#);
+    assert_json(&request::Copies, r#"{"call":"copies"}"#);
+    assert_json(
+        &request::MoveCopy { head: signed(), step: CopyStep::Put, bytes: Vec::new() },
+        r#"{"call":"copy","head":SIGNED,"step":"put"}"#,
+    );
+    assert_json(&request::State, r#"{"call":"state"}"#);
+    assert_json(&request::Receivers, r#"{"call":"receivers"}"#);
+    assert_json(
+        &request::Witness { step: Step::Claim, items: vec![(Item { matter: DIGEST, revision: DIGEST }, 2)] },
+        r#"{"call":"witness","step":"claim","items":[[{"matter":"DIGEST","revision":"DIGEST"},2]]}"#,
+    );
+    assert_json(
+        &request::Key { header: "h".to_owned(), sealed: None },
+        r#"{"call":"key","header":"h","sealed":null}"#,
+    );
+    let migration = migration::Migration { component: web(), rollout, ring: "live".to_owned() };
+    assert_json(
+        &request::Migration { migration, token: 7, step: migration::Step::End(Ok(())) },
+        concat!(
+            r#"{"call":"migration","migration":{"component":"web","rollout":"DIGEST","ring":"live"},"#,
+            r#""token":7,"step":{"end":{"Ok":null}}}"#
+        ),
+    );
+    assert_json(&request::Platform, r#"{"call":"platform"}"#);
+    assert_json(
+        &request::Accepts { component: web(), definition: None, platforms: Vec::new() },
+        r#"{"call":"accepts","component":"web","definition":null,"platforms":[]}"#,
+    );
+    assert_json(&request::Offer, r#"{"call":"offer"}"#);
+    assert_json(&request::HasState { component: web() }, r#"{"call":"has_state","component":"web"}"#);
+    assert_json(&request::Placement, r#"{"call":"placement"}"#);
+    assert_json(&request::Served { components: vec![web()] }, r#"{"call":"served","components":["web"]}"#);
+    assert_json(&request::Report, r#"{"call":"report"}"#);
+    assert_json(
+        &request::Troubled { troubles: Vec::new(), clock: || 5 },
+        r#"{"call":"troubled","troubles":{"unix_ms":5,"all":[]}}"#,
+    );
+    assert_json(&request::Troubles, r#"{"call":"troubles"}"#);
+    assert_json(
+        &request::Past { component: web(), period: Period::Day },
+        r#"{"call":"past","component":"web","period":"24h"}"#,
+    );
+    assert_json(&request::AddHistory { records: Vec::new() }, r#"{"call":"add_history","records":[]}"#);
+}
+
+#[test]
+fn messages_have_the_bytes_that_released_agents_read() {
+    assert_eq!(message::encode(&Call::State, b"xy").unwrap(), b"\x10\0\0\0{\"call\":\"state\"}\x02\0\0\0xy");
+    assert_eq!(request::HasState::answer(&true).unwrap(), b"\x0b\0\0\0{\"ok\":true}\0\0\0\0");
+    let failure = |kind| message::failure(&io::Error::new(kind, "no"));
+    assert_eq!(failure(io::ErrorKind::PermissionDenied), b"\x10\0\0\0{\"refused\":\"no\"}\0\0\0\0");
+    assert_eq!(failure(io::ErrorKind::NotFound), b"\x12\0\0\0{\"not_found\":\"no\"}\0\0\0\0");
+    assert_eq!(failure(io::ErrorKind::Other), b"\x0f\0\0\0{\"failed\":\"no\"}\0\0\0\0");
+}
+
+#[tokio::test]
+async fn failures_of_released_agents_get_a_kind_and_keep_their_text() {
+    use io::ErrorKind::{NotFound, Other, PermissionDenied};
+    for (sent, text, kind) in [
+        (Other, "one of the two programs is too old for this (unknown variant)", CallErrorKind::TooOld),
+        (PermissionDenied, "the permit is not valid for this machine", CallErrorKind::TooOld),
+        (PermissionDenied, "the permit is used or too old", CallErrorKind::Refused),
+        (NotFound, "it does not have the files", CallErrorKind::NotFound),
+        (Other, "the disk is full", CallErrorKind::Failed),
+    ] {
+        let network = MemoryNetwork::default();
+        network.serve(node(1), move |_| async move { Err(io::Error::new(sent, text)) });
+        let error = network.transport(node(0)).ask(node(1), &request::Routes).await.unwrap_err();
+        assert_eq!((error.kind(), error.to_string().as_str()), (kind, text));
+        assert_eq!(io::Error::from(error).kind(), sent);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_members_are_asked_within_one_time_limit() {
+    use CallErrorKind::{ConnectionLost, TimedOut, Unreachable};
+    let network = MemoryNetwork::default();
+    network.serve(node(1), |_| std::future::pending());
+    network.serve(node(2), |_| std::future::pending());
+    network.serve(node(3), |_| async { request::HasState::answer(&true) });
+    network.serve(node(4), |_| async { Ok(Vec::new()) });
+    let caller = network.transport(node(0));
+    let nodes = [1, 2, 3, 4, 5].map(node);
+    let request = request::HasState { component: web() };
+
+    let began = Instant::now();
+    let replies = caller.ask_each(&nodes, &request).await;
+    assert_eq!(began.elapsed(), request::HasState::TIME_LIMIT);
+    let replies = Vec::from_iter(replies.into_iter().map(|(_, reply)| reply.map_err(|error| error.kind())));
+    assert_eq!(replies, [Err(TimedOut), Err(TimedOut), Ok(true), Err(ConnectionLost), Err(Unreachable)]);
+    assert_eq!(caller.gather(&nodes, &request).await, [true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_request_that_allows_it_is_repeated() {
+    let network = MemoryNetwork::default();
+    let attempts = Arc::new(AtomicU32::new(0));
+    let counter = Arc::clone(&attempts);
+    network.serve(node(1), move |_| {
+        counter.fetch_add(1, Ordering::Relaxed);
+        async { Err(io::Error::other("not now")) }
+    });
+    let caller = network.transport(node(0));
+
+    caller.ask(node(1), &request::Challenge).await.unwrap_err();
+    assert_eq!(attempts.swap(0, Ordering::Relaxed), 1);
+    caller.ask(node(1), &request::Troubled { troubles: Vec::new(), clock: || 0 }).await.unwrap_err();
+    assert_eq!(attempts.load(Ordering::Relaxed), 2);
+}

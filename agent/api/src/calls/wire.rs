@@ -1,0 +1,102 @@
+//! The JSON of requests, and of the answers that have no module of their own.
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::signed::Signed;
+use serde::{Deserialize, Serialize};
+
+use super::{migration, permit};
+use crate::network::Waiting;
+use crate::receivers;
+use crate::reports::{Period, Troubles};
+use crate::rollouts::RolloutRecord;
+
+/// A batch of blobs or objects is filled until it has this many bytes, or [`BATCH_ITEMS`] items.
+pub const BATCH_BYTES: usize = 2 << 20;
+pub const BATCH_ITEMS: usize = 1_024;
+
+/// A request as it travels. The types in [`request`](super::request) say what each means and how it is answered.
+///
+/// Agents of different versions call each other: add variants and fields with defaults, and change none.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(tag = "call", rename_all = "snake_case")]
+pub enum Call {
+    Waiting,
+    Heard { requests: Vec<Waiting> },
+    Routes,
+    Challenge,
+    Permitted { permit: Signed },
+    Blobs { digests: Vec<Digest> },
+    Outcome { rollout: RolloutId },
+    Copies,
+    Copy { head: Signed, step: CopyStep },
+    State,
+    Receivers,
+    Witness { step: receivers::Step, items: Vec<(receivers::Item, u64)> },
+    Key { header: String, sealed: Option<String> },
+    Migration { migration: migration::Migration, token: u64, step: migration::Step },
+    Platform,
+    Accepts { component: ComponentName, definition: Option<String>, platforms: Vec<String> },
+    Offer,
+    HasState { component: ComponentName },
+    Placement,
+    Served { components: Vec<ComponentName> },
+    Report,
+    Troubled { troubles: Troubles },
+    Troubles,
+    Past { component: ComponentName, period: Period },
+    Direct { order: permit::Order },
+    AddHistory { records: Vec<RolloutRecord> },
+}
+
+/// One step of moving a copy of state. Sending takes the first three, and fetching the other two.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CopyStep {
+    /// Carries the names of all its objects, and is answered with those that are missing.
+    Begin,
+    /// Carries a batch of objects.
+    Put,
+    Commit,
+    /// Answered with the names of all its objects.
+    List,
+    /// Carries names, and is answered with a batch.
+    Get,
+}
+
+/// How the copies of one component's state fare.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyView {
+    pub component: ComponentName,
+    /// When the snapshot was made that `holders` have.
+    pub unix_ms: Option<u64>,
+    pub holders: Vec<NodeId>,
+    pub problem: Option<String>,
+    /// `problem` keeps copies from being made, rather than from being made often.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_failing: bool,
+}
+
+/// What a build must know of a machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Platform {
+    /// The processor, as `uname -m` names it.
+    pub processor: String,
+    /// Which of a release's builds it takes, such as "arm64".
+    pub name: Option<String>,
+    /// The minor version of glibc 2. `None` with musl.
+    pub glibc: Option<u32>,
+    /// The version of `python3`, such as "3.11".
+    pub python: Option<String>,
+    /// The version of Node.js, such as "20.11.1".
+    pub node: Option<String>,
+}
+
+impl Platform {
+    pub fn name(&self) -> String {
+        self.name.clone().unwrap_or_else(|| groundswell_release::platforms::of_processor(&self.processor))
+    }
+}
