@@ -7,19 +7,17 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
-use groundswell_api::calls::{Call, Caller};
+use groundswell_api::calls::{Caller, request};
 use groundswell_api::receivers::{Answer, Item, Step};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// In one call.
+/// How many messages one call may name.
 pub const ITEMS_MAX: usize = 100;
 const REMEMBERED_MAX: usize = 4_096;
 /// Longer than asking, one try and reporting it can take.
 pub(super) const LEASE: Duration = Duration::from_secs(30);
-const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// How often the witnesses are asked before a sender goes by a minority of them.
 const ASKS_MAX: usize = 3;
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -90,54 +88,53 @@ pub enum Claim {
     Delivered,
 }
 
-/// `answers` are in the witnesses' order. One that was away may remember an earlier revision as the last.
+/// Adds up the `answers` about one message, which are in the witnesses' order.
 pub(super) fn decide(answers: &[Answer]) -> Claim {
-    let latest = |is_delivered| {
-        answers.iter().filter(|one| one.is_delivered == is_delivered).map(|one| one.count).max().unwrap_or(0)
-    };
-    if latest(true) > latest(false) {
+    let (delivered, undelivered): (Vec<Answer>, Vec<Answer>) =
+        answers.iter().partition(|answer| answer.is_delivered);
+    let highest_count = |answers: &[Answer]| answers.iter().map(|answer| answer.count).max().unwrap_or(0);
+
+    // A witness that was away may remember an earlier revision as the last, so the highest count decides.
+    if highest_count(&delivered) > highest_count(&undelivered) {
         Claim::Delivered
-    } else if answers.iter().find(|one| !one.is_delivered).is_some_and(|first| first.is_taken) {
+    } else if undelivered.first().is_some_and(|answer| answer.is_taken) {
         Claim::Taken
     } else {
-        Claim::Mine(latest(false).saturating_add(1))
+        Claim::Mine(highest_count(&undelivered).saturating_add(1))
     }
 }
 
 /// Reaches the members that decide about messages.
 pub trait Witnesses: Caller + Clone + Send + 'static {
-    /// In their order, with this machine among them.
+    /// Returns the witnesses in their order, with this machine among them.
     fn witnesses(&self) -> Vec<NodeId>;
 
-    /// Answers in the witnesses' order; those that fail or are too old are left out.
+    /// Tells all witnesses of a step, and returns their answers in order. Those that fail or are too old are left out.
     fn tell(&self, step: Step, items: Vec<(Item, u64)>) -> impl Future<Output = Vec<Vec<Answer>>> + Send {
-        async move {
-            let ask = |node| {
-                let call = Call::Witness { step, items: items.clone() };
-                tokio::time::timeout(CALL_TIMEOUT, self.call::<Vec<Answer>>(node, call))
-            };
-            join_all(self.witnesses().into_iter().map(ask)).await.into_iter().flatten().flatten().collect()
-        }
+        async move { self.gather(&self.witnesses(), &request::Witness { step, items }).await }
     }
 
+    /// Asks for the right to send each of these messages.
     fn claim(&self, items: &[Item]) -> impl Future<Output = Vec<Claim>> + Send {
         async move {
             let asked: Vec<(Item, u64)> = items.iter().map(|item| (*item, 0)).collect();
-            let mut all = self.tell(Step::Claim, asked.clone()).await;
+            let mut by_witness = self.tell(Step::Claim, asked.clone()).await;
             // An agent that has just started has no links yet, and would take the others for dead.
             for _ in 1..ASKS_MAX {
-                if all.len() * 2 > self.witnesses().len() {
+                if by_witness.len() * 2 > self.witnesses().len() {
                     break;
                 }
                 tokio::time::sleep(ASK_AGAIN_AFTER).await;
-                all = self.tell(Step::Claim, asked.clone()).await;
+                by_witness = self.tell(Step::Claim, asked.clone()).await;
             }
-            let of =
-                |index| all.iter().filter_map(|answers| answers.get(index).copied()).collect::<Vec<Answer>>();
-            (0..items.len()).map(|index| decide(&of(index))).collect()
+            let answers_about = |index| {
+                by_witness.iter().filter_map(|answers| answers.get(index).copied()).collect::<Vec<Answer>>()
+            };
+            (0..items.len()).map(|index| decide(&answers_about(index))).collect()
         }
     }
 
-    /// In a large fleet whose machines all have the receiver, all but the first leave it to those.
+    /// Returns whether this machine leaves the receiver's messages to others. In a large fleet whose machines all have
+    /// the receiver, all but the first few do.
     fn stands_by(&self, receiver: &str) -> impl Future<Output = bool> + Send;
 }

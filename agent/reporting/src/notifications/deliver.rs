@@ -1,6 +1,7 @@
 //! Makes one try to hand messages to a receiver.
 
-use std::io::{Read, Seek, Write};
+use std::fs::File;
+use std::io::{self, Read, Seek, Write};
 use std::process::Stdio;
 
 use groundswell_config::receivers::Channel;
@@ -8,14 +9,16 @@ use groundswell_http::post::{Endpoint, SendError, TIMEOUT};
 use groundswell_secrets::mask::mask_cut;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
+use tokio::process::{Child, Command};
 
 use super::formats::{self, Origin};
 use super::outbox::Message;
 
-/// Bytes of a command's standard error that are quoted.
+/// How many bytes of a command's standard error are quoted.
 const COMPLAINT_MAX: usize = 200;
 
-/// Only channels that people read take more than one message. Returns what was refused, if only a part was.
+/// Sends `messages`, of which only channels that people read take more than one. If only some addresses were refused,
+/// returns those.
 pub(super) async fn deliver(
     channel: &Channel,
     messages: &[Message],
@@ -25,48 +28,41 @@ pub(super) async fn deliver(
         endpoint.read()?.post("application/json", body.to_string().into()).await
     };
     match channel {
-        Channel::Webhook(endpoint) => post(endpoint, formats::json(&messages[0], origin)).await,
-        Channel::Slack(endpoint) => post(endpoint, formats::slack(messages, origin)).await,
+        Channel::Webhook(endpoint) => post(endpoint, formats::json(&messages[0], origin)).await?,
+        Channel::Slack(endpoint) => post(endpoint, formats::slack(messages, origin)).await?,
         Channel::PagerDuty { endpoint, key } => {
-            post(endpoint, formats::pagerduty(&messages[0], origin, &key.read()?)).await
+            post(endpoint, formats::pagerduty(&messages[0], origin, &key.read()?)).await?;
         }
-        Channel::Email(mail) => return super::mail::send(mail, formats::digest(messages, origin)).await,
-        Channel::Command(command) => run(command, &formats::json(&messages[0], origin)).await,
+        Channel::Email(mail) => {
+            let (subject, text) = formats::digest(messages, origin);
+            return super::mail::send(mail, subject, text).await;
+        }
+        Channel::Command(command) => run(command, &formats::json(&messages[0], origin)).await?,
     }
-    .map(|()| None)
+    Ok(None)
 }
 
-/// The message is its input and its environment, and never part of a command line.
+/// Runs a receiver's command. The message is its input and its environment, and never part of a command line.
 async fn run(command: &[String], message: &Value) -> Result<(), SendError> {
     let program = &command[0];
-    let failed = |error: std::io::Error| format!("{program} cannot be run: {error}");
-    // Not pipes: the program need not read, and what it leaves running need not close them.
-    let mut input = scratch_file().map_err(failed)?;
-    let mut errors = scratch_file().map_err(failed)?;
-    writeln!(input, "{message}").and_then(|()| input.rewind()).map_err(failed)?;
-    let mut start = tokio::process::Command::new(program);
-    start.args(&command[1..]).stdin(input).stdout(Stdio::null()).stderr(errors.try_clone().map_err(failed)?);
-    for (name, value) in message.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null()) {
-        let text = value.as_str().map_or_else(|| value.to_string(), |text| text.replace('\0', " "));
-        start.env(format!("SWELL_MESSAGE_{}", name.to_uppercase()), text);
-    }
-    let mut child =
-        start.env_remove("NOTIFY_SOCKET").process_group(0).kill_on_drop(true).spawn().map_err(failed)?;
+    let failed = |error: io::Error| format!("{program} cannot be run: {error}");
+    let errors = scratch_file().map_err(failed)?;
+    let mut child = spawn(command, message, &errors).map_err(failed)?;
     let group = child.id().and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
+
     let Ok(status) = tokio::time::timeout(TIMEOUT, child.wait()).await else {
-        // It may have ended just now.
-        let _ = group.map(|group| kill_process_group(group, Signal::KILL));
+        if let Some(group) = group {
+            // It may have ended just now.
+            let _ = kill_process_group(group, Signal::KILL);
+        }
         return Err(format!("{program} did not end within {} s", TIMEOUT.as_secs()).into());
     };
     let status = status.map_err(failed)?;
     if status.success() {
         return Ok(());
     }
-    let mut said = Vec::new();
-    let _ = errors.rewind().and_then(|()| errors.take(COMPLAINT_MAX as u64).read_to_end(&mut said));
-    let said =
-        mask_cut(&String::from_utf8_lossy(&said), said.len() == COMPLAINT_MAX).replace(char::is_control, " ");
-    let why = format!("{program} ended with {status}: {}", said.trim());
+
+    let why = format!("{program} ended with {status}: {}", read_complaint(errors).trim());
     Err(SendError {
         why: why.trim_end_matches([':', ' ']).to_owned(),
         is_rejection: false,
@@ -74,13 +70,42 @@ async fn run(command: &[String], message: &Value) -> Result<(), SendError> {
     })
 }
 
-/// In memory, so that a full disk can be told of.
+fn spawn(words: &[String], message: &Value, errors: &File) -> io::Result<Child> {
+    // These are files and not pipes: the program need not read, and what it leaves running need not close them.
+    let mut input = scratch_file()?;
+    writeln!(input, "{message}")?;
+    input.rewind()?;
+
+    let mut command = Command::new(&words[0]);
+    command.args(&words[1..]).stdin(input).stdout(Stdio::null()).stderr(errors.try_clone()?);
+    for (name, value) in message.as_object().into_iter().flatten() {
+        let text = match value {
+            Value::Null => continue,
+            Value::String(text) => text.replace('\0', " "),
+            other => other.to_string(),
+        };
+        command.env(format!("SWELL_MESSAGE_{}", name.to_uppercase()), text);
+    }
+    command.env_remove("NOTIFY_SOCKET").process_group(0).kill_on_drop(true).spawn()
+}
+
+/// Returns the beginning of a command's standard error, on one line and without secrets.
+fn read_complaint(mut errors: File) -> String {
+    let mut bytes = Vec::new();
+    if errors.rewind().is_ok() {
+        let _ = errors.take(COMPLAINT_MAX as u64).read_to_end(&mut bytes);
+    }
+    let is_cut = bytes.len() == COMPLAINT_MAX;
+    mask_cut(&String::from_utf8_lossy(&bytes), is_cut).replace(char::is_control, " ")
+}
+
+/// Creates a file in memory, so that a message can be sent about a full disk.
 #[cfg(target_os = "linux")]
-fn scratch_file() -> std::io::Result<std::fs::File> {
+fn scratch_file() -> io::Result<File> {
     Ok(rustix::fs::memfd_create("message", rustix::fs::MemfdFlags::CLOEXEC)?.into())
 }
 
 #[cfg(not(target_os = "linux"))]
-fn scratch_file() -> std::io::Result<std::fs::File> {
+fn scratch_file() -> io::Result<File> {
     tempfile::tempfile()
 }

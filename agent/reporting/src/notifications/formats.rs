@@ -16,41 +16,46 @@ const SUMMARY_MAX: usize = 900;
 /// Where `swell web` listens, on the reader's own computer.
 const OWN_PAGE: &str = "http://127.0.0.1:9748";
 
-/// Who sends.
+/// The machine that sends a message, and its fleet.
 #[derive(Clone, Debug)]
 pub(super) struct Origin {
     pub(super) fleet: FleetId,
     pub(super) fleet_name: String,
     pub(super) node: NodeId,
-    /// Its name.
+    /// The machine's name.
     pub(super) machine: String,
     /// The address of the fleet's web page, for links.
     pub(super) page: Option<String>,
 }
 
 impl Origin {
+    /// Returns the address at which the web page shows what the message is about.
     fn link(&self, message: &Message) -> Option<String> {
         let notice = &message.notice;
-        let path = match (
-            &notice.release,
-            notice.component(),
-            notice.subject.as_ref().and_then(|one| one.machines.first()),
-        ) {
-            (Some(release), ..) => format!("rollout?id={}", release.rollout),
-            (_, Some(component), _) => format!("component?name={component}"),
-            (_, _, Some(node)) => format!("machine?name={}", node.short()),
-            _ => String::new(),
+        let page = match &self.page {
+            Some(page) => page.trim_end_matches('/'),
+            None if notice.event.is_trouble() => OWN_PAGE,
+            None => return None,
         };
-        let page = self.page.as_deref().or(notice.event.is_trouble().then_some(OWN_PAGE))?;
-        Some(format!("{}/{path}", page.trim_end_matches('/')))
+        let path = if let Some(release) = &notice.release {
+            format!("rollout?id={}", release.rollout)
+        } else if let Some(component) = notice.component() {
+            format!("component?name={component}")
+        } else if let Some(node) = notice.machines().first() {
+            format!("machine?name={}", node.short())
+        } else {
+            String::new()
+        };
+        Some(format!("{page}/{path}"))
     }
 
-    /// The same from every machine, and for the message that resolves it.
+    /// Returns the key of the message's matter. It is the same from every machine, and for the message that resolves
+    /// it.
     fn key(&self, message: &Message) -> String {
         format!("groundswell-{}-{}", self.fleet.0.short(), message.notice.key)
     }
 
-    /// The same from every machine, to recognise a duplicate.
+    /// Returns an id that is the same from every machine, so that a receiver can recognise a duplicate.
     fn id(&self, message: &Message) -> String {
         Digest::of(format!("{} {}", self.key(message), message.revision()).as_bytes()).to_string()[..32]
             .to_owned()
@@ -92,7 +97,7 @@ fn shortened(text: &str, most: usize) -> String {
     }
 }
 
-/// For a webhook or a command.
+/// Formats a message for a webhook or a command.
 pub(super) fn json(message: &Message, origin: &Origin) -> Value {
     let notice = &message.notice;
     let release = message.notice.release.as_ref();
@@ -116,20 +121,22 @@ pub(super) fn json(message: &Message, origin: &Origin) -> Value {
     })
 }
 
-/// A subject and a text for people, of one message or many.
+/// Returns a subject and a text for people, of one message or many.
 pub(super) fn digest(messages: &[Message], origin: &Origin) -> (String, String) {
     let fleet = origin.fleet_name.replace(char::is_control, " ");
-    if let [one] = messages {
+    if let [message] = messages {
         let how = if origin.page.is_some() { "" } else { "While `swell web` runs on your computer: " };
-        let link = origin.link(one).map(|link| format!("\n{how}{link}")).unwrap_or_default();
-        return (format!("[{fleet}] {}", title(one)), format!("{}{link}", text(one)));
+        let link = origin.link(message).map(|link| format!("\n{how}{link}")).unwrap_or_default();
+        return (format!("[{fleet}] {}", title(message)), format!("{}{link}", text(message)));
     }
     let mut list = String::new();
     for message in messages {
         let _ = writeln!(list, "{}: {}", message.notice.severity.as_str(), title(message));
     }
-    let critical =
-        messages.iter().filter(|one| one.notice.severity == Severity::Critical && !one.resolved).count();
+    let critical = messages
+        .iter()
+        .filter(|message| message.notice.severity == Severity::Critical && !message.resolved)
+        .count();
     let critical = if critical == 0 { String::new() } else { format!(", {critical} critical") };
     (
         format!("[{fleet}] {} events{critical}", messages.len()),
@@ -146,7 +153,7 @@ pub(super) fn slack(messages: &[Message], origin: &Origin) -> Value {
     json!({ "text": shortened(&escaped(&format!("{subject}\n{body}")), SLACK_TEXT_MAX), "mrkdwn": false, "unfurl_links": false })
 }
 
-/// Events API v2.
+/// Formats a message for PagerDuty's Events API v2.
 pub(super) fn pagerduty(message: &Message, origin: &Origin, routing_key: &str) -> Value {
     let notice = &message.notice;
     let key = origin.key(message);

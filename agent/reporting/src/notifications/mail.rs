@@ -2,15 +2,12 @@
 
 use groundswell_config::receivers::{Mail, SMTP_SCHEMES};
 use groundswell_http::post::{SendError, TIMEOUT, host_of, parse_url};
-use groundswell_http::secret::Secret;
 use groundswell_http::tls;
 use lettre::address::Envelope;
-use lettre::message::SinglePart;
+use lettre::message::{Mailbox, SinglePart};
 use lettre::transport::smtp::Error;
 use lettre::transport::smtp::authentication::Credentials;
-use lettre::transport::smtp::client::{
-    Certificate, CertificateStore, Tls, TlsParameters, TlsParametersBuilder,
-};
+use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsParameters};
 use lettre::transport::smtp::extension::ClientId;
 use lettre::{Address, AsyncSmtpTransport, AsyncTransport, Tokio1Executor};
 use percent_encoding::percent_decode_str;
@@ -18,47 +15,54 @@ use tokio::time::{Instant, timeout_at};
 
 type Transport = AsyncSmtpTransport<Tokio1Executor>;
 
-/// The name for `EHLO`. Servers refuse one without a dot, `localhost` and `[127.0.0.1]`.
+/// Chooses the name for `EHLO`. Servers refuse one without a dot, `localhost` and `[127.0.0.1]`.
 fn own_name(hostname: &str, hosts: &str, sender_domain: &str) -> String {
-    let is_name = |name: &str| {
-        let is_label = |label: &str| {
-            !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-        };
-        name.split('.').all(is_label) && !name.starts_with("localhost")
-    };
-    let is_full = |name: &&str| {
-        is_name(name)
-            && name.contains('.')
-            && ![".local", ".localdomain"].iter().any(|end| name.ends_with(end))
-    };
-    // As `hostname --fqdn` finds it.
-    let lines =
-        hosts.lines().map(|line| line.split('#').next().unwrap_or_default().split_whitespace().skip(1));
-    let listed = lines.filter(|names| names.clone().any(|name| name == hostname)).flatten();
+    if is_full_name(hostname) {
+        return hostname.to_owned();
+    }
+    // This is how `hostname --fqdn` finds it.
+    for line in hosts.lines() {
+        let without_comment = line.split('#').next().unwrap_or_default();
+        let names: Vec<&str> = without_comment.split_whitespace().skip(1).collect();
+        if names.contains(&hostname)
+            && let Some(name) = names.into_iter().find(|name| is_full_name(name))
+        {
+            return name.to_owned();
+        }
+    }
     let short = hostname.split('.').next().filter(|short| is_name(short)).unwrap_or("groundswell");
-    [hostname]
-        .into_iter()
-        .chain(listed)
-        .find(is_full)
-        .map_or_else(|| format!("{short}.{sender_domain}"), str::to_owned)
+    format!("{short}.{sender_domain}")
 }
 
-/// Also returns its host and port.
+fn is_name(name: &str) -> bool {
+    let is_label = |label: &str| {
+        !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    name.split('.').all(is_label) && !name.starts_with("localhost")
+}
+
+fn is_full_name(name: &str) -> bool {
+    is_name(name) && name.contains('.') && !name.ends_with(".local") && !name.ends_with(".localdomain")
+}
+
+/// Trusts the machine's authorities instead of those that `lettre` bundles.
+fn tls_parameters(host: &str) -> Result<TlsParameters, String> {
+    let mut builder = TlsParameters::builder(host.to_owned()).certificate_store(CertificateStore::None);
+    for root in tls::authorities(tls::file_of_environment())? {
+        if let Ok(certificate) = Certificate::from_der(root.to_vec()) {
+            builder = builder.add_root_certificate(certificate);
+        }
+    }
+    builder.build().map_err(|error| error.to_string())
+}
+
+/// Returns the transport for the configured server, and that server as `host:port`.
 fn transport(mail: &Mail) -> Result<(Transport, String), String> {
     let url = parse_url(&mail.server.read()?, &SMTP_SCHEMES)?;
     let host = host_of(&url);
-    let secured = || {
-        let roots = tls::authorities(tls::file_of_environment())?;
-        let roots = roots.into_iter().filter_map(|root| Certificate::from_der(root.to_vec()).ok());
-        let builder = TlsParameters::builder(host.to_owned()).certificate_store(CertificateStore::None);
-        roots
-            .fold(builder, TlsParametersBuilder::add_root_certificate)
-            .build()
-            .map_err(|error| error.to_string())
-    };
     let (port, security) = match url.scheme() {
-        "smtps" => (465, Tls::Wrapper(secured()?)),
-        "smtp" => (587, Tls::Required(secured()?)),
+        "smtps" => (465, Tls::Wrapper(tls_parameters(host)?)),
+        "smtp" => (587, Tls::Required(tls_parameters(host)?)),
         _ => (25, Tls::None),
     };
     let port = url.port().unwrap_or(port);
@@ -74,11 +78,11 @@ fn transport(mail: &Mail) -> Result<(Transport, String), String> {
         Transport::builder_dangerous(host).port(port).tls(security).hello_name(ClientId::Domain(name));
     if !url.username().is_empty() {
         let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        let password = mail
-            .password
-            .as_ref()
-            .map_or_else(|| Ok(decoded(url.password().unwrap_or_default())), Secret::read);
-        transport = transport.credentials(Credentials::new(decoded(url.username()), password?));
+        let password = match &mail.password {
+            Some(secret) => secret.read()?,
+            None => decoded(url.password().unwrap_or_default()),
+        };
+        transport = transport.credentials(Credentials::new(decoded(url.username()), password));
     }
     Ok((transport.build(), format!("{host}:{port}")))
 }
@@ -91,6 +95,7 @@ fn with_ascii_domain(address: &Address) -> Address {
         .unwrap_or_else(|| address.clone())
 }
 
+/// Adds a remedy to the errors that have one. The texts come from `lettre`, `rustls` and the server.
 fn describe(error: &Error) -> String {
     match error.to_string().replace(char::is_control, " ") {
         why if why.contains("STARTTLS is not supported") => {
@@ -109,49 +114,70 @@ fn describe(error: &Error) -> String {
     }
 }
 
-/// Returns the addresses that were refused, if others were not.
-pub(super) async fn send(
-    mail: &Mail,
-    (subject, text): (String, String),
-) -> Result<Option<String>, SendError> {
-    let from = with_ascii_domain(&mail.from.email);
-    let to = mail.to.iter().map(|to| with_ascii_domain(&to.email));
-    let id = format!("<{:016x}@{}>", getrandom::u64().unwrap_or_default(), from.domain());
-    let named = |name: &Option<String>, address| lettre::message::Mailbox::new(name.clone(), address);
-    let head = lettre::Message::builder()
-        .from(named(&mail.from.name, from.clone()))
-        .subject(subject)
-        .message_id(Some(id));
-    let head =
-        mail.to.iter().zip(to.clone()).fold(head, |head, (to, address)| head.to(named(&to.name, address)));
-    let letter = head.singlepart(SinglePart::plain(text)).map_err(|error| error.to_string())?.formatted();
+/// Why a mail was not sent.
+struct Failure {
+    why: String,
+    /// The server has answered with a refusal, which may concern only one address.
+    is_refusal: bool,
+}
 
+/// Sends the mail to all its addresses. Returns those that were refused, if others were not.
+pub(super) async fn send(mail: &Mail, subject: String, text: String) -> Result<Option<String>, SendError> {
+    let from = with_ascii_domain(&mail.from.email);
+    let recipients: Vec<Address> = mail.to.iter().map(|to| with_ascii_domain(&to.email)).collect();
+    let letter = compose(mail, subject, text)?;
     let (transport, server) = transport(mail)?;
     let deadline = Instant::now() + TIMEOUT;
-    // The error says whether the server has refused.
-    let send_to = async |to: Vec<Address>| {
-        let envelope = Envelope::new(Some(from.clone()), to).map_err(|error| (false, error.to_string()))?;
-        let late =
-            format!("no answer within {} s; port 465 needs smtps://, others smtp://", TIMEOUT.as_secs());
-        let sent =
-            timeout_at(deadline, transport.send_raw(&envelope, &letter)).await.map_err(|_| (false, late))?;
-        sent.map(drop).map_err(|error| (error.status().is_some(), describe(&error)))
+
+    let Err(failure) = submit(&transport, &from, recipients.clone(), &letter, deadline).await else {
+        return Ok(None);
     };
-    let why = match send_to(to.clone().collect()).await {
-        Ok(()) => return Ok(None),
-        Err((true, why)) if mail.to.len() > 1 => why,
-        Err((_, why)) => return Err(format!("{server}: {why}").into()),
-    };
+    let error = format!("{server}: {}", failure.why);
+    if !failure.is_refusal || recipients.len() <= 1 {
+        return Err(error.into());
+    }
+
     // One colleague who has left must not keep the mail from all others.
     let mut refused = Vec::new();
-    for address in to {
-        if let Err((_, why)) = send_to(vec![address.clone()]).await {
-            refused.push(format!("{address}: {why}"));
+    for address in &recipients {
+        if let Err(failure) = submit(&transport, &from, vec![address.clone()], &letter, deadline).await {
+            refused.push(format!("{address}: {}", failure.why));
         }
     }
-    match refused.len() {
-        all if all == mail.to.len() => Err(format!("{server}: {why}").into()),
-        some => Ok((some > 0).then(|| refused.join("; "))),
+    if refused.len() == recipients.len() {
+        return Err(error.into());
+    }
+    Ok(if refused.is_empty() { None } else { Some(refused.join("; ")) })
+}
+
+fn compose(mail: &Mail, subject: String, text: String) -> Result<Vec<u8>, String> {
+    let from = Mailbox::new(mail.from.name.clone(), with_ascii_domain(&mail.from.email));
+    let id = format!("<{:016x}@{}>", getrandom::u64().unwrap_or_default(), from.email.domain());
+    let mut head = lettre::Message::builder().from(from).subject(subject).message_id(Some(id));
+    for to in &mail.to {
+        head = head.to(Mailbox::new(to.name.clone(), with_ascii_domain(&to.email)));
+    }
+    let letter = head.singlepart(SinglePart::plain(text)).map_err(|error| error.to_string())?;
+    Ok(letter.formatted())
+}
+
+async fn submit(
+    transport: &Transport,
+    from: &Address,
+    to: Vec<Address>,
+    letter: &[u8],
+    deadline: Instant,
+) -> Result<(), Failure> {
+    let envelope = Envelope::new(Some(from.clone()), to)
+        .map_err(|error| Failure { why: error.to_string(), is_refusal: false })?;
+    match timeout_at(deadline, transport.send_raw(&envelope, letter)).await {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(error)) => Err(Failure { why: describe(&error), is_refusal: error.status().is_some() }),
+        Err(_) => {
+            let why =
+                format!("no answer within {} s; port 465 needs smtps://, others smtp://", TIMEOUT.as_secs());
+            Err(Failure { why, is_refusal: false })
+        }
     }
 }
 

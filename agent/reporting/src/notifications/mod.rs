@@ -9,6 +9,7 @@
 //! | `troubles` | likewise for services, replicas and disks |
 //! | `outbox` | what is open and what waits for each receiver; no clock or IO |
 //! | [`claims`] | which machine sends |
+//! | `state` | what is remembered, and how a status changes it |
 //! | `sender` | a task for each receiver, and the file that outlasts a restart |
 //! | `formats`, `deliver`, `mail` | the message as each kind of receiver takes it |
 
@@ -19,6 +20,7 @@ mod mail;
 pub mod notice;
 mod outbox;
 mod sender;
+mod state;
 #[cfg(test)]
 mod tests;
 mod troubles;

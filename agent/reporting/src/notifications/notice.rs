@@ -24,14 +24,16 @@ use groundswell_units::formatting::{count, span, truncated_list, when};
 use serde::{Deserialize, Serialize};
 
 const DAY: u64 = 86_400;
+/// Begins the key of a notice about `swell rollback`. Stored notices have no other field that tells it from a stop.
 const BY_RELEASE: &str = "rollback";
 const MACHINES_SHOWN: usize = 12;
 /// Machines that die together sent their last beacons up to two minutes apart.
 const LOST_TOGETHER: Duration = Duration::from_secs(120);
 
+/// Something that people should hear of. All notices with one key are about one *matter*.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
-    /// The same on all machines for one matter.
+    /// Names the matter, and is the same on all machines.
     pub key: String,
     /// Changes when the matter has become another, which is then told again.
     pub revision: String,
@@ -69,6 +71,18 @@ impl Notice {
         of_release.or_else(|| self.subject.as_ref()?.component.as_ref())
     }
 
+    /// Returns the machines that a trouble is about.
+    pub(super) fn machines(&self) -> &[NodeId] {
+        self.subject.as_ref().map_or(&[], |subject| &subject.machines)
+    }
+
+    /// Returns the rollout that this is about, if the node still tracks it.
+    pub(super) fn rollout<'a>(&self, status: &'a Status) -> Option<&'a RolloutStatus> {
+        let release = self.release.as_ref()?;
+        status.rollouts.iter().find(|rollout| rollout.rollout == release.rollout)
+    }
+
+    /// Returns whether the receiver's rules ask for this notice.
     pub fn is_for(&self, receiver: &Receiver) -> bool {
         let component = self.component();
         self.severity >= receiver.severity
@@ -104,13 +118,13 @@ impl Notice {
         }
     }
 
-    /// That a rollout began or ended. `None` if that was before this agent kept records.
+    /// Makes the notice that a rollout began or ended. Returns `None` if that was before this agent kept records.
     pub(super) fn of_record(record: &RolloutRecord, status: &Status) -> Option<Self> {
         let RolloutRecord { rollout, component, version, order, .. } = record.clone();
         let release = Release { rollout, component, version, order };
         let machines = count(record.members, "machine");
         let unix_ms = if record.ending.is_some() { record.ended_unix_ms? } else { record.began_unix_ms? };
-        let notice = match record.ending {
+        let mut notice = match record.ending {
             None => {
                 let note =
                     if record.note.is_empty() { String::new() } else { format!("\nNote: {}", record.note) };
@@ -133,7 +147,7 @@ impl Notice {
                 )
             }
             Some(Ending::Stopped) => {
-                let text = match status.rollouts.iter().find(|one| one.rollout == rollout) {
+                let text = match status.rollouts.iter().find(|tracked| tracked.rollout == rollout) {
                     Some(rollout) => explanation(status, rollout),
                     None => past::explain(record, &Admitted::default().with_names_in(status)),
                 };
@@ -141,16 +155,20 @@ impl Notice {
             }
             Some(Ending::Superseded) => return None,
         };
-        let audience = Some(&record.select).filter(|select| !select.is_everybody());
-        let audience = audience.map(|select| format!("Only for {}.\n", audiences::describe(select)));
-        Some(Self { unix_ms, text: audience.unwrap_or_default() + &notice.text, ..notice })
+
+        notice.unix_ms = unix_ms;
+        if !record.select.is_everybody() {
+            notice.text.insert_str(0, &format!("Only for {}.\n", audiences::describe(&record.select)));
+        }
+        Some(notice)
     }
 
-    /// What `started` is for a release that brings an earlier version back.
+    /// Rewords the notice that a release has started, for a release that brings an earlier version back.
     pub(super) fn into_rollback(self) -> Self {
-        let Some(release) = self.release.as_ref().filter(|_| self.event == EventKind::Started) else {
+        if self.event != EventKind::Started {
             return self;
-        };
+        }
+        let Some(release) = &self.release else { return self };
         Self {
             key: self.key.replacen(self.event.as_str(), BY_RELEASE, 1),
             event: EventKind::RolledBack,
@@ -163,29 +181,30 @@ impl Notice {
     /// A stop is open until its machines have a later release, and `swell rollback` until it has ended.
     pub(super) fn is_unanswered_rollback(&self, status: &Status) -> bool {
         if self.key.starts_with(BY_RELEASE) {
-            let id = self.release.as_ref().map(|release| release.rollout);
-            return status.rollouts.iter().any(|one| Some(one.rollout) == id && one.ending.is_none());
+            return self.rollout(status).is_some_and(|rollout| rollout.ending.is_none());
         }
-        let kept = status.rollouts.iter().map(|one| (&one.component, one.order));
-        let mut known = kept.chain(status.ended.iter().map(|one| (&one.component, one.order)));
-        let stopped = self.release.as_ref().filter(|_| self.event == EventKind::RolledBack);
-        stopped.is_some_and(|stopped| {
-            // One that is not kept any more has been followed by others for all its machines.
-            if let Some(kept) = status.rollouts.iter().find(|one| one.rollout == stopped.rollout) {
-                return !status.rollouts.iter().any(|later| audiences::follows(later, kept));
-            }
-            !known.any(|(name, order)| *name == stopped.component && order > stopped.order)
-        })
+        if self.event != EventKind::RolledBack {
+            return false;
+        }
+        let Some(stopped) = &self.release else { return false };
+        if let Some(rollout) = self.rollout(status) {
+            return !is_followed(status, rollout);
+        }
+
+        // One that is not kept any more has been followed by others for all its machines.
+        let kept = status.rollouts.iter().map(|rollout| (&rollout.component, rollout.order));
+        let ended = status.ended.iter().map(|rollout| (&rollout.component, rollout.order));
+        !kept.chain(ended).any(|(component, order)| *component == stopped.component && order > stopped.order)
     }
 }
 
-/// Without its second line, which is about the machine that happens to send.
+/// Explains a rollout without the second line, which is about the machine that happens to send.
 fn explanation(status: &Status, rollout: &RolloutStatus) -> String {
     let text = explain(status, rollout);
     text.lines().take(1).chain(text.lines().skip(2)).map(without_output).collect::<Vec<_>>().join("\n")
 }
 
-/// What is wrong now. `known_for` is for how long this agent could have heard a member.
+/// Returns what is wrong now. `known_for` says for how long this agent could have heard a member.
 pub(super) fn conditions(
     status: &Status,
     known_for: &dyn Fn(&NodeId) -> Duration,
@@ -199,30 +218,41 @@ pub(super) fn conditions(
         .collect()
 }
 
-fn waiting_rollout(status: &Status, one: &RolloutStatus) -> Option<Notice> {
-    let about = |event, what: &str| {
-        let component = one.component.clone();
-        let version = one.version.clone();
-        let release = Release { rollout: one.rollout, component, version, order: one.order };
-        Notice::about(release, event, Severity::Warning, what, explanation(status, one))
-    };
-    match one.hold {
-        _ if !needs_operator(one) => None,
-        // Nobody waits for a release that a later one has followed.
-        _ if one.ending.is_some() => (!status.rollouts.iter().any(|later| audiences::follows(later, one)))
-            .then(|| about(EventKind::Held, "is held: no more devices begin")),
-        Hold::Approval => {
-            let ring = &next_unapproved(one)?.plan.name;
-            Some(Notice {
-                revision: ring.clone(),
-                ..about(EventKind::ApprovalWanted, &format!("needs an approval for ring {ring}"))
-            })
-        }
-        _ => Some(about(EventKind::Held, &describe_waiting_after_name(one))),
-    }
+fn is_followed(status: &Status, rollout: &RolloutStatus) -> bool {
+    status.rollouts.iter().any(|later| audiences::follows(later, rollout))
 }
 
-/// One notice for all of them. With a drawn jury no machine hears all others.
+/// Makes the notice for a rollout that waits for a person.
+fn waiting_rollout(status: &Status, rollout: &RolloutStatus) -> Option<Notice> {
+    if !needs_operator(rollout) {
+        return None;
+    }
+    let release = Release {
+        rollout: rollout.rollout,
+        component: rollout.component.clone(),
+        version: rollout.version.clone(),
+        order: rollout.order,
+    };
+    let warning = |event, what: &str| {
+        Notice::about(release, event, Severity::Warning, what, explanation(status, rollout))
+    };
+
+    if rollout.ending.is_some() {
+        // Nobody waits for a release that a later one has followed.
+        if is_followed(status, rollout) {
+            return None;
+        }
+        return Some(warning(EventKind::Held, "is held: no more devices begin"));
+    }
+    if matches!(rollout.hold, Hold::Approval) {
+        let ring = &next_unapproved(rollout)?.plan.name;
+        let notice = warning(EventKind::ApprovalWanted, &format!("needs an approval for ring {ring}"));
+        return Some(Notice { revision: ring.clone(), ..notice });
+    }
+    Some(warning(EventKind::Held, &describe_waiting_after_name(rollout)))
+}
+
+/// Makes one notice for all machines that are lost. With a drawn jury no machine hears all others.
 fn lost_machines(
     status: &Status,
     known_for: &dyn Fn(&NodeId) -> Duration,
@@ -232,46 +262,70 @@ fn lost_machines(
     if status.signing == Signing::NotEnrolled {
         return None;
     }
-    let silent = |least: Duration| {
-        let is_silent = move |member: &&MemberStatus| {
-            let known_ms = known_for(&member.enrolment.node).as_millis().try_into().unwrap_or(u64::MAX);
-            silent_for_ms(status, member, known_ms)
-                .is_some_and(|ms| ms > 0 && Duration::from_millis(ms) >= least)
-        };
-        status.members.iter().filter(is_silent)
-    };
-    silent(lost_after).next()?;
+    let overdue = unheard_members(status, known_for, lost_after);
+    if overdue.is_empty() {
+        return None;
+    }
+
     let silences = silences::in_force(status, now_s);
-    let is_told = |one: &&MemberStatus| silences::until(&silences, None, Some(one.enrolment.node)).is_none();
-    let is_silenced = !silent(lost_after).any(|one| is_told(&one));
-    let lost = silent(lost_after.saturating_sub(LOST_TOGETHER).max(lost_after / 2));
-    let lost: Vec<&MemberStatus> = lost.filter(|one| is_silenced || is_told(one)).collect();
+    let has_silence =
+        |member: &MemberStatus| silences::until(&silences, None, Some(member.enrolment.node)).is_some();
+    let is_silenced = overdue.into_iter().all(has_silence);
+
+    let nearly_lost_after = lost_after.saturating_sub(LOST_TOGETHER).max(lost_after / 2);
+    let mut lost = unheard_members(status, known_for, nearly_lost_after);
+    if !is_silenced {
+        lost.retain(|member| !has_silence(member));
+    }
+    Some(Notice { is_silenced, ..describe_lost(status, &lost) })
+}
+
+/// Returns the members that have not been heard for `at_least`.
+fn unheard_members<'a>(
+    status: &'a Status,
+    known_for: &dyn Fn(&NodeId) -> Duration,
+    at_least: Duration,
+) -> Vec<&'a MemberStatus> {
+    let is_unheard = |member: &&MemberStatus| {
+        let known_ms = known_for(&member.enrolment.node).as_millis().try_into().unwrap_or(u64::MAX);
+        silent_for_ms(status, member, known_ms)
+            .is_some_and(|ms| ms > 0 && Duration::from_millis(ms) >= at_least)
+    };
+    status.members.iter().filter(is_unheard).collect()
+}
+
+fn describe_lost(status: &Status, lost: &[&MemberStatus]) -> Notice {
     let known = Admitted::default().with_names_in(status);
-    let name = |one: &&MemberStatus| match one.enrolment.zone.as_str() {
-        "" => known.describe(&one.enrolment.node),
-        zone => format!("{} (zone {zone})", known.describe(&one.enrolment.node)),
+    let name = |member: &&MemberStatus| match member.enrolment.zone.as_str() {
+        "" => known.describe(&member.enrolment.node),
+        zone => format!("{} (zone {zone})", known.describe(&member.enrolment.node)),
     };
     let names: Vec<String> = lost.iter().map(name).collect();
-    let all = status.members.len();
-    let or = if lost.len() * 2 > all { " Or the machine that sends this is cut off from them." } else { "" };
+    let total = status.members.len();
+
+    let verb = if lost.len() == 1 { "is" } else { "are" };
+    let title = format!("{} of {total} machines {verb} lost", lost.len());
+    let doubt =
+        if lost.len() * 2 > total { " Or the machine that sends this is cut off from them." } else { "" };
     let text = format!(
-        "Not heard from: {}.{or}\nStart their agents, or remove those that are gone with `swell fleet retire`.",
+        "Not heard from: {}.{doubt}\nStart their agents, or remove those that are gone with `swell fleet retire`.",
         truncated_list(&names, MACHINES_SHOWN)
     );
-    let severity = if lost.len() * 3 > all { Severity::Critical } else { Severity::Warning };
-    let title =
-        format!("{} of {all} machines {} lost", lost.len(), if lost.len() == 1 { "is" } else { "are" });
-    let ids: Vec<u8> = lost.iter().flat_map(|one| one.enrolment.node.0).collect();
-    Some(Notice {
+    let severity = if lost.len() * 3 > total { Severity::Critical } else { Severity::Warning };
+
+    let ids: Vec<u8> = lost.iter().flat_map(|member| member.enrolment.node.0).collect();
+    Notice {
         revision: Digest::of(&ids).short(),
-        is_silenced,
         ..Notice::new(EventKind::MachineLost, severity, title, text)
-    })
+    }
 }
 
 fn expiring_policy(status: &Status, now_s: u64) -> Option<Notice> {
+    if status.policy == 0 {
+        return None;
+    }
     let left = status.policy_expires.saturating_sub(now_s);
-    let days = [0, 7, 30].into_iter().find(|days| left <= days * DAY).filter(|_| status.policy > 0)?;
+    let days = [0, 7, 30].into_iter().find(|days| left <= days * DAY)?;
     let severity = if days == 30 { Severity::Warning } else { Severity::Critical };
     let verb = if left == 0 { "expired" } else { "expires" };
     let title = format!("The fleet's policy {verb} {}", when(status.policy_expires, now_s));

@@ -1,7 +1,6 @@
 //! The notices about what runs: an unhealthy service, a missing replica, a machine that stays behind, a full disk.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 use std::time::Duration;
 
 use groundswell_api::messages::AgentStatus;
@@ -20,6 +19,8 @@ const UNHEALTHY_FOR: Duration = Duration::from_secs(20);
 const MISSING_FOR: Duration = Duration::from_secs(60);
 /// A service that comes and goes is one matter.
 const WELL_FOR_S: u64 = 20;
+/// How many machines a notice lists.
+const MACHINES_MAX: usize = 64;
 
 /// Holds back what has only just begun, and what has only just ended.
 #[derive(Default)]
@@ -31,7 +32,7 @@ pub(super) struct Troubles {
 }
 
 impl Troubles {
-    /// Those that have lasted long enough. A machine stays behind after `lost_after`.
+    /// Returns the troubles that have lasted long enough. A machine counts as staying behind after `lost_after`.
     pub(super) fn notices(&mut self, status: &AgentStatus, lost_after: Duration, now: u64) -> Vec<Notice> {
         let wording = Wording::of(&status.node);
         let mut notices = BTreeMap::new();
@@ -51,8 +52,10 @@ impl Troubles {
                 notices.entry(notice.key.clone()).or_insert(notice);
             }
         }
-        self.ended
-            .extend(self.seen.extract_if(.., |_, (_, last)| now >= *last + WELL_FOR_S).map(|(key, _)| key));
+
+        for (key, _) in self.seen.extract_if(.., |_, (_, last)| now >= *last + WELL_FOR_S) {
+            self.ended.insert(key);
+        }
         notices.into_values().collect()
     }
 
@@ -65,36 +68,40 @@ impl Troubles {
     }
 }
 
-/// One for a component and an environment, however many machines it spreads to.
+/// Makes one notice for a component and an environment, however many machines the trouble spreads to.
 fn notice(item: &Item, event: EventKind, severity: Severity, wording: &Wording) -> Notice {
-    let mut text = format!("Why: {}", item.why);
-    for (label, line) in [("Since", item.since(wording)), ("Last change", item.last_change())] {
-        line.into_iter().for_each(|line| _ = write!(text, "\n{label}: {line}"));
-    }
-    for remedy in
-        item.remedies.iter().map(|one| format!("`{}`", one.command_line())).chain(item.advice.clone())
-    {
-        let _ = write!(text, "\nTry: {remedy}");
-    }
-    let component = item.component.as_ref().map_or("", |name| name.as_str());
     let environment = &item.environment;
     let title =
         if environment.is_empty() { item.title.clone() } else { format!("{} ({environment})", item.title) };
-    let notice = Notice::new(event, severity, title, text);
+    let notice = Notice::new(event, severity, title, describe(item, wording));
+
+    let component = item.component.as_ref().map_or("", |name| name.as_str());
+    let matter = Digest::of(format!("{component} {environment}").as_bytes());
+    let machines = item.machines.iter().take(MACHINES_MAX).copied().collect();
     Notice {
-        key: format!(
-            "{}-{}",
-            notice.key,
-            Digest::of(format!("{component} {environment}").as_bytes()).short()
-        ),
+        key: format!("{}-{}", notice.key, matter.short()),
         unix_ms: item.since_unix_ms.unwrap_or(notice.unix_ms),
-        subject: Some(Subject {
-            component: item.component.clone(),
-            machines: item.machines.iter().take(64).copied().collect(),
-        }),
+        subject: Some(Subject { component: item.component.clone(), machines }),
         is_silenced: item.silenced_until.is_some(),
         ..notice
     }
+}
+
+fn describe(item: &Item, wording: &Wording) -> String {
+    let mut lines = vec![format!("Why: {}", item.why)];
+    if let Some(since) = item.since(wording) {
+        lines.push(format!("Since: {since}"));
+    }
+    if let Some(change) = item.last_change() {
+        lines.push(format!("Last change: {change}"));
+    }
+    for remedy in &item.remedies {
+        lines.push(format!("Try: `{}`", remedy.command_line()));
+    }
+    if let Some(advice) = &item.advice {
+        lines.push(format!("Try: {advice}"));
+    }
+    lines.join("\n")
 }
 
 #[cfg(test)]
