@@ -111,6 +111,30 @@ const RENAMED: [(&str, &str); 8] = [
     ("::slots::kept", "::slots::salvage"),
 ];
 
+const EVENT_LOOP: &str = "groundswell_daemon::event_loop";
+/// The modules that log and were inside it up to version 0.3, each with its path in the daemon now.
+const LEFT_EVENT_LOOP: [(&str, &str); 18] = [
+    ("::backend", "backend"),
+    ("::calls", "calls"),
+    ("::components", "components"),
+    ("::copying", "copies"),
+    ("::device", "devices"),
+    ("::discovering", "discovery"),
+    ("::fetch", "staging::fetcher"),
+    ("::hub", "devices::hub"),
+    ("::importing", "imports"),
+    ("::ledger", "uplink"),
+    ("::linking", "links"),
+    ("::perform::staging", "staging"),
+    ("::perform::watching", "retention::slot_watcher"),
+    ("::recorder", "node::recorder"),
+    ("::retention", "retention"),
+    ("::start", "startup"),
+    ("::vitals", "vitals"),
+    // This was in the loop's own file.
+    ("", "journal"),
+];
+
 /// Filters that name a module of an earlier version keep working.
 fn with_current_module_names(filter: &str) -> String {
     let filter = RENAMED.iter().fold(filter.to_owned(), |filter, (old, new)| filter.replace(old, new));
@@ -127,7 +151,25 @@ fn with_current_module_names(filter: &str) -> String {
         let moved: Vec<String> = moved.collect();
         if moved.is_empty() { vec![directive.to_owned()] } else { moved }
     };
-    filter.split(',').flat_map(current).collect::<Vec<_>>().join(",")
+    filter.split(',').flat_map(current).flat_map(with_parts_of_event_loop).collect::<Vec<_>>().join(",")
+}
+
+/// Lets a directive for the event loop, or for one of its modules, cover what has moved out of there.
+fn with_parts_of_event_loop(directive: String) -> Vec<String> {
+    let Some(rest) = directive.strip_prefix(EVENT_LOOP) else { return vec![directive] };
+    let (path, level) = rest.split_at(rest.find(['[', '=']).unwrap_or(rest.len()));
+
+    let mut directives = Vec::new();
+    if ["", "::perform", "::start"].contains(&path) {
+        // A part of these has stayed.
+        directives.push(directive.clone());
+    }
+    for (old, new) in LEFT_EVENT_LOOP {
+        if old.starts_with(path) {
+            directives.push(format!("groundswell_daemon::{new}{level}"));
+        }
+    }
+    if directives.is_empty() { vec![directive] } else { directives }
 }
 
 /// Maps level aliases to the names that `tracing` knows. It would take an unknown word for a module, and log only that
@@ -213,10 +255,8 @@ mod tests {
     #[test]
     fn filters_may_name_the_modules_of_earlier_versions() {
         for (old, new) in [
-            (
-                "warn,groundswell_agent::driver::keeping=info",
-                "warn,groundswell_daemon::event_loop::retention=info",
-            ),
+            ("warn,groundswell_agent::driver::keeping=info", "warn,groundswell_daemon::retention=info"),
+            ("groundswell_daemon::event_loop::perform::staging", "groundswell_daemon::staging"),
             ("groundswell_agent::link::swarm", "groundswell_network::link::swarm"),
             ("groundswell_agent::driver::manager=off", "groundswell_running::notify=off"),
             ("groundswell_agent::component::worker=debug", "groundswell_components=debug"),
@@ -224,6 +264,8 @@ mod tests {
         ] {
             assert_eq!(with_current_module_names(old), new);
         }
+        let event_loop = with_current_module_names("groundswell_daemon::event_loop=debug");
+        assert!(event_loop.contains("::event_loop=debug,") && event_loop.contains("::copies=debug,"));
         let all = with_current_module_names("groundswell_agent=trace");
         assert!(
             all.contains("groundswell_storage::slots=trace,")

@@ -2,23 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use groundswell_api::calls::{Call, Caller, message};
-use groundswell_api::discovery::{Distance, Instance, Instances, NamedPort, Served};
-use groundswell_api::network::Route;
+use groundswell_api::calls::{Caller as _, request};
+use groundswell_api::discovery::{Distance, Instance, Instances, Served};
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::bundle::FleetBundle;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::telling;
+use super::addresses::{own_address, reachable};
+use super::announcer;
+use crate::mailbox::{Mailbox, Request};
+use crate::peers::Peers;
+use crate::replicas::complete_placement;
 
 /// A component is watched for so long after its last lookup.
 const WATCHED_FOR: Duration = Duration::from_secs(600);
@@ -32,24 +33,19 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 const REVIEW_EVERY: Duration = Duration::from_secs(2);
 /// In a fleet beyond [`JURY_MAX`]: so many of a component's nearest replicas are watched, and as many linked members.
 const SAMPLE: usize = 16;
+/// A watch counts as a lookup this often, which keeps its component watched.
+const RENEW_EVERY: Duration = Duration::from_secs(60);
 
-/// What the directory needs of the agent.
-pub(crate) trait Fleet: Caller + Clone + Send + 'static {
-    fn own_node(&self) -> NodeId;
-    fn documents(&self) -> Option<Arc<FleetBundle>>;
-    fn routes(&self) -> Vec<Route>;
-    /// The rings whose instances this machine is meant to use; empty for all. `None` if there is no such component.
-    fn rings_for(&self, component: ComponentName) -> impl Future<Output = Option<Vec<String>>> + Send;
-    /// The machines that have a replica of each component.
-    fn holders(&self) -> impl Future<Output = Vec<(ComponentName, Vec<NodeId>)>> + Send;
-}
-
+/// When a component was looked up here.
+#[derive(Clone)]
 struct Lookup {
     first_at: Instant,
     last_at: Instant,
+    /// The rings whose instances this machine should use, or none for all.
     rings: Vec<String>,
 }
 
+/// A machine that is watched.
 #[derive(Default)]
 struct Peer {
     served: Served,
@@ -58,149 +54,225 @@ struct Peer {
 }
 
 #[derive(Default)]
-pub(crate) struct State {
+struct State {
     lookups: BTreeMap<ComponentName, Lookup>,
     peers: BTreeMap<NodeId, Peer>,
 }
 
-#[derive(Clone, Default)]
-pub(crate) struct Directory {
+#[derive(Clone)]
+pub(super) struct Directory {
     state: watch::Sender<State>,
-    news: Arc<Notify>,
+    /// Wakes [`Self::run`] when a component is looked up for the first time.
+    new_lookup: Arc<Notify>,
+    peers: Peers,
+    mailbox: Mailbox,
 }
 
 impl Directory {
-    pub(crate) fn changes(&self) -> watch::Receiver<State> {
-        self.state.subscribe()
+    pub(super) fn new(peers: Peers, mailbox: Mailbox) -> Self {
+        Self { state: watch::Sender::default(), new_lookup: Arc::default(), peers, mailbox }
     }
 
-    /// `None` if the fleet has no such component or ring. `ring` asks for one ring's instances instead of the usual.
-    pub(crate) async fn look_up(
-        &self,
-        fleet: &impl Fleet,
-        component: &ComponentName,
-        ring: Option<&str>,
-    ) -> Option<Instances> {
-        let first_at = self.note_lookup(fleet, component).await?;
-        let is_complete = |state: &State| {
-            !state.peers.is_empty() && state.peers.values().all(|one| one.heard_of.contains(component))
+    /// Returns a component's instances, the nearest first, or `None` if the fleet has no such component or ring.
+    /// `ring` asks for one ring's instances instead of the usual.
+    pub(super) async fn look_up(&self, component: &ComponentName, ring: Option<&str>) -> Option<Instances> {
+        let first_at = self.note_lookup(component).await?;
+        let have_all_answered = |state: &State| {
+            !state.peers.is_empty() && state.peers.values().all(|peer| peer.heard_of.contains(component))
         };
-        drop(timeout_at(first_at + FIRST_ANSWER_WITHIN, self.changes().wait_for(is_complete)).await);
+        let _ =
+            timeout_at(first_at + FIRST_ANSWER_WITHIN, self.state.subscribe().wait_for(have_all_answered))
+                .await;
 
-        let documents = fleet.documents()?;
-        let routes = fleet.routes();
-        let me = fleet.own_node();
-        let census = documents.census()?;
-        let state = self.state.borrow();
-        if ring.is_some_and(|ring| !census.rings.iter().any(|own| own.eq_ignore_ascii_case(ring))) {
-            return None;
-        }
-        let rings = ring.map_or_else(
-            || state.lookups.get(component).map(|one| one.rings.clone()),
-            |ring| Some(vec![ring.to_owned()]),
-        )?;
-        let found = state.peers.iter().filter_map(|(node, peer)| {
-            let own = peer.served.components.iter().find(|one| one.component == *component)?;
-            let member = census.enrolment(census.member(node)?)?;
-            let way = if *node == me {
-                own_address(&routes)
-            } else {
-                routes.iter().find(|one| one.node == *node).and_then(|one| one.ip)
-            };
-            let instance = Instance {
-                node: *node,
-                machine: member.description.name.unwrap_or_else(|| node.short()),
-                zone: member.zone,
-                ring: member.ring,
-                distance: distance(census, me, *node),
-                version: own.version.clone(),
-                ports: reachable(&own.ports, &peer.served.addresses, way, *node == me),
-            };
-            let is_in_ring =
-                rings.is_empty() || rings.iter().any(|ring| ring.eq_ignore_ascii_case(&instance.ring));
-            (is_in_ring && !instance.ports.is_empty()).then_some((own.is_leaving, instance))
-        });
-        let (leaving, ready): (Vec<_>, Vec<_>) = found.partition(|(is_leaving, _)| *is_leaving);
-        let chosen = if ready.is_empty() { leaving } else { ready };
-        let mut instances: Vec<Instance> = chosen.into_iter().map(|(_, instance)| instance).collect();
+        let census = self.peers.census()?;
+        let rings = match ring {
+            Some(ring) if has_ring(&census.rings, ring) => vec![ring.to_owned()],
+            Some(_) => return None,
+            None => self.state.borrow().lookups.get(component)?.rings.clone(),
+        };
+        let mut instances = self.instances(&census, component, &rings);
         instances.sort_by_key(|instance| instance.distance);
         Some(Instances { instances })
     }
 
-    /// Returns since when the component has been watched.
-    async fn note_lookup(&self, fleet: &impl Fleet, component: &ComponentName) -> Option<Instant> {
-        let now = Instant::now();
-        let known = self.state.borrow().lookups.get(component).map(|one| (one.first_at, one.last_at));
-        let first_at = known.map_or(now, |(first_at, _)| first_at);
-        if known.is_none_or(|(_, last_at)| now >= last_at + REVIEW_EVERY) {
-            let lookup = Lookup { first_at, last_at: now, rings: fleet.rings_for(component.clone()).await? };
-            self.state.send_if_modified(|state| state.lookups.insert(component.clone(), lookup).is_none());
+    /// Looks the component up until the answer differs from `last`.
+    pub(super) async fn next_change(
+        &self,
+        component: &ComponentName,
+        ring: Option<&str>,
+        last: Option<&Instances>,
+    ) -> Option<Instances> {
+        loop {
+            let mut changes = self.state.subscribe();
+            let found = self.look_up(component, ring).await?;
+            if last != Some(&found) {
+                return Some(found);
+            }
+            let _ = timeout(RENEW_EVERY, changes.changed()).await;
         }
+    }
+
+    /// Returns the ready instances in `rings`, or if there are none, those that are leaving.
+    fn instances(&self, census: &Census, component: &ComponentName, rings: &[String]) -> Vec<Instance> {
+        let routes = self.peers.routes();
+        let mut ready = Vec::new();
+        let mut leaving = Vec::new();
+        for (node, peer) in &self.state.borrow().peers {
+            let Some(served) = peer.served.components.iter().find(|served| served.component == *component)
+            else {
+                continue;
+            };
+            let Some(member) = census.member(node).and_then(|member| census.enrolment(member)) else {
+                continue;
+            };
+
+            let distance = distance(census, self.peers.own_node(), *node);
+            let link_ip = match distance {
+                Distance::Machine => own_address(&routes),
+                _ => routes.iter().find(|route| route.node == *node).and_then(|route| route.ip),
+            };
+            let ports = reachable(&served.ports, &peer.served.addresses, link_ip, distance);
+            let is_in_ring = rings.is_empty() || has_ring(rings, &member.ring);
+            if !is_in_ring || ports.is_empty() {
+                continue;
+            }
+
+            let list = if served.is_leaving { &mut leaving } else { &mut ready };
+            list.push(Instance {
+                node: *node,
+                machine: member.description.name.unwrap_or_else(|| node.short()),
+                zone: member.zone,
+                ring: member.ring,
+                distance,
+                version: served.version.clone(),
+                ports,
+            });
+        }
+        if ready.is_empty() { leaving } else { ready }
+    }
+
+    /// Keeps the component watched, and returns since when it has been. Returns `None` if there is no such component.
+    async fn note_lookup(&self, component: &ComponentName) -> Option<Instant> {
+        let now = Instant::now();
+        let known = self.state.borrow().lookups.get(component).cloned();
+        if let Some(lookup) = &known
+            && now < lookup.last_at + REVIEW_EVERY
+        {
+            return Some(lookup.first_at);
+        }
+
+        let rings = self.mailbox.ask(|answer| Request::RingsFor(component.clone(), answer)).await.ok()??;
+        let first_at = known.as_ref().map_or(now, |lookup| lookup.first_at);
+        let lookup = Lookup { first_at, last_at: now, rings };
+        self.state.send_if_modified(|state| state.lookups.insert(component.clone(), lookup).is_none());
         if known.is_none() {
-            self.news.notify_one();
+            self.new_lookup.notify_one();
         }
         Some(first_at)
     }
 
     /// Keeps a task for each machine that is watched.
-    pub(crate) async fn run(self, fleet: impl Fleet) {
+    pub(super) async fn run(self) {
         let mut watched = Arc::new(Vec::new());
         let mut tasks = BTreeMap::new();
-        let mut linked = BTreeSet::new();
+        let mut linked_before = BTreeSet::new();
         loop {
             if watched.is_empty() {
-                self.news.notified().await;
+                self.new_lookup.notified().await;
             } else {
-                let _ = timeout(REVIEW_EVERY, self.news.notified()).await;
+                let _ = timeout(REVIEW_EVERY, self.new_lookup.notified()).await;
             }
-            self.state.send_if_modified(|state| {
-                state.lookups.retain(|_, lookup| lookup.last_at.elapsed() < WATCHED_FOR);
-                false
-            });
-            let components: Vec<ComponentName> = self.state.borrow().lookups.keys().cloned().collect();
+
+            let components = self.expire_lookups();
             if components != *watched {
                 watched = Arc::new(components);
-                tasks = BTreeMap::new();
+                tasks.clear();
             }
-            let before =
-                std::mem::replace(&mut linked, fleet.routes().iter().map(|route| route.node).collect());
-            let machines = choose(&fleet, &watched, &linked).await;
-            // One that is back need not wait for the next try.
-            tasks.retain(|node, _| {
-                machines.contains(node) && (before.contains(node) || !linked.contains(node))
-            });
-            self.state.send_if_modified(|state| {
-                let is_same = state.peers.keys().eq(&machines);
-                state.peers.retain(|node, _| machines.contains(node));
-                machines.iter().for_each(|node| _ = state.peers.entry(*node).or_default());
-                !is_same
-            });
+
+            let linked: BTreeSet<NodeId> = self.peers.routes().iter().map(|route| route.node).collect();
+            let machines = self.choose_machines(&watched, &linked).await;
+            tasks.retain(|node, _| machines.contains(node));
+            // A machine that is back gets a new task, which need not wait for the next try.
+            for node in linked.difference(&linked_before) {
+                tasks.remove(node);
+            }
+            linked_before = linked;
+
+            self.set_machines(&machines);
             for node in machines {
-                let watch = || self.clone().watch(fleet.clone(), node, Arc::clone(&watched));
-                tasks.entry(node).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(watch())));
+                let spawn = || tokio::spawn(self.clone().watch(node, Arc::clone(&watched)));
+                tasks.entry(node).or_insert_with(|| AbortOnDropHandle::new(spawn()));
             }
         }
     }
 
-    /// What it served stays listed for a moment after a failure, so that a restart of its agent goes unnoticed.
-    async fn watch(self, fleet: impl Fleet, node: NodeId, components: Arc<Vec<ComponentName>>) {
+    /// Forgets the components that nobody has looked up lately, and returns the others.
+    fn expire_lookups(&self) -> Vec<ComponentName> {
+        self.state.send_if_modified(|state| {
+            state.lookups.retain(|_, lookup| lookup.last_at.elapsed() < WATCHED_FOR);
+            false
+        });
+        self.state.borrow().lookups.keys().cloned().collect()
+    }
+
+    /// Chooses whom to watch: all members, or in a large fleet the nearest replicas and neighbours.
+    async fn choose_machines(
+        &self,
+        components: &[ComponentName],
+        linked: &BTreeSet<NodeId>,
+    ) -> BTreeSet<NodeId> {
+        if components.is_empty() {
+            return BTreeSet::new();
+        }
+        let Some(census) = self.peers.census() else { return BTreeSet::new() };
+        if census.members.len() <= JURY_MAX {
+            return census.members.iter().map(|member| member.node).collect();
+        }
+
+        let mut placement = self.mailbox.ask(Request::Placement).await.unwrap_or_default();
+        complete_placement(&self.peers, &mut placement).await;
+
+        let own = self.peers.own_node();
+        let mut machines = BTreeSet::from([own]);
+        machines.extend(nearest(&census, own, linked.iter().copied()));
+        for group in placement.groups.iter().filter(|group| components.contains(&group.component)) {
+            machines.extend(nearest(&census, own, group.replicas.iter().map(|replica| replica.node)));
+        }
+        machines
+    }
+
+    fn set_machines(&self, machines: &BTreeSet<NodeId>) {
+        self.state.send_if_modified(|state| {
+            let has_changed = state.peers.keys().ne(machines);
+            state.peers.retain(|node, _| machines.contains(node));
+            for node in machines {
+                state.peers.entry(*node).or_default();
+            }
+            has_changed
+        });
+    }
+
+    /// Follows one machine for ever. What it served stays listed for a moment after a failure, so that a restart of its
+    /// agent goes unnoticed.
+    async fn watch(self, node: NodeId, components: Arc<Vec<ComponentName>>) {
+        let request = request::Served { components: components.to_vec() };
         let mut valid_until = Instant::now() + LATENESS_MAX;
         let mut pause = RETRY_PAUSE;
         loop {
-            let following = async {
-                let call = message::encode(&Call::Served { components: components.to_vec() }, &[])?;
+            let subscription = async {
                 let mut due = valid_until.max(Instant::now() + LATENESS_MAX);
-                let mut stream = timeout_at(due, fleet.send(node, call)).await??;
+                let mut answers = timeout_at(due, self.peers.subscribe(node, &request)).await??;
                 loop {
-                    let (served, _) = timeout_at(due, message::read_answer::<Served>(&mut stream)).await??;
-                    due = Instant::now() + telling::period(&served) + LATENESS_MAX;
+                    let served = timeout_at(due, answers.next()).await??;
+                    due = Instant::now() + announcer::period(&served) + LATENESS_MAX;
                     valid_until = due;
                     pause = RETRY_PAUSE;
                     self.record(node, &components, Some(served));
                 }
             };
-            let ended: io::Result<()> = following.await;
+            let ended: io::Result<()> = subscription.await;
             tracing::debug!(node = node.short(), ?ended, "It no longer tells what it serves.");
+
             let is_lost = Instant::now() + RETRY_PAUSE >= valid_until;
             self.record(node, &components, is_lost.then(Served::default));
             sleep(pause).await;
@@ -208,104 +280,42 @@ impl Directory {
         }
     }
 
+    /// Notes that a machine has answered for `components`, or failed to. Without `served`, its last answer stays.
     fn record(&self, node: NodeId, components: &Arc<Vec<ComponentName>>, served: Option<Served>) {
         self.state.send_if_modified(|state| {
             let Some(peer) = state.peers.get_mut(&node) else { return false };
-            let is_first = std::mem::replace(&mut peer.heard_of, Arc::clone(components)) != *components;
-            served.is_some_and(|served| std::mem::replace(&mut peer.served, served) != peer.served)
-                || is_first
+            let mut has_changed = peer.heard_of != *components;
+            peer.heard_of = Arc::clone(components);
+            if let Some(served) = served {
+                has_changed |= peer.served != served;
+                peer.served = served;
+            }
+            has_changed
         });
     }
 }
 
-fn distance(census: &Census, me: NodeId, other: NodeId) -> Distance {
+fn has_ring(rings: &[String], wanted: &str) -> bool {
+    rings.iter().any(|ring| ring.eq_ignore_ascii_case(wanted))
+}
+
+fn distance(census: &Census, own: NodeId, other: NodeId) -> Distance {
     let zone = |node| census.member(&node).map(|member| member.zone);
-    match () {
-        () if me == other => Distance::Machine,
-        () if zone(me) == zone(other) => Distance::Zone,
-        () => Distance::Fleet,
+    if own == other {
+        Distance::Machine
+    } else if zone(own) == zone(other) {
+        Distance::Zone
+    } else {
+        Distance::Fleet
     }
 }
 
-async fn choose(
-    fleet: &impl Fleet,
-    components: &[ComponentName],
-    linked: &BTreeSet<NodeId>,
-) -> BTreeSet<NodeId> {
-    let documents = fleet.documents().filter(|_| !components.is_empty());
-    let me = fleet.own_node();
-    let Some(census) = documents.as_ref().and_then(|documents| documents.census()) else {
-        return BTreeSet::new();
-    };
-    if census.members.len() <= JURY_MAX {
-        return census.members.iter().map(|member| member.node).collect();
-    }
-    let nearest = |mut nodes: Vec<NodeId>| {
-        // Each machine has an order of its own, so that they do not all choose the same.
-        let own_order = |node: &NodeId| std::array::from_fn::<u8, 8, _>(|index| node.0[index] ^ me.0[index]);
-        nodes.retain(|node| census.member(node).is_some());
-        nodes.sort_by_cached_key(|node| (distance(census, me, *node), own_order(node)));
-        nodes.into_iter().take(SAMPLE)
-    };
-    let holders = fleet.holders().await.into_iter().filter(|(component, _)| components.contains(component));
-    holders
-        .flat_map(|(_, nodes)| nearest(nodes))
-        .chain(nearest(linked.iter().copied().collect()))
-        .chain([me])
-        .collect()
-}
-
-/// The address from which this machine reaches its peers. No packet is sent.
-fn own_address(routes: &[Route]) -> Option<IpAddr> {
-    let peer = routes.iter().find_map(|route| route.ip)?;
-    let socket = UdpSocket::bind(if peer.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
-    socket.connect((peer, 9)).and_then(|()| socket.local_addr()).ok().map(|own| own.ip())
-}
-
-/// Gives ports the addresses at which they are reached from here. Of a machine's several addresses, the one of its link
-/// (`way`) is known to work, unless it is that of a NAT.
-fn reachable(ports: &[NamedPort], addresses: &[IpAddr], way: Option<IpAddr>, is_own: bool) -> Vec<NamedPort> {
-    let is_local = is_own || way.is_some_and(|ip| ip.is_loopback());
-    let way = way.filter(|ip| addresses.is_empty() || addresses.contains(ip));
-    let all = || way.iter().chain(addresses).copied().filter(|ip| is_local || !ip.is_loopback());
-    let of_port = |port: &NamedPort| {
-        let v4 = all().find(IpAddr::is_ipv4);
-        let v6 = all().find(IpAddr::is_ipv6);
-        let ips = match port.address.ip() {
-            IpAddr::V4(ip) if ip.is_unspecified() => [v4, None],
-            IpAddr::V6(ip) if ip.is_unspecified() => [v4, v6],
-            ip => [Some(ip).filter(|ip| is_local || !ip.is_loopback()), None],
-        };
-        let name = port.name.clone();
-        let number = port.address.port();
-        ips.into_iter()
-            .flatten()
-            .map(move |ip| NamedPort { name: name.clone(), address: SocketAddr::new(ip, number) })
-    };
-    ports.iter().flat_map(of_port).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_port_gets_the_addresses_at_which_it_can_be_reached() {
-        let addresses = ["172.17.0.1", "10.0.0.5", "fd00::5"].map(|ip| ip.parse().unwrap());
-        let found = |bound: &str, way: &str, is_own| {
-            let port = NamedPort { name: "http".to_owned(), address: bound.parse().unwrap() };
-            let all = reachable(&[port], &addresses, way.parse().ok(), is_own);
-            all.iter().map(|port| port.address.to_string()).collect::<Vec<_>>().join(" ")
-        };
-        assert_eq!(found("0.0.0.0:80", "10.0.0.5", false), "10.0.0.5:80");
-        assert_eq!(found("[::]:80", "10.0.0.5", false), "10.0.0.5:80 [fd00::5]:80");
-        assert_eq!(
-            found("0.0.0.0:80", "192.0.2.1", false),
-            "172.17.0.1:80",
-            "a NAT's address is not the machine's"
-        );
-        assert_eq!(found("10.1.1.1:80", "10.0.0.5", false), "10.1.1.1:80");
-        assert_eq!(found("127.0.0.1:80", "10.0.0.5", false), "", "another machine's loopback");
-        assert_eq!(found("127.0.0.1:80", "10.0.0.5", true), "127.0.0.1:80");
-    }
+/// Returns the [`SAMPLE`] nearest members among `nodes`.
+fn nearest(census: &Census, own: NodeId, nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
+    // Each machine has an order of its own, so that they do not all choose the same.
+    let own_order = |node: &NodeId| std::array::from_fn::<u8, 8, _>(|index| node.0[index] ^ own.0[index]);
+    let mut members: Vec<NodeId> = nodes.filter(|node| census.member(node).is_some()).collect();
+    members.sort_by_cached_key(|node| (distance(census, own, *node), own_order(node)));
+    members.truncate(SAMPLE);
+    members
 }

@@ -15,23 +15,24 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::directory::{Directory, Fleet};
-use super::names::{self, Meaning};
+use super::directory::Directory;
+use super::names::{self, Answer, Meaning};
 
 /// Beyond these, queries are dropped and connections closed.
 const QUERIES_MAX: usize = 256;
 const CONNECTIONS_MAX: usize = 32;
 const DATAGRAM_MAX: u16 = 8_192;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// For other name servers: before the next is asked too, and for all.
+/// How long another name server may take before the next is asked too.
 const UPSTREAM_PATIENCE: Duration = Duration::from_millis(700);
+/// How long all of them together may take.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(4);
 
-pub(crate) struct Sockets(UdpSocket, TcpListener);
+pub(super) struct Sockets(UdpSocket, TcpListener);
 
-pub(crate) async fn bind(address: SocketAddr) -> io::Result<Sockets> {
+pub(super) async fn bind(address: SocketAddr) -> io::Result<Sockets> {
     Ok(Sockets(UdpSocket::bind(address).await?, TcpListener::bind(address).await?))
 }
 
@@ -41,26 +42,22 @@ enum Transport {
     Tcp,
 }
 
-pub(crate) struct Server<F> {
-    fleet: F,
+pub(super) struct Server {
     directory: Directory,
     /// Where other names go. Without any they are refused.
     upstream: watch::Receiver<Vec<SocketAddr>>,
+    /// Counts answers, to rotate the instances in them.
     turn: AtomicUsize,
     /// The queries that are being passed on, while their tasks live.
     passing: Mutex<Vec<Weak<Query>>>,
 }
 
-impl<F: Fleet> Server<F> {
-    pub(crate) fn new(
-        fleet: F,
-        directory: Directory,
-        upstream: watch::Receiver<Vec<SocketAddr>>,
-    ) -> Arc<Self> {
-        Arc::new(Self { fleet, directory, upstream, turn: AtomicUsize::new(0), passing: Mutex::default() })
+impl Server {
+    pub(super) fn new(directory: Directory, upstream: watch::Receiver<Vec<SocketAddr>>) -> Arc<Self> {
+        Arc::new(Self { directory, upstream, turn: AtomicUsize::new(0), passing: Mutex::default() })
     }
 
-    pub(crate) async fn serve(self: Arc<Self>, Sockets(udp, tcp): Sockets) {
+    pub(super) async fn serve(self: Arc<Self>, Sockets(udp, tcp): Sockets) {
         let udp = Arc::new(udp);
         let mut buffer = vec![0; DATAGRAM_MAX.into()];
         let mut queries = JoinSet::new();
@@ -70,15 +67,15 @@ impl<F: Fleet> Server<F> {
                 Some(_) = queries.join_next() => {}
                 Some(_) = connections.join_next() => {}
                 received = udp.recv_from(&mut buffer) => {
-                    let Some((length, from)) = received.ok().filter(|_| queries.len() < QUERIES_MAX) else { continue };
-                    let server = Arc::clone(&self);
-                    let udp = Arc::clone(&udp);
-                    let query = buffer[..length].to_vec();
-                    queries.spawn(async move { udp.send_to(&server.answer(&query, Transport::Udp, from).await?, from).await.ok() });
+                    let Ok((length, from)) = received else { continue };
+                    if queries.len() < QUERIES_MAX {
+                        let query = buffer[..length].to_vec();
+                        queries.spawn(Arc::clone(&self).serve_datagram(Arc::clone(&udp), query, from));
+                    }
                 }
                 accepted = tcp.accept() => match accepted {
                     Ok((stream, _)) if connections.len() < CONNECTIONS_MAX => {
-                        connections.spawn(Arc::clone(&self).converse(stream));
+                        connections.spawn(Arc::clone(&self).serve_connection(stream));
                     }
                     Ok(_) => {}
                     // Probably out of descriptors.
@@ -88,7 +85,13 @@ impl<F: Fleet> Server<F> {
         }
     }
 
-    async fn converse(self: Arc<Self>, mut stream: TcpStream) -> io::Result<()> {
+    async fn serve_datagram(self: Arc<Self>, socket: Arc<UdpSocket>, query: Vec<u8>, from: SocketAddr) {
+        if let Some(answer) = self.answer(&query, Transport::Udp, from).await {
+            let _ = socket.send_to(&answer, from).await;
+        }
+    }
+
+    async fn serve_connection(self: Arc<Self>, mut stream: TcpStream) -> io::Result<()> {
         loop {
             let query = timeout(IDLE_TIMEOUT, read_framed(&mut stream)).await??;
             let Some(answer) = self.answer(&query, Transport::Tcp, stream.peer_addr()?).await else {
@@ -98,32 +101,30 @@ impl<F: Fleet> Server<F> {
         }
     }
 
-    /// `None` for what is no query.
+    /// Returns the response to a message, or `None` if that is no query.
     async fn answer(&self, bytes: &[u8], transport: Transport, from: SocketAddr) -> Option<Vec<u8>> {
-        let request =
-            Message::from_vec(bytes).ok().filter(|one| one.metadata.message_type == MessageType::Query)?;
-        let mut response = Message::response(request.metadata.id, request.metadata.op_code);
-        response.metadata.recursion_desired = request.metadata.recursion_desired;
-        // Without it, some resolvers take an answer without records for a referral.
-        response.metadata.recursion_available = true;
-        response.add_queries(request.queries.iter().cloned());
-        if request.edns.is_some() {
-            let mut edns = Edns::new();
-            edns.set_max_payload(DATAGRAM_MAX);
-            response.set_edns(edns);
+        let request = Message::from_vec(bytes).ok()?;
+        if request.metadata.message_type != MessageType::Query {
+            return None;
         }
+        let mut response = empty_response(&request);
         let ([query], OpCode::Query) = (&request.queries[..], request.metadata.op_code) else {
             response.metadata.response_code = ResponseCode::NotImp;
             return response.to_vec().ok();
         };
+
         let meaning = names::meaning(query.name());
         if meaning == Meaning::Foreign {
             let query = Arc::new(query.clone());
-            let upstream = self.upstream_for(&query, from);
-            let code = if upstream.is_empty() { ResponseCode::Refused } else { ResponseCode::ServFail };
-            response.metadata.response_code = code;
-            return pass_on(&upstream, bytes, transport).await.or_else(|| response.to_vec().ok());
+            let upstream = self.begin_passing_on(&query, from);
+            if let Some(answer) = pass_on(&upstream, bytes, transport).await {
+                return Some(answer);
+            }
+            response.metadata.response_code =
+                if upstream.is_empty() { ResponseCode::Refused } else { ResponseCode::ServFail };
+            return response.to_vec().ok();
         }
+
         let records = self.records(query, meaning).await;
         response.metadata.authoritative = true;
         if records.is_none() && !names::may_have_children(query.name()) {
@@ -134,9 +135,11 @@ impl<F: Fleet> Server<F> {
         fill(&response, &records.unwrap_or_default(), room.into())
     }
 
+    /// Notes that the query is being passed on, and returns the servers to ask.
+    ///
     /// A resolver on this machine may have read the agent's address in `resolv.conf`, and send a query back. That is
     /// refused, so it asks its next server, as does any other program here.
-    fn upstream_for(&self, query: &Arc<Query>, from: SocketAddr) -> Vec<SocketAddr> {
+    fn begin_passing_on(&self, query: &Arc<Query>, from: SocketAddr) -> Vec<SocketAddr> {
         let upstream = self.upstream.borrow().clone();
         let mut passing = self.passing.lock().unwrap_or_else(PoisonError::into_inner);
         passing.retain(|other| other.strong_count() > 0);
@@ -147,70 +150,101 @@ impl<F: Fleet> Server<F> {
         if is_back { Vec::new() } else { upstream }
     }
 
-    /// `None` if there is no such name.
-    async fn records(&self, query: &Query, meaning: Meaning) -> Option<Vec<(Record, Option<Record>)>> {
+    /// Returns the records for a name of ours, or `None` if there is no such name.
+    async fn records(&self, query: &Query, meaning: Meaning) -> Option<Vec<Answer>> {
         let name = query.name();
         let kind = query.query_type();
-        let only = |record: Record| Vec::from_iter((record.record_type() == kind).then_some((record, None)));
+        let if_asked_for = |record: Record| {
+            if record.record_type() == kind { vec![Answer { record, additional: None }] } else { Vec::new() }
+        };
         match meaning {
             Meaning::Component { component, ring, port } => {
-                let found = self.directory.look_up(&self.fleet, &component, ring.as_deref()).await?;
+                let found = self.directory.look_up(&component, ring.as_deref()).await?;
                 if port.as_ref().is_some_and(|port| found.lack_port(port)) {
                     return None;
                 }
                 // Clients ask for A and AAAA in pairs, which a plain count would keep in step.
                 let turn = self.turn.fetch_add(1, Ordering::Relaxed).wrapping_mul(0x9e37_79b9) >> 13;
-                Some(names::records((name, kind), found.instances, port.as_deref(), turn))
+                Some(names::records(name, kind, found.instances, port.as_deref(), turn))
             }
-            Meaning::Address(ip) => Some(only(names::address_record(name, ip))),
-            Meaning::Domain => names::authority().map(only),
+            Meaning::Address(ip) => Some(if_asked_for(names::address_record(name, ip))),
+            Meaning::Domain => names::authority().map(if_asked_for),
             Meaning::Nothing | Meaning::Foreign => None,
         }
     }
 }
 
-/// As many records as fit in `room`, and a mark if that is not all: clients that need them ask again over TCP.
-fn fill(empty: &Message, records: &[(Record, Option<Record>)], room: usize) -> Option<Vec<u8>> {
-    let with = |count: usize| {
-        let mut response = empty.clone();
-        response.metadata.truncation = count < records.len();
-        response.add_answers(records[..count].iter().map(|(record, _)| record.clone()));
-        response.add_additionals(records[..count].iter().filter_map(|(_, address)| address.clone()));
-        response.add_authorities(names::authority().filter(|_| records.is_empty()));
-        response.to_vec().ok().filter(|bytes| bytes.len() <= room)
-    };
-    (0..=records.len()).rev().find_map(with)
+fn empty_response(request: &Message) -> Message {
+    let mut response = Message::response(request.metadata.id, request.metadata.op_code);
+    response.metadata.recursion_desired = request.metadata.recursion_desired;
+    // Without it, some resolvers take an answer without records for a referral.
+    response.metadata.recursion_available = true;
+    response.add_queries(request.queries.iter().cloned());
+    if request.edns.is_some() {
+        let mut edns = Edns::new();
+        edns.set_max_payload(DATAGRAM_MAX);
+        response.set_edns(edns);
+    }
+    response
 }
 
+/// Encodes as many answers as fit in `room`, with a mark if that is not all: clients that need them ask again over TCP.
+fn fill(empty: &Message, answers: &[Answer], room: usize) -> Option<Vec<u8>> {
+    for count in (0..=answers.len()).rev() {
+        let mut response = empty.clone();
+        response.metadata.truncation = count < answers.len();
+        response.add_answers(answers[..count].iter().map(|answer| answer.record.clone()));
+        response.add_additionals(answers[..count].iter().filter_map(|answer| answer.additional.clone()));
+        if answers.is_empty() {
+            response.add_authorities(names::authority());
+        }
+        if let Ok(bytes) = response.to_vec()
+            && bytes.len() <= room
+        {
+            return Some(bytes);
+        }
+    }
+    None
+}
+
+/// Asks one name server after the other, and returns the first answer of any.
 async fn pass_on(upstream: &[SocketAddr], query: &[u8], transport: Transport) -> Option<Vec<u8>> {
-    let ask = |(turn, server): (u32, SocketAddr)| async move {
-        sleep(UPSTREAM_PATIENCE * turn).await;
-        if transport == Transport::Tcp {
-            let mut stream = TcpStream::connect(server).await?;
-            write_framed(&mut stream, query).await?;
-            return read_framed(&mut stream).await;
+    let mut replies = FuturesUnordered::new();
+    for (turn, &server) in (0_u32..).zip(upstream) {
+        replies.push(async move {
+            sleep(UPSTREAM_PATIENCE * turn).await;
+            ask_server(server, query, transport).await
+        });
+    }
+
+    let deadline = Instant::now() + UPSTREAM_TIMEOUT;
+    while let Ok(Some(reply)) = timeout_at(deadline, replies.next()).await {
+        if let Ok(answer) = reply {
+            return Some(answer);
         }
-        // A port of its own for each query, as the client would have had.
-        let socket = UdpSocket::bind(if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).await?;
-        socket.connect(server).await?;
-        socket.send(query).await?;
-        let mut answer = Vec::with_capacity(DATAGRAM_MAX.into());
-        socket.recv_buf(&mut answer).await.map(|_| answer)
-    };
-    let mut answers: FuturesUnordered<_> = (0..).zip(upstream.iter().copied()).map(ask).collect();
-    let first = async {
-        loop {
-            if let Ok(answer) = answers.next().await? {
-                return Some(answer);
-            }
-        }
-    };
-    timeout(UPSTREAM_TIMEOUT, first).await.ok()?
+    }
+    None
+}
+
+async fn ask_server(server: SocketAddr, query: &[u8], transport: Transport) -> io::Result<Vec<u8>> {
+    if transport == Transport::Tcp {
+        let mut stream = TcpStream::connect(server).await?;
+        write_framed(&mut stream, query).await?;
+        return read_framed(&mut stream).await;
+    }
+    // Each query gets a port of its own, as the client would have had.
+    let socket = UdpSocket::bind(if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).await?;
+    socket.connect(server).await?;
+    socket.send(query).await?;
+    let mut answer = Vec::with_capacity(DATAGRAM_MAX.into());
+    socket.recv_buf(&mut answer).await?;
+    Ok(answer)
 }
 
 async fn read_framed(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut message = vec![0; stream.read_u16().await?.into()];
-    stream.read_exact(&mut message).await.map(|_| message)
+    stream.read_exact(&mut message).await?;
+    Ok(message)
 }
 
 async fn write_framed(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {

@@ -5,14 +5,142 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `telling` | what this machine serves, for those who watch |
+//! | `announcer` | tells those who watch what this machine serves |
 //! | `directory` | watches others, and answers lookups |
+//! | `addresses` | the addresses at which an instance is reached from here |
 //! | `names` | the names under `swell.internal`, and their records |
 //! | `dns` | the DNS server |
 //! | `resolver` | makes it the machine's first name server |
 
-pub(crate) mod directory;
-pub(crate) mod dns;
+mod addresses;
+mod announcer;
+mod directory;
+mod dns;
 mod names;
 pub mod resolver;
-pub(crate) mod telling;
+#[cfg(test)]
+mod tests;
+
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
+use groundswell_api::discovery::Instances;
+use groundswell_components::status::Statuses;
+use groundswell_config::Dns;
+use groundswell_network::transfer::PieceStream;
+use groundswell_protocol::bounds::COMPONENTS_MAX;
+use groundswell_protocol::node::Node;
+use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::trust::names::ComponentName;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+
+use self::announcer::Announcer;
+use self::directory::Directory;
+use crate::control::server::BindError;
+use crate::mailbox::Mailbox;
+use crate::membership::Membership;
+use crate::peers::Peers;
+use crate::vitals::Vitals;
+
+/// Limits how many watch this machine. A member has one watch, and two while it changes what it watches.
+static WATCHERS: Semaphore = Semaphore::const_new(512);
+
+/// Both sides of discovery on this machine. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Discovery {
+    directory: Directory,
+    announcer: Announcer,
+}
+
+impl Discovery {
+    pub(crate) fn new(statuses: Statuses, peers: Peers, mailbox: Mailbox) -> Self {
+        Self { directory: Directory::new(peers.clone(), mailbox), announcer: Announcer::new(statuses, peers) }
+    }
+
+    /// Spawns the directory's task, and those for DNS if that is configured.
+    pub(crate) fn spawn(&self, listener: Option<DnsListener>, vitals: &Vitals, tasks: &mut JoinSet<()>) {
+        tasks.spawn(vitals.keep("directory", self.directory.clone().run()));
+        let Some(listener) = listener else { return };
+
+        let (upstream, servers) = watch::channel(Vec::new());
+        let server = dns::Server::new(self.directory.clone(), servers);
+        tasks.spawn(vitals.keep("DNS", server.serve(listener.sockets)));
+        if listener.setting == Dns::System {
+            tasks.spawn(vitals.keep("resolver", resolver::keep_first(upstream)));
+        }
+    }
+
+    /// Yields the instances now, and then after each change. The stream is empty if there is no such component.
+    pub(crate) fn follow(
+        &self,
+        component: ComponentName,
+        ring: Option<String>,
+    ) -> BoxStream<'static, Instances> {
+        let directory = self.directory.clone();
+        let next = move |last: Option<Instances>| {
+            let directory = directory.clone();
+            let component = component.clone();
+            let ring = ring.clone();
+            async move {
+                let found = directory.next_change(&component, ring.as_deref(), last.as_ref()).await?;
+                Some((found.clone(), Some(found)))
+            }
+        };
+        stream::unfold(None, next).boxed()
+    }
+
+    /// Tells a member what this machine serves of `components`, until that member hangs up.
+    pub(crate) async fn serve_watcher(self, mut components: Vec<ComponentName>, mut stream: PieceStream) {
+        let Ok(_place) = WATCHERS.try_acquire() else { return };
+        components.truncate(COMPONENTS_MAX);
+        // An error only means that the watcher has gone.
+        let _ = self.announcer.announce(&components, &mut stream).await;
+    }
+
+    /// Announces that all instances here are leaving, and returns once watchers have had time to turn elsewhere.
+    pub(crate) async fn withdraw_all(self) {
+        self.announcer.withdraw_all().await;
+    }
+}
+
+/// The bound sockets of the DNS server.
+pub(crate) struct DnsListener {
+    setting: Dns,
+    sockets: dns::Sockets,
+}
+
+impl DnsListener {
+    /// An address that the operator chose must work. A machine that cannot have the system's runs without.
+    pub(crate) async fn bind(setting: Dns) -> Result<Option<Self>, BindError> {
+        let sockets = match setting {
+            Dns::At(address) => dns::bind(address).await.map_err(|error| BindError::Dns(address, error))?,
+            Dns::System => match resolver::bind().await {
+                Ok(sockets) => sockets,
+                Err(error) => {
+                    let todo = "Give `dns` an address in agent.toml, or remove it";
+                    tracing::warn!("Names under swell.internal are not answered: {error}. {todo}.");
+                    return Ok(None);
+                }
+            },
+        };
+        Ok(Some(Self { setting, sockets }))
+    }
+}
+
+/// Returns the rings whose instances this machine should use: those of the component's newest release that names its
+/// own ring. An empty list stands for all rings, and `None` for a component that is unknown here.
+pub(crate) fn rings_for(
+    component: &ComponentName,
+    node: &Node,
+    membership: &Membership,
+    statuses: &Statuses,
+) -> Option<Vec<String>> {
+    let manifests: Vec<&Manifest> = node.manifests_of(component).map(|(_, manifest)| manifest).collect();
+    if manifests.is_empty() && statuses.get(component).is_none() {
+        return None;
+    }
+    let Some(own) = membership.enrolment() else { return Some(Vec::new()) };
+    let for_own_ring = manifests.into_iter().filter(|manifest| manifest.select.rings.contains(&own.ring));
+    let newest = for_own_ring.max_by_key(|manifest| manifest.order);
+    Some(newest.map(|manifest| manifest.select.rings.clone()).unwrap_or_default())
+}

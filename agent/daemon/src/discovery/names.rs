@@ -16,11 +16,12 @@ use hickory_proto::rr::rdata::{A, AAAA, SOA, SRV};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 
 const DOMAIN: &str = "swell.internal.";
-/// In seconds, also for the absence of a name. An instance waits for longer before it stops.
+/// The seconds for which an answer holds, also that a name is absent. An instance waits for longer before it stops.
 const TTL: u32 = 1;
-/// HAProxy divides it by 256.
+/// The weight in SRV records, which HAProxy divides by 256.
 const WEIGHT: u16 = 256;
 
+/// What a name stands for.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
     Component {
@@ -64,7 +65,7 @@ pub(super) fn meaning(name: &Name) -> Meaning {
     })
 }
 
-/// NXDOMAIN for such a name would tell resolvers that nothing below it exists either.
+/// Returns whether names may exist below this one. NXDOMAIN for it would tell resolvers that none does.
 pub(super) fn may_have_children(name: &Name) -> bool {
     let text = name.to_ascii().to_ascii_lowercase();
     let labels: Vec<&str> = text.split_terminator('.').collect();
@@ -102,49 +103,61 @@ pub(super) fn authority() -> Option<Record> {
     Some(Record::from_rdata(domain, TTL, RData::SOA(data)))
 }
 
-/// The answers, each with the record that saves a second query. `turn` rotates those that are equally near.
+/// One record of a response.
+#[derive(PartialEq)]
+pub(super) struct Answer {
+    pub(super) record: Record,
+    /// The address of an SRV record's target, which saves a second query.
+    pub(super) additional: Option<Record>,
+}
+
+/// Returns an answer for each instance that has one of this `kind`. `turn` rotates those that are equally near.
 pub(super) fn records(
-    (name, kind): (&Name, RecordType),
+    name: &Name,
+    kind: RecordType,
     mut instances: Vec<Instance>,
     port: Option<&str>,
     turn: usize,
-) -> Vec<(Record, Option<Record>)> {
-    for equals in instances.chunk_by_mut(|one, other| one.distance == other.distance) {
-        equals.rotate_left(turn % equals.len());
+) -> Vec<Answer> {
+    for equally_near in instances.chunk_by_mut(|left, right| left.distance == right.distance) {
+        equally_near.rotate_left(turn % equally_near.len());
     }
-    let addresses = |instance: &Instance| -> Vec<SocketAddr> {
-        let wanted = port.or(instance.ports.first().map(|port| port.name.as_str())).unwrap_or_default();
-        instance
-            .ports
-            .iter()
-            .filter(|one| one.name.eq_ignore_ascii_case(wanted))
-            .map(|one| one.address)
-            .collect()
-    };
-    let service = |address: &SocketAddr| {
-        let target = name_of(address.ip())?;
-        let data = RData::SRV(SRV::new(0, WEIGHT, address.port(), target.clone()));
-        Some((Record::from_rdata(name.clone(), TTL, data), Some(address_record(&target, address.ip()))))
-    };
-    let of_instance = |all: Vec<SocketAddr>| match kind {
-        RecordType::SRV => service(all.first()?),
-        _ => all
-            .iter()
-            .map(|one| address_record(name, one.ip()))
-            .find(|one| one.record_type() == kind)
-            .map(|one| (one, None)),
-    };
-    let mut records: Vec<(Record, Option<Record>)> = Vec::new();
-    for record in instances.iter().map(addresses).filter_map(of_instance) {
-        if !records.contains(&record) {
-            records.push(record);
+
+    let mut answers = Vec::new();
+    for instance in &instances {
+        if let Some(answer) = answer_for(name, kind, instance, port)
+            && !answers.contains(&answer)
+        {
+            answers.push(answer);
         }
     }
-    records
+    answers
+}
+
+/// Makes the answer for the instance's `port`, or for its first.
+fn answer_for(name: &Name, kind: RecordType, instance: &Instance, port: Option<&str>) -> Option<Answer> {
+    let wanted = port.unwrap_or(&instance.ports.first()?.name);
+    let mut ports = instance.ports.iter().filter(|port| port.name.eq_ignore_ascii_case(wanted));
+    if kind == RecordType::SRV {
+        return service_answer(name, ports.next()?.address);
+    }
+    let mut records = ports.map(|port| address_record(name, port.address.ip()));
+    let record = records.find(|record| record.record_type() == kind)?;
+    Some(Answer { record, additional: None })
+}
+
+fn service_answer(name: &Name, address: SocketAddr) -> Option<Answer> {
+    let target = name_of(address.ip())?;
+    let data = RData::SRV(SRV::new(0, WEIGHT, address.port(), target.clone()));
+    Some(Answer {
+        record: Record::from_rdata(name.clone(), TTL, data),
+        additional: Some(address_record(&target, address.ip())),
+    })
 }
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

@@ -24,7 +24,8 @@ const DROP_IN_FOLDER: &str = "/run/systemd/resolved.conf.d";
 /// DHCP clients write the file anew.
 const REVIEW_EVERY: Duration = Duration::from_secs(2);
 
-pub(crate) async fn bind() -> io::Result<Sockets> {
+/// Gives the machine the agent's address for DNS, and listens there.
+pub(super) async fn bind() -> io::Result<Sockets> {
     let address = format!("{}/32", Dns::SYSTEM_IP);
     run("ip", &["address", "replace", &address, "dev", "lo", "scope", "host"]).await?;
     dns::bind(Dns::System.address()).await
@@ -62,7 +63,7 @@ pub async fn remove() -> io::Result<()> {
         rewrite(|text| without_agent(text).collect())?;
     }
     if drop_in().exists() {
-        tell_resolved(false).await?;
+        remove_drop_in().await?;
         // It stays if it has other files.
         let _ = fs::remove_dir(DROP_IN_FOLDER);
     }
@@ -92,35 +93,45 @@ impl Drop for Entry {
     }
 }
 
-/// Keeps the agent first, and `upstream` at the others.
-pub(crate) async fn keep_first(upstream: watch::Sender<Vec<SocketAddr>>) {
+/// Keeps the agent the first name server, and `upstream` at the others.
+pub(super) async fn keep_first(upstream: watch::Sender<Vec<SocketAddr>>) {
     let _entry = Entry;
-    let mut said = None;
-    let mut seen = None;
+    let mut last_problem = None;
+    let mut last_files = None;
     loop {
         let files = [RESOLV_CONF, OF_RESOLVED].map(|file| fs::read_to_string(file).unwrap_or_default());
-        if seen.as_ref() != Some(&files) || said.is_some() {
+        if last_files.as_ref() != Some(&files) || last_problem.is_some() {
             let [own, of_resolved] = &files;
-            let is_by_resolved = is_left_to_resolved(own, of_resolved).await;
-            upstream.send_replace(other_servers(if is_by_resolved { of_resolved } else { own }));
-            // Never both, or the two would pass queries to each other.
-            let outcome = match is_by_resolved {
-                true => rewrite(|text| without_agent(text).collect()).and(tell_resolved(true).await),
-                false => tell_resolved(false).await.and_then(|()| rewrite(with_agent)),
-            };
-            let problem = outcome.err().map(|error| error.to_string());
-            if let Some(why) = problem.as_ref().filter(|_| said != problem) {
+            let problem = register(own, of_resolved, &upstream).await.err().map(|error| error.to_string());
+            if problem != last_problem
+                && let Some(why) = &problem
+            {
                 tracing::warn!("Programs on this machine do not find names under swell.internal: {why}.");
             }
-            said = problem;
-            seen = Some(files);
+            last_problem = problem;
+            last_files = Some(files);
         }
         tokio::time::sleep(REVIEW_EVERY).await;
     }
 }
 
-/// Whether programs ask systemd-resolved, and all its servers are those of links. It would take the agent for an equal of
-/// any global one, and for a replacement of its fallback.
+/// Enters the agent with systemd-resolved or in `resolv.conf`. It is never in both, or the two would pass queries to
+/// each other.
+async fn register(own: &str, of_resolved: &str, upstream: &watch::Sender<Vec<SocketAddr>>) -> io::Result<()> {
+    if is_left_to_resolved(own, of_resolved).await {
+        upstream.send_replace(other_servers(of_resolved));
+        let unlisted = rewrite(|text| without_agent(text).collect());
+        let added = add_drop_in().await;
+        unlisted.and(added)
+    } else {
+        upstream.send_replace(other_servers(own));
+        remove_drop_in().await?;
+        rewrite(with_agent)
+    }
+}
+
+/// Whether programs ask systemd-resolved, and all its servers are those of links. It would take the agent for an
+/// equal of any global one, and for a replacement of its fallback.
 async fn is_left_to_resolved(own: &str, of_resolved: &str) -> bool {
     let mut servers = without_agent(own).filter_map(server_of);
     if servers.next() != Some(STUB) || !without_agent(of_resolved).any(|line| server_of(line).is_some()) {
@@ -137,22 +148,30 @@ fn drop_in() -> PathBuf {
     Path::new(DROP_IN_FOLDER).join("groundswell.conf")
 }
 
-async fn tell_resolved(is_wanted: bool) -> io::Result<()> {
-    let file = drop_in();
-    if file.exists() == is_wanted {
+async fn add_drop_in() -> io::Result<()> {
+    if drop_in().exists() {
         return Ok(());
     }
-    if is_wanted {
-        fs::create_dir_all(DROP_IN_FOLDER)?;
-        let text = format!("[Resolve]\nDNS={}\nDomains=~swell.internal\n", Dns::SYSTEM_IP);
-        write_atomic(&file, text.as_bytes(), 0o644).map_err(|problem| io::Error::other(problem.why))?;
-    } else {
-        fs::remove_file(file)?;
-    }
-    run("systemctl", &["try-restart", "systemd-resolved.service"]).await.map(drop)
+    fs::create_dir_all(DROP_IN_FOLDER)?;
+    let text = format!("[Resolve]\nDNS={}\nDomains=~swell.internal\n", Dns::SYSTEM_IP);
+    write_atomic(&drop_in(), text.as_bytes(), 0o644).map_err(|problem| io::Error::other(problem.why))?;
+    restart_resolved().await
 }
 
-/// In place, since the file may be a link or a mount, and never through a state in which it is empty.
+async fn remove_drop_in() -> io::Result<()> {
+    if !drop_in().exists() {
+        return Ok(());
+    }
+    fs::remove_file(drop_in())?;
+    restart_resolved().await
+}
+
+async fn restart_resolved() -> io::Result<()> {
+    run("systemctl", &["try-restart", "systemd-resolved.service"]).await?;
+    Ok(())
+}
+
+/// Changes `resolv.conf` in place, since it may be a link or a mount, and never through a state in which it is empty.
 fn rewrite(change: impl Fn(&str) -> String) -> io::Result<()> {
     let described = |error: io::Error| io::Error::new(error.kind(), format!("{RESOLV_CONF}: {error}"));
     let before = fs::read_to_string(RESOLV_CONF).map_err(described)?;
@@ -178,7 +197,7 @@ fn with_agent(text: &str) -> String {
     format!("nameserver {}\n{}", Dns::SYSTEM_IP, without_agent(text).collect::<String>())
 }
 
-/// Without any, programs would ask the machine itself.
+/// Returns the name servers besides the agent. Without any, programs would ask the machine itself.
 fn other_servers(text: &str) -> Vec<SocketAddr> {
     let listed: Vec<_> =
         without_agent(text).filter_map(server_of).map(|ip| SocketAddr::new(ip, 53)).collect();

@@ -3,10 +3,11 @@
 use groundswell_api::reports::{Figures, Period};
 use groundswell_protocol::measure::Value;
 
-/// For each period.
+/// How many points a chart has for each period.
 pub(super) const POINTS: u64 = BUCKETS as u64;
 const BUCKETS: usize = 60;
 
+/// The samples of one stretch of time, with an entry for each field of [`Figures`].
 #[derive(Clone, Copy, Default)]
 struct Bucket {
     /// Which one it is, counted from the agent's start. Its place is used again a period later.
@@ -15,6 +16,7 @@ struct Bucket {
     counts: [u16; 5],
 }
 
+/// A ring of buckets for each period.
 pub(super) struct Chart([[Bucket; BUCKETS]; Period::ALL.len()]);
 
 impl Default for Chart {
@@ -23,13 +25,14 @@ impl Default for Chart {
     }
 }
 
+/// Returns the number of the bucket that covers `now_s`.
 fn number(period: Period, now_s: u64) -> u32 {
     u32::try_from(now_s / (period.seconds() / POINTS)).unwrap_or(u32::MAX)
 }
 
 #[expect(clippy::cast_precision_loss, clippy::cast_possible_truncation, reason = "a chart needs few digits")]
 impl Chart {
-    /// `now_s` counts from the agent's start.
+    /// Adds a sample. `now_s` counts from the agent's start.
     pub(super) fn add(&mut self, figures: Figures, now_s: u64) {
         let Figures { requests, errors, latency, cpu, memory } = figures;
         for period in Period::ALL {
@@ -39,7 +42,9 @@ impl Chart {
                 *bucket = Bucket { number, ..Bucket::default() };
             }
             for (index, value) in [requests, errors, latency, cpu, memory].into_iter().enumerate() {
-                if let Some(value) = value.filter(|_| bucket.counts[index] < u16::MAX) {
+                if let Some(value) = value
+                    && bucket.counts[index] < u16::MAX
+                {
                     bucket.sums[index] += value as f32;
                     bucket.counts[index] += 1;
                 }
@@ -47,29 +52,37 @@ impl Chart {
         }
     }
 
-    /// The means over `count` equal parts of the period, the oldest first. `count` divides [`POINTS`].
+    /// Returns the means over `count` equal parts of the period, the oldest first. `count` divides [`POINTS`].
     pub(super) fn points(&self, period: Period, count: u64, now_s: u64) -> Vec<Figures> {
-        let buckets = &self.0[period as usize];
-        let newest = u64::from(number(period, now_s));
         let width = POINTS / count;
-        let point = |age: u64| {
-            let numbers = (age * width..(age + 1) * width).filter_map(|age| newest.checked_sub(age));
-            let own = numbers.filter_map(|number| {
-                Some(&buckets[(number % POINTS) as usize]).filter(|bucket| u64::from(bucket.number) == number)
-            });
-            let [requests, errors, latency, cpu, memory] = std::array::from_fn(|index| {
-                let count: f32 = own.clone().map(|bucket| f32::from(bucket.counts[index])).sum();
-                (count > 0.0)
-                    .then(|| (own.clone().map(|bucket| bucket.sums[index]).sum::<f32>() / count) as Value)
-            });
-            Figures { requests, errors, latency, cpu, memory }
-        };
-        (0..count).rev().map(point).collect()
+        let mut points = Vec::new();
+        for part in (0..count).rev() {
+            let ages = part * width..(part + 1) * width;
+            let buckets: Vec<&Bucket> = ages.filter_map(|age| self.bucket(period, age, now_s)).collect();
+            let [requests, errors, latency, cpu, memory] =
+                std::array::from_fn(|field| Self::mean(&buckets, field));
+            points.push(Figures { requests, errors, latency, cpu, memory });
+        }
+        points
+    }
+
+    /// Returns the bucket that is `age` places before the current one, unless its place still holds an older one.
+    fn bucket(&self, period: Period, age: u64, now_s: u64) -> Option<&Bucket> {
+        let number = u64::from(number(period, now_s)).checked_sub(age)?;
+        let bucket = &self.0[period as usize][(number % POINTS) as usize];
+        (u64::from(bucket.number) == number).then_some(bucket)
+    }
+
+    fn mean(buckets: &[&Bucket], field: usize) -> Option<Value> {
+        let count: f32 = buckets.iter().map(|bucket| f32::from(bucket.counts[field])).sum();
+        let sum: f32 = buckets.iter().map(|bucket| bucket.sums[field]).sum();
+        (count > 0.0).then(|| (sum / count) as Value)
     }
 }
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
 
     #[test]

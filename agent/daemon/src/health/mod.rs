@@ -1,15 +1,83 @@
 //! The health of the whole fleet, known on any member. It travels in calls, and no rollout depends on it.
 //!
+//! The event loop shows [`Health`] an [`Observation`] of this machine every few seconds. A *symptom* that lasts becomes
+//! a *trouble*, and the [`Exchange`] tells other members of the urgent ones.
+//!
 //! | module | job |
 //! |---|---|
-//! | [`own`] | this machine's troubles and its report |
-//! | `rules` | which rule a component breaks now |
-//! | `charts` | the last day of a component's figures |
-//! | [`board`] | what the other members have said |
-//! | [`exchange`] | tells them, and asks them |
+//! | `observation` | this machine at one moment |
+//! | `symptoms`, `rules` | what looks wrong in it; which rule a component breaks |
+//! | `own`, `charts` | this machine's troubles over time; the last day of its figures |
+//! | `report` | what this machine says when it is asked |
+//! | `exchange`, `board` | tells and asks other members; what they have said |
+//! | `alerts` | passes the fleet's troubles on to receivers |
 
-pub(crate) mod board;
+mod alerts;
+mod board;
 mod charts;
-pub(crate) mod exchange;
-pub(crate) mod own;
+mod exchange;
+mod observation;
+mod own;
+mod report;
 mod rules;
+mod symptoms;
+
+use std::time::Duration;
+
+use groundswell_api::reports::{ComponentPast, MachineReport, Period, Troubles};
+use groundswell_components::status::Statuses;
+use groundswell_protocol::time::Time;
+use groundswell_protocol::trust::names::ComponentName;
+
+pub(crate) use self::alerts::notify_of_troubles;
+pub(crate) use self::exchange::Exchange;
+pub(crate) use self::observation::Observation;
+use self::own::OwnHealth;
+pub(crate) use self::report::{MachineDetails, correct_beacons};
+use crate::peers::Peers;
+
+/// How often the event loop calls [`Health::review`].
+pub(crate) const REVIEW_EVERY: Duration = Duration::from_secs(2);
+
+pub(crate) struct Health {
+    own: OwnHealth,
+    /// The half that talks to other members. Background tasks get clones of it.
+    pub(crate) exchange: Exchange,
+}
+
+impl Health {
+    pub(crate) fn new(peers: Peers) -> Self {
+        Self { own: OwnHealth::default(), exchange: Exchange::new(peers) }
+    }
+
+    /// Updates this machine's troubles and charts. Other members are told if a trouble has begun or ended.
+    pub(crate) fn review(&mut self, observation: &Observation) {
+        self.own.review(observation);
+        self.exchange.set_own(self.own.troubles());
+    }
+
+    /// Reviews the observation, and returns this machine's report with all its troubles.
+    pub(crate) fn report(
+        &mut self,
+        observation: Observation,
+        details: MachineDetails,
+    ) -> (MachineReport, Troubles) {
+        self.review(&observation);
+        let troubles = Troubles { unix_ms: observation.unix_ms, all: self.own.troubles() };
+        (report::machine_report(&self.own, observation, details), troubles)
+    }
+
+    /// Returns a component's figures over `period`, and its history.
+    pub(crate) fn past(
+        &self,
+        statuses: &Statuses,
+        component: &ComponentName,
+        period: Period,
+        now: Time,
+    ) -> ComponentPast {
+        let history = statuses.get(component).map(|status| status.borrow().history.clone());
+        let points =
+            self.own.chart(component).map(|chart| chart.points(period, charts::POINTS, now.0 / 1000));
+        ComponentPast { points: points.unwrap_or_default(), history: history.unwrap_or_default() }
+    }
+}

@@ -14,21 +14,26 @@ use groundswell_protocol::measure::{Metric, Value};
 const RECENT_S: i128 = 15;
 /// If so many errors were to be expected and they did not come, that is no chance.
 const ERRORS_MISSED: i128 = 5;
-/// A share of errors, in millionths.
+/// Above this share of errors, in millionths, a service counts as down.
 const OUTAGE: Value = 500_000;
 
+/// Picks the figures that charts and reports show.
 pub(super) fn figures(condition: &Condition) -> Figures {
-    let value = |name: &str| condition.values.iter().find(|one| one.metric == name).map(|one| one.value);
+    let value = |name: &str| {
+        condition.values.iter().find(|measured| measured.metric == name).map(|measured| measured.value)
+    };
     let [requests, errors, latency, cpu, memory] =
         ["requests", "error_ratio", "latency_p95", "cpu", "memory_bytes"].map(value);
     // While nothing is served, the last share of errors would look like health.
-    let [errors, latency] = [errors, latency].map(|value| value.filter(|_| requests != Some(0)));
+    if requests == Some(0) {
+        return Figures { requests, errors: None, latency: None, cpu, memory };
+    }
     Figures { requests, errors, latency, cpu, memory }
 }
 
-/// In words. Most requests failing is an outage, even before the rule fires.
+/// Returns how bad a broken rule is, and its words. Most requests failing is an outage, even before the rule fires.
 pub(super) fn describe(broken: &RuleCondition, condition: &Condition) -> (TroubleKind, String) {
-    let recent = figures(condition).errors.filter(|_| broken.rule.metric == Metric::ErrorRatio);
+    let recent = if broken.rule.metric == Metric::ErrorRatio { figures(condition).errors } else { None };
     let is_outage = broken.rule.then != Action::Warn && recent.is_some_and(|share| share > OUTAGE);
     let is_critical = is_outage || broken.level() == AlertLevel::Critical;
     let why = match recent {
@@ -43,25 +48,37 @@ pub(super) fn describe(broken: &RuleCondition, condition: &Condition) -> (Troubl
     (if is_critical { TroubleKind::Unhealthy } else { TroubleKind::Warning }, why)
 }
 
-/// The worst. A rule that would stop a rollout counts before it fires. Disks have a trouble of their own.
+/// Returns the worst broken rule. One that would stop a rollout counts before it fires.
 pub(super) fn broken_rule(condition: &Condition, is_ongoing: bool) -> Option<&RuleCondition> {
     let recent = figures(condition);
-    let is_broken = |one: &&RuleCondition| {
-        let Some(value) = one.value.filter(|value| one.rule.is_beyond(*value)) else { return false };
-        if one.rule.metric != Metric::ErrorRatio || recent.errors.is_some_and(|now| one.rule.is_beyond(now)) {
-            return true;
+    let is_broken = |state: &&RuleCondition| {
+        let Some(value) = state.value else { return false };
+        if state.level() < AlertLevel::Warning || !state.rule.is_beyond(value) {
+            return false;
         }
-        // Both values are in millionths.
-        let expected = i128::from(value) * i128::from(recent.requests.unwrap_or(0)) / 1_000_000 * RECENT_S;
-        is_ongoing && expected < ERRORS_MISSED * 1_000_000
+        match state.rule.metric {
+            // Disks have a trouble of their own.
+            Metric::Disk => false,
+            Metric::ErrorRatio => {
+                let fails_now = recent.errors.is_some_and(|share| state.rule.is_beyond(share));
+                fails_now || (is_ongoing && may_be_a_gap(value, recent.requests.unwrap_or(0)))
+            }
+            _ => true,
+        }
     };
-    let rules = condition.rules.iter();
-    let raised = rules.filter(|one| one.level() >= AlertLevel::Warning && one.rule.metric != Metric::Disk);
-    raised.filter(is_broken).max_by_key(|one| one.level())
+    condition.rules.iter().filter(is_broken).max_by_key(|state| state.level())
+}
+
+/// Returns whether so few errors were to be expected lately that their absence may be chance. Both values are in
+/// millionths.
+fn may_be_a_gap(error_share: Value, requests_per_second: Value) -> bool {
+    let expected = i128::from(error_share) * i128::from(requests_per_second) / 1_000_000 * RECENT_S;
+    expected < ERRORS_MISSED * 1_000_000
 }
 
 #[cfg(test)]
 mod tests {
+
     use groundswell_protocol::measure::RuleState;
     use groundswell_protocol::measure::condition::MetricValue;
     use groundswell_release::sample;

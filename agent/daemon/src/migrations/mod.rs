@@ -6,9 +6,11 @@
 //! need only run at about the same rate.
 
 mod book;
+mod coordinator;
 mod holder;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use self::book::Book;
+pub(crate) use self::coordinator::{MigrationRunner, Migrations};
 pub(crate) use self::holder::{Attempt, Grantors};

@@ -11,19 +11,7 @@ pub mod identity;
 
 use std::sync::Arc;
 
-use groundswell_protocol::committee::Committee;
-use groundswell_protocol::identity::NodeId;
 use groundswell_release::bundle::FleetBundle;
 
 /// The fleet's newest documents; `None` until this machine has any.
 pub type Documents = tokio::sync::watch::Receiver<Option<Arc<FleetBundle>>>;
-
-/// Members that collect all requests, since in a large fleet the operator's agent has links to only a few.
-pub fn collectors(documents: &Documents) -> Vec<NodeId> {
-    documents
-        .borrow()
-        .iter()
-        .filter_map(|bundle| bundle.census())
-        .flat_map(|census| Committee::JoinCollectors.members(census))
-        .collect()
-}

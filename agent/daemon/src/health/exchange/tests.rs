@@ -1,94 +1,64 @@
 //! Fleets of exchanges that call each other in memory.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::io;
 
-use groundswell_api::calls::Answers;
+use groundswell_api::calls::memory::Incoming;
+use groundswell_api::calls::{Call, message};
 use groundswell_api::reports::TroubleKind;
-use groundswell_protocol::digest::Digest;
-use groundswell_protocol::trust::census::Enrolment;
-use groundswell_release::sample::{self, node};
 use serde_json::json;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::*;
+use crate::testing::TestMembers;
 
 const LATENCY: Duration = Duration::from_millis(10);
 
-type Running = BTreeMap<NodeId, (Exchange, AbortOnDropHandle<()>)>;
-
-/// As one machine sees it. The machines 0 to 4 are the collectors.
-#[derive(Clone)]
+/// The machines 0 to 4 are the collectors.
 struct Fleet {
-    own: NodeId,
-    census: Arc<Census>,
-    running: Arc<Mutex<Running>>,
-    /// The machine that answers too late.
-    hanging: Option<usize>,
+    members: TestMembers,
+    running: BTreeMap<u8, (Exchange, AbortOnDropHandle<()>)>,
 }
 
-impl Caller for Fleet {
-    async fn send(&self, node: NodeId, call: Vec<u8>) -> io::Result<Answers> {
-        sleep(if self.census.index_of(&node) == self.hanging { CALL_TIMEOUT } else { LATENCY }).await;
-        let exchange = self.exchange(node).ok_or(io::ErrorKind::NotConnected)?;
-        let answer = match serde_json::from_slice(&call[4..call.len() - 4])? {
-            Call::Troubled { troubles } => {
-                exchange.take_troubles(self.own, troubles);
-                json!(null)
-            }
-            Call::Troubles => json!(exchange.collected(node)),
-            _ => json!([
-                { "node": node, "agent": "", "started_unix_ms": 0, "components": [], "resources": {}, "routes": [],
-                  "warnings": [], "receivers": [] },
-                Troubles { unix_ms: unix_ms(), all: exchange.own.borrow().clone() },
-            ]),
-        };
-        Ok(Box::new(io::Cursor::new(message::answer(answer, &[])?)))
-    }
-}
-
-impl Members for Fleet {
-    fn own_node(&self) -> NodeId {
-        self.own
-    }
-
-    fn census(&self) -> Option<Arc<Census>> {
-        Some(self.census.clone())
-    }
-
-    fn linked(&self) -> Vec<NodeId> {
-        Vec::new()
-    }
+async fn serve(exchange: Exchange, incoming: Incoming) -> io::Result<Vec<u8>> {
+    sleep(LATENCY).await;
+    let answer = match incoming.call {
+        Call::Troubled { troubles } => {
+            exchange.take_troubles(incoming.caller, troubles);
+            json!(null)
+        }
+        Call::Troubles => json!(exchange.collected()),
+        _ => json!([
+            { "node": exchange.peers.own_node(), "agent": "", "started_unix_ms": 0, "components": [], "resources": {},
+              "routes": [], "warnings": [], "receivers": [] },
+            Troubles { unix_ms: unix_ms(), all: exchange.own.borrow().clone() },
+        ]),
+    };
+    message::answer(answer, &[])
 }
 
 impl Fleet {
     fn of(machines: u8) -> Self {
-        let first = sample::status(Vec::new()).members.remove(0).enrolment;
-        let all =
-            Vec::from_iter((0..machines).map(|number| Enrolment { node: node(number), ..first.clone() }));
-        let census = Arc::new(Census::new(1, 1, Digest([0; 32]), &all));
-        let fleet = Self { own: node(0), census, running: Arc::default(), hanging: None };
+        let mut fleet = Self { members: TestMembers::new(machines), running: BTreeMap::new() };
         (0..machines).for_each(|number| fleet.restart(number));
         fleet
     }
 
-    fn exchange(&self, node: NodeId) -> Option<Exchange> {
-        self.running.lock().unwrap().get(&node).map(|(exchange, _)| exchange.clone())
+    fn at(&self, number: u8) -> &Exchange {
+        &self.running[&number].0
     }
 
-    fn at(&self, number: u8) -> (Exchange, Self) {
-        (self.exchange(node(number)).unwrap(), Self { own: node(number), ..self.clone() })
-    }
-
-    fn restart(&self, number: u8) {
-        let exchange = Exchange::default();
-        let task = tokio::spawn(exchange.clone().run(Self { own: node(number), ..self.clone() }));
-        self.running.lock().unwrap().insert(node(number), (exchange, AbortOnDropHandle::new(task)));
+    fn restart(&mut self, number: u8) {
+        let exchange = Exchange::new(self.members.peers(number));
+        let task = tokio::spawn(exchange.clone().run());
+        self.running.insert(number, (exchange.clone(), AbortOnDropHandle::new(task)));
+        self.members
+            .network
+            .serve(self.members.node(number), move |incoming| serve(exchange.clone(), incoming));
     }
 
     async fn set_ill(&self, number: u8, is_ill: bool) {
         let trouble = Trouble {
-            node: node(number),
+            node: self.members.node(number),
             kind: TroubleKind::Disk,
             component: None,
             since_unix_ms: 0,
@@ -96,21 +66,19 @@ impl Fleet {
             change: None,
             later_change: None,
         };
-        self.at(number).0.set_own(Vec::from_iter(is_ill.then_some(trouble)));
+        self.at(number).set_own(Vec::from_iter(is_ill.then_some(trouble)));
         sleep(Duration::from_secs(2)).await;
     }
 
     async fn read_at(&self, number: u8) -> FleetHealth {
-        let (exchange, members) = self.at(number);
-        exchange.ask_all(&members).await
+        self.at(number).ask_all().await
     }
 
     /// What notifications would be made from.
     async fn known_at(&self, number: u8) -> Vec<NodeId> {
-        let (exchange, members) = self.at(number);
-        exchange.ask_collectors(&members).await;
+        self.at(number).ask_collectors().await;
         sleep(Duration::from_secs(1)).await;
-        ill(&exchange.troubles(node(number)))
+        ill(&self.at(number).troubles())
     }
 }
 
@@ -125,7 +93,7 @@ async fn every_beginning_and_end_is_known_on_both_sides_of_64_machines() {
         // A reader has the machine's own word from the round before, which must not hide the next change.
         for is_ill in [true, false, true, false] {
             fleet.set_ill(60, is_ill).await;
-            let expected = Vec::from_iter(is_ill.then_some(node(60)));
+            let expected = Vec::from_iter(is_ill.then_some(fleet.members.node(60)));
             assert_eq!(ill(&fleet.read_at(30).await.troubles), expected, "of {machines}");
             for reader in [0, 30, 31] {
                 assert_eq!(fleet.known_at(reader).await, expected, "at {reader} of {machines}");
@@ -137,19 +105,23 @@ async fn every_beginning_and_end_is_known_on_both_sides_of_64_machines() {
 
 #[tokio::test(start_paused = true)]
 async fn a_collector_that_has_restarted_hides_nothing_and_those_that_are_gone_are_named() {
-    let fleet = Fleet::of(70);
+    let mut fleet = Fleet::of(70);
     fleet.set_ill(60, true).await;
     fleet.restart(0);
     for reader in [30, 0] {
-        assert_eq!(ill(&fleet.read_at(reader).await.troubles), [node(60)], "at {reader}");
+        assert_eq!(ill(&fleet.read_at(reader).await.troubles), [fleet.members.node(60)], "at {reader}");
     }
-    fleet.running.lock().unwrap().retain(|one, _| *one > node(4));
+    for collector in 0..5 {
+        fleet.running.remove(&collector);
+        fleet.members.network.disconnect(fleet.members.node(collector));
+    }
     assert_eq!(fleet.read_at(31).await.unanswered.len(), Committee::TroubleCollectors.size_max());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_reader_who_waits_for_one_machine_keeps_the_answers_of_the_others() {
-    let fleet = Fleet { hanging: Some(4), ..Fleet::of(5) };
+    let fleet = Fleet::of(5);
+    fleet.members.network.serve(fleet.members.node(4), |_| std::future::pending());
     let second_reader = async {
         sleep(PATIENCE.saturating_sub(LATENCY / 2)).await;
         fleet.read_at(0).await
@@ -163,9 +135,9 @@ async fn a_reader_who_waits_for_one_machine_keeps_the_answers_of_the_others() {
 
 #[tokio::test(start_paused = true)]
 async fn the_collectors_word_ends_when_the_fleet_becomes_small() {
-    let mut fleet = Fleet::of(65);
+    let fleet = Fleet::of(65);
     fleet.set_ill(64, true).await;
-    assert_eq!(fleet.known_at(30).await, [node(64)]);
-    fleet.census = Fleet::of(64).census;
+    assert_eq!(fleet.known_at(30).await, [fleet.members.node(64)]);
+    fleet.members.enrol_first(64);
     assert_eq!(fleet.known_at(30).await, []);
 }

@@ -1,0 +1,240 @@
+//! Implements the control API's [`Backend`] by passing each request to a part, or to the event loop.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use futures::stream::BoxStream;
+use groundswell_api::calls::{Answers, Transport as _};
+use groundswell_api::components::{Action, ActionError, ActionOutcome};
+use groundswell_api::discovery::Instances;
+use groundswell_api::maintenance::RunRequest;
+use groundswell_api::messages::{AgentStatus, BusyRequest, EgressRequest, ReloadOutcome};
+use groundswell_api::rollouts::RolloutRecord;
+use groundswell_api::settings::FlagList;
+use groundswell_api::timeline::Step;
+use groundswell_api::versions::{CleanReport, CleanRequest};
+use groundswell_components::admission::check_reload;
+use groundswell_components::flags::Flags;
+use groundswell_components::logs::LogSources;
+use groundswell_config::{ComponentConfig, Config};
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::{RolloutId, SignedFact};
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::InputVerdict;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_running::service::RunAs;
+use tokio::io::AsyncRead;
+
+use crate::blobs::Blobs;
+use crate::control::stored::Storage;
+use crate::control::{Backend, EventStream, ImportError};
+use crate::discovery::Discovery;
+use crate::health::{Exchange, correct_beacons};
+use crate::imports::Imports;
+use crate::mailbox::{Mailbox, Request};
+use crate::maintenance::{self, RunResult};
+use crate::orders::{self, Orders};
+use crate::peers::Peers;
+use crate::replicas::complete_placement;
+use crate::reporting::Outputs;
+use crate::staging::was_built;
+
+/// The parts that answer the control API.
+pub(crate) struct AgentBackend {
+    pub(crate) mailbox: Mailbox,
+    pub(crate) peers: Peers,
+    pub(crate) blobs: Blobs,
+    pub(crate) discovery: Discovery,
+    pub(crate) health: Exchange,
+    pub(crate) imports: Imports,
+    pub(crate) orders: Arc<Orders>,
+    pub(crate) outputs: Outputs,
+    pub(crate) flags: Arc<Flags>,
+    pub(crate) storage: Storage,
+    pub(crate) config_path: PathBuf,
+    pub(crate) is_device: bool,
+    /// The status to return if the loop ends before it can answer.
+    pub(crate) fallback_status: AgentStatus,
+}
+
+#[async_trait::async_trait]
+impl Backend for AgentBackend {
+    async fn status(&self) -> AgentStatus {
+        let Ok(mut status) = self.mailbox.ask(Request::Status).await else {
+            return self.fallback_status.clone();
+        };
+        status.swarm.choices.retain(|choice| was_built(choice, &status.node));
+        complete_placement(&self.peers, &mut status.node.placement).await;
+        correct_beacons(&mut status);
+        status
+    }
+
+    async fn fleet_status(&self) -> AgentStatus {
+        let (health, mut status) = tokio::join!(self.health.ask_all(), self.status());
+        status.health = health;
+        correct_beacons(&mut status);
+        status
+    }
+
+    fn storage(&self) -> Option<Storage> {
+        Some(self.storage.clone())
+    }
+
+    async fn submit(&self, fact: SignedFact) -> InputVerdict {
+        self.mailbox.submit(fact).await
+    }
+
+    async fn trust(&self) -> Vec<SignedFact> {
+        self.mailbox.ask(Request::Trust).await.unwrap_or_default()
+    }
+
+    async fn release(&self, rollout: RolloutId) -> Vec<SignedFact> {
+        self.mailbox.ask(|answer| Request::Release(rollout, answer)).await.unwrap_or_default()
+    }
+
+    fn events(&self, after: u64) -> EventStream {
+        self.outputs.events.subscribe(after)
+    }
+
+    async fn missing(&self, digests: Vec<Digest>) -> Vec<Digest> {
+        self.blobs.begin_upload(digests).await
+    }
+
+    async fn import(
+        &self,
+        digest: Digest,
+        bytes: u64,
+        body: &mut (dyn AsyncRead + Send + Unpin),
+    ) -> Result<(), ImportError> {
+        self.blobs.upload(digest, bytes, body).await
+    }
+
+    async fn import_many(&self, blobs: Vec<(Digest, Bytes)>) -> Result<(), ImportError> {
+        self.blobs.upload_many(blobs).await
+    }
+
+    async fn import_releases(&self, facts: Vec<SignedFact>, rollouts: Vec<RolloutId>) -> Result<(), String> {
+        self.imports.import(facts, rollouts).await
+    }
+
+    async fn set_busy(&self, request: BusyRequest) {
+        let _ = self.mailbox.ask(|done| Request::Busy(request, done)).await;
+    }
+
+    fn is_device(&self) -> bool {
+        self.is_device
+    }
+
+    async fn set_egress(&self, request: EgressRequest) -> Result<(), String> {
+        self.blobs.set_egress(request).await
+    }
+
+    async fn reload(&self) -> Result<ReloadOutcome, String> {
+        let path = self.config_path.clone();
+        let reading = tokio::task::spawn_blocking(move || read_checked_config(&path));
+        let config = reading.await.map_err(|panic| format!("BUG: reading it ended early: {panic}"))??;
+        check_users_exist(&config).await?;
+
+        let outcome = self.mailbox.ask(|answer| Request::Reload(config, answer)).await;
+        outcome.map_err(|_| "the agent is shutting down".to_owned())
+    }
+
+    async fn rollouts(&self) -> Vec<RolloutRecord> {
+        let history = self.outputs.history.clone();
+        let read = tokio::task::spawn_blocking(move || history.read()).await;
+        read.unwrap_or_else(|panic| Err(io::Error::other(panic))).unwrap_or_else(|error| {
+            tracing::warn!("The history of rollouts cannot be read: {error}.");
+            Vec::new()
+        })
+    }
+
+    async fn clean(&self, request: CleanRequest) -> Option<CleanReport> {
+        self.mailbox.ask(|answer| Request::Clean(request, answer)).await.ok()
+    }
+
+    async fn run_job(&self, job: String, request: RunRequest) -> Option<RunResult> {
+        self.mailbox.ask(|answer| Request::RunJob(job, request, answer)).await.ok()
+    }
+
+    async fn log_sources(&self, component: ComponentName) -> Option<LogSources> {
+        orders::log_sources(&self.mailbox, &self.storage.data, &component).await
+    }
+
+    async fn act(
+        &self,
+        component: ComponentName,
+        action: Action,
+    ) -> Option<Result<ActionOutcome, ActionError>> {
+        self.mailbox.ask(|answer| Request::Act(component, action, answer)).await.ok()
+    }
+
+    async fn forward(&self, node: NodeId, message: Vec<u8>) -> io::Result<Answers> {
+        self.orders.record_forwarded(node, &message).await;
+        self.health.expect_change(node);
+        self.peers.deliver(node, message).await
+    }
+
+    fn timeline(&self, rollout: RolloutId, skipped: usize) -> Vec<Step> {
+        self.outputs.timelines.steps(rollout, skipped)
+    }
+
+    fn instances(&self, component: ComponentName, ring: Option<String>) -> BoxStream<'static, Instances> {
+        self.discovery.follow(component, ring)
+    }
+
+    fn flags(&self) -> FlagList {
+        self.flags.list()
+    }
+
+    async fn test_receiver(&self, name: String) -> Option<Result<(), String>> {
+        self.outputs.notifier.test(&name).await
+    }
+
+    fn metrics(&self) -> String {
+        self.outputs.metrics.render()
+    }
+}
+
+/// Reads the configuration again, and refuses it if a component, a job or a receiver could not work on this machine.
+fn read_checked_config(path: &Path) -> Result<Box<Config>, String> {
+    let config = Config::read(path).map_err(|error| error.to_string())?;
+    for component in &config.components {
+        check_program_exists(component, &config.data)?;
+        check_reload(component, &config.data)?;
+    }
+    for job in &config.maintenance {
+        maintenance::check_job(job)
+            .map_err(|why| format!("maintenance job {}: {why}; nothing was changed", job.name))?;
+    }
+    for receiver in &config.notifications.receivers {
+        receiver
+            .check_machine()
+            .map_err(|why| format!("receiver {}: {why}; nothing was changed", receiver.name))?;
+    }
+    Ok(Box::new(config))
+}
+
+/// Checks that the active version contains the configured program, so that a typo cannot stop a working service.
+fn check_program_exists(component: &ComponentConfig, data: &Path) -> Result<(), String> {
+    let active = data.join("components").join(component.name.as_str()).join("current");
+    match component.run.first() {
+        Some(program) if program.contains('/') && active.exists() && !active.join(program).exists() => {
+            Err(format!(
+                "component {}: the version that runs has no {program}; nothing was changed",
+                component.name
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn check_users_exist(config: &Config) -> Result<(), String> {
+    for component in &config.components {
+        if let Some(user) = RunAs::of(&component.resolve(None)) {
+            user.look_up().await.map_err(|error| format!("component {}: {error}", component.name))?;
+        }
+    }
+    Ok(())
+}

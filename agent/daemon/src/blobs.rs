@@ -1,0 +1,157 @@
+//! The files of releases as tools see them: a publisher uploads blobs, and a backup or an export reads them.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use axum::body::Bytes;
+use groundswell_api::calls::message::{self, fill_batch};
+use groundswell_api::messages::EgressRequest;
+use groundswell_network::transfer::UploadBudget;
+use groundswell_protocol::digest::Digest;
+use groundswell_storage::copies::blocking;
+use groundswell_storage::store::blobs::StoreError;
+use tokio::io::AsyncRead;
+use tokio_util::io::SyncIoBridge;
+
+use crate::control::ImportError;
+use crate::mailbox::{Mailbox, Request};
+use crate::retention::{Arrivals, Shortage};
+use crate::staging::Content;
+
+/// The buffer between an upload's connection and the thread that stores it.
+const UPLOAD_BUFFER_BYTES: usize = 256 * 1024;
+
+#[derive(Clone)]
+pub(crate) struct Blobs {
+    content: Content,
+    arrivals: Arrivals,
+    mailbox: Mailbox,
+}
+
+impl Blobs {
+    pub(crate) fn new(content: Content, arrivals: Arrivals, mailbox: Mailbox) -> Self {
+        Self { content, arrivals, mailbox }
+    }
+
+    /// Returns the blobs that a publisher must upload, and keeps the others for its release.
+    pub(crate) async fn begin_upload(&self, digests: Vec<Digest>) -> Vec<Digest> {
+        let digests = BTreeSet::from_iter(digests);
+        let _turn = self.arrivals.turn.lock().await;
+        self.arrivals.announce(&digests);
+
+        let Content { store, slots, .. } = &self.content;
+        digests
+            .into_iter()
+            .filter(|digest| !store.query(digest) && slots.locate_chunk(digest).is_none())
+            .collect()
+    }
+
+    /// Stores one blob of `bytes` bytes. It goes through a bounded pipe, because the store reads on a blocking thread.
+    pub(crate) async fn upload(
+        &self,
+        digest: Digest,
+        bytes: u64,
+        body: &mut (dyn AsyncRead + Send + Unpin),
+    ) -> Result<(), ImportError> {
+        self.arrivals.record(digest);
+        let store = self.content.store.clone();
+        let (mut writer, reader) = tokio::io::duplex(UPLOAD_BUFFER_BYTES);
+        let storing =
+            tokio::task::spawn_blocking(move || store.import(SyncIoBridge::new(reader), digest, bytes));
+        let copied = tokio::io::copy(body, &mut writer).await;
+        drop(writer);
+        let stored = storing.await.map_err(|panic| panic_error(&panic))?;
+
+        // A broken pipe means that the store gave up first, and then its error says why.
+        if stored.is_err()
+            && let Err(error) = copied
+            && error.kind() != io::ErrorKind::BrokenPipe
+        {
+            return Err(ImportError::Incomplete(error.to_string()));
+        }
+        self.finish_upload(vec![digest], stored).await
+    }
+
+    /// Stores a batch of small blobs.
+    pub(crate) async fn upload_many(&self, blobs: Vec<(Digest, Bytes)>) -> Result<(), ImportError> {
+        let digests: Vec<Digest> = blobs.iter().map(|(digest, _)| *digest).collect();
+        for digest in &digests {
+            self.arrivals.record(*digest);
+        }
+        let store = self.content.store.clone();
+        let storing = tokio::task::spawn_blocking(move || store.import_many(&blobs));
+        let stored = storing.await.map_err(|panic| panic_error(&panic))?;
+        self.finish_upload(digests, stored).await
+    }
+
+    /// Tells the loop of the new blobs, or makes room if they did not fit.
+    async fn finish_upload(
+        &self,
+        blobs: Vec<Digest>,
+        stored: Result<(), StoreError>,
+    ) -> Result<(), ImportError> {
+        let Err(error) = stored else {
+            if !blobs.is_empty() {
+                self.mailbox.tell(Request::Arrived(blobs)).await;
+            }
+            return Ok(());
+        };
+        if let Some(shortage) = Shortage::of(&error)
+            && let Some(blob) = blobs.first()
+        {
+            // No manifest will refer to the earlier blobs, and they would block the next release for an hour.
+            let abandoned = self.arrivals.abandon(blob);
+            self.content.store.forget_queries(&abandoned);
+            let _ = self.mailbox.ask(|answer| Request::Clean(shortage.remedy(), answer)).await;
+        }
+        Err(import_error(&error))
+    }
+
+    /// Limits how much of a release this machine sends to its peers.
+    pub(crate) async fn set_egress(&self, request: EgressRequest) -> Result<(), String> {
+        let blobs = request.digests.iter().filter_map(|digest| Some((*digest, self.size(digest)?))).collect();
+        let budget = UploadBudget { release: request.release.0, permille: request.permille, blobs };
+        let outcome = self.content.transfer.set_budget(budget).await.map_err(|error| error.to_string())?;
+        outcome.map_err(|error| error.to_string())
+    }
+
+    fn size(&self, digest: &Digest) -> Option<u64> {
+        let Content { store, slots, .. } = &self.content;
+        store.bytes(digest).or_else(|| slots.locate_chunk(digest).map(|chunk| u64::from(chunk.bytes)))
+    }
+
+    /// Reads blobs from the first on, until a batch is full or one is missing.
+    pub(crate) async fn read_batch(&self, digests: Vec<Digest>) -> io::Result<Vec<u8>> {
+        let blobs = self.clone();
+        let (batch, _) = blocking(move || fill_batch(&digests, |digest| blobs.read(digest))).await?;
+        Ok(batch)
+    }
+
+    fn read(&self, digest: &Digest) -> io::Result<Vec<u8>> {
+        let Content { store, slots, .. } = &self.content;
+        if let Some(chunk) = slots.read_chunk(digest) {
+            return Ok(chunk);
+        }
+        let fits_in_message = store.bytes(digest).is_some_and(|bytes| bytes < message::PART_MAX as u64);
+        if fits_in_message && let Ok(Some(blob)) = store.read(digest) {
+            return Ok(blob);
+        }
+        slots
+            .read_index(digest)
+            .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "it does not have the files"))
+    }
+}
+
+fn panic_error(panic: &tokio::task::JoinError) -> ImportError {
+    ImportError::Local(format!("BUG: the store ended early: {panic}"))
+}
+
+fn import_error(error: &StoreError) -> ImportError {
+    if error.is_no_space() {
+        ImportError::NoSpace(error.to_string())
+    } else if error.is_mismatch() {
+        ImportError::Mismatch
+    } else {
+        ImportError::Local(error.to_string())
+    }
+}

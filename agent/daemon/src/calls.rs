@@ -1,0 +1,224 @@
+//! Answers calls: reads each request within limits on memory and number, and hands it to the part that it is for.
+//!
+//! A call from this machine's own socket or tasks has this node as its caller.
+
+use std::io;
+use std::sync::{Arc, LazyLock};
+
+use groundswell_api::calls::message::{self, refusal};
+use groundswell_api::calls::{Call, CopyStep, Request as _, request};
+use groundswell_http::budget::Budget;
+use groundswell_network::link::Link;
+use groundswell_network::transfer::PieceStream;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::wire::codec;
+use groundswell_reporting::notifications::Notifier;
+use tokio::io::AsyncWriteExt as _;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use crate::blobs::Blobs;
+use crate::copies::Copies;
+use crate::discovery::Discovery;
+use crate::health::Exchange;
+use crate::mailbox::{Mailbox, Request};
+use crate::membership::Membership;
+use crate::migrations::Migrations;
+use crate::orders::Orders;
+use crate::peers::{MESSAGE_TIMEOUT, Peers, write_message};
+use crate::platform;
+
+/// How many calls of other members are served at once.
+const CALLS_MAX: usize = 64;
+/// One member gets only a part of the calls and of the memory, so that it cannot shut the others out.
+const PER_MEMBER_MAX: usize = 16;
+const PER_MEMBER_BYTES_MAX: usize = message::MEMORY_MAX / 4 * 3;
+
+static MEMORY: LazyLock<Budget> = LazyLock::new(|| Budget::new(message::MEMORY_MAX, message::SMALL));
+/// Limits the calls that read the disk at once, since the size of their answers shows only when those are made.
+static DISK_READS: Semaphore = Semaphore::const_new(2);
+
+/// The parts that answer calls.
+pub(crate) struct CallServer {
+    pub(crate) peers: Peers,
+    pub(crate) mailbox: Mailbox,
+    pub(crate) membership: Arc<Membership>,
+    pub(crate) blobs: Blobs,
+    pub(crate) copies: Arc<Copies>,
+    pub(crate) discovery: Discovery,
+    pub(crate) health: Exchange,
+    pub(crate) migrations: Migrations,
+    pub(crate) notifier: Notifier,
+    pub(crate) orders: Arc<Orders>,
+}
+
+struct OpenCall {
+    caller: NodeId,
+    /// The memory that all calls of this caller share.
+    budget: Budget,
+    task: JoinHandle<()>,
+}
+
+impl CallServer {
+    /// Serves the calls of other members. Those of strangers, and those beyond the limits, are dropped.
+    pub(crate) async fn serve_members(self: Arc<Self>, link: Link) {
+        let Some(mut incoming) = link.accept_calls() else { return };
+        let mut open: Vec<OpenCall> = Vec::new();
+        while let Some((caller, stream)) = incoming.recv().await {
+            open.retain(|call| !call.task.is_finished());
+            let from_caller: Vec<&OpenCall> = open.iter().filter(|call| call.caller == caller).collect();
+            let has_room = open.len() < CALLS_MAX && from_caller.len() < PER_MEMBER_MAX;
+            if !has_room || !self.peers.is_member(&caller) {
+                continue;
+            }
+
+            let budget = match from_caller.first() {
+                Some(call) => call.budget.clone(),
+                None => MEMORY.part(PER_MEMBER_BYTES_MAX),
+            };
+            let task = tokio::spawn(Arc::clone(&self).serve(caller, Box::new(stream), budget.clone()));
+            open.push(OpenCall { caller, budget, task });
+        }
+    }
+
+    /// Serves the calls that this agent makes to itself.
+    pub(crate) async fn serve_local(self: Arc<Self>, mut incoming: mpsc::UnboundedReceiver<PieceStream>) {
+        while let Some(stream) = incoming.recv().await {
+            tokio::spawn(Arc::clone(&self).serve(self.peers.own_node(), stream, MEMORY.clone()));
+        }
+    }
+
+    async fn serve(self: Arc<Self>, caller: NodeId, mut stream: PieceStream, budget: Budget) {
+        let mut answer_memory = budget.share();
+        let mut request_memory = budget.share();
+        let read = timeout(MESSAGE_TIMEOUT, message::read(&mut stream, &mut request_memory)).await;
+        if let Ok(Ok((Call::Served { components }, _))) = read {
+            // A subscription lasts, so it gets a task of its own and does not count as a call.
+            tokio::spawn(self.discovery.clone().serve_watcher(components, stream));
+            return;
+        }
+
+        let answering = async {
+            let (call, bytes) = read??;
+            let _turn = if reads_disk(&call) { DISK_READS.acquire().await.ok() } else { None };
+            let answer = self.answer(caller, call, bytes, &mut stream).await?;
+            drop(request_memory);
+            if !answer_memory.try_grow(answer.len()) {
+                return Err(message::no_room());
+            }
+            Ok(answer)
+        };
+        let answer = answering.await.unwrap_or_else(|error| message::failure(&error));
+
+        // The caller may have gone.
+        let _ = write_message(&mut stream, &answer).await;
+        let _ = timeout(MESSAGE_TIMEOUT, stream.shutdown()).await;
+    }
+
+    /// Returns the encoded answer. An order that has many writes all but the last to `stream`.
+    async fn answer(
+        &self,
+        caller: NodeId,
+        call: Call,
+        bytes: Vec<u8>,
+        stream: &mut PieceStream,
+    ) -> io::Result<Vec<u8>> {
+        let is_local = caller == self.peers.own_node();
+        match call {
+            Call::Direct { .. } | Call::AddHistory { .. } if !is_local => {
+                Err(refusal("this is only for the machine's own socket"))
+            }
+
+            // Members and their links
+            Call::Waiting if is_local => {
+                request::AllJoinRequests::answer(&self.membership.all_join_requests(&self.peers).await)
+            }
+            Call::Waiting => request::JoinRequests::answer(&self.membership.hearing.waiting()),
+            Call::Heard { requests } => {
+                let hearing = Arc::clone(&self.membership.hearing);
+                tokio::task::spawn_blocking(move || hearing.collect(requests)).await?;
+                request::Heard::answer(&())
+            }
+            Call::Routes => request::Routes::answer(&self.peers.routes()),
+            Call::Key { header, sealed } => {
+                let Some(key) = self.membership.keyring.grant(&caller, &header, sealed.as_deref()) else {
+                    return Err(refusal("this key is not for both machines"));
+                };
+                tracing::info!(
+                    node = caller.short(),
+                    "Passed a key on to a member that joined after its sealing."
+                );
+                request::Key::answer(&key)
+            }
+
+            // Releases
+            Call::Platform => request::Platform::answer(&platform::find().await),
+            Call::Accepts { component, definition, platforms } => {
+                let config = self.mailbox.ask(Request::Config).await?;
+                let why_not = platform::refusal(&config, &component, definition.as_deref(), &platforms).await;
+                request::Accepts::answer(&why_not)
+            }
+            Call::Blobs { digests } => message::answer((), &self.blobs.read_batch(digests).await?),
+            Call::Outcome { rollout } => {
+                let facts = self.mailbox.ask(|answer| Request::Outcome(rollout, answer)).await?;
+                message::answer((), &codec::encode(&facts))
+            }
+            Call::AddHistory { records } => {
+                let _ = self.mailbox.ask(|done| Request::AddHistory(records, done)).await;
+                request::AddHistory::answer(&())
+            }
+            Call::Migration { migration, token, step } => {
+                let request = request::Migration { migration, token, step };
+                request::Migration::answer(&self.migrations.answer(caller, request).await?)
+            }
+
+            // State and its copies
+            Call::Copies => request::Copies::answer(&self.copies.held().await?),
+            Call::Copy { head, step } => {
+                let bytes = self.copies.serve(caller, request::MoveCopy { head, step, bytes }).await?;
+                message::answer((), &bytes)
+            }
+            Call::State => request::State::answer(&self.copies.views()),
+            Call::HasState { component } => {
+                request::HasState::answer(&self.copies.has_state(&component).await?)
+            }
+
+            // Replicas and discovery
+            Call::Offer => request::Offer::answer(&self.mailbox.ask(Request::Offer).await.unwrap_or(None)),
+            Call::Placement => request::Placement::answer(&self.mailbox.ask(Request::Placement).await?),
+            Call::Served { .. } => Err(io::Error::other("BUG: a watch has a task of its own")),
+
+            // Health
+            Call::Report => request::Report::answer(&self.mailbox.ask(Request::Report).await?),
+            Call::Troubled { troubles } => {
+                self.health.take_troubles(caller, troubles);
+                request::Troubled::answer(&())
+            }
+            Call::Troubles => request::Troubles::answer(&self.health.collected()),
+            Call::Past { component, period } => {
+                let past = self.mailbox.ask(|answer| Request::Past(component, period, answer)).await?;
+                request::Past::answer(&past)
+            }
+
+            // Notifications
+            Call::Receivers => request::Receivers::answer(&self.notifier.receivers()),
+            Call::Witness { step, items } => {
+                request::Witness::answer(&self.notifier.witness(caller, step, &items))
+            }
+
+            // Orders
+            Call::Challenge => request::Challenge::answer(&self.orders.challenge(caller)?),
+            Call::Permitted { permit } => self.orders.obey_permit(caller, &permit, stream).await,
+            Call::Direct { order } => self.orders.obey_local(order, stream).await,
+        }
+    }
+}
+
+fn reads_disk(call: &Call) -> bool {
+    match call {
+        Call::Blobs { .. } | Call::Copies => true,
+        Call::Copy { step, .. } => matches!(step, CopyStep::Begin | CopyStep::List | CopyStep::Get),
+        _ => false,
+    }
+}

@@ -1,0 +1,54 @@
+//! Lookups on one member, while the test plays the others.
+
+use std::future::ready;
+
+use groundswell_api::calls::{Request as _, request};
+use groundswell_api::discovery::{NamedPort, Served, ServedComponent};
+
+use super::*;
+use crate::mailbox::{Request, respond};
+use crate::testing::{TestMembers, fake_loop, web};
+
+fn start(members: &TestMembers) -> Discovery {
+    let mailbox = fake_loop(|request| {
+        if let Request::RingsFor(component, answer) = request {
+            respond(answer, (component == web()).then(Vec::new));
+        }
+    });
+    let discovery = Discovery::new(Statuses::default(), members.peers(0), mailbox);
+    tokio::spawn(discovery.directory.clone().run());
+    discovery
+}
+
+/// The member answers once and hangs up, so the directory keeps asking it.
+fn serve_web(members: &TestMembers, number: u8, is_leaving: bool) {
+    let ports = vec![NamedPort { name: "http".to_owned(), address: ([0, 0, 0, 0], 80).into() }];
+    let served = Served {
+        addresses: vec![[192, 0, 2, number].into()],
+        components: vec![ServedComponent { component: web(), version: "1".to_owned(), ports, is_leaving }],
+    };
+    members.network.serve(members.node(number), move |_| ready(request::Served::answer(&served)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_that_is_leaving_is_listed_only_once_the_ready_one_is_lost() {
+    let members = TestMembers::new(3);
+    serve_web(&members, 1, false);
+    serve_web(&members, 2, true);
+    let mut changes = start(&members).follow(web(), None);
+    let mut next = async || {
+        let found = changes.next().await.unwrap().instances;
+        Vec::from_iter(found.iter().map(|instance| instance.ports[0].address.to_string()))
+    };
+    assert_eq!(next().await, ["192.0.2.1:80"]);
+    members.network.disconnect(members.node(1));
+    assert_eq!(next().await, ["192.0.2.2:80"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unknown_component_or_ring_has_no_answer() {
+    let members = TestMembers::new(2);
+    let discovery = start(&members);
+    assert_eq!(discovery.follow(ComponentName::new("db").unwrap(), None).next().await, None);
+    assert_eq!(discovery.follow(web(), Some("moon".to_owned())).next().await, None);
+}

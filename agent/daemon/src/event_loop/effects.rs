@@ -1,0 +1,220 @@
+//! From the core to the parts: hands each effect to the part that performs it.
+
+use groundswell_api::versions::{CleanReport, CleanRequest};
+use groundswell_components::jobs::CheckRequest;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::{DriverError, Event, Work};
+use groundswell_protocol::recording::{Effect, Effects};
+
+use super::Agent;
+use crate::devices::Device;
+use crate::mailbox::Responder;
+use crate::node::find_manifest;
+use crate::replicas;
+use crate::reporting::needs_snapshot;
+use crate::retention::InUse;
+use crate::staging::{FetchResult, StageJob};
+
+impl Agent {
+    /// Performs the effects of one input, and reports the fetches that end at once.
+    pub(super) fn perform(&mut self, effects: Effects) {
+        let ended = self.dispatch(effects);
+        self.report_fetches(ended);
+    }
+
+    /// Performs effects in their order, without feeding the core in between. Returns the fetches that ended at once.
+    pub(super) fn dispatch(&mut self, effects: Effects) -> Vec<FetchResult> {
+        let may_name_new_component = |effect: &Effect| {
+            matches!(effect, Effect::Fetch { .. } | Effect::Stage(_) | Effect::Persist { .. })
+        };
+        if effects.list.iter().any(may_name_new_component) {
+            self.components.open_new(&self.node, &self.config);
+        }
+        self.maintain_disk(&effects);
+
+        let changes_status = effects
+            .list
+            .iter()
+            .any(|effect| matches!(effect, Effect::Report(event) if needs_snapshot(event)));
+        let mut ended = Vec::new();
+        for effect in effects.list {
+            if self.process.is_drill && touches_programs(&effect) {
+                continue;
+            }
+            self.dispatch_one(effect, &mut ended);
+        }
+        self.journal.flush();
+
+        if changes_status {
+            self.components.update_demands(&self.node);
+            self.reporting.take_snapshot_soon(&self.node);
+        }
+        ended
+    }
+
+    fn dispatch_one(&mut self, effect: Effect, ended: &mut Vec<FetchResult>) {
+        let link = &self.links.link;
+        match effect {
+            Effect::Persist { id, record } => self.journal.persist(id, &record),
+            Effect::Forget(key) => self.journal.forget(key),
+
+            Effect::Send { to, frame } => link.send(to, frame),
+            Effect::Broadcast(frame) => link.broadcast(frame),
+            Effect::BroadcastTo { agents, frame } => link.broadcast_to(agents, frame),
+            Effect::Admit(members) => link.admit(members.into_iter().collect()),
+            Effect::Learn { node, addresses } => {
+                if let Some(device) = &self.device {
+                    device.hubs.learn(node, &addresses);
+                }
+                link.learn_addresses(node, &addresses);
+            }
+            Effect::CheckIn(frame) => {
+                if let Some(device) = &mut self.device {
+                    device.check_in(frame);
+                }
+            }
+
+            Effect::Fetch { work, holders } => ended.extend(self.fetch(&work, holders)),
+            Effect::Stage(work) => self.stage(work),
+            Effect::Cancel(rollout) => {
+                self.staging.fetcher.cancel(rollout);
+                self.retention.schedule.clean_soon();
+            }
+
+            Effect::Migrate { rollout, component, .. } => self.shared.migrations.begin(rollout, component),
+            Effect::Activate { component, tree } => {
+                self.components.activate(&self.node, &component, tree, self.node.now());
+            }
+            Effect::Probe { component, tree, probes } => {
+                self.components.probe(&self.node, &component, tree, probes);
+            }
+            Effect::RunCheck { rollout, component, tree, check } => {
+                self.components.check(&component, CheckRequest { rollout, tree, check });
+            }
+            Effect::Revert { component, tree } => self.components.revert(&self.node, &component, tree),
+            Effect::Confirm { component, tree, keep } => {
+                self.components.confirm(&component, tree, keep);
+                self.retention.schedule.clean_soon();
+            }
+            Effect::EndReplica(component) => self.components.end_replica(&component),
+            Effect::RunUntil { component, until } => {
+                replicas::extend_lease(&self.node, &self.config.data, &component, until);
+            }
+
+            Effect::Report(event) => self.report(event),
+        }
+    }
+
+    /// Shows an event to every part that follows events.
+    pub(super) fn report(&mut self, event: Event) {
+        match event {
+            Event::Policy { .. } | Event::Census { .. } | Event::Inventory { .. } => {
+                self.shared.membership.update(self.node.trust_facts());
+                self.links.update_devices(&self.node);
+            }
+            Event::Imported { .. } => self.shared.imports.save(&self.node.imported()),
+            Event::Synced { .. } => self.links.note_sync(),
+            _ => {}
+        }
+        self.components.observe(&self.node, &event);
+        self.retention.schedule.observe(&event);
+        self.reporting.report(&self.node, event);
+    }
+
+    fn fetch(&mut self, work: &Work, holders: Vec<NodeId>) -> Option<FetchResult> {
+        let holders = match self.admit(work).and_then(|()| self.choose_holders(work, holders)) {
+            Ok(holders) => holders,
+            Err(refusal) => return Some(self.staging.fetcher.fail(work.rollout, refusal.into())),
+        };
+        let ended = self.staging.fetcher.fetch(work, self.node.lane_of(work.rollout), &holders);
+        self.keep_device_links();
+        ended
+    }
+
+    fn choose_holders(&self, work: &Work, mut holders: Vec<NodeId>) -> Result<Vec<NodeId>, DriverError> {
+        if self.node.is_done(work.rollout) {
+            // Machines that joined after a rollout have no vote in it, and may be all that is left.
+            self.links.add_linked_holders(&mut holders);
+        }
+        match &self.device {
+            Some(device) => device.holders_within_budget(&self.node, &self.staging.fetcher, work, holders),
+            None => Ok(holders),
+        }
+    }
+
+    /// Tells a device's link which connections to keep open.
+    pub(super) fn keep_device_links(&self) {
+        let Some(check_ins) = self.node.check_in_status(self.node.now()) else { return };
+        let hub = if check_ins.may_stay { check_ins.hubs.first().copied() } else { None };
+        self.links.link.keep_links(hub, self.staging.is_downloading());
+    }
+
+    fn stage(&self, work: Work) {
+        if let Err(refusal) = self.admit(&work) {
+            self.staging.refuse(work.rollout, refusal);
+            return;
+        }
+        let manifest = find_manifest(&self.node, &work.component, work.rollout);
+        let job = StageJob {
+            lane: self.node.lane_of(work.rollout),
+            holders: self.links.usual_holders(&self.node),
+            manifest: if self.process.is_drill { None } else { manifest.cloned() },
+            work,
+        };
+        self.staging.stage(job, &self.uplink);
+    }
+
+    /// Refuses a release that this machine does not take now.
+    fn admit(&self, work: &Work) -> Result<(), DriverError> {
+        if self.process.is_drill {
+            return Ok(());
+        }
+        if self.shared.membership.awaits_state() {
+            let why = "this machine waits for the state of the one that it replaces";
+            return Err(DriverError::Refused(why.to_owned()));
+        }
+        if let Some(manifest) = find_manifest(&self.node, &work.component, work.rollout) {
+            self.process.admit(manifest)?;
+        }
+        self.components.admit(&self.node, work)
+    }
+
+    /// Tracks new manifests, and starts the work on the disk that is due. This runs for every input, including timers.
+    fn maintain_disk(&mut self, effects: &Effects) {
+        self.retention.observe(effects);
+        if let Some(request) = self.retention.schedule.take_due(std::time::Instant::now()) {
+            self.clean(request, None);
+        }
+        self.retention.scan_slots_if_due();
+    }
+
+    pub(super) fn clean(&mut self, request: CleanRequest, responder: Option<Responder<CleanReport>>) {
+        self.update_hub();
+        let in_use = InUse {
+            fetching: self.staging.fetcher.needed(),
+            paused: self.device.as_ref().map(Device::over_budget).unwrap_or_default(),
+            for_devices: self.hub.trees(),
+        };
+        self.retention.clean(&self.node, in_use, request, responder);
+    }
+
+    /// Tells the hub which releases devices may want from this machine.
+    pub(super) fn update_hub(&mut self) {
+        let is_hub = self.node.hubs().contains(&self.links.peers.own_node()) && !self.process.is_drill;
+        let releases = if is_hub { self.node.releases_for_devices() } else { Vec::new() };
+        self.hub.prefetch(&releases, &self.staging.content, &self.links.peers);
+        self.hub.remember_done(&releases, |rollout| self.node.is_done(rollout));
+    }
+}
+
+/// Returns whether the effect starts or stops a program, which a drill must not.
+fn touches_programs(effect: &Effect) -> bool {
+    matches!(
+        effect,
+        Effect::Migrate { .. }
+            | Effect::Activate { .. }
+            | Effect::RunCheck { .. }
+            | Effect::Revert { .. }
+            | Effect::EndReplica(_)
+    )
+}

@@ -1,0 +1,90 @@
+//! This machine at one moment: plain data, from which its troubles and its report are derived.
+
+use groundswell_api::components::{ComponentView, HistoryEntry};
+use groundswell_api::maintenance::MaintenanceView;
+use groundswell_api::receivers::ReceiverView;
+use groundswell_api::reports::Traits;
+use groundswell_components::status::Statuses;
+use groundswell_protocol::facts::health::Health;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::measure::condition::Condition;
+use groundswell_protocol::node::status::{BehindStatus, ComponentStatus};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_units::clock::unix_ms;
+
+use crate::node::LocalNode;
+
+/// This machine at one moment.
+pub(crate) struct Observation {
+    pub(crate) node: NodeId,
+    pub(crate) components: Vec<ObservedComponent>,
+    pub(crate) behind: Vec<BehindStatus>,
+    pub(crate) maintenance: MaintenanceView,
+    pub(crate) failing_receivers: Vec<String>,
+    pub(crate) unix_ms: u64,
+    /// The seconds since the agent's start.
+    pub(crate) running_s: u64,
+}
+
+impl Observation {
+    pub(crate) fn take(
+        own_node: NodeId,
+        node: &LocalNode,
+        statuses: &Statuses,
+        maintenance: MaintenanceView,
+        receivers: Vec<ReceiverView>,
+    ) -> Self {
+        let now = node.now();
+        let components = node.component_statuses(now).into_iter();
+        let failing = receivers.into_iter().filter(|receiver| receiver.warning().is_some());
+        Self {
+            node: own_node,
+            components: components.filter_map(|status| ObservedComponent::of(status, statuses)).collect(),
+            behind: node.own_behind(now),
+            maintenance,
+            failing_receivers: failing.map(|receiver| receiver.name).collect(),
+            unix_ms: unix_ms(),
+            running_s: now.0 / 1000,
+        }
+    }
+
+    pub(super) fn component(&self, name: &ComponentName) -> Option<&ObservedComponent> {
+        self.components.iter().find(|observed| observed.view.component == *name)
+    }
+}
+
+/// One component, as the core and its task see it.
+pub(crate) struct ObservedComponent {
+    pub(crate) status: ComponentStatus,
+    pub(crate) view: ComponentView,
+    pub(crate) traits: Traits,
+    /// The components that it needs, including its settings.
+    pub(crate) needs: Vec<ComponentName>,
+    pub(crate) history: Vec<HistoryEntry>,
+}
+
+impl ObservedComponent {
+    fn of(status: ComponentStatus, statuses: &Statuses) -> Option<Self> {
+        let task = statuses.get(&status.component)?;
+        let task = task.borrow();
+        Some(Self {
+            view: task.view(&status.component),
+            traits: task.traits.clone(),
+            needs: task.needs.iter().map(|need| need.component.clone()).collect(),
+            history: task.history.clone(),
+            status,
+        })
+    }
+
+    /// Returns what its probes last said.
+    pub(super) fn health(&self) -> Option<Health> {
+        self.status.health.as_ref().map(|report| report.health)
+    }
+
+    /// Returns what is measured of the component itself.
+    pub(super) fn own_condition(&self) -> Option<&Condition> {
+        // The condition of settings is measured on the service that reads them, and would count twice.
+        let is_service = self.traits.downtime.is_some();
+        if is_service { self.status.condition.as_ref() } else { None }
+    }
+}

@@ -1,0 +1,152 @@
+//! Finds what looks wrong in one observation of this machine. A symptom is a trouble only once it has lasted.
+
+use groundswell_api::components::ComponentState;
+use groundswell_api::maintenance::{MaintenanceView, Resource, Warning};
+use groundswell_api::output::{pointing_to_logs, without_output};
+use groundswell_api::reports::{Trouble, TroubleKind};
+use groundswell_explain::behind;
+use groundswell_protocol::facts::BehindReason;
+use groundswell_protocol::facts::health::Health;
+use groundswell_protocol::measure::RuleState;
+use groundswell_protocol::measure::rule::Action;
+use groundswell_protocol::node::status::BehindStatus;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_units::formatting::bytes;
+
+use super::observation::ObservedComponent;
+use super::rules::{broken_rule, describe};
+
+/// Every start waits for a moment, and so does a single crash. Nor does a single failed request count.
+pub(super) const WAITING_PATIENCE_S: u64 = 8;
+const GOING_BACK_PATIENCE_S: u64 = 45;
+const STARTING_PATIENCE_S: u64 = 5 * 60;
+/// Time to fetch and try a release that is done elsewhere.
+const CATCHING_UP_PATIENCE_S: u64 = 30 * 60;
+
+/// What may be a trouble.
+pub(super) struct Symptom {
+    pub(super) kind: TroubleKind,
+    pub(super) component: Option<ComponentName>,
+    pub(super) why: String,
+    /// It counts once it has lasted so long.
+    pub(super) patience_s: u64,
+    /// How long it had lasted before it was first seen here.
+    pub(super) lasted_ms: u64,
+}
+
+impl Symptom {
+    fn of_machine(kind: TroubleKind, why: String) -> Self {
+        Self { kind, component: None, why, patience_s: 0, lasted_ms: 0 }
+    }
+
+    fn of_component(kind: TroubleKind, component: &ComponentName, why: &str) -> Self {
+        Self { component: Some(component.clone()), ..Self::of_machine(kind, without_output(why)) }
+    }
+
+    fn after(self, patience_s: u64) -> Self {
+        Self { patience_s, ..self }
+    }
+}
+
+/// Finds what is wrong with how a component runs. `ongoing` is the trouble that it has had until now.
+pub(super) fn malfunction(observed: &ObservedComponent, ongoing: Option<&Trouble>) -> Option<Symptom> {
+    let ObservedComponent { status, view, .. } = observed;
+    let active = status.installed.active.as_ref()?;
+    let outage = ongoing.filter(|trouble| trouble.kind == TroubleKind::Unhealthy);
+    let is_on_trial = status.installed.trial.is_some();
+    // The core holds a trial for as long as the way back from it fails.
+    let is_going_back = is_on_trial && view.tree == Some(active.tree);
+    // A version on trial is its rollout's matter, but has not mended anything before it is healthy.
+    if is_on_trial && !is_going_back && outage.is_none() {
+        return None;
+    }
+
+    let symptom = |kind, why: &str| Symptom::of_component(kind, &view.component, why);
+    let unhealthy = |why: &str| symptom(TroubleKind::Unhealthy, why);
+    let health = observed.health();
+    let probe_note = status.health.as_ref().map_or("", |report| &report.note);
+    match (view.state, view.note.as_deref()) {
+        (ComponentState::Empty, _) => return None,
+        (ComponentState::Stopped, note) => {
+            return Some(symptom(TroubleKind::Stopped, note.unwrap_or("it was stopped")));
+        }
+        _ if health == Some(Health::Unhealthy) => return Some(unhealthy(probe_note)),
+        (ComponentState::Failed, note) => return Some(unhealthy(note.unwrap_or("it keeps failing"))),
+        (ComponentState::Waiting, Some(note)) => return Some(unhealthy(note).after(WAITING_PATIENCE_S)),
+        (ComponentState::Switching, Some(note)) if is_going_back && outage.is_none() => {
+            return Some(unhealthy(note).after(GOING_BACK_PATIENCE_S));
+        }
+        _ => {}
+    }
+
+    // A restart makes its health unknown, and only a probe that passes shows that it has helped.
+    let is_unproven = view.state == ComponentState::Switching
+        || health == Some(Health::Unknown)
+        || (health.is_none() && is_on_trial);
+    if is_unproven && let Some(outage) = outage {
+        return Some(unhealthy(&outage.why));
+    }
+    if view.state == ComponentState::Running && health == Some(Health::Unknown) {
+        let why = format!("it has not become healthy: {probe_note}");
+        return Some(symptom(TroubleKind::Warning, &why).after(STARTING_PATIENCE_S));
+    }
+    rule_violation(observed, ongoing)
+}
+
+fn rule_violation(observed: &ObservedComponent, ongoing: Option<&Trouble>) -> Option<Symptom> {
+    let condition = observed.own_condition()?;
+    let worst = broken_rule(condition, ongoing.is_some())?;
+    let (kind, why) = describe(worst, condition);
+
+    let mut symptom = Symptom::of_component(kind, &observed.view.component, &why);
+    if worst.state != RuleState::Firing {
+        symptom.patience_s = WAITING_PATIENCE_S;
+    }
+    // Other rules are seen at once, and their time may include an earlier trouble.
+    if worst.rule.then == Action::Warn {
+        symptom.lasted_ms = worst.beyond_ms.unwrap_or(0);
+    }
+    Some(symptom)
+}
+
+/// Judges that this machine lacks a release which is done elsewhere.
+pub(super) fn lag(status: &BehindStatus) -> Option<Symptom> {
+    let patience_s = match status.reason {
+        // Somebody wants it so.
+        BehindReason::Pinned | BehindReason::Window => return None,
+        BehindReason::Failed | BehindReason::Blocked | BehindReason::AgentTooOld => 0,
+        _ => CATCHING_UP_PATIENCE_S,
+    };
+    let status = BehindStatus { note: pointing_to_logs(&status.note), ..status.clone() };
+    let why = format!("it {}", behind::cause(&status));
+    Some(Symptom::of_component(TroubleKind::Behind, &status.component, &why).after(patience_s))
+}
+
+pub(super) fn full_disks(maintenance: &MaintenanceView) -> Option<Symptom> {
+    let warnings = maintenance.warnings.iter().filter(|warning| warning.of == Resource::Disk);
+    let disks: Vec<String> = warnings.map(|warning| describe_disk(warning, maintenance)).collect();
+    if disks.is_empty() {
+        return None;
+    }
+    Some(Symptom::of_machine(TroubleKind::Disk, disks.join("; ")))
+}
+
+fn describe_disk(warning: &Warning, maintenance: &MaintenanceView) -> String {
+    let disk = maintenance.disks.iter().find(|disk| Some(&disk.path) == warning.path.as_ref());
+    let Some(folder) = disk.and_then(|disk| disk.largest.as_ref()) else { return warning.what.clone() };
+    format!(
+        "{}; the largest of the agent's folders there is {}, with {}",
+        warning.what,
+        folder.path,
+        bytes(folder.bytes)
+    )
+}
+
+pub(super) fn unsent_messages(failing_receivers: &[String]) -> Option<Symptom> {
+    if failing_receivers.is_empty() {
+        return None;
+    }
+    // The reason is left out. It may hold a receiver's address, which is not for other members.
+    let why = format!("the receiver {} does not take its messages", failing_receivers.join(", "));
+    Some(Symptom::of_machine(TroubleKind::Unsent, why))
+}

@@ -1,0 +1,238 @@
+//! Operators' commands to this machine: who may give them, and carrying them out.
+//!
+//! An order comes from the machine's own socket, or from any member in a signed permit. One that changes something is in
+//! the history before it takes effect (`notes`). Those that ask for a program's output are answered by `output`.
+
+mod notes;
+mod output;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use groundswell_api::calls::Call;
+use groundswell_api::calls::message::{self, refusal};
+use groundswell_api::calls::permit::{Challenges, Order};
+use groundswell_api::components::{Action, ActionError};
+use groundswell_api::logs::LogRequest;
+use groundswell_components::status::Statuses;
+use groundswell_config::LogReader;
+use groundswell_http::budget::Budget;
+use groundswell_network::transfer::PieceStream;
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::signed::{Signed, Signers};
+use groundswell_secrets::redact::Redactor;
+
+pub(crate) use self::output::log_sources;
+use crate::components::not_configured;
+use crate::copies::{Copies, open_copy};
+use crate::mailbox::{Mailbox, Request};
+use crate::membership::Membership;
+
+/// How soon a call ends once its permit would no longer be accepted.
+const CHECK_PERMIT_EVERY: Duration = Duration::from_millis(500);
+/// A larger message that passes through is not searched for a permit.
+const PERMIT_BYTES_MAX: usize = 16 << 10;
+
+pub(crate) struct Orders {
+    challenges: Challenges,
+    data: PathBuf,
+    statuses: Statuses,
+    membership: Arc<Membership>,
+    copies: Arc<Copies>,
+    mailbox: Mailbox,
+}
+
+impl Orders {
+    pub(crate) fn new(
+        data: PathBuf,
+        statuses: Statuses,
+        membership: Arc<Membership>,
+        copies: Arc<Copies>,
+        mailbox: Mailbox,
+    ) -> Self {
+        Self { challenges: Challenges::default(), data, statuses, membership, copies, mailbox }
+    }
+
+    /// Issues the challenge for one permit from `caller`.
+    pub(crate) fn challenge(&self, caller: NodeId) -> io::Result<Digest> {
+        self.challenges.issue(caller)
+    }
+
+    /// Carries out the order in a permit, for as long as its signers may give it. Returns the last answer, and writes
+    /// earlier ones to `stream`.
+    pub(crate) async fn obey_permit(
+        &self,
+        caller: NodeId,
+        permit: &Signed,
+        stream: &mut PieceStream,
+    ) -> io::Result<Vec<u8>> {
+        let (explained, signers) = self.challenges.redeem(permit, self.own_node(), caller)?;
+        let order = explained.permit.order;
+        self.authorise(caller, &order, &signers).await?;
+
+        if let Some(bundle) = self.membership.bundle() {
+            let who = notes::name_signers(&signers, bundle.newest_policy().role(RoleName::Operator));
+            self.record(&order, &who, &explained.reason).await?;
+        }
+        tokio::select! {
+            withdrawn = self.until_withdrawn(caller, &order, &signers) => Err(withdrawn),
+            last_answer = self.obey(order.clone(), stream) => last_answer,
+        }
+    }
+
+    /// Carries out an order from this machine's own socket, which needs no permit.
+    pub(crate) async fn obey_local(&self, order: Order, stream: &mut PieceStream) -> io::Result<Vec<u8>> {
+        self.record(&order, "a user of this machine's socket", "").await?;
+        self.obey(order, stream).await
+    }
+
+    /// Records a call to another machine if it is an order, since people read the history of the agent that they talk
+    /// to.
+    pub(crate) async fn record_forwarded(&self, node: NodeId, mut call: &[u8]) {
+        if node == self.own_node() || call.len() > PERMIT_BYTES_MAX {
+            return;
+        }
+        let mut memory = Budget::new(message::SMALL, message::SMALL).share();
+        let Ok((Call::Permitted { permit }, _)) = message::read(&mut call, &mut memory).await else { return };
+        let Some(bundle) = self.membership.bundle() else { return };
+        if let Some(entry) = notes::forwarded(&permit, bundle.newest_policy().role(RoleName::Operator)) {
+            self.mailbox.tell(Request::Record(Box::new(entry))).await;
+        }
+    }
+
+    fn own_node(&self) -> NodeId {
+        self.membership.identity.public()
+    }
+
+    async fn record(&self, order: &Order, who: &str, reason: &str) -> io::Result<()> {
+        let Some(note) = notes::describe(order, who, reason) else { return Ok(()) };
+        self.mailbox.ask(|done| Request::Note(note.component, note.what, done)).await
+    }
+
+    /// Refuses an order that these signers may not give now.
+    async fn authorise(&self, caller: NodeId, order: &Order, signers: &Signers) -> io::Result<()> {
+        if caller != self.own_node() && !self.membership.hearing.is_member(&caller) {
+            return Err(refusal("the agent that passes it on is not a member"));
+        }
+        let bundle = self.membership.bundle().ok_or_else(|| refusal("it is in no fleet yet"))?;
+        let policy = bundle.newest_policy();
+        let operators = policy.role(RoleName::Operator);
+
+        match order {
+            Order::Act { action: Action::Restore { .. }, .. } => {
+                Err(refusal("state is restored only on its own machine"))
+            }
+            Order::Act { .. } | Order::Task { .. } | Order::Vacate { .. } | Order::Clean { .. } => {
+                if signers.satisfy(operators) {
+                    return Ok(());
+                }
+                Err(refusal("it needs the signatures of the operator role"))
+            }
+            Order::Logs { .. }
+            | Order::SearchLogs { .. }
+            | Order::RedactedLogs { .. }
+            | Order::LastLines { .. } => {
+                let config = self.mailbox.ask(Request::Config).await?;
+                let has_signed = |reader: &LogReader| match reader {
+                    LogReader::Operator => operators.keys.iter().any(|key| signers.include(key)),
+                    LogReader::Key(key) => signers.include(key),
+                };
+                if config.log_readers.iter().any(has_signed) {
+                    return Ok(());
+                }
+                Err(refusal("`log_readers` in its agent.toml does not allow this key"))
+            }
+            Order::FetchCopy { head, .. } => {
+                if signers.satisfy(policy.role(RoleName::Enrol)) && self.membership.awaits_state() {
+                    return Ok(());
+                }
+                if signers.satisfy(operators) && self.copies.may_get_replica(&open_copy(head.clone())?).await
+                {
+                    return Ok(());
+                }
+                Err(refusal("state goes only to a machine that replaces another, or is to get that replica"))
+            }
+        }
+    }
+
+    /// Returns once the order is no longer allowed. It may last for days, and the policy, the census and agent.toml may
+    /// change meanwhile.
+    async fn until_withdrawn(&self, caller: NodeId, order: &Order, signers: &Signers) -> io::Error {
+        loop {
+            tokio::time::sleep(CHECK_PERMIT_EVERY).await;
+            if let Err(error) = self.authorise(caller, order, signers).await {
+                return io::Error::new(error.kind(), format!("the request is no longer allowed: {error}"));
+            }
+        }
+    }
+
+    async fn obey(&self, order: Order, stream: &mut PieceStream) -> io::Result<Vec<u8>> {
+        match order {
+            Order::Logs { component, lines, follow } => {
+                self.send_logs(&component, &LogRequest::last(lines, follow), None, stream).await
+            }
+            Order::SearchLogs { component, request } => {
+                self.send_logs(&component, &request, None, stream).await
+            }
+            Order::RedactedLogs { component, lines } => {
+                let redactor = output::redactor(&self.mailbox, &component).await?;
+                self.send_logs(&component, &LogRequest::last(lines, false), Some(redactor), stream).await
+            }
+            Order::LastLines { component } => {
+                let status = self.statuses.get(&component).ok_or_else(|| not_configured(&component))?;
+                let lines = status.borrow().last_lines.clone();
+                message::answer(lines, &[])
+            }
+            Order::Act { component, action } => self.act(component, action).await,
+            Order::Task { component, name } => {
+                output::run_task(&self.mailbox, component, name, stream).await?;
+                message::answer((), &[])
+            }
+            Order::Vacate { component } => {
+                let had_replica = self.mailbox.ask(|answer| Request::Vacate(component.clone(), answer)).await;
+                if !had_replica.unwrap_or(false) {
+                    return Err(not_configured(&component));
+                }
+                message::answer((), &[])
+            }
+            Order::Clean { request } => {
+                let report = self.mailbox.ask(|answer| Request::Clean(request, answer)).await?;
+                message::answer(report, &[])
+            }
+            Order::FetchCopy { head, holders, secret } => {
+                let snapshot = self.copies.fetch(&open_copy(head)?, &holders, &secret).await?;
+                message::answer(snapshot, &[])
+            }
+        }
+    }
+
+    async fn act(&self, component: ComponentName, action: Action) -> io::Result<Vec<u8>> {
+        match self.mailbox.ask(|answer| Request::Act(component, action, answer)).await? {
+            Ok(outcome) => message::answer(outcome, &[]),
+            Err(ActionError::NotFound(why)) => Err(io::Error::new(io::ErrorKind::NotFound, why)),
+            Err(ActionError::Refused(why)) => Err(refusal(why)),
+            Err(ActionError::Failed(why)) => Err(io::Error::other(why)),
+        }
+    }
+
+    async fn send_logs(
+        &self,
+        component: &ComponentName,
+        request: &LogRequest,
+        redactor: Option<Redactor>,
+        stream: &mut PieceStream,
+    ) -> io::Result<Vec<u8>> {
+        let Some(sources) = log_sources(&self.mailbox, &self.data, component).await else {
+            return Err(not_configured(component));
+        };
+        output::send_logs(sources, request, redactor, stream).await?;
+        message::answer((), &[])
+    }
+}

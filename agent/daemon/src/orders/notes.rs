@@ -1,0 +1,59 @@
+//! The words with which orders stand in the history.
+
+use groundswell_api::calls::permit::{ExplainedPermit, Order};
+use groundswell_api::components::Action;
+use groundswell_history::audit::{Entry, Kind};
+use groundswell_protocol::identity::PublicKey;
+use groundswell_protocol::trust::names::{ComponentName, to_note};
+use groundswell_protocol::trust::policy::Role;
+use groundswell_release::signed::{Signed, Signers};
+
+/// Who has asked for what, and of which component.
+pub(super) struct Note {
+    pub(super) component: Option<ComponentName>,
+    pub(super) what: String,
+}
+
+/// Describes an order, unless it changes nothing. `reason` may be empty.
+pub(super) fn describe(order: &Order, who: &str, reason: &str) -> Option<Note> {
+    let (component, wish) = match order {
+        Order::Act { component, action } => (Some(component), describe_action(action)),
+        Order::Task { component, name } => (Some(component), format!("the task {}", to_note(name))),
+        Order::Vacate { component } => (Some(component), "its replica to move".to_owned()),
+        Order::Clean { request } if !request.dry_run => {
+            (request.component.as_ref(), "the removal of old versions".to_owned())
+        }
+        _ => return None,
+    };
+    let reason = if reason.is_empty() { String::new() } else { format!(": \"{}\"", to_note(reason)) };
+    Some(Note { component: component.cloned(), what: format!("{who} asked for {wish}{reason}") })
+}
+
+fn describe_action(action: &Action) -> String {
+    match action {
+        Action::Start => "a start".to_owned(),
+        Action::Stop => "a stop".to_owned(),
+        Action::Restart => "a restart".to_owned(),
+        Action::Scale { instances } => format!("{instances} instances"),
+        Action::ScaleAuto => "scaling by its load".to_owned(),
+        Action::Snapshot => "a snapshot".to_owned(),
+        Action::Restore { snapshot } => format!("the state of snapshot {snapshot}"),
+    }
+}
+
+/// Makes the entry for a permit on its way to another machine, if operators have signed it and it changes something.
+pub(super) fn forwarded(permit: &Signed, operators: &Role) -> Option<Entry> {
+    let (ExplainedPermit { permit, reason }, signers) = ExplainedPermit::open(permit)?;
+    if !signers.satisfy(operators) {
+        return None;
+    }
+    let note = describe(&permit.order, &name_signers(&signers, operators), &reason)?;
+    let what = format!("Passed on to {}: {}.", permit.node.short(), note.what);
+    Some(Entry { component: note.component, ..Entry::new(Kind::Service, what) })
+}
+
+pub(super) fn name_signers(signers: &Signers, role: &Role) -> String {
+    let keys: Vec<String> =
+        role.keys.iter().filter(|key| signers.include(key)).map(PublicKey::short).collect();
+    format!("operator {}", keys.join(" and "))
+}

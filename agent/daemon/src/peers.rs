@@ -1,0 +1,92 @@
+//! The other machines as a part sees them: who is a member, who has a link, and a way to call them.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use groundswell_api::calls::{Answers, Transport};
+use groundswell_api::network::Route;
+use groundswell_network::joining::Documents;
+use groundswell_network::transfer::PieceStream;
+use groundswell_protocol::committee::Committee;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::census::Census;
+use tokio::io::AsyncWriteExt as _;
+use tokio::time::timeout;
+
+/// How long reading or writing one message of a call may take.
+pub(crate) const MESSAGE_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// What [`Peers`] runs on: the agent's links, or a network in memory.
+pub(crate) trait Network: Transport {
+    /// Returns the nodes to which there is a link, sorted.
+    fn linked(&self) -> Vec<NodeId>;
+    fn routes(&self) -> Vec<Route>;
+    /// Returns the multiaddresses at which this machine can be reached.
+    fn own_addresses(&self) -> Vec<String>;
+}
+
+/// A handle to the rest of the fleet. It makes calls with the methods of `Caller`, also to this machine itself.
+#[derive(Clone)]
+pub(crate) struct Peers {
+    own_node: NodeId,
+    documents: Documents,
+    network: Arc<dyn Network>,
+}
+
+impl Peers {
+    pub(crate) fn new(own_node: NodeId, documents: Documents, network: impl Network + 'static) -> Self {
+        Self { own_node, documents, network: Arc::new(network) }
+    }
+
+    pub(crate) fn own_node(&self) -> NodeId {
+        self.own_node
+    }
+
+    /// Returns the newest census.
+    pub(crate) fn census(&self) -> Option<Arc<Census>> {
+        self.documents.borrow().as_ref()?.census().cloned()
+    }
+
+    pub(crate) fn is_member(&self, node: &NodeId) -> bool {
+        self.census().is_some_and(|census| census.member(node).is_some())
+    }
+
+    /// Returns a committee's members by the newest census, or nobody if there is none.
+    pub(crate) fn committee(&self, committee: Committee) -> Vec<NodeId> {
+        self.census().map(|census| committee.members(&census)).unwrap_or_default()
+    }
+
+    /// Returns the nodes to which there is a link, sorted. They may include guests.
+    pub(crate) fn linked(&self) -> Vec<NodeId> {
+        self.network.linked()
+    }
+
+    pub(crate) fn linked_members(&self) -> Vec<NodeId> {
+        self.linked().into_iter().filter(|node| self.is_member(node)).collect()
+    }
+
+    pub(crate) fn routes(&self) -> Vec<Route> {
+        self.network.routes()
+    }
+
+    pub(crate) fn own_addresses(&self) -> Vec<String> {
+        self.network.own_addresses()
+    }
+}
+
+impl Transport for Peers {
+    fn deliver(&self, node: NodeId, message: Vec<u8>) -> BoxFuture<'_, io::Result<Answers>> {
+        self.network.deliver(node, message)
+    }
+}
+
+/// Writes a request or an answer to the stream of a call.
+pub(crate) async fn write_message(stream: &mut PieceStream, message: &[u8]) -> io::Result<()> {
+    let writing = async {
+        stream.write_all(message).await?;
+        stream.flush().await
+    };
+    timeout(MESSAGE_TIMEOUT, writing).await?
+}

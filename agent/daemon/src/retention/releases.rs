@@ -1,0 +1,159 @@
+//! Tracks the trees and blobs of each known release, and finds those that are obsolete: stopped or superseded.
+//!
+//! The core keeps stopped releases so that the stop spreads, and still lists their blobs, which nobody needs. The
+//! manifests that it persists say which blob belongs to which release.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::fact::body_id;
+use groundswell_protocol::facts::{Fact, RolloutId, Statement};
+use groundswell_protocol::node::Record;
+use groundswell_protocol::node::event::Stage;
+use groundswell_protocol::node::record::{Ending, Installed};
+use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_protocol::trust::names::ComponentName;
+
+#[derive(Clone, Debug)]
+struct ReleaseBlobs {
+    component: ComponentName,
+    /// The tree of each build.
+    trees: Vec<Digest>,
+    deltas: Vec<Digest>,
+    learnt: Instant,
+}
+
+impl ReleaseBlobs {
+    fn blobs(&self) -> impl Iterator<Item = Digest> {
+        self.deltas.iter().chain(&self.trees).copied()
+    }
+}
+
+/// The blobs of every manifest that this node has persisted.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Releases(BTreeMap<RolloutId, ReleaseBlobs>);
+
+/// Tells garbage collection what to keep and what it may remove.
+#[derive(Clone, Debug, Default)]
+pub(super) struct RetentionPlan {
+    /// Trees to keep in slots. A component is absent if the manifest of one of its releases is unknown.
+    pub(super) slots: BTreeMap<ComponentName, Vec<Digest>>,
+    /// What the core has installed of each configured component.
+    pub(super) installed: BTreeMap<ComponentName, Installed>,
+    /// Blobs used only by obsolete releases, with the arrival time of the latest such manifest.
+    pub(super) obsolete_blobs: BTreeMap<Digest, Instant>,
+    /// Trees used only by obsolete releases, with the arrival times of their manifests.
+    pub(super) obsolete_trees: BTreeMap<Digest, Instant>,
+    /// When the newest manifest arrived.
+    pub(super) newest: Option<Instant>,
+    /// Trees that this node is about to fetch or build.
+    pub(super) wanted_trees: BTreeSet<Digest>,
+}
+
+impl Releases {
+    /// If the record is a manifest, remembers its blobs and returns its tree.
+    pub(super) fn learn(&mut self, record: &Record) -> Option<Digest> {
+        let Record::Fact(signed) = record else { return None };
+        let Ok((_, Statement::Manifest(manifest))) = Fact::read_body(&signed.body, None) else { return None };
+        let release = ReleaseBlobs {
+            component: manifest.component.clone(),
+            trees: manifest.trees().collect(),
+            deltas: manifest
+                .all_builds()
+                .iter()
+                .flat_map(|build| &build.deltas)
+                .map(|delta| delta.blob)
+                .collect(),
+            learnt: Instant::now(),
+        };
+        self.0.insert(RolloutId(body_id(&signed.body)), release);
+        Some(manifest.tree)
+    }
+
+    pub(super) fn trees_of(&self, rollout: RolloutId) -> &[Digest] {
+        self.0.get(&rollout).map_or(&[], |release| &release.trees)
+    }
+
+    /// Works out what to keep, and forgets the releases that the core no longer tracks.
+    pub(super) fn retention_plan(&mut self, status: &Status) -> RetentionPlan {
+        let newest = self.0.values().map(|release| release.learnt).max();
+        let mut plan = RetentionPlan { newest, ..RetentionPlan::default() };
+        keep_installed(&mut plan, status);
+        self.keep_rollouts(&mut plan, status);
+        self.find_obsolete(&mut plan, status);
+
+        let tracked: BTreeSet<RolloutId> = status.rollouts.iter().map(|rollout| rollout.rollout).collect();
+        self.0.retain(|rollout, _| tracked.contains(rollout));
+        plan
+    }
+
+    fn keep_rollouts(&self, plan: &mut RetentionPlan, status: &Status) {
+        for rollout in &status.rollouts {
+            let Some(release) = self.0.get(&rollout.rollout) else {
+                plan.slots.remove(&rollout.component);
+                continue;
+            };
+            if !is_obsolete(rollout) && !is_idle(rollout) {
+                plan.wanted_trees.extend(&release.trees);
+            }
+            if keeps_slot(rollout)
+                && let Some(trees) = plan.slots.get_mut(&release.component)
+            {
+                trees.extend(&release.trees);
+            }
+        }
+    }
+
+    /// Lists the blobs and trees that no live release uses.
+    fn find_obsolete(&self, plan: &mut RetentionPlan, status: &Status) {
+        let live_rollouts = status.rollouts.iter().filter(|rollout| !is_obsolete(rollout));
+        let live_releases = live_rollouts.filter_map(|rollout| self.0.get(&rollout.rollout));
+        let live: BTreeSet<Digest> = live_releases.flat_map(ReleaseBlobs::blobs).collect();
+
+        for release in self.0.values() {
+            for blob in release.blobs().filter(|blob| !live.contains(blob)) {
+                let learnt = plan.obsolete_blobs.entry(blob).or_insert(release.learnt);
+                *learnt = release.learnt.max(*learnt);
+            }
+            for tree in release.trees.iter().filter(|tree| !live.contains(*tree)) {
+                plan.obsolete_trees.insert(*tree, release.learnt);
+            }
+        }
+    }
+}
+
+/// Whether the release was stopped or superseded, and this node neither runs nor builds it.
+fn is_obsolete(rollout: &RolloutStatus) -> bool {
+    matches!(rollout.ending, Some(Ending::Stopped | Ending::Superseded))
+        && (is_idle(rollout) || matches!(rollout.my_stage, Stage::Known | Stage::Staged))
+}
+
+/// Whether this node does not run the release and has stopped working on it.
+fn is_idle(rollout: &RolloutStatus) -> bool {
+    matches!(
+        rollout.my_stage,
+        Stage::NotMine | Stage::Skipped | Stage::Failed | Stage::Reverted | Stage::Stuck
+    )
+}
+
+fn keep_installed(plan: &mut RetentionPlan, status: &Status) {
+    for component in &status.components {
+        let installed = &component.installed;
+        let slots = [&installed.active, &installed.previous, &installed.anchor, &installed.trial];
+        let trees = slots.into_iter().flatten().map(|slot| slot.tree).collect();
+        plan.slots.insert(component.component.clone(), trees);
+        plan.installed.insert(component.component.clone(), installed.clone());
+    }
+}
+
+/// Whether the release's version stays in its slot.
+fn keeps_slot(rollout: &RolloutStatus) -> bool {
+    // The core tracks a done release only while it is the newest for some audience, whose machines may all be off. It
+    // may also be retried where it has failed.
+    if rollout.ending == Some(Ending::Done) {
+        return true;
+    }
+    let is_settled = rollout.ending.is_some() && is_idle(rollout) && rollout.my_stage != Stage::Failed;
+    !is_obsolete(rollout) && !is_settled
+}

@@ -1,0 +1,101 @@
+//! Periodically scans the slots and warns about programs that write into theirs: the next version will not have that
+//! data.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use groundswell_api::messages::{WRITTEN_SHOWN, WrittenView};
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_storage::slots::{Changes, Slots};
+
+const SCAN_PAUSE_MIN: Duration = Duration::from_secs(10);
+/// The pause after a scan is at least this multiple of its duration.
+const PAUSE_FACTOR: u32 = 200;
+
+/// The scan schedule and latest results. Clones share the state.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SlotWatcher(Arc<Mutex<WatchState>>);
+
+#[derive(Debug, Default)]
+struct WatchState {
+    /// When the next scan is due, or `None` before the first.
+    next: Option<Instant>,
+    is_scanning: bool,
+    /// Number of changes in each version at its last warning.
+    reported: BTreeMap<(ComponentName, Digest), usize>,
+    /// Results of the last scan.
+    found: Vec<WrittenView>,
+}
+
+impl SlotWatcher {
+    /// Returns the changes in the active slots, as of the last scan.
+    pub(super) fn views(&self) -> Vec<WrittenView> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).found.clone()
+    }
+
+    /// Returns whether a scan is due. If so, the caller must [`scan`](Self::scan).
+    pub(super) fn try_begin_scan(&self) -> bool {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = !state.is_scanning && state.next.is_none_or(|next| next <= Instant::now());
+        state.is_scanning |= is_due;
+        is_due
+    }
+
+    pub(super) fn scan(&self, slots: &Slots) {
+        let began = Instant::now();
+        slots.scan_for_changes();
+        let found = slots.changes();
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.is_scanning = false;
+        state.next = Some(Instant::now() + SCAN_PAUSE_MIN.max(began.elapsed() * PAUSE_FACTOR));
+        state.found =
+            found.iter().map(|(component, tree, changes)| view(component, *tree, changes)).collect();
+
+        state.reported.retain(|(component, tree), _| {
+            found.iter().any(|(name, changed, _)| (name, changed) == (component, tree))
+        });
+        for (component, tree, changes) in found {
+            let count = changes.altered.len() + changes.added.len();
+            let reported = state.reported.entry((component.clone(), tree)).or_default();
+            // Warn again only when the count has doubled.
+            if count >= *reported * 2 {
+                *reported = count.max(1);
+                tracing::warn!(
+                    %component,
+                    version = tree.short(),
+                    "A program writes into the folder of its version, and the next version will not have these changes: {}.",
+                    changes.describe()
+                );
+            }
+        }
+    }
+}
+
+fn view(component: &ComponentName, tree: Digest, changes: &Changes) -> WrittenView {
+    let added = changes.added.iter().map(|path| path.display().to_string());
+    let paths = changes.altered.iter().map(ToString::to_string).chain(added);
+    WrittenView {
+        component: component.clone(),
+        tree,
+        paths: paths.take(WRITTEN_SHOWN).collect(),
+        count: (changes.altered.len() + changes.added.len()) as u64,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn scans_never_overlap_and_pause_in_between() {
+        let dir = tempfile::tempdir().expect("a place");
+        let slots = Slots::open(&dir.path().join("components")).expect("slots");
+        let watch = SlotWatcher::default();
+        assert!(watch.try_begin_scan() && !watch.try_begin_scan(), "one at a time");
+        watch.scan(&slots);
+        assert!(!watch.try_begin_scan(), "not yet");
+    }
+}

@@ -1,0 +1,117 @@
+//! Removes the slots that neither the core, a rollout nor the component's rule keeps, and says why.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Instant;
+
+use groundswell_api::versions::{CleanReport, CleanRequest, CleanedVersion, Place, Reason};
+use groundswell_components::record::ComponentRecord;
+use groundswell_components::{keep, versions};
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::node::record::Installed;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_storage::slots::Component;
+use groundswell_units::clock::unix_ms;
+
+use super::collector::GarbageCollector;
+use super::releases::RetentionPlan;
+
+impl GarbageCollector {
+    /// Cleans the slots of each component that the request is for. `chunks` must remain in some slot.
+    pub(super) fn clean_slots(
+        &self,
+        plan: &RetentionPlan,
+        chunks: &BTreeSet<Digest>,
+        listed_at: Instant,
+    ) -> CleanReport {
+        let mut report = CleanReport { dry_run: self.request.dry_run, ..CleanReport::default() };
+        let is_meant =
+            |name: &&ComponentName| self.request.component.as_ref().is_none_or(|wanted| wanted == *name);
+        for component in plan.installed.keys().filter(is_meant) {
+            match self.clean_component(component, plan, chunks, listed_at) {
+                Ok(versions) => report.versions.extend(versions),
+                Err(error) => {
+                    tracing::warn!(%component, "Old versions were not cleaned up: {error}.");
+                    report.errors.push(format!("{component}: {error}"));
+                }
+            }
+        }
+        report.freed_bytes =
+            report.versions.iter().filter(|version| version.removed).map(|version| version.bytes).sum();
+        report
+    }
+
+    fn clean_component(
+        &self,
+        component: &ComponentName,
+        plan: &RetentionPlan,
+        chunks: &BTreeSet<Digest>,
+        listed_at: Instant,
+    ) -> Result<Vec<CleanedVersion>, String> {
+        let slots = self.slots.component(component.as_str()).map_err(|error| error.to_string())?;
+        let record = match ComponentRecord::read(&self.data, component.as_str()) {
+            Ok(record) => record,
+            Err(_) if self.request.versions == Some(0) => ComponentRecord::default(),
+            Err(error) => return Err(format!("its component.json cannot be read, so all stay: {error}")),
+        };
+
+        let mut keep: Vec<Digest> = record.still_needed().collect();
+        let mut versions = by_rule(&self.data, &slots, record, &plan.installed[component], &self.request);
+        // Without a plan for the component, one of its manifests is unknown, and all versions stay.
+        let planned = plan.slots.get(component);
+        let staying = versions.iter().filter(|version| version.reason.stays() || planned.is_none());
+        keep.extend(staying.map(|version| &version.tree).chain(planned.into_iter().flatten()));
+        let keep = self.with_sources(&slots, &keep, chunks.clone());
+
+        if !self.request.dry_run {
+            let bytes = slots.remove_unused(&keep, listed_at).map_err(|error| error.to_string())?;
+            if bytes > 0 {
+                tracing::info!(%component, bytes, "Removed versions that are no longer needed.");
+            }
+        }
+
+        // A version that stays although the rule lets it go is reported as needed by a rollout.
+        for version in versions.iter_mut().filter(|version| !version.reason.stays()) {
+            version.removed =
+                if self.request.dry_run { !keep.contains(&version.tree) } else { !slots.has(&version.tree) };
+            if !version.removed {
+                version.reason = Reason::Rollout;
+            }
+        }
+        Ok(versions)
+    }
+}
+
+/// Returns the versions on disk, with what the rule says of each.
+fn by_rule(
+    data: &Path,
+    slots: &Component,
+    mut record: ComponentRecord,
+    installed: &Installed,
+    request: &CleanRequest,
+) -> Vec<CleanedVersion> {
+    record.keep = request.apply_to(record.keep);
+    let history = versions::list(data, slots, &record, installed);
+    let exempt: Vec<Digest> =
+        history.iter().filter(|listed| listed.place != Place::OnDisk).map(|listed| listed.tree).collect();
+    let judged: BTreeMap<Digest, Reason> = keep::judge(&record, &exempt, unix_ms()).into_iter().collect();
+    let on_disk = history.into_iter().filter_map(|listed| {
+        let reason = match listed.place {
+            Place::Active => Reason::Active,
+            Place::Fallback => Reason::Fallback,
+            Place::OnDisk => judged.get(&listed.tree).copied().unwrap_or(Reason::Unconfirmed),
+            Place::Gone => return None,
+        };
+        let component = slots.name().clone();
+        let version = listed.version;
+        Some(CleanedVersion {
+            component,
+            version,
+            tree: listed.tree,
+            bytes: listed.bytes,
+            removed: false,
+            reason,
+        })
+    });
+    on_disk.collect()
+}

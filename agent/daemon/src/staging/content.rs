@@ -1,0 +1,129 @@
+//! Where the files of releases are: blobs in the store, built versions in slots, and the rest with peers.
+
+use std::sync::Arc;
+
+use groundswell_config::TransferConfig;
+use groundswell_delta::{ChunkRef, Tree};
+use groundswell_network::link::{IncomingPieces, Link};
+use groundswell_network::streams::{LinkStreams, opened_by_peers};
+use groundswell_network::transfer::{Transfer, TransferEvent, TransferLimits};
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::node::{DriverError, Work};
+use groundswell_storage::slots::{Component, SlotError, Slots, StageError};
+use groundswell_storage::store::blobs::BlobStore;
+use groundswell_storage::store::{ContentLocation, ContentLocator};
+use groundswell_units::clock::unix_ms;
+use tokio::sync::mpsc;
+
+use super::StagingError;
+use crate::retention::chunks_of;
+
+/// Handles to all three. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Content {
+    pub(crate) store: BlobStore,
+    pub(crate) slots: Arc<Slots>,
+    pub(crate) transfer: Transfer,
+}
+
+impl Content {
+    /// Starts the transfer, which serves peers from both the store and the slots.
+    pub(crate) fn start(
+        config: &TransferConfig,
+        store: BlobStore,
+        slots: Arc<Slots>,
+        link: &Link,
+        incoming: IncomingPieces,
+    ) -> (Self, mpsc::Receiver<TransferEvent>) {
+        let limits = TransferLimits { caps: config.caps_at(unix_ms()), ..TransferLimits::default() };
+        let locators: Vec<Arc<dyn ContentLocator>> = vec![Arc::new(SlotContent(Arc::clone(&slots)))];
+        let streams = LinkStreams(link.clone());
+        let (transfer, events) = Transfer::start(
+            link.own_node(),
+            store.clone(),
+            locators,
+            streams,
+            opened_by_peers(incoming),
+            limits,
+        );
+        (Self { store, slots, transfer }, events)
+    }
+
+    /// Returns the slots of the component that `work` is for.
+    pub(super) fn component(&self, work: &Work) -> Result<Component, SlotError> {
+        self.slots.component(work.component.as_str())
+    }
+
+    /// Checks that the store can take `fetched` more bytes, and the disk both those and the version.
+    pub(super) fn check_space(&self, work: &Work, fetched: u64) -> Result<(), StagingError> {
+        self.store.check_space(fetched)?;
+        let component = self.component(work)?;
+        component
+            .check_space(work.bytes.saturating_add(fetched))
+            .map_err(|error| free_space_and_fail(component, error))
+    }
+
+    /// Returns the tree's chunks that are in neither the store nor a slot. Fails if they and the tree would not fit
+    /// on disk.
+    pub(super) fn missing_chunks(&self, work: &Work) -> Result<Vec<(Digest, u64)>, StagingError> {
+        let Some(index) = self.store.read(&work.tree)? else {
+            return Err(StagingError::local("the tree's index is gone from the store"));
+        };
+        let tree = Tree::decode(&index)
+            .map_err(|error| DriverError::BadBytes(format!("the tree's index is damaged: {error}")))?;
+
+        let component = self.component(work)?;
+        let mut missing: Vec<_> = component.missing_chunks(&tree).iter().map(digest_and_size).collect();
+        // Check other components too: a publisher omits chunks that any local slot has.
+        missing.retain(|(digest, _)| {
+            !self.store.is_complete(digest) && self.slots.locate_chunk(digest).is_none()
+        });
+
+        let sizes = missing.iter().map(|(_, bytes)| *bytes);
+        component
+            .check_space_for_tree(&tree, sizes)
+            .map_err(|error| free_space_and_fail(component, error))?;
+        Ok(missing)
+    }
+
+    /// Returns the chunks that the tree's own slot has lost, and that no other slot has.
+    pub(super) fn lost_chunks(&self, work: &Work) -> Result<Vec<(Digest, u64)>, StagingError> {
+        let lost = self.component(work)?.lost_chunks(&work.tree)?;
+        Ok(lost
+            .iter()
+            .map(digest_and_size)
+            .filter(|(digest, _)| self.slots.read_chunk(digest).is_none())
+            .collect())
+    }
+
+    /// Returns the tree's chunks that are in no slot, or none if its index cannot be read.
+    pub(super) fn chunks_outside_slots(&self, tree: &Digest) -> Vec<(Digest, u64)> {
+        let Ok(Some(index)) = self.store.read(tree) else { return Vec::new() };
+        let Ok(tree) = Tree::decode(&index) else { return Vec::new() };
+        chunks_of(&tree).filter(|(chunk, _)| self.slots.locate_chunk(chunk).is_none()).collect()
+    }
+}
+
+fn digest_and_size(chunk: &ChunkRef) -> (Digest, u64) {
+    (Digest(*chunk.digest.as_bytes()), u64::from(chunk.bytes))
+}
+
+/// Deletes files salvaged from old slots in the background. The fetch fails now and is retried later.
+fn free_space_and_fail(component: Component, error: StageError) -> StagingError {
+    tokio::task::spawn_blocking(move || component.free_space());
+    error.into()
+}
+
+/// Lets the transfer find chunks in installed versions.
+struct SlotContent(Arc<Slots>);
+
+impl ContentLocator for SlotContent {
+    fn locate(&self, digest: &Digest) -> Option<ContentLocation> {
+        let location = self.0.locate_chunk(digest)?;
+        Some(ContentLocation {
+            path: location.path,
+            offset: location.offset,
+            bytes: u64::from(location.bytes),
+        })
+    }
+}

@@ -1,0 +1,323 @@
+//! Fetch jobs: request from the transfer the blobs that a rollout's recipe needs and this node lacks.
+//!
+//! Deltas are one blob or a few. Chunks take two rounds: the tree's index, then the chunks that are in neither a slot
+//! nor the store. A job ends with a result for the core, or is cancelled.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use groundswell_api::messages::{MissingView, SHORTAGES_SHOWN, TransferView};
+use groundswell_network::transfer::{DownloadProgress, FetchError, Transfer, TransferEvent, Want};
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::{DriverError, Recipe, Work};
+use groundswell_protocol::trust::lane::Lane;
+use groundswell_storage::store::blobs::BlobStore;
+
+use super::choice::BandwidthMeter;
+use super::wanted::WantedBlobs;
+use super::{Content, StagingError};
+
+/// The largest index that is fetched. It is enough for about half a million files.
+const INDEX_BYTES_MAX: u64 = 64 << 20;
+/// How long fetching a chain of deltas may go without progress.
+const DELTA_CHAIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How a job has ended.
+pub(crate) struct FetchResult {
+    pub(crate) rollout: RolloutId,
+    pub(crate) outcome: Result<(), StagingError>,
+}
+
+/// All fetch jobs.
+pub(crate) struct Fetcher {
+    content: Content,
+    jobs: BTreeMap<RolloutId, Job>,
+    pub(super) bandwidth: BandwidthMeter,
+}
+
+impl Fetcher {
+    pub(super) fn new(content: Content) -> Self {
+        Self { content, jobs: BTreeMap::new(), bandwidth: BandwidthMeter::default() }
+    }
+
+    /// Starts a job, or updates the holders of a running one. Returns the result if the job ends at once.
+    pub(crate) fn fetch(&mut self, work: &Work, lane: Lane, holders: &[NodeId]) -> Option<FetchResult> {
+        if let Some(job) = self.jobs.get_mut(&work.rollout)
+            && job.work == *work
+        {
+            if job.holders.is_empty() {
+                job.began = Instant::now();
+            }
+            holders.clone_into(&mut job.holders);
+            request_blobs(&self.content.transfer, job.missing.requested(), holders, lane);
+            return None;
+        }
+
+        if work.recipe == Recipe::Chunks && work.index_bytes > INDEX_BYTES_MAX {
+            let why =
+                format!("the tree's index has {} bytes, which exceeds this agent's limit", work.index_bytes);
+            return Some(self.fail(work.rollout, DriverError::BadBytes(why).into()));
+        }
+
+        self.cancel(work.rollout);
+        let mut job = Job::new(work.clone(), lane, holders.to_vec());
+        if !job.is_in_slot(&self.content) {
+            job.start_round(first_round(work), &self.content.store);
+        }
+        self.jobs.insert(work.rollout, job);
+        self.advance(work.rollout)
+    }
+
+    /// Handles an event of the transfer, and returns the jobs that it ends.
+    pub(crate) fn handle(&mut self, event: TransferEvent) -> Vec<FetchResult> {
+        match event {
+            TransferEvent::Stored { blob } => self.arrived(blob),
+            TransferEvent::Failed { blob, why } => self.failed(blob, why),
+            TransferEvent::Corrupt { peer, blob } => {
+                tracing::warn!(peer = peer.short(), blob = blob.short(), "A peer served corrupt data.");
+                Vec::new()
+            }
+        }
+    }
+
+    /// Handles blobs from a local publisher, offers them to peers, and returns the jobs that they end.
+    pub(crate) fn uploaded(&mut self, blobs: Vec<Digest>) -> Vec<FetchResult> {
+        let ended = blobs.iter().flat_map(|blob| self.arrived(*blob)).collect();
+        if self.content.transfer.announce(blobs).is_err() {
+            tracing::debug!("Transfer queue full; peers will ask again.");
+        }
+        ended
+    }
+
+    fn arrived(&mut self, blob: Digest) -> Vec<FetchResult> {
+        let mut affected = Vec::new();
+        for (rollout, job) in &mut self.jobs {
+            if job.missing.remove(&blob) {
+                affected.push(*rollout);
+            }
+        }
+        affected.into_iter().filter_map(|rollout| self.advance(rollout)).collect()
+    }
+
+    /// Fails every job that needs a blob on which the transfer gave up.
+    fn failed(&mut self, blob: Digest, why: FetchError) -> Vec<FetchResult> {
+        let error = match why {
+            FetchError::Store(error) => StagingError::from(error),
+            FetchError::TooMany => StagingError::local(why.to_string()),
+        };
+        let affected = self.rollouts_where(|job| job.missing.is_requested(&blob));
+        affected.into_iter().map(|rollout| self.fail(rollout, error.clone())).collect()
+    }
+
+    /// Cancels the rollout's job if it has one, and returns the failure to report.
+    pub(crate) fn fail(&mut self, rollout: RolloutId, error: StagingError) -> FetchResult {
+        self.cancel(rollout);
+        FetchResult { rollout, outcome: Err(error) }
+    }
+
+    /// Ends a job without a result. Blobs already fetched stay in the store until the next clean-up.
+    pub(crate) fn cancel(&mut self, rollout: RolloutId) {
+        let Some(job) = self.jobs.remove(&rollout) else { return };
+        let mut blobs: Vec<Digest> = job.missing.requested().iter().map(|want| want.blob).collect();
+        blobs.retain(|blob| !self.jobs.values().any(|other| other.missing.is_requested(blob)));
+        if self.content.transfer.cancel(blobs).is_err() {
+            tracing::debug!("Transfer queue full; could not cancel a fetch.");
+        }
+    }
+
+    /// Requests the job's next blobs. Returns the result if the job has ended.
+    fn advance(&mut self, rollout: RolloutId) -> Option<FetchResult> {
+        let job = self.jobs.get_mut(&rollout)?;
+        let outcome = job.prepare_round(&self.content);
+        if outcome.is_ok() && !job.missing.is_empty() {
+            request_blobs(&self.content.transfer, job.missing.refill(), &job.holders, job.lane);
+            return None;
+        }
+
+        if outcome.is_ok() && !job.was_held_back {
+            self.bandwidth.record_fetch(job.bytes, job.began.elapsed());
+        }
+        self.jobs.remove(&rollout);
+        Some(FetchResult { rollout, outcome })
+    }
+
+    /// Polls progress and fails stalled delta chains: the holders of older deltas may be gone, and chunks will do. A
+    /// release's own delta is with its publisher, so it never times out here.
+    pub(crate) fn fail_stalled(&mut self) -> Vec<FetchResult> {
+        let now = Instant::now();
+        let downloads = self.content.transfer.progress();
+        for job in self.jobs.values_mut() {
+            job.poll(&self.content.transfer, &downloads, now);
+        }
+
+        let stalled = self
+            .rollouts_where(|job| job.is_delta_chain() && now - job.last_progress_at >= DELTA_CHAIN_TIMEOUT);
+        let error = DriverError::Unreachable("no peer has the deltas of the earlier releases".to_owned());
+        stalled.into_iter().map(|rollout| self.fail(rollout, error.clone().into())).collect()
+    }
+
+    /// Returns the rollouts that had made progress, or waited for a higher lane, at the last [`Self::fail_stalled`].
+    pub(crate) fn receiving(&self) -> Vec<RolloutId> {
+        self.rollouts_where(|job| job.is_receiving)
+    }
+
+    fn rollouts_where(&self, condition: impl Fn(&Job) -> bool) -> Vec<RolloutId> {
+        self.jobs.values().filter(|job| condition(job)).map(|job| job.work.rollout).collect()
+    }
+
+    /// Returns the running jobs, for the status.
+    pub(crate) fn views(&self) -> Vec<TransferView> {
+        let downloads = self.content.transfer.progress();
+        let shortages = self.content.transfer.shortages().into_iter();
+        let shortages: Vec<_> = shortages.map(|(blob, shortage)| MissingView { blob, shortage }).collect();
+        self.jobs.values().map(|job| job.view(&downloads, &shortages)).collect()
+    }
+
+    /// Returns how many bytes the store lacks of the recipe's deltas, or of its index.
+    pub(crate) fn first_round_bytes(&self, work: &Work) -> u64 {
+        let lacking = first_round(work).into_iter().filter(|(blob, _)| !self.content.store.is_complete(blob));
+        lacking.map(|(_, bytes)| bytes).sum()
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.jobs.is_empty()
+    }
+
+    /// Returns how much a running job still needs, as far as it knows.
+    pub(crate) fn bytes_left(&self, rollout: RolloutId) -> Option<u64> {
+        self.jobs.get(&rollout).map(|job| job.bytes - job.done_bytes(&self.content.transfer.progress()))
+    }
+
+    pub(crate) fn holders(&self, rollout: RolloutId) -> &[NodeId] {
+        self.jobs.get(&rollout).map_or(&[], |job| &job.holders)
+    }
+
+    /// Returns the blobs that jobs still need.
+    pub(crate) fn needed(&self) -> BTreeSet<Digest> {
+        let trees = self.jobs.values().map(|job| job.work.tree);
+        trees.chain(self.jobs.values().flat_map(|job| job.missing.all())).collect()
+    }
+}
+
+/// One rollout's fetch.
+struct Job {
+    work: Work,
+    lane: Lane,
+    holders: Vec<NodeId>,
+    /// When the job first had a holder to ask.
+    began: Instant,
+    missing: WantedBlobs,
+    /// Total size of the blobs wanted in all rounds so far.
+    bytes: u64,
+    /// The index has arrived, and the chunk round has begun.
+    has_index: bool,
+    /// Free space was checked for this round.
+    space_checked: bool,
+    /// How much had arrived at the last poll.
+    received_bytes: u64,
+    last_progress_at: Instant,
+    /// The last poll saw progress, or that it waits for a higher lane.
+    is_receiving: bool,
+    /// It has waited for a higher lane, so its duration says nothing about the bandwidth.
+    was_held_back: bool,
+}
+
+impl Job {
+    fn new(work: Work, lane: Lane, holders: Vec<NodeId>) -> Self {
+        Self {
+            work,
+            lane,
+            holders,
+            began: Instant::now(),
+            missing: WantedBlobs::default(),
+            bytes: 0,
+            has_index: false,
+            space_checked: false,
+            received_bytes: 0,
+            last_progress_at: Instant::now(),
+            is_receiving: false,
+            was_held_back: false,
+        }
+    }
+
+    fn start_round(&mut self, blobs: Vec<(Digest, u64)>, store: &BlobStore) {
+        self.missing = WantedBlobs::new(blobs.into_iter().filter(|(blob, _)| !store.is_complete(blob)));
+        self.bytes = self.bytes.saturating_add(self.missing.bytes());
+        self.space_checked = false;
+    }
+
+    /// Goes on to the chunks once the index is here, and checks for space before the first byte of each round.
+    fn prepare_round(&mut self, content: &Content) -> Result<(), StagingError> {
+        let index_has_arrived =
+            self.work.recipe == Recipe::Chunks && !self.has_index && self.missing.is_empty();
+        if index_has_arrived && !self.is_in_slot(content) {
+            self.has_index = true;
+            self.start_round(content.missing_chunks(&self.work)?, &content.store);
+        }
+        if !self.missing.is_empty() && !self.space_checked {
+            self.space_checked = true;
+            content.check_space(&self.work, self.missing.bytes())?;
+        }
+        Ok(())
+    }
+
+    /// Notes the progress since the last poll, and asks again if there was none.
+    fn poll(&mut self, transfer: &Transfer, downloads: &[DownloadProgress], now: Instant) {
+        let received = self.done_bytes(downloads);
+        let is_held_back = transfer.holds_back(self.lane);
+        self.was_held_back |= is_held_back;
+        self.is_receiving = received > self.received_bytes || is_held_back;
+        if received != self.received_bytes || is_held_back {
+            self.received_bytes = received;
+            self.last_progress_at = now;
+        } else {
+            // The last request may have met a full queue.
+            request_blobs(transfer, self.missing.requested(), &self.holders, self.lane);
+        }
+    }
+
+    fn is_in_slot(&self, content: &Content) -> bool {
+        content.component(&self.work).is_ok_and(|component| component.has(&self.work.tree))
+    }
+
+    fn is_delta_chain(&self) -> bool {
+        matches!(&self.work.recipe, Recipe::Deltas { steps, .. } if steps.len() > 1)
+    }
+
+    /// Returns the bytes received, including those of partial blobs.
+    fn done_bytes(&self, downloads: &[DownloadProgress]) -> u64 {
+        let complete = self.bytes.saturating_sub(self.missing.bytes());
+        (complete + self.missing.partial_bytes(downloads)).min(self.bytes)
+    }
+
+    fn view(&self, downloads: &[DownloadProgress], shortages: &[MissingView]) -> TransferView {
+        let own_downloads = downloads.iter().filter(|download| self.missing.is_requested(&download.blob));
+        let peers = own_downloads.map(|download| download.peers).max().unwrap_or(0);
+        let own_shortages = shortages.iter().filter(|shortage| self.missing.is_requested(&shortage.blob));
+        TransferView {
+            rollout: self.work.rollout,
+            bytes: self.bytes,
+            done_bytes: self.done_bytes(downloads),
+            peers: u32::try_from(peers).unwrap_or(u32::MAX),
+            missing: own_shortages.clone().take(SHORTAGES_SHOWN).cloned().collect(),
+            missing_blobs: u32::try_from(own_shortages.count()).unwrap_or(u32::MAX),
+        }
+    }
+}
+
+/// Returns the blobs that a recipe begins with, and their sizes.
+fn first_round(work: &Work) -> Vec<(Digest, u64)> {
+    match &work.recipe {
+        Recipe::Present => Vec::new(),
+        Recipe::Deltas { steps, .. } => steps.iter().map(|step| (step.blob, step.bytes)).collect(),
+        Recipe::Chunks => vec![(work.tree, work.index_bytes)],
+    }
+}
+
+fn request_blobs(transfer: &Transfer, wants: Vec<Want>, holders: &[NodeId], lane: Lane) {
+    if !wants.is_empty() && transfer.fetch_in_lane(wants, holders.to_vec(), lane).is_err() {
+        tracing::debug!("Transfer queue full; will retry.");
+    }
+}

@@ -1,0 +1,151 @@
+//! Gets a release's files onto this machine, and builds its tree in a spare slot.
+//!
+//! The core asks in two steps. `Effect::Fetch` starts a job of the [`Fetcher`], which runs inside the event loop.
+//! `Effect::Stage` then starts a [`Stager`] in the background.
+//!
+//! | module | job |
+//! |---|---|
+//! | `content` | where files are: the blob store, the slots, and peers |
+//! | `fetcher`, `wanted` | fetch jobs, and the blobs that each still lacks |
+//! | `stager`, `build` | the task that stages one tree, and its work on the disk |
+//! | `choice` | whether a delta or chunks yield the version sooner |
+//! | `error` | why a fetch or a build has failed |
+
+mod build;
+mod choice;
+mod content;
+mod error;
+mod fetcher;
+mod stager;
+mod wanted;
+
+use std::path::PathBuf;
+
+use groundswell_api::messages::FetchChoiceView;
+use groundswell_components::admission::load_image;
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::{DriverError, Recipe, Work};
+use groundswell_protocol::trust::lane::Lane;
+use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::trust::names::ComponentName;
+use tokio::sync::mpsc;
+
+use self::choice::Choices;
+pub(crate) use self::choice::was_built;
+pub(crate) use self::content::Content;
+pub(crate) use self::error::StagingError;
+pub(crate) use self::fetcher::{FetchResult, Fetcher};
+pub(crate) use self::stager::Stager;
+use crate::mailbox::{Responder, respond};
+use crate::uplink::UplinkLimits;
+
+/// How many results of builds may wait for the event loop.
+const RESULTS_MAX: usize = 256;
+
+pub(crate) struct Staging {
+    pub(crate) content: Content,
+    pub(crate) fetcher: Fetcher,
+    choices: Choices,
+    data: PathBuf,
+    results: mpsc::Sender<Staged>,
+}
+
+/// A tree to build.
+pub(crate) struct StageJob {
+    pub(crate) work: Work,
+    pub(crate) lane: Lane,
+    /// Whom to ask if the build needs more files.
+    pub(crate) holders: Vec<NodeId>,
+    /// The release's manifest, if a container image in it is to be loaded.
+    pub(crate) manifest: Option<Manifest>,
+}
+
+/// The result of a [`StageJob`].
+pub(crate) struct Staged {
+    pub(crate) rollout: RolloutId,
+    pub(crate) outcome: Result<(), StagingError>,
+}
+
+impl Staging {
+    pub(crate) fn new(content: Content, data: PathBuf) -> (Self, mpsc::Receiver<Staged>) {
+        let (results, receiver) = mpsc::channel(RESULTS_MAX);
+        let fetcher = Fetcher::new(content.clone());
+        (Self { content, fetcher, choices: Choices::default(), data, results }, receiver)
+    }
+
+    /// Builds a tree in the background, and reports the result.
+    pub(crate) fn stage(&self, job: StageJob, uplink: &UplinkLimits) {
+        let StageJob { work, lane, holders, manifest } = job;
+        let stager = Stager::new(self.content.clone(), lane, holders);
+        let bandwidth = self.fetcher.bandwidth.speed(uplink.caps(), &uplink.schedule);
+        let choices = self.choices.clone();
+        let data = self.data.clone();
+        self.spawn(work.rollout, async move {
+            stager.stage(&work, bandwidth, &choices).await?;
+            if let Some(manifest) = manifest
+                && let Some(slot) = stager.slot_path(&work)
+            {
+                load_image(&manifest, &slot, &data).await.map_err(DriverError::Refused)?;
+            }
+            Ok(())
+        });
+    }
+
+    /// Reports a tree that may not be built, in the same way as a build that has failed.
+    pub(crate) fn refuse(&self, rollout: RolloutId, why: DriverError) {
+        self.spawn(rollout, async { Err(why.into()) });
+    }
+
+    fn spawn(
+        &self,
+        rollout: RolloutId,
+        build: impl Future<Output = Result<(), StagingError>> + Send + 'static,
+    ) {
+        let results = self.results.clone();
+        tokio::spawn(async move {
+            let outcome = build.await;
+            if let Err(error) = &outcome {
+                tracing::warn!(rollout = rollout.0.short(), "The tree was not built: {}.", error.words());
+            }
+            // The loop has ended if this fails.
+            let _ = results.send(Staged { rollout, outcome }).await;
+        });
+    }
+
+    /// Rebuilds a slot's altered files from other slots, the store and `holders`.
+    pub(crate) fn repair(
+        &self,
+        component: ComponentName,
+        tree: Digest,
+        holders: Vec<NodeId>,
+        done: Responder<Result<(), DriverError>>,
+    ) {
+        // A service is down for lack of these files.
+        let stager = Stager::new(self.content.clone(), Lane::High, holders);
+        // The slot has its index, so neither a rollout nor sizes are needed.
+        let work = Work {
+            rollout: RolloutId(tree),
+            component,
+            tree,
+            index_bytes: 0,
+            bytes: 0,
+            recipe: Recipe::Present,
+        };
+        tokio::spawn(async move {
+            let outcome = stager.restore(work).await;
+            respond(done, outcome.map_err(DriverError::from));
+        });
+    }
+
+    /// Returns whether any blob is on its way here, for a fetch job or for a build.
+    pub(crate) fn is_downloading(&self) -> bool {
+        !self.fetcher.is_idle() || !self.content.transfer.progress().is_empty()
+    }
+
+    /// Returns how the latest version of each component was built.
+    pub(crate) fn choices(&self) -> Vec<FetchChoiceView> {
+        self.choices.views()
+    }
+}

@@ -1,0 +1,108 @@
+//! The blobs that a fetch job still lacks. Only a window of them is requested at a time, so that handling an arrival or
+//! a new holder costs the same for any size of release.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
+
+use groundswell_network::transfer::{DownloadProgress, WANTS_MAX, Want};
+use groundswell_protocol::digest::Digest;
+
+/// Outstanding requests per job: four times what the transfer fetches at once.
+const WINDOW: usize = 1024;
+const _: () = assert!(WINDOW * groundswell_protocol::bounds::COMPONENTS_MAX <= WANTS_MAX);
+
+#[derive(Default)]
+pub(super) struct WantedBlobs {
+    sizes: BTreeMap<Digest, u64>,
+    bytes: u64,
+    requested: BTreeSet<Digest>,
+    /// The blobs that are not requested yet. They are shuffled, so that peers soon have different ones to share.
+    unrequested: Vec<Digest>,
+}
+
+impl WantedBlobs {
+    pub(super) fn new(blobs: impl IntoIterator<Item = (Digest, u64)>) -> Self {
+        let sizes: BTreeMap<Digest, u64> = blobs.into_iter().collect();
+        let mut unasked: Vec<Digest> = sizes.keys().copied().collect();
+        let order = RandomState::new();
+        unasked.sort_by_cached_key(|blob| order.hash_one(blob));
+        let bytes = sizes.values().copied().fold(0, u64::saturating_add);
+        Self { sizes, bytes, requested: BTreeSet::new(), unrequested: unasked }
+    }
+
+    /// Returns whether the blob was still missing.
+    pub(super) fn remove(&mut self, blob: &Digest) -> bool {
+        let Some(bytes) = self.sizes.remove(blob) else { return false };
+        self.bytes = self.bytes.saturating_sub(bytes);
+        self.requested.remove(blob);
+        true
+    }
+
+    /// Returns the blobs to request now: none until half of the window has arrived.
+    pub(super) fn refill(&mut self) -> Vec<Want> {
+        let mut wants = Vec::new();
+        if self.requested.len() > WINDOW / 2 {
+            return wants;
+        }
+        while self.requested.len() < WINDOW
+            && let Some(blob) = self.unrequested.pop()
+        {
+            if let Some(&bytes) = self.sizes.get(&blob) {
+                self.requested.insert(blob);
+                wants.push(Want { blob, bytes });
+            }
+        }
+        wants
+    }
+
+    /// Returns the outstanding requests.
+    pub(super) fn requested(&self) -> Vec<Want> {
+        self.requested
+            .iter()
+            .filter_map(|&blob| Some(Want { blob, bytes: *self.sizes.get(&blob)? }))
+            .collect()
+    }
+
+    pub(super) fn is_requested(&self, blob: &Digest) -> bool {
+        self.requested.contains(blob)
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = Digest> {
+        self.sizes.keys().copied()
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns how much has arrived of the blobs that are requested and not complete yet.
+    pub(super) fn partial_bytes(&self, downloads: &[DownloadProgress]) -> u64 {
+        let own = downloads.iter().filter(|download| self.is_requested(&download.blob));
+        own.map(|download| download.done_bytes).sum()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.sizes.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn each_blob_is_requested_once_unless_it_has_already_arrived() {
+        let blob = |number: usize| Digest::of(&number.to_le_bytes());
+        let mut wanted = WantedBlobs::new((0..10 * WINDOW).map(|number| (blob(number), 3)));
+        assert!(wanted.remove(&blob(7)) && !wanted.remove(&blob(7)));
+        let mut in_flight = wanted.refill();
+        let mut arrived = 0;
+        while let Some(want) = in_flight.pop() {
+            assert!(in_flight.len() < WINDOW && wanted.remove(&want.blob));
+            arrived += 1;
+            in_flight.extend(wanted.refill());
+        }
+        assert_eq!((arrived, wanted.bytes(), wanted.is_empty()), (10 * WINDOW - 1, 0, true));
+    }
+}
