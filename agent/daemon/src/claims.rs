@@ -69,6 +69,7 @@ mod tests {
 
     use groundswell_api::calls::{Call, Request as _};
     use groundswell_api::receivers::{Item, Step};
+    use groundswell_protocol::time::Time;
     use groundswell_reporting::notifications::claims::{Board, Claim};
 
     use super::*;
@@ -81,8 +82,7 @@ mod tests {
             let board = Mutex::new(Board::default());
             members.network.serve(members.node(number), move |incoming| {
                 let Call::Witness { step, items } = incoming.call else { panic!("another call") };
-                let answers =
-                    board.lock().unwrap().answer(incoming.caller, step, &items, std::time::Instant::now());
+                let answers = board.lock().unwrap().answer(incoming.caller, step, &items, Time(0));
                 ready(request::Witness::answer(&answers))
             });
         }

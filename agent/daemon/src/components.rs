@@ -29,12 +29,12 @@ use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 use groundswell_running::self_update::channel::Launched;
-use groundswell_running::service::watcher::Deadline;
 use groundswell_running::service::{OWN_BINARY, ServiceState, Supervisor};
 use groundswell_storage::slots::Slots;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::duties::Lease;
 use crate::mailbox::respond;
 use crate::membership::Membership;
 use crate::node::find_manifest;
@@ -77,8 +77,6 @@ pub(crate) struct Components {
     pub(crate) shared: Shared,
     /// Each component's latest trial, with the means to end its switch early.
     trials: BTreeMap<ComponentName, (RolloutId, CancellationToken)>,
-    /// The same for its latest migration.
-    migrations: BTreeMap<ComponentName, (RolloutId, CancellationToken)>,
 }
 
 impl Components {
@@ -115,15 +113,8 @@ impl Components {
             limits: shared.limits.subscribe(),
         };
         let (reports, receiver) = mpsc::channel(REPORTS_MAX);
-        let mut components = Self {
-            handles: BTreeMap::new(),
-            host,
-            reports,
-            launched,
-            shared,
-            trials: BTreeMap::new(),
-            migrations: BTreeMap::new(),
-        };
+        let mut components =
+            Self { handles: BTreeMap::new(), host, reports, launched, shared, trials: BTreeMap::new() };
 
         components.open_new(node, config);
         tokio::spawn(stop_unconfigured(components.statuses().clone(), config.data.clone()));
@@ -221,7 +212,7 @@ impl Components {
                 self.update_limits(node);
             }
             Event::Stopped { rollout, .. } => {
-                for (running, stopped) in self.trials.values().chain(self.migrations.values()) {
+                for (running, stopped) in self.trials.values() {
                     if running == rollout {
                         stopped.cancel();
                     }
@@ -260,11 +251,11 @@ impl Components {
 
     /// Runs a release's migration, unless its rollout was stopped while the lease was asked for.
     pub(crate) fn migrate(
-        &mut self,
+        &self,
         node: &Node,
         rollout: RolloutId,
         component: &ComponentName,
-        deadline: watch::Receiver<Deadline>,
+        lease: Lease,
         answer: OneOffAnswer,
     ) {
         let manifest = match find_manifest(node, component, rollout) {
@@ -280,11 +271,10 @@ impl Components {
             manifest: Some(Box::new(manifest.clone())),
             is_trial: true,
             keepers: Vec::new(),
-            stopped: CancellationToken::new(),
+            stopped: lease.stop,
         });
-        self.migrations.insert(component.clone(), (rollout, release.stopped.clone()));
         self.update_limits(node);
-        self.enqueue(component, Job::Run(OneOff::Migration { release, deadline }, answer));
+        self.enqueue(component, Job::Run(OneOff::Migration { release, deadline: lease.deadline }, answer));
     }
 
     /// Checks that the task can take a command. Half of its queue is kept for the core.

@@ -43,7 +43,7 @@
 //! | `membership` | the fleet's documents, this machine's role, and joining |
 //! | `health` | this machine's troubles, and those of the fleet |
 //! | `claims` | which machine sends a notification |
-//! | `migrations` | which machine runs a migration |
+//! | `duties`, `migrations` | a job that one machine of the fleet does; a migration as such a job |
 //! | `copies` | encrypted copies of state on other members |
 //! | `replicas`, `discovery` | room for replicas and where they are; finding instances, also by DNS |
 //! | `devices` | a device's check-ins and budget, and what a hub keeps for devices |
@@ -70,6 +70,7 @@ pub mod control;
 mod copies;
 mod devices;
 mod discovery;
+mod duties;
 pub mod event_loop;
 mod health;
 mod imports;

@@ -17,9 +17,9 @@ use groundswell_protocol::node::{DriverError, InputVerdict, Refusal};
 use groundswell_protocol::placement::fit::Offer;
 use groundswell_protocol::placement::status::PlacementStatus;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_running::service::watcher::Deadline;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 
+use crate::duties::Lease;
 use crate::maintenance::RunResult;
 
 /// How many requests may wait for the loop.
@@ -61,7 +61,7 @@ pub(crate) enum Request {
     Migrate {
         rollout: RolloutId,
         component: ComponentName,
-        deadline: watch::Receiver<Deadline>,
+        lease: Lease,
         answer: Responder<Result<(), OneOffError>>,
     },
     /// Tells how a migration ended, here or on another machine.

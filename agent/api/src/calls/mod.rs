@@ -9,7 +9,7 @@
 //! | [`Caller`] | asks one member or many; every [`Transport`] is one |
 //! | [`CallError`] | says why there is no answer |
 //! | [`Call`], [`message`] | a request as JSON, and the bytes around it |
-//! | [`permit`], [`migration`] | what signed orders and migrations put into their requests |
+//! | [`permit`] | what signed orders put into their requests |
 //! | `memory` | a transport for tests, with the feature `testing` |
 //!
 //! # Rules
@@ -28,7 +28,6 @@ mod error;
 #[cfg(any(test, feature = "testing"))]
 pub mod memory;
 pub mod message;
-pub mod migration;
 pub mod permit;
 pub mod request;
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::lease::duty;
 use groundswell_protocol::placement::fit;
 use groundswell_protocol::placement::status::PlacementStatus;
 use groundswell_protocol::trust::names::ComponentName;
@@ -14,7 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::permit::Order;
-use super::{Call, CopyStep, CopyView, message, migration};
+use super::{Call, CopyStep, CopyView, message};
 use crate::network::{Route, Waiting};
 use crate::reports::{self, ComponentPast, MachineReport, Period, Trouble};
 use crate::rollouts::RolloutRecord;
@@ -196,14 +197,15 @@ impl Request for AddHistory {
 
 /// Asks a grantor for one step with a migration's lease.
 pub struct Migration {
-    pub migration: migration::Migration,
-    /// Tells the attempts of one machine apart.
+    pub migration: duty::Migration,
+    /// Tells the claims of one machine apart.
     pub token: u64,
-    pub step: migration::Step,
+    pub step: duty::Step,
 }
 
 impl Request for Migration {
-    type Answer = migration::Standing;
+    type Answer = duty::Standing;
+    const TIME_LIMIT: Duration = Duration::from_millis(duty::ANSWER_TIMEOUT.0);
 
     fn to_call(&self) -> Call {
         Call::Migration { migration: self.migration.clone(), token: self.token, step: self.step.clone() }

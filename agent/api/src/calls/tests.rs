@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::KeyPair;
+use groundswell_protocol::lease::duty;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::sample::node;
 use groundswell_release::signed::Signed;
@@ -66,9 +67,9 @@ fn requests_have_the_json_that_released_agents_read() {
         &request::Key { header: "h".to_owned(), sealed: None },
         r#"{"call":"key","header":"h","sealed":null}"#,
     );
-    let migration = migration::Migration { component: web(), rollout, ring: "live".to_owned() };
+    let migration = duty::Migration { component: web(), rollout, ring: "live".to_owned() };
     assert_json(
-        &request::Migration { migration, token: 7, step: migration::Step::End(Ok(())) },
+        &request::Migration { migration, token: 7, step: duty::Step::End(Ok(())) },
         concat!(
             r#"{"call":"migration","migration":{"component":"web","rollout":"DIGEST","ring":"live"},"#,
             r#""token":7,"step":{"end":{"Ok":null}}}"#

@@ -3,11 +3,12 @@
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::lease::duty;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::signed::Signed;
 use serde::{Deserialize, Serialize};
 
-use super::{migration, permit};
+use super::permit;
 use crate::network::Waiting;
 use crate::receivers;
 use crate::reports::{Period, Troubles};
@@ -36,7 +37,7 @@ pub enum Call {
     Receivers,
     Witness { step: receivers::Step, items: Vec<(receivers::Item, u64)> },
     Key { header: String, sealed: Option<String> },
-    Migration { migration: migration::Migration, token: u64, step: migration::Step },
+    Migration { migration: duty::Migration, token: u64, step: duty::Step },
     Platform,
     Accepts { component: ComponentName, definition: Option<String>, platforms: Vec<String> },
     Offer,

@@ -117,6 +117,7 @@ impl Agent {
             _ => {}
         }
         self.components.observe(&self.node, &event);
+        self.shared.migrations.observe(&event);
         self.retention.schedule.observe(&event);
         self.reporting.report(&self.node, event);
     }

@@ -64,8 +64,8 @@ impl Agent {
             }
             Request::Act(component, action, answer) => self.act(component, action, answer),
             Request::Run(component, wanted, answer) => self.components.run(&component, wanted, answer),
-            Request::Migrate { rollout, component, deadline, answer } => {
-                self.components.migrate(&self.node, rollout, &component, deadline, answer);
+            Request::Migrate { rollout, component, lease, answer } => {
+                self.components.migrate(&self.node, rollout, &component, lease, answer);
             }
             Request::Migrated(rollout, outcome) => self.feed(Input::Migrated { rollout, outcome }),
             Request::Busy(request, done) => {

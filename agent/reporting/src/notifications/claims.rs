@@ -5,19 +5,21 @@
 //! dead witness changes nothing, and a split network may double it. The last witness is always the sender itself.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use groundswell_api::calls::{Caller, request};
 use groundswell_api::receivers::{Answer, Item, Step};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::lease::LeaseTable;
+use groundswell_protocol::time::{Span, Time};
 use serde::{Deserialize, Serialize};
 
 /// How many messages one call may name.
 pub const ITEMS_MAX: usize = 100;
 const REMEMBERED_MAX: usize = 4_096;
 /// Longer than asking, one try and reporting it can take.
-pub(super) const LEASE: Duration = Duration::from_secs(30);
+pub(super) const LEASE: Span = Span::seconds(30);
 /// How often the witnesses are asked before a sender goes by a minority of them.
 const ASKS_MAX: usize = 3;
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -31,7 +33,7 @@ pub struct Board {
     /// Of all deliveries, to forget the oldest.
     turns: u64,
     #[serde(skip)]
-    leases: BTreeMap<Digest, (NodeId, Instant)>,
+    leases: LeaseTable<Digest, NodeId>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -42,8 +44,8 @@ struct Delivery {
 }
 
 impl Board {
-    pub fn answer(&mut self, caller: NodeId, step: Step, items: &[(Item, u64)], now: Instant) -> Vec<Answer> {
-        self.leases.retain(|_, (_, until)| *until > now);
+    pub fn answer(&mut self, caller: NodeId, step: Step, items: &[(Item, u64)], now: Time) -> Vec<Answer> {
+        self.leases.expire(now, |_| LEASE);
         items
             .iter()
             .take(ITEMS_MAX)
@@ -51,21 +53,23 @@ impl Board {
             .collect()
     }
 
-    fn answer_one(&mut self, caller: NodeId, step: Step, item: Item, count: u64, now: Instant) -> Answer {
+    fn answer_one(&mut self, caller: NodeId, step: Step, item: Item, count: u64, now: Time) -> Answer {
         let last = self.delivered.get(&item.matter);
         let answer = Answer {
             count: last.map_or(0, |last| last.count),
             is_delivered: last.is_some_and(|last| last.revision == item.revision),
-            is_taken: self.leases.get(&item.matter).is_some_and(|(holder, _)| *holder != caller),
+            is_taken: self.leases.get(&item.matter).is_some_and(|holder| *holder != caller),
         };
         match step {
             Step::Claim if !answer.is_delivered && !answer.is_taken && self.leases.len() < REMEMBERED_MAX => {
-                self.leases.insert(item.matter, (caller, now + LEASE));
+                self.leases.grant(now, item.matter, caller);
             }
-            Step::Release if !answer.is_taken => drop(self.leases.remove(&item.matter)),
+            Step::Release if !answer.is_taken => {
+                self.leases.release(&item.matter);
+            }
             Step::Claim | Step::Release => {}
             Step::Delivered => {
-                self.leases.remove(&item.matter);
+                self.leases.release(&item.matter);
                 self.turns += 1;
                 self.delivered
                     .insert(item.matter, Delivery { revision: item.revision, count, turn: self.turns });

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::receivers::{Answer, Item, ReceiverView, Step};
@@ -121,7 +121,7 @@ impl Notifier {
 
     /// Answers a sender's call.
     pub fn witness(&self, caller: NodeId, step: Step, items: &[(Item, u64)]) -> Vec<Answer> {
-        let answers = self.state().stored.board.answer(caller, step, items, Instant::now());
+        let answers = self.state().witness(caller, step, items);
         if step == Step::Delivered {
             self.unsaved.notify_one();
         }

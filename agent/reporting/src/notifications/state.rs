@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use groundswell_api::messages::AgentStatus;
+use groundswell_api::receivers;
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::silence::{SILENT_AFTER_MS, is_silent};
 use groundswell_config::receivers::{EventKind, NotificationsConfig};
@@ -13,6 +14,7 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::status::MemberStatus;
+use groundswell_protocol::time::Time;
 use groundswell_release::disk::read_json;
 use groundswell_units::clock::{unix_ms, unix_seconds};
 use serde::{Deserialize, Serialize};
@@ -101,6 +103,17 @@ impl State {
             census: 0,
             admitted_at: BTreeMap::new(),
         }
+    }
+
+    /// Answers a member that claims or reports these messages.
+    pub(super) fn witness(
+        &mut self,
+        caller: NodeId,
+        step: receivers::Step,
+        items: &[(receivers::Item, u64)],
+    ) -> Vec<receivers::Answer> {
+        let now = Time(u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX));
+        self.stored.board.answer(caller, step, items, now)
     }
 
     /// Returns the outbox's time: the seconds in which any agent has run here.

@@ -1,5 +1,5 @@
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use groundswell_api::receivers::{Answer, Item, Step};
 use groundswell_api::reports::TroubleKind;
@@ -12,6 +12,7 @@ use groundswell_protocol::device::waves::DeviceTally;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::Status;
+use groundswell_protocol::time::{Span, Time};
 use groundswell_release::sample::{self, node};
 
 use super::claims::{Board, Claim, LEASE, decide};
@@ -170,14 +171,14 @@ fn a_message_that_is_refused_keeps_no_other_back() {
 #[test]
 fn one_machine_sends_and_another_takes_over_when_it_dies() {
     let mut boards = [Board::default(), Board::default()];
-    let start = Instant::now();
+    let start = Time(0);
     let mut ask = |reached: &[usize], sender, step, (revision, count), after| {
         let items = [(Item::new("chat", "held", revision), count)];
         let answer = |index: &usize| boards[*index].answer(node(sender), step, &items, start + after)[0];
         decide(&reached.iter().map(answer).collect::<Vec<Answer>>())
     };
     let both = &[0, 1];
-    let now = Duration::ZERO;
+    let now = Span(0);
     let raised = ("", 1);
     assert_eq!(
         [1, 2].map(|sender| ask(both, sender, Step::Claim, raised, now)),

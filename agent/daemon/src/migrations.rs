@@ -1,0 +1,239 @@
+//! Runs a release's migration once for each ring, and never two of a component together.
+//!
+//! The core holds a trial back until it hears how the migration has ended. This part finds that out, as one of the
+//! `duties`: it learns the outcome from the grantors, or gets their lease and has the component's task run the hook.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use groundswell_api::calls::{Caller as _, request};
+use groundswell_components::jobs::OneOffError;
+use groundswell_protocol::committee::Committee;
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::lease::duty::{self, Conclusion, Holder, JobEnd, Migration, Standing};
+use groundswell_protocol::node::{DriverError, Event};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_storage::copies::blocking;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::duties::{self, Grantor, Job, Lease};
+use crate::mailbox::{Mailbox, Request};
+use crate::membership::Membership;
+use crate::peers::Peers;
+
+/// This machine's two roles in migrations: it wants their outcomes, and it grants leases to others. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Migrations {
+    grantor: Arc<Grantor<Migration>>,
+    /// The queue has no bound, since an abort must not be lost and the runner waits for nothing else.
+    commands: mpsc::UnboundedSender<Command>,
+}
+
+enum Command {
+    Begin(RolloutId, ComponentName),
+    Abort(RolloutId),
+}
+
+/// The task that makes this machine's attempts. They end with it.
+pub(crate) struct MigrationRunner {
+    commands: mpsc::UnboundedReceiver<Command>,
+    attempts: BTreeMap<RolloutId, RunningAttempt>,
+    membership: Arc<Membership>,
+    peers: Peers,
+    mailbox: Mailbox,
+}
+
+struct RunningAttempt {
+    task: AbortOnDropHandle<()>,
+    abort: CancellationToken,
+}
+
+impl Migrations {
+    pub(crate) fn open(
+        data: &Path,
+        membership: Arc<Membership>,
+        peers: Peers,
+        mailbox: Mailbox,
+    ) -> (Self, MigrationRunner) {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let grantor = Arc::new(Grantor::open(data.join("migrations.json")));
+        let runner =
+            MigrationRunner { commands: receiver, attempts: BTreeMap::new(), membership, peers, mailbox };
+        (Self { grantor, commands: sender }, runner)
+    }
+
+    /// Tries to run a rollout's migration or to learn its outcome, which then reaches the loop as `Request::Migrated`.
+    pub(crate) fn begin(&self, rollout: RolloutId, component: ComponentName) {
+        let _ = self.commands.send(Command::Begin(rollout, component));
+    }
+
+    /// Ends the migration of a rollout that is stopped, so that the next release need not wait for it.
+    pub(crate) fn observe(&self, event: &Event) {
+        if let Event::Stopped { rollout, .. } = event {
+            let _ = self.commands.send(Command::Abort(*rollout));
+        }
+    }
+
+    /// Answers a member as a grantor.
+    pub(crate) async fn answer(&self, caller: NodeId, request: request::Migration) -> io::Result<Standing> {
+        let grantor = Arc::clone(&self.grantor);
+        let asker = Holder { node: caller, token: request.token };
+        blocking(move || grantor.answer(asker, request.migration, request.step)).await
+    }
+}
+
+impl MigrationRunner {
+    pub(crate) async fn run(mut self) {
+        while let Some(command) = self.commands.recv().await {
+            self.attempts.retain(|_, attempt| !attempt.task.is_finished());
+            match command {
+                Command::Begin(rollout, component) => self.begin(rollout, component),
+                Command::Abort(rollout) => {
+                    if let Some(attempt) = self.attempts.get(&rollout) {
+                        attempt.abort.cancel();
+                    }
+                }
+            }
+        }
+    }
+
+    /// Begins an attempt, unless one is under way. The core asks again for as long as it waits.
+    fn begin(&mut self, rollout: RolloutId, component: ComponentName) {
+        if self.attempts.contains_key(&rollout) {
+            return;
+        }
+        let Some(census) = self.peers.census() else { return };
+        let Some(labels) = self.membership.keyring.labels() else { return };
+
+        let migration = Migration { component, rollout, ring: labels.ring };
+        let job = MigrationJob { migration, peers: self.peers.clone(), mailbox: self.mailbox.clone() };
+        let abort = CancellationToken::new();
+        let task = tokio::spawn(job.attempt(Committee::DutyGrantors.members(&census), abort.clone()));
+        self.attempts.insert(rollout, RunningAttempt { task: AbortOnDropHandle::new(task), abort });
+    }
+}
+
+struct MigrationJob {
+    migration: Migration,
+    peers: Peers,
+    mailbox: Mailbox,
+}
+
+impl MigrationJob {
+    /// Makes one attempt, and tells the core if that has found an outcome.
+    async fn attempt(self, grantors: Vec<NodeId>, abort: CancellationToken) {
+        let outcome = match duties::attempt(&self, grantors, abort).await {
+            Conclusion::Ended(outcome) => outcome,
+            Conclusion::NotStarted(why) => Err(format!("its migration cannot run: {why}")),
+            Conclusion::Open => return,
+        };
+        self.mailbox
+            .tell(Request::Migrated(self.migration.rollout, outcome.map_err(DriverError::Local)))
+            .await;
+    }
+}
+
+impl Job for MigrationJob {
+    async fn ask(&self, request: &duty::Request) -> Option<Standing> {
+        let call = request::Migration {
+            migration: self.migration.clone(),
+            token: request.token,
+            step: request.step.clone(),
+        };
+        self.peers.ask(request.grantor, &call).await.ok()
+    }
+
+    async fn run(&self, lease: Lease) -> JobEnd {
+        let Migration { rollout, component, .. } = self.migration.clone();
+        match self.mailbox.ask(|answer| Request::Migrate { rollout, component, lease, answer }).await {
+            Ok(Ok(())) => JobEnd::Ran(Ok(())),
+            Ok(Err(OneOffError::Failed(why))) => JobEnd::Ran(Err(why)),
+            Ok(Err(OneOffError::NotStarted(why))) => JobEnd::NotStarted(why),
+            Err(_) => JobEnd::Unknown,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use groundswell_api::calls::{Call, Request as _};
+    use groundswell_protocol::digest::Digest;
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+    use crate::mailbox::respond;
+    use crate::testing::{TestMembers, web};
+
+    fn start(members: &TestMembers, number: u8) -> (Migrations, mpsc::Receiver<Request>) {
+        let config = members.config(number, "");
+        let (mailbox, requests) = Mailbox::new();
+        let (migrations, runner) = Migrations::open(
+            &config.data,
+            members.membership(number, &config),
+            members.peers(number),
+            mailbox,
+        );
+        tokio::spawn(runner.run());
+
+        let grantor = migrations.clone();
+        members.network.serve(members.node(number), move |incoming| {
+            let Call::Migration { migration, token, step } = incoming.call else { panic!("another call") };
+            let grantor = grantor.clone();
+            async move {
+                let standing =
+                    grantor.answer(incoming.caller, request::Migration { migration, token, step }).await?;
+                request::Migration::answer(&standing)
+            }
+        });
+        (migrations, requests)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_machine_migrates_and_the_next_only_learns_the_outcome() {
+        let members = TestMembers::new(3);
+        let (first, mut first_loop) = start(&members, 0);
+        let (second, mut second_loop) = start(&members, 1);
+        let rollout = RolloutId(Digest([1; 32]));
+
+        first.begin(rollout, web());
+        first.begin(rollout, web());
+        let Some(Request::Migrate { answer, .. }) = first_loop.recv().await else {
+            panic!("it has no lease")
+        };
+        respond(answer, Ok(()));
+        assert!(matches!(first_loop.recv().await, Some(Request::Migrated(_, Ok(())))));
+
+        second.begin(rollout, web());
+        assert!(matches!(second_loop.recv().await, Some(Request::Migrated(_, Ok(())))));
+        sleep(Duration::from_secs(60)).await;
+        assert!(first_loop.is_empty(), "there was one attempt");
+    }
+
+    #[tokio::test]
+    async fn an_abort_stops_the_migration_and_frees_its_lease() {
+        let members = TestMembers::new(1);
+        let (migrations, mut requests) = start(&members, 0);
+        let rollout = RolloutId(Digest([1; 32]));
+        migrations.begin(rollout, web());
+        let Some(Request::Migrate { lease, answer, .. }) = requests.recv().await else {
+            panic!("it has no lease")
+        };
+        assert!(!lease.deadline.borrow().has_passed());
+
+        assert!(migrations.commands.send(Command::Abort(rollout)).is_ok());
+        timeout(Duration::from_secs(30), lease.stop.cancelled()).await.unwrap();
+        respond(answer, Err(OneOffError::Failed("stopped".to_owned())));
+        assert!(matches!(requests.recv().await, Some(Request::Migrated(_, Err(_)))));
+
+        migrations.begin(RolloutId(Digest([2; 32])), web());
+        let next = timeout(Duration::from_secs(30), requests.recv()).await.unwrap();
+        assert!(matches!(next, Some(Request::Migrate { .. })));
+    }
+}
