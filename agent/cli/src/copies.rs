@@ -2,17 +2,15 @@
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
-use std::io;
 use std::path::PathBuf;
 
 use clap::Args;
-use groundswell_api::calls::Call;
 use groundswell_api::calls::permit::Order;
+use groundswell_api::calls::{Incompatibility, request};
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_release::encryption::sealing::{seal, unseal};
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
-use groundswell_release::signed::Signed;
 use groundswell_storage::copies::{Head, StateCopy};
 
 use crate::context::Context;
@@ -41,11 +39,11 @@ impl Survey {
     pub(crate) fn of(daemon: &Daemon, members: &[NodeId]) -> Self {
         let mut found = BTreeMap::new();
         let mut silent = Vec::new();
-        for (member, answer) in daemon.call_each::<Vec<Signed>>(members, &Call::Copies) {
+        for (member, answer) in daemon.ask_each(members, &request::Copies) {
             let heads = match answer {
                 Ok(heads) => heads,
                 // An agent that is too old keeps none, but is there.
-                Err(error) if error.kind() == io::ErrorKind::Unsupported => continue,
+                Err(error) if error.incompatibility() == Some(Incompatibility::NoCalls) => continue,
                 Err(_) => {
                     silent.push(member);
                     continue;

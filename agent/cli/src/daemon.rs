@@ -1,12 +1,11 @@
 //! A command's connection to an agent: the asynchronous client of the control API, wrapped in blocking calls.
 
-use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use groundswell_api::Client;
-use groundswell_api::calls::{Call, Caller};
+use groundswell_api::calls::{CallError, Caller, Reply, Request};
 use groundswell_api::command::CommandTarget;
 use groundswell_api::messages::{AgentStatus, ReloadOutcome, SubmitOutcome};
 use groundswell_protocol::bounds::JURY_MAX;
@@ -25,7 +24,6 @@ use groundswell_terminal::progress::spinner;
 use groundswell_terminal::runtime::single_threaded;
 use groundswell_terminal::screen::Screen;
 use groundswell_units::clock::unix_seconds;
-use serde::de::DeserializeOwned;
 use tokio::runtime::Runtime;
 
 const CALLS_AT_ONCE: usize = 24;
@@ -53,18 +51,23 @@ impl Daemon {
         self.runtime.block_on(work(&self.client))
     }
 
-    /// Calls any member through this agent.
-    pub(crate) fn call<T: DeserializeOwned>(&self, node: NodeId, call: Call) -> io::Result<T> {
-        self.runtime.block_on(self.client.call(node, call))
+    /// Asks any member through this agent.
+    pub(crate) fn ask<R: Request>(&self, node: NodeId, request: &R) -> Reply<R> {
+        self.runtime.block_on(self.client.ask(node, request))
     }
 
-    /// Calls several members at once. The answers are in the order of `nodes`.
-    pub(crate) fn call_each<T: DeserializeOwned>(
+    /// Asks any member for an answer that consists of plain bytes.
+    pub(crate) fn ask_for_bytes(
         &self,
-        nodes: &[NodeId],
-        call: &Call,
-    ) -> Vec<(NodeId, io::Result<T>)> {
-        let calls = nodes.iter().map(|node| async { (*node, self.client.call(*node, call.clone()).await) });
+        node: NodeId,
+        request: &impl Request<Answer = ()>,
+    ) -> Result<Vec<u8>, CallError> {
+        self.runtime.block_on(self.client.ask_for_bytes(node, request))
+    }
+
+    /// Asks several members, up to [`CALLS_AT_ONCE`] at a time. The replies are in the order of `nodes`.
+    pub(crate) fn ask_each<R: Request>(&self, nodes: &[NodeId], request: &R) -> Vec<(NodeId, Reply<R>)> {
+        let calls = nodes.iter().map(|node| async { (*node, self.client.ask(*node, request).await) });
         self.runtime.block_on(futures::stream::iter(calls).buffered(CALLS_AT_ONCE).collect())
     }
 

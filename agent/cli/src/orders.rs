@@ -3,17 +3,16 @@
 //! The operator signs a permit, which holds the order and a challenge from the machine. Any agent then passes it on.
 //! Throughout this module, `what` is the headline of the error if a step fails.
 
-use std::io;
-
-use groundswell_api::calls::Call;
+use groundswell_api::calls::CallError;
 use groundswell_api::calls::permit::{ExplainedPermit, Order, Permit};
+use groundswell_api::calls::request::{Challenge, Obey};
+use groundswell_api::logs::LogLine;
 use groundswell_api::messages::AgentStatus;
 use groundswell_explain::health::components::installations;
 use groundswell_explain::health::effects::Effects;
 use groundswell_explain::health::member;
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
@@ -31,6 +30,9 @@ use groundswell_terminal::prompt;
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::{Named, find, members_of};
+
+/// An order for a log. It is answered with batches of lines, and at the end with `None`.
+pub(crate) type LogOrder = Obey<Option<Vec<LogLine>>>;
 
 /// Finds the member that `text` means: a name, an id or the prefix of one.
 pub(crate) fn find_member(text: &str, status: &Status, context: &Context) -> Result<Named, CliError> {
@@ -163,38 +165,38 @@ pub(crate) fn reader_key(daemon: &Daemon, context: &Context) -> Result<AnySigner
     })
 }
 
-/// Signs an order with exactly these keys, and returns the call that carries it.
-pub(crate) fn permit(
+/// Signs an order with exactly these keys, and returns the request that carries it. `A` is the type of its answer.
+pub(crate) fn permit<A>(
     daemon: &Daemon,
     machine: &Named,
     order: Order,
     keys: &[&AnySigner],
     what: &str,
-) -> Result<Call, CliError> {
+) -> Result<Obey<A>, CliError> {
     let challenge = challenge(daemon, machine, what)?;
-    Ok(Call::Permitted { permit: Signed::new(&Permit { node: machine.node, challenge, order }, keys)? })
+    Ok(Obey::permitted(Signed::new(&Permit { node: machine.node, challenge, order }, keys)?))
 }
 
 /// Signs an order that changes something, which takes as many keys as the operator role asks for.
-pub(crate) fn command(
+pub(crate) fn command<A>(
     daemon: &Daemon,
     machine: &Named,
     order: Order,
     what: &str,
     context: &Context,
-) -> Result<Call, CliError> {
+) -> Result<Obey<A>, CliError> {
     explained_command(daemon, machine, order, "", what, &context.keys(RoleName::Operator)?)
 }
 
 /// Signs like [`command`], and adds a reason for the history unless that is empty.
-pub(crate) fn explained_command(
+pub(crate) fn explained_command<A>(
     daemon: &Daemon,
     machine: &Named,
     order: Order,
     reason: &str,
     what: &str,
     keys: &[AnySigner],
-) -> Result<Call, CliError> {
+) -> Result<Obey<A>, CliError> {
     check_agent(machine, &daemon.status()?.node, what)?;
     let signers = choose_signers(daemon.bundle()?.newest_policy(), RoleName::Operator, keys, what)?;
     let permit = Permit { node: machine.node, challenge: challenge(daemon, machine, what)?, order };
@@ -203,7 +205,7 @@ pub(crate) fn explained_command(
     } else {
         Signed::new(&ExplainedPermit { permit, reason: reason.to_owned() }, &signers)?
     };
-    Ok(Call::Permitted { permit: signed })
+    Ok(Obey::permitted(signed))
 }
 
 /// Refuses a machine whose agent is known to be too old for commands.
@@ -215,22 +217,18 @@ pub(crate) fn check_agent(machine: &Named, status: &Status, what: &str) -> Resul
 }
 
 fn challenge(daemon: &Daemon, machine: &Named, what: &str) -> Result<Digest, CliError> {
-    let answer = daemon.call(machine.node, Call::Challenge);
-    answer.map_err(|error| call_error_with_name(what, &error, machine.node, &machine.to_string()))
+    let answer = daemon.ask(machine.node, &Challenge);
+    answer.map_err(|error| call_error_with_name(what, &error, &machine.to_string()))
 }
 
-/// Converts the error of a call to `node`, and calls the machine `name` in it.
-///
-/// Released agents send such an error only as a sentence that has the machine's id in it.
-pub(crate) fn call_error_with_name(what: &str, error: &io::Error, node: NodeId, name: &str) -> CliError {
-    let mut error = CliError::of_call(what, error);
-    error.why = error.why.replace(&format!("node {}", node.short()), name);
-    error
+/// Converts the error of a call, and calls the machine `name` in it.
+pub(crate) fn call_error_with_name(what: &str, error: &CallError, name: &str) -> CliError {
+    CliError { why: error.text_with_name(name), ..CliError::from_call(what, error) }
 }
 
 /// Converts the error of a command that was signed correctly, so that a refusal must be the component's.
-pub(crate) fn failure(what: &str, error: &io::Error) -> CliError {
-    let mut error = CliError::of_call(what, error);
+pub(crate) fn failure(what: &str, error: &CallError) -> CliError {
+    let mut error = CliError::from_call(what, error);
     if error.code == Code::Refused {
         error.todo = "check the command against the definition".to_owned();
     }

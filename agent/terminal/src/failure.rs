@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use groundswell_api::calls::{CallError, CallErrorKind, Incompatibility};
 use groundswell_api::client::{ClientError, ClientErrorKind};
 use groundswell_release::problem::{Problem, ProblemKind};
 use serde::{Deserialize, Serialize};
@@ -63,16 +64,16 @@ impl CliError {
     }
 
     /// Makes the error for a failed call to a member, with the exit code and hint that fit its kind.
-    pub fn of_call(what: impl Into<String>, error: &std::io::Error) -> Self {
-        use std::io::ErrorKind as Kind;
-        let (code, todo) = match error.kind() {
-            Kind::PermissionDenied => (
+    pub fn from_call(what: impl Into<String>, error: &CallError) -> Self {
+        use CallErrorKind as Kind;
+        let (code, todo) = match (error.kind(), error.incompatibility()) {
+            (Kind::Refused, _) | (_, Some(Incompatibility::Permit)) => (
                 Code::Refused,
                 "use a key that may, or change that machine's agent.toml and run `swell reload` there",
             ),
-            Kind::NotFound => (Code::NotFound, "check the name, and that machine's agent.toml"),
-            Kind::Unsupported => (Code::Unreachable, "update the agent"),
-            Kind::NotConnected | Kind::TimedOut | Kind::ConnectionAborted => {
+            (Kind::NotFound, _) => (Code::NotFound, "check the name, and that machine's agent.toml"),
+            (_, Some(Incompatibility::NoCalls)) => (Code::Unreachable, "update the agent"),
+            (Kind::Unreachable | Kind::TimedOut | Kind::ConnectionLost, _) => {
                 (Code::Unreachable, "`swell status --links` shows who reaches whom")
             }
             _ => (Code::Local, "remove the cause, and run the command again"),

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use groundswell_api::Client;
-use groundswell_api::calls::{Call, Caller};
+use groundswell_api::calls::{Caller, request};
 use groundswell_api::client::{ClientError, ClientErrorKind};
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::{ComponentPast, MachineReport, Period};
@@ -203,8 +203,8 @@ impl Feed {
         let ask = |report: &MachineReport| {
             let client = self.client();
             let node = report.node;
-            let call = Call::Past { component: component.clone(), period };
-            async move { Some((node, client.call(node, call).await.ok()?)) }
+            let request = request::Past { component: component.clone(), period };
+            async move { Some((node, client.ask(node, &request).await.ok()?)) }
         };
         let calls: Vec<_> = machines.map(ask).collect();
         let answers: Vec<_> = futures::stream::iter(calls).buffered(CALLS_AT_ONCE).collect().await;

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::marker::PhantomData;
-use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use groundswell_protocol::identity::NodeId;
@@ -10,8 +9,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{sleep, timeout};
 
-use super::request::{BULK_TIME_LIMIT, ORDER_TIME_LIMIT, SHORT_TIME_LIMIT, USUAL_TIME_LIMIT};
-use super::{Call, CallError, Request, message};
+use super::{CallError, Request, message};
 
 /// The bytes that a member sends back.
 pub type Answers = Box<dyn AsyncRead + Send + Unpin>;
@@ -79,55 +77,16 @@ pub trait Caller: Transport {
         request: &'a R,
     ) -> BoxFuture<'a, Result<AnswerStream<R::Answer>, CallError>> {
         Box::pin(async move {
-            let answers = send_request(self, node, request).await?;
-            Ok(AnswerStream { answers, answer_type: PhantomData })
+            let sent = send_request(self, node, request).await;
+            let answers = sent.map_err(|cause| CallError::new(node, cause))?;
+            Ok(AnswerStream { node, answers, answer_type: PhantomData })
         })
-    }
-
-    /// Sends an untyped message. New code uses [`Self::subscribe`].
-    fn send(&self, node: NodeId, message: Vec<u8>) -> impl Future<Output = io::Result<Answers>> + Send {
-        self.deliver(node, message)
-    }
-
-    /// Makes an untyped call with bytes. New code uses [`Self::ask_for_bytes`].
-    fn call_with<T: DeserializeOwned>(
-        &self,
-        node: NodeId,
-        call: Call,
-        bytes: &[u8],
-    ) -> impl Future<Output = io::Result<(T, Vec<u8>)>> + Send {
-        async move {
-            let answered = async {
-                let mut answers = self.deliver(node, message::encode(&call, bytes)?).await?;
-                message::read_answer(&mut answers).await
-            };
-            timeout(untyped_time_limit(&call), answered).await.map_err(|_| CallError::timed_out(node))?
-        }
-    }
-
-    /// Makes an untyped call. New code uses [`Self::ask`].
-    fn call<T: DeserializeOwned>(
-        &self,
-        node: NodeId,
-        call: Call,
-    ) -> impl Future<Output = io::Result<T>> + Send {
-        async move { Ok(self.call_with(node, call, &[]).await?.0) }
-    }
-}
-
-fn untyped_time_limit(call: &Call) -> Duration {
-    match call {
-        Call::Permitted { .. } | Call::Direct { .. } => ORDER_TIME_LIMIT,
-        Call::Blobs { .. } | Call::Copy { .. } | Call::Outcome { .. } | Call::AddHistory { .. } => {
-            BULK_TIME_LIMIT
-        }
-        Call::Offer | Call::Past { .. } => SHORT_TIME_LIMIT,
-        _ => USUAL_TIME_LIMIT,
     }
 }
 
 /// The answers to one request, as they arrive. Dropping it ends the call.
 pub struct AnswerStream<A> {
+    node: NodeId,
     answers: Answers,
     answer_type: PhantomData<fn() -> A>,
 }
@@ -135,8 +94,10 @@ pub struct AnswerStream<A> {
 impl<A: DeserializeOwned> AnswerStream<A> {
     /// Waits for the next answer. If this is cancelled, a part of that answer may be lost.
     pub async fn next(&mut self) -> Result<A, CallError> {
-        let (answer, _) = message::read_answer(&mut self.answers).await?;
-        Ok(answer)
+        match message::read_answer(&mut self.answers).await {
+            Ok((answer, _)) => Ok(answer),
+            Err(cause) => Err(CallError::new(self.node, cause)),
+        }
     }
 }
 
@@ -166,7 +127,7 @@ async fn attempt<R: Request>(
         message::read_answer(&mut answers.take(R::ANSWER_BYTES_MAX)).await
     };
     match timeout(R::TIME_LIMIT, answered).await {
-        Ok(answer) => Ok(answer?),
+        Ok(answer) => answer.map_err(|cause| CallError::new(node, cause)),
         Err(_) => Err(CallError::timed_out(node)),
     }
 }

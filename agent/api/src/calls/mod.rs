@@ -35,6 +35,6 @@ mod tests;
 mod wire;
 
 pub use self::caller::{AnswerStream, Answers, Caller, Reply, Transport};
-pub use self::error::{CallError, CallErrorKind};
+pub use self::error::{CallError, CallErrorKind, Incompatibility};
 pub use self::request::Request;
 pub use self::wire::{BATCH_BYTES, BATCH_ITEMS, Call, CopyStep, CopyView, Platform};

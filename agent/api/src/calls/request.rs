@@ -23,13 +23,13 @@ use crate::{discovery, receivers};
 
 /// A peer may have died unnoticed, and an operator waits for the join requests of the others.
 const JOIN_TIME_LIMIT: Duration = Duration::from_secs(2);
-pub(super) const SHORT_TIME_LIMIT: Duration = Duration::from_secs(3);
+const SHORT_TIME_LIMIT: Duration = Duration::from_secs(3);
 const NOTIFICATION_TIME_LIMIT: Duration = Duration::from_secs(4);
 const HEALTH_TIME_LIMIT: Duration = Duration::from_secs(8);
-pub(super) const USUAL_TIME_LIMIT: Duration = Duration::from_secs(20);
-pub(super) const BULK_TIME_LIMIT: Duration = Duration::from_secs(600);
+const USUAL_TIME_LIMIT: Duration = Duration::from_secs(20);
+const BULK_TIME_LIMIT: Duration = Duration::from_secs(600);
 /// An order may move state that is as large as a disk. A lost link ends the call sooner.
-pub(super) const ORDER_TIME_LIMIT: Duration = Duration::from_secs(7 * 86_400);
+const ORDER_TIME_LIMIT: Duration = Duration::from_secs(7 * 86_400);
 
 /// Something that a [`Caller`](super::Caller) can ask of a member.
 pub trait Request: Sync {

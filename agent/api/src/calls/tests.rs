@@ -161,3 +161,20 @@ async fn only_a_request_that_allows_it_is_repeated() {
     caller.ask(node(1), &request::Troubled { troubles: Vec::new(), clock: || 0 }).await.unwrap_err();
     assert_eq!(attempts.load(Ordering::Relaxed), 2);
 }
+
+#[tokio::test]
+async fn a_failure_in_a_stream_says_what_was_not_understood_and_by_whom() {
+    let refusal = async |text: String| {
+        let network = MemoryNetwork::default();
+        network.serve(node(1), move |_| std::future::ready(Err(message::refusal(text.clone()))));
+        let order = request::Obey::<()>::permitted(signed());
+        let mut answers = network.transport(node(0)).subscribe(node(1), &order).await.unwrap();
+        answers.next().await.unwrap_err()
+    };
+
+    let error = refusal("the permit is not valid for this machine".to_owned()).await;
+    assert_eq!(error.incompatibility(), Some(Incompatibility::Permit));
+    let error = refusal(format!("no link to node {}", node(1).short())).await;
+    assert_eq!(error.incompatibility(), None);
+    assert_eq!(error.text_with_name("web-1"), "no link to web-1");
+}

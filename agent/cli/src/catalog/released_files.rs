@@ -9,7 +9,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use groundswell_api::calls::message::batch_items;
-use groundswell_api::calls::{BATCH_ITEMS, Call, Caller};
+use groundswell_api::calls::{BATCH_ITEMS, request};
 use groundswell_delta::{
     CHUNK_BYTES_MIN, ChunkRef, Entry, EntryKind, Private, TREE_ENCODING_BYTES_MAX, Tree,
 };
@@ -151,9 +151,7 @@ fn fetch_missing(daemon: &Daemon, member: NodeId, digests: &[Digest], found: &mu
         let asked: Vec<Digest> = missing.take(BATCH_ITEMS).copied().collect();
         let Some(first) = asked.first().copied() else { return };
 
-        let call = Call::Blobs { digests: asked };
-        let answer = daemon.run(async |client| client.call_with(member, call, &[]).await);
-        let Ok(((), batch)) = answer else { return };
+        let Ok(batch) = daemon.ask_for_bytes(member, &request::Blobs { digests: asked }) else { return };
         for (_, content) in batch_items(&batch) {
             found.insert(Digest::of(content), content.to_vec());
         }

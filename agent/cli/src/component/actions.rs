@@ -226,10 +226,10 @@ impl ActionRequest<'_> {
         let component = &target.component;
         let what = format!("{label} {component} on {machine} failed");
         let order = Order::Act { component: component.clone(), action: action.clone() };
-        let call = orders::explained_command(daemon, machine, order, &target.reason.reason, &what, keys)?;
+        let request = orders::explained_command(daemon, machine, order, &target.reason.reason, &what, keys)?;
 
         let _spinner = spinner(&format!("{label} on {machine}"), context.screen);
-        daemon.call(machine.node, call).map_err(|error| orders::failure(&what, &error))
+        daemon.ask(machine.node, &request).map_err(|error| orders::failure(&what, &error))
     }
 
     /// Adds where to look for the cause of a failure on `machine`, and which machines did not get their turn.

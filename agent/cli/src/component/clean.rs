@@ -77,10 +77,11 @@ fn clean_member(
     let keys = context.keys(RoleName::Operator)?;
     let machine = orders::find_member(machine, &daemon.status()?.node, context)?;
     let what = format!("cannot clean {machine}");
-    let call = orders::explained_command(&daemon, &machine, Order::Clean { request }, reason, &what, &keys)?;
+    let request =
+        orders::explained_command(&daemon, &machine, Order::Clean { request }, reason, &what, &keys)?;
 
     let _spinner = spinner("cleaning", context.screen);
-    daemon.call(machine.node, call).map_err(|error| CliError::of_call(&what, &error))
+    daemon.ask(machine.node, &request).map_err(|error| CliError::from_call(&what, &error))
 }
 
 fn render(report: &CleanReport, screen: Screen) -> String {

@@ -6,7 +6,8 @@ use std::io::{self, Write};
 use clap::Args;
 use groundswell_api::Client;
 use groundswell_api::calls::permit::Order;
-use groundswell_api::calls::{Call, Caller, message};
+use groundswell_api::calls::request::Obey;
+use groundswell_api::calls::{CallError, CallErrorKind, Caller, Incompatibility};
 use groundswell_api::output::OUTPUT_ELSEWHERE;
 use groundswell_explain::health::effects::of_task;
 use groundswell_protocol::identity::NodeId;
@@ -58,7 +59,7 @@ pub(super) fn run(args: &TaskArgs, context: &Context) -> Result<CommandOutput, C
     let what = format!("cannot run the task {} on {machine}", args.task);
     let order = Order::Task { component: args.component.clone(), name: args.task.clone() };
     let keys = context.keys(RoleName::Operator)?;
-    let call = orders::explained_command(&daemon, &machine, order, &args.reason.reason, &what, &keys)?;
+    let request = orders::explained_command(&daemon, &machine, order, &args.reason.reason, &what, &keys)?;
     let effects = of_task(&args.component, &args.task, &machine.node, &context.wording(&status));
     orders::announce(&effects, context);
 
@@ -71,10 +72,9 @@ pub(super) fn run(args: &TaskArgs, context: &Context) -> Result<CommandOutput, C
             let _ = writeln!(io::stdout(), "{}", literal(&console::strip_ansi_codes(&line)));
         }
     };
-    let failure = match daemon.run(async |client| run_task(client, machine.node, &call, on_line).await) {
+    let failure = match daemon.run(async |client| run_task(client, machine.node, &request, on_line).await) {
         Ok(()) => None,
-        // This kind is a failure of the task itself, and any other is one of the call.
-        Err(error) if error.kind() == io::ErrorKind::Other => Some(error.to_string()),
+        Err(error) if is_task_failure(&error) => Some(error.to_string()),
         Err(error) => return Err(orders::failure(&what, &error)),
     };
 
@@ -89,15 +89,20 @@ pub(super) fn run(args: &TaskArgs, context: &Context) -> Result<CommandOutput, C
     Ok(CommandOutput::new(String::new(), &report).with_success(succeeded))
 }
 
-/// Sends the call, and hands each line of the task's output to `on_line` until the task ends.
+/// Returns whether an error is reported as the task's result, and not as a failure to start it.
+fn is_task_failure(error: &CallError) -> bool {
+    error.kind() == CallErrorKind::Failed || error.incompatibility() == Some(Incompatibility::Message)
+}
+
+/// Sends the request, and hands each line of the task's output to `on_line` until the task ends.
 async fn run_task(
     client: &Client,
     node: NodeId,
-    call: &Call,
+    request: &Obey<Option<String>>,
     mut on_line: impl FnMut(String),
-) -> io::Result<()> {
-    let mut answers = Caller::send(client, node, message::encode(call, &[])?).await?;
-    while let (Some(line), _) = message::read_answer::<Option<String>>(&mut answers).await? {
+) -> Result<(), CallError> {
+    let mut answers = client.subscribe(node, request).await?;
+    while let Some(line) = answers.next().await? {
         on_line(line);
     }
     Ok(())

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use groundswell_api::calls::{Call, Platform};
+use groundswell_api::calls::{Platform, request};
 use groundswell_project::Targets;
 use groundswell_project::image::{Wanted, cache};
 use groundswell_protocol::node::Status;
@@ -226,7 +226,7 @@ impl Session {
         let nodes = machines_to_ask(&self.node, audience);
         let mut answers = Vec::new();
         let mut errors = Vec::new();
-        for (_, answer) in self.daemon.call_each::<Platform>(&nodes, &Call::Platform) {
+        for (_, answer) in self.daemon.ask_each(&nodes, &request::Platform) {
             match answer {
                 Ok(platform) => answers.push(platform),
                 Err(error) => errors.push(error),

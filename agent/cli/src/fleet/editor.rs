@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use groundswell_api::calls::Call;
+use groundswell_api::calls::request;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::network::Waiting;
 use groundswell_protocol::identity::NodeId;
@@ -120,8 +120,8 @@ impl Editor {
     pub(super) fn applicants(&self) -> Result<Vec<Applicant>, CliError> {
         let waiting: Vec<Waiting> = self
             .daemon
-            .call(self.agent(), Call::Waiting)
-            .map_err(|error| CliError::of_call("cannot ask who waits", &error))?;
+            .ask(self.agent(), &request::AllJoinRequests)
+            .map_err(|error| CliError::from_call("cannot ask who waits", &error))?;
         let mut applicants: Vec<Applicant> =
             waiting.iter().filter_map(|waiting| self.verify(waiting)).collect();
 

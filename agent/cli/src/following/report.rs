@@ -204,8 +204,8 @@ impl Followed {
     ) -> Result<Vec<String>, CliError> {
         let key = orders::reader_key(daemon, context)?;
         let order = Order::LastLines { component: self.component.clone() };
-        let call = orders::permit(daemon, machine, order, &[&key], "")?;
-        daemon.call(machine.node, call).map_err(|error| CliError::of_call("", &error))
+        let request = orders::permit(daemon, machine, order, &[&key], "")?;
+        daemon.ask(machine.node, &request).map_err(|error| CliError::from_call("", &error))
     }
 
     /// Stops a release that has failed, so that it does not go live later when nobody expects that.

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use groundswell_api::Client;
+use groundswell_api::calls::Caller;
 use groundswell_api::calls::permit::{Order, Permit};
-use groundswell_api::calls::{Call, Caller, message};
-use groundswell_api::logs::LogLine;
+use groundswell_api::calls::request::{Challenge, Obey};
 use groundswell_explain::Wording;
 use groundswell_explain::describe::gates::utc;
 use groundswell_protocol::facts::VoteState;
@@ -26,7 +26,7 @@ use super::archive::Archive;
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::{Named, find, members_of};
-use crate::orders::reader_key;
+use crate::orders::{LogOrder, reader_key};
 
 const AT_ONCE: usize = 8;
 const TIME_LIMIT: Duration = Duration::from_secs(60);
@@ -88,14 +88,14 @@ pub(super) fn add(
     let needs_key = machines.iter().any(|machine| machine.node != agent_node);
     let key = needs_key.then(|| reader_key(daemon, context));
     let fetch = async |client: &Client, node: NodeId| {
-        let call = match &key {
+        let request = match &key {
             Some(key) if node != agent_node => {
                 let key = key.as_ref().map_err(missing_key)?;
                 sign(client, node, order.clone(), key).await?
             }
-            _ => Call::Direct { order: order.clone() },
+            _ => Obey::direct(order.clone()),
         };
-        tokio::time::timeout(TIME_LIMIT, read(client, node, &call)).await?
+        tokio::time::timeout(TIME_LIMIT, read(client, node, &request)).await?
     };
 
     let progress = ProgressDisplay::new(context.screen);
@@ -120,10 +120,10 @@ fn missing_key(error: &CliError) -> io::Error {
     ))
 }
 
-async fn sign(client: &Client, node: NodeId, order: Order, key: &AnySigner) -> io::Result<Call> {
-    let challenge = client.call(node, Call::Challenge).await?;
+async fn sign(client: &Client, node: NodeId, order: Order, key: &AnySigner) -> io::Result<LogOrder> {
+    let challenge = client.ask(node, &Challenge).await?;
     match Signed::new(&Permit { node, challenge, order }, &[key]) {
-        Ok(permit) => Ok(Call::Permitted { permit }),
+        Ok(permit) => Ok(Obey::permitted(permit)),
         Err(problem) => Err(io::Error::other(problem.why)),
     }
 }
@@ -141,10 +141,10 @@ fn file_name(machine: &Named) -> String {
 }
 
 /// Reads one machine's log as text. Of a very long log only the end is kept.
-async fn read(client: &Client, node: NodeId, call: &Call) -> io::Result<String> {
-    let mut answers = Caller::send(client, node, message::encode(call, &[])?).await?;
+async fn read(client: &Client, node: NodeId, request: &LogOrder) -> io::Result<String> {
+    let mut answers = client.subscribe(node, request).await?;
     let mut text = String::new();
-    while let (Some(lines), _) = message::read_answer::<Option<Vec<LogLine>>>(&mut answers).await? {
+    while let Some(lines) = answers.next().await? {
         for line in lines {
             let time = line.unix_ms.map(|ms| utc(ms / 1000) + " ").unwrap_or_default();
             let _ = writeln!(text, "{time}{} | {}", literal(&line.source), literal(&line.text));

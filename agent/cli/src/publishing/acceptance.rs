@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use groundswell_api::calls::Call;
+use groundswell_api::calls::request;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::builds::Builds;
@@ -77,13 +77,13 @@ fn collect_refusals(
     machines: &[NodeId],
     daemon: &Daemon,
 ) -> BTreeMap<String, Vec<NodeId>> {
-    let call = Call::Accepts {
+    let request = request::Accepts {
         component: manifest.component.clone(),
         definition: manifest.definition.clone(),
         platforms: manifest.builds.iter().flat_map(Builds::platforms).cloned().collect(),
     };
     let mut refusals: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
-    for (machine, answer) in daemon.call_each::<Option<String>>(machines, &call) {
+    for (machine, answer) in daemon.ask_each(machines, &request) {
         // An agent that does not answer may be older than this call.
         if let Ok(Some(why)) = answer {
             refusals.entry(literal(&why)).or_default().push(machine);

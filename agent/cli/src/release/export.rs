@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use groundswell_api::calls::{Call, Caller};
+use groundswell_api::calls::request;
 use groundswell_api::command;
 use groundswell_delta::Tree;
 use groundswell_protocol::digest::Digest;
@@ -370,9 +370,8 @@ fn facts_of(rollout: RolloutId, holders: Holders<'_>) -> Result<Vec<SignedFact>,
     if let Some(Agent { daemon, node }) = holders.agent
         && tracked_rollout(node, rollout).is_some()
     {
-        let call = Call::Outcome { rollout };
-        let answer = daemon.run(async |client| client.call_with(node.node, call, &[]).await);
-        let ((), encoded) = answer.map_err(|error| CliError::of_call("cannot export the release", &error))?;
+        let answer = daemon.ask_for_bytes(node.node, &request::Outcome { rollout });
+        let encoded = answer.map_err(|error| CliError::from_call("cannot export the release", &error))?;
         return Ok(codec::decode(&encoded).unwrap_or_default());
     }
     match holders.local.iter().find(|release| release.rollout() == rollout) {

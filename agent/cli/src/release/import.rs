@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use groundswell_api::calls::{Call, Platform};
+use groundswell_api::calls::request;
 use groundswell_api::client::ClientErrorKind;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
@@ -117,7 +117,7 @@ fn refused(path: &Path, why: impl Into<String>, todo: &str) -> CliError {
 
 /// Returns the agent's platform, or this program's if the agent does not say it.
 fn platform_of(daemon: &Daemon, status: &Status) -> String {
-    let answer = daemon.call::<Platform>(status.node, Call::Platform).ok();
+    let answer = daemon.ask(status.node, &request::Platform).ok();
     answer.and_then(|platform| platform.name).unwrap_or_else(platforms::own)
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use groundswell_api::calls::Call;
+use groundswell_api::calls::request;
 use groundswell_explain::replicas::describe_obstacles;
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::committee::Committee;
@@ -246,8 +246,8 @@ impl<'a> Survey<'a> {
     }
 
     fn ask_for_old_state(&mut self, machines: &[NodeId], daemon: &Daemon) {
-        let call = Call::HasState { component: self.wanted.component.clone() };
-        for (node, has_state) in daemon.call_each(machines, &call) {
+        let request = request::HasState { component: self.wanted.component.clone() };
+        for (node, has_state) in daemon.ask_each(machines, &request) {
             if matches!(has_state, Ok(true)) {
                 self.with_old_state.insert(node);
             }

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use groundswell_api::calls::Call;
+use groundswell_api::calls::request;
 use groundswell_explain::replicas::{name, problems};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
@@ -128,7 +128,7 @@ fn informed_status(daemon: &Daemon, what: &str, context: &Context) -> Result<Sta
 /// Asks machines what they can offer to a replica. Those that do not answer are left out.
 fn offers_of(daemon: &Daemon, machines: &[NodeId]) -> BTreeMap<NodeId, Offer> {
     let mut offers = BTreeMap::new();
-    for (node, answer) in daemon.call_each::<Option<Offer>>(machines, &Call::Offer) {
+    for (node, answer) in daemon.ask_each(machines, &request::Offer) {
         if let Ok(Some(offer)) = answer {
             offers.insert(node, offer);
         }

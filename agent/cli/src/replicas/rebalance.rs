@@ -200,8 +200,8 @@ fn carry_out(step: &Move, daemon: &Daemon, context: &Context) -> Result<Option<N
     let machine = orders::find_member(&step.from.to_string(), &before, context)?;
     let what = format!("{} was not moved from {machine}", step.component);
     let order = Order::Vacate { component: step.component.clone() };
-    let call = orders::command(daemon, &machine, order, &what, context)?;
-    daemon.call::<()>(step.from, call).map_err(|error| orders::failure(&what, &error))?;
+    let request = orders::command::<()>(daemon, &machine, order, &what, context)?;
+    daemon.ask(step.from, &request).map_err(|error| orders::failure(&what, &error))?;
 
     let label = format!("moving {} from {machine}", step.component);
     let is_pending = |group: &GroupStatus| group.id == step.group && has_replica_on(group, step.from);

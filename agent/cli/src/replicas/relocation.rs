@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use groundswell_api::calls::permit::Order;
-use groundswell_api::calls::{Call, CopyView};
+use groundswell_api::calls::request::Obey;
+use groundswell_api::calls::{CopyView, Request, request};
 use groundswell_api::components::{Action, ActionOutcome};
 use groundswell_explain::health::member;
 use groundswell_explain::replicas::{describe_obstacles, name};
@@ -216,7 +217,7 @@ impl Relocation<'_> {
             self.recovery.secret(&found.copy.head)?;
         }
 
-        if self.daemon.call::<Vec<CopyView>>(from.node, Call::State).is_ok() {
+        if self.daemon.ask(from.node, &request::State).is_ok() {
             return Ok(StateSource::Live);
         }
         let Some(found) = newest else {
@@ -286,9 +287,12 @@ impl Relocation<'_> {
     }
 
     /// Signs an order for the machine, and waits for its answer.
-    fn order<T: serde::de::DeserializeOwned>(&self, machine: &Named, order: Order) -> Result<T, CliError> {
-        let call = orders::command(self.daemon, machine, order, &self.what, self.context)?;
-        self.daemon.call(machine.node, call).map_err(|error| CliError::of_call(&self.what, &error))
+    fn order<A>(&self, machine: &Named, order: Order) -> Result<A, CliError>
+    where
+        Obey<A>: Request<Answer = A>,
+    {
+        let request = orders::command::<A>(self.daemon, machine, order, &self.what, self.context)?;
+        self.daemon.ask(machine.node, &request).map_err(|error| CliError::from_call(&self.what, &error))
     }
 
     fn act_on_source(&self, action: Action) -> Result<ActionOutcome, CliError> {
@@ -350,7 +354,7 @@ impl Relocation<'_> {
 
     /// Asks the old machine how far the component's state has been copied.
     fn copy_progress(&self) -> Option<CopyView> {
-        let views: Vec<CopyView> = self.daemon.call(self.from.node, Call::State).ok()?;
+        let views = self.daemon.ask(self.from.node, &request::State).ok()?;
         views.into_iter().find(|view| view.component == self.group.component)
     }
 

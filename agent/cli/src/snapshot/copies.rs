@@ -1,7 +1,7 @@
 //! `swell snapshot copies` and `fetch`: the encrypted copies on other members.
 
 use clap::Args;
-use groundswell_api::calls::Call;
+use groundswell_api::calls::request::Obey;
 use groundswell_protocol::identity::NodeId;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
@@ -112,7 +112,7 @@ pub(super) fn fetch(args: &FetchArgs, context: &Context) -> Result<CommandOutput
     let order = args.recovery.key(context).order(found, &agent_node)?;
     let _spinner = spinner("fetching", context.screen);
     let id: u64 =
-        daemon.call(agent_node, Call::Direct { order }).map_err(|error| CliError::of_call(what, &error))?;
+        daemon.ask(agent_node, &Obey::direct(order)).map_err(|error| CliError::from_call(what, &error))?;
     Ok(CommandOutput::new(
         format!("fetched as snapshot {id}; to use it: swell snapshot restore {component} {id}\n"),
         &json!({ "snapshot": id }),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use groundswell_api::calls::Call;
+use groundswell_api::calls::request;
 use groundswell_api::network::Route;
 use groundswell_protocol::identity::NodeId;
 use groundswell_release::joining::admitted::Admitted;
@@ -36,7 +36,7 @@ pub(super) fn run(
     let (asked, _) = split_shown(&reachable, most);
 
     let mut answers = Vec::new();
-    for (node, answer) in daemon.call_each(asked, &Call::Routes) {
+    for (node, answer) in daemon.ask_each(asked, &request::Routes) {
         answers.push(match answer {
             Ok(routes) => MemberLinks { node, routes, error: None },
             Err(error) => MemberLinks { node, routes: Vec::new(), error: Some(error.to_string()) },

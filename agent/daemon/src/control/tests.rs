@@ -3,7 +3,7 @@
 use std::io::Cursor;
 use std::os::unix::fs::PermissionsExt;
 
-use groundswell_api::calls::{Call, Caller};
+use groundswell_api::calls::{Caller, Incompatibility, request};
 use groundswell_api::client::{Client, ClientErrorKind};
 use groundswell_api::command;
 use groundswell_api::messages::{BLOB_MAX, DIGESTS_MAX, FACT_BODY_MAX, StreamLine, SubmitOutcome};
@@ -313,8 +313,7 @@ async fn large_budget_is_split_and_out_of_range_budget_is_rejected() {
 #[tokio::test]
 async fn a_node_that_takes_no_calls_is_not_reported_as_unreachable() {
     let server = TestServer::new().await;
-    let error =
-        server.client.call::<()>(server.fake.status().await.node.node, Call::Routes).await.unwrap_err();
-    assert_eq!(error.kind(), std::io::ErrorKind::Unsupported);
+    let error = server.client.ask(server.fake.status().await.node.node, &request::Routes).await.unwrap_err();
+    assert_eq!(error.incompatibility(), Some(Incompatibility::NoCalls));
     server.stop().await;
 }

@@ -13,7 +13,7 @@ use futures::future::{AbortHandle, LocalBoxFuture, abortable};
 use futures::stream::FuturesUnordered;
 use groundswell_api::Client;
 use groundswell_api::calls::permit::{Order, Permit};
-use groundswell_api::calls::{Answers, Call, Caller, message};
+use groundswell_api::calls::{AnswerStream, CallError, CallErrorKind, Caller, Incompatibility, request};
 use groundswell_api::logs::{LogLine, LogRequest, pattern};
 use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::bounds::JURY_MAX;
@@ -33,7 +33,9 @@ use super::merger::Merger;
 use super::{LINES_SINCE, LogsArgs, MachineColumn, Output, note_old_agent, print_line, until_closed};
 use crate::context::Context;
 use crate::members::Named;
-use crate::orders::{call_error_with_name, find_machines, is_too_large_for_all, means_all, reader_key};
+use crate::orders::{
+    LogOrder, call_error_with_name, find_machines, is_too_large_for_all, means_all, reader_key,
+};
 
 const CHALLENGE_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long to wait for a batch of past lines. A machine may search for 20 s.
@@ -77,9 +79,25 @@ enum Event {
     Lines(NodeId, Vec<LogLine>),
     /// The machine has sent all its past lines.
     CaughtUp(NodeId),
-    Ended(NodeId, io::Result<()>),
+    Ended(NodeId, Result<(), ReadError>),
     Status(Box<Result<AgentStatus, CliError>>),
 }
+
+/// Why a machine's output was not read to its end.
+enum ReadError {
+    /// The order could not be signed, which ends the whole command.
+    Signing(Problem),
+    Call(CallError),
+}
+
+impl From<CallError> for ReadError {
+    fn from(error: CallError) -> Self {
+        Self::Call(error)
+    }
+}
+
+/// A machine's next lines, or `None` at the end.
+type Batch = Option<Vec<LogLine>>;
 
 /// Collects, merges and prints the lines of all machines.
 struct FleetReader<'a> {
@@ -156,16 +174,17 @@ impl FleetReader<'_> {
         Ok(())
     }
 
-    fn handle_end(&mut self, node: NodeId, result: io::Result<()>) -> Result<(), CliError> {
+    fn handle_end(&mut self, node: NodeId, result: Result<(), ReadError>) -> Result<(), CliError> {
         if let Some(source) = self.sources.get_mut(&node) {
             source.task = None;
         }
         let Err(error) = result else { return Ok(()) };
-        match error.downcast::<Problem>() {
-            Ok(signing_failure) => return Err(signing_failure.into()),
+        match error {
+            ReadError::Signing(problem) => return Err(problem.into()),
             // It was only asked in case it once had a replica.
-            Err(error) if error.kind() == io::ErrorKind::NotFound && means_all(&self.machines) => {}
-            Err(error) => self.record_failure(node, &error),
+            ReadError::Call(error)
+                if error.kind() == CallErrorKind::NotFound && means_all(&self.machines) => {}
+            ReadError::Call(error) => self.record_failure(node, &error),
         }
         Ok(())
     }
@@ -179,7 +198,7 @@ impl FleetReader<'_> {
                 if let Some(task) = source.task.take() {
                     task.abort();
                 }
-                self.record_failure(node, &io::Error::new(io::ErrorKind::NotConnected, "it does not answer"));
+                self.record_failure(node, &no_answer());
             } else if source.task.is_none() && !source.has_refused() {
                 self.start_reading(node);
             }
@@ -252,11 +271,11 @@ impl FleetReader<'_> {
         }));
     }
 
-    fn record_failure(&mut self, node: NodeId, error: &io::Error) {
+    fn record_failure(&mut self, node: NodeId, error: &CallError) {
         let is_single_machine = self.is_single_machine();
         let Some(source) = self.sources.get_mut(&node) else { return };
         let what = format!("cannot read the output on {}", source.machine);
-        let error = call_error_with_name(&what, error, node, "it");
+        let error = call_error_with_name(&what, error, "it");
         if source.error.is_none() && !is_single_machine {
             print_note(&format!("note: {}: {}", error.what, error.why));
         }
@@ -405,7 +424,7 @@ impl MachineReader<'_> {
         let _ = self.events.send(Event::Ended(self.node, result)).await;
     }
 
-    async fn read(&self) -> io::Result<()> {
+    async fn read(&self) -> Result<(), ReadError> {
         let request = &self.request;
         let search = Order::SearchLogs { component: self.component.clone(), request: request.clone() };
         let mut answers = self.send(search).await?;
@@ -443,29 +462,25 @@ impl MachineReader<'_> {
         Ok(())
     }
 
-    /// Signs and sends an order. If the signing fails, the error wraps a [`Problem`].
-    async fn send(&self, order: Order) -> io::Result<Answers> {
+    /// Signs and sends an order.
+    async fn send(&self, order: Order) -> Result<AnswerStream<Batch>, ReadError> {
         let node = self.node;
-        let call = self.client.call(node, Call::Challenge);
+        let call = self.client.ask(node, &request::Challenge);
         let challenge = timeout(CHALLENGE_TIMEOUT, call).await.map_err(|_| no_answer())??;
         let permit =
-            Signed::new(&Permit { node, challenge, order }, &[self.key]).map_err(io::Error::other)?;
-        Caller::send(self.client, node, message::encode(&Call::Permitted { permit }, &[])?).await
+            Signed::new(&Permit { node, challenge, order }, &[self.key]).map_err(ReadError::Signing)?;
+        Ok(self.client.subscribe(node, &LogOrder::permitted(permit)).await?)
     }
 }
 
-/// Returns the next lines, or `None` at the end.
-async fn next_batch(answers: &mut Answers, time_limit: Duration) -> io::Result<Option<Vec<LogLine>>> {
-    let answer = message::read_answer::<Option<Vec<LogLine>>>(answers);
-    let (batch, _) = timeout(time_limit, answer).await.map_err(|_| no_answer())??;
-    Ok(batch)
+async fn next_batch(answers: &mut AnswerStream<Batch>, time_limit: Duration) -> Result<Batch, CallError> {
+    timeout(time_limit, answers.next()).await.map_err(|_| no_answer())?
 }
 
-/// Returns whether the machine could not read the permit. An agent before 0.3.0 says that only in words.
-fn is_unknown_permit(error: &io::Error) -> bool {
-    error.to_string().contains("permit is not valid")
+fn is_unknown_permit(error: &CallError) -> bool {
+    error.incompatibility() == Some(Incompatibility::Permit)
 }
 
-fn no_answer() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "it does not answer")
+fn no_answer() -> CallError {
+    io::Error::new(io::ErrorKind::TimedOut, "it does not answer").into()
 }

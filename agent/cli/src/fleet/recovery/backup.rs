@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use groundswell_api::calls::message::batch_items;
-use groundswell_api::calls::{BATCH_ITEMS, Call, Caller, CopyView};
+use groundswell_api::calls::{BATCH_ITEMS, request};
 use groundswell_history::rollouts::file::ROLLOUTS_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, SignedFact, Statement};
@@ -224,10 +224,9 @@ impl Backup<'_> {
         silent: &[NodeId],
     ) -> Result<Option<SavedRelease>, CliError> {
         let what = format!("cannot back up {} {}", rollout.component, rollout.version);
-        let asked = self.daemon.run(async |client| {
-            client.call_with::<()>(self.status.node, Call::Outcome { rollout: rollout.rollout }, &[]).await
-        });
-        let ((), encoded) = asked.map_err(|error| CliError::of_call(&what, &error))?;
+        let asked =
+            self.daemon.ask_for_bytes(self.status.node, &request::Outcome { rollout: rollout.rollout });
+        let encoded = asked.map_err(|error| CliError::from_call(&what, &error))?;
         let facts: Vec<SignedFact> = codec::decode(&encoded).unwrap_or_default();
 
         // The first two facts are the census and the manifest.
@@ -298,10 +297,8 @@ impl Backup<'_> {
     fn fetch(&self, mut rest: &[Digest], sources: &[NodeId]) -> Result<bool, Problem> {
         for source in sources {
             while !rest.is_empty() {
-                let call = Call::Blobs { digests: rest[..rest.len().min(BATCH_ITEMS)].to_vec() };
-                let Ok(((), batch)) =
-                    self.daemon.run(async |client| client.call_with(*source, call, &[]).await)
-                else {
+                let request = request::Blobs { digests: rest[..rest.len().min(BATCH_ITEMS)].to_vec() };
+                let Ok(batch) = self.daemon.ask_for_bytes(*source, &request) else {
                     break;
                 };
                 let saved = self.folder.add_blobs(batch_items(&batch).map(|(_, bytes)| bytes))?;
@@ -375,7 +372,7 @@ impl Backup<'_> {
         report: &mut BackupReport,
     ) {
         let saved: BTreeSet<_> = heads.iter().map(|head| (head.owner, &head.component)).collect();
-        for (node, views) in self.daemon.call_each::<Vec<CopyView>>(members, &Call::State) {
+        for (node, views) in self.daemon.ask_each(members, &request::State) {
             for view in views.unwrap_or_default() {
                 let line = |why: &str| {
                     format!("copies of {} on {}: {why}", view.component, Named::of(node, &contents.machines))

@@ -8,8 +8,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use groundswell_api::calls::Call;
 use groundswell_api::calls::permit::Permit;
+use groundswell_api::calls::{CallError, CallErrorKind, request};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Enrolment;
@@ -306,7 +306,7 @@ fn send_state(
     let component = &found.copy.head.component;
     let node = machine.node;
     let what = format!("cannot bring the state of {component} to {machine}");
-    let failed = |error: io::Error| transfer_error(&what, component, &error);
+    let failed = |error: CallError| transfer_error(&what, component, &error);
 
     let label = format!("bringing {} of {component} to {machine}", bytes(found.copy.head.bytes));
     let shown = spinner(&label, resources.screen);
@@ -318,34 +318,34 @@ fn send_state(
         && let Some(store) = resources.backup
     {
         wait_for_challenge(editor, node).map_err(failed)?;
-        upload(editor, node, &found.copy, store).map_err(failed)?;
+        upload(editor, node, &found.copy, store).map_err(|error| failed(error.into()))?;
     }
 
     let order = resources.recovery.order(found, &node)?;
     let permit = Permit { node, challenge: wait_for_challenge(editor, node).map_err(failed)?, order };
     let signers = choose_signers(editor.bundle.newest_policy(), RoleName::Enrol, resources.keys, &what)?;
     let permit = Signed::new(&permit, &signers)?;
-    editor.daemon.call::<u64>(node, Call::Permitted { permit }).map_err(failed)?;
+    editor.daemon.ask(node, &request::Obey::<u64>::permitted(permit)).map_err(failed)?;
     Ok(())
 }
 
-fn transfer_error(what: &str, component: &ComponentName, error: &io::Error) -> CliError {
-    let first = if error.kind() == io::ErrorKind::NotFound {
+fn transfer_error(what: &str, component: &ComponentName, error: &CallError) -> CliError {
+    let first = if error.kind() == CallErrorKind::NotFound {
         format!("run `swell join --component {component}` there")
     } else {
         "remove the cause".to_owned()
     };
     CliError {
         todo: format!("{first}, then this command again; until then that machine starts nothing"),
-        ..CliError::of_call(what, error)
+        ..CliError::from_call(what, error)
     }
 }
 
 /// Waits until the machine answers, and returns the challenge that a permit for it must have.
-fn wait_for_challenge(editor: &Editor, node: NodeId) -> io::Result<Digest> {
+fn wait_for_challenge(editor: &Editor, node: NodeId) -> Result<Digest, CallError> {
     let began = Instant::now();
     loop {
-        match editor.daemon.call(node, Call::Challenge) {
+        match editor.daemon.ask(node, &request::Challenge) {
             Err(_) if began.elapsed() < LINK_TIMEOUT => std::thread::sleep(Duration::from_millis(200)),
             answer => return answer,
         }

@@ -1,6 +1,6 @@
 //! Hands the releases and the history of a backup to an agent, for `swell fleet restore` and `drill`.
 
-use groundswell_api::calls::{BATCH_BYTES, BATCH_ITEMS, Call};
+use groundswell_api::calls::{BATCH_BYTES, BATCH_ITEMS, request};
 use groundswell_protocol::digest::Digest;
 use groundswell_release::publish::BATCHED_BYTES_MAX;
 use groundswell_terminal::failure::{CliError, Code};
@@ -23,8 +23,8 @@ pub(super) fn upload_releases(
 ) -> Result<Vec<String>, CliError> {
     let daemon = &editor.daemon;
     daemon
-        .call::<()>(editor.agent(), Call::AddHistory { records: contents.history.clone() })
-        .map_err(|error| CliError::of_call("cannot restore the history", &error))?;
+        .ask(editor.agent(), &request::AddHistory { records: contents.history.clone() })
+        .map_err(|error| CliError::from_call("cannot restore the history", &error))?;
 
     let mut releases: Vec<&SavedRelease> = contents.releases.iter().collect();
     // An agent keeps only its newest censuses until a manifest pins them.
