@@ -56,50 +56,85 @@ pub fn describe_vote(state: VoteState) -> &'static str {
     }
 }
 
+/// The words for what holds a rollout.
+struct HoldText {
+    full: &'static str,
+    /// The same words without the label "held".
+    reason: &'static str,
+}
+
+impl HoldText {
+    fn plain(text: &'static str) -> Self {
+        Self { full: text, reason: text }
+    }
+}
+
+/// Makes a [`HoldText`] with the label "held". It is a macro so that both texts are static.
+macro_rules! held {
+    ($reason:literal) => {
+        HoldText { full: concat!("held: ", $reason), reason: $reason }
+    };
+}
+
 pub fn describe_hold(hold: Hold) -> &'static str {
+    hold_text(hold).full
+}
+
+fn hold_text(hold: Hold) -> HoldText {
     match hold {
-        Hold::None => "nothing holds it",
-        Hold::WaitingForHealth => "waits for open nodes to prove healthy",
-        Hold::Window => "waits for its window",
-        Hold::Pinned => "waits for pinned machines",
-        Hold::Approval => "waits for approval",
-        Hold::Soak => "waits while a ring soaks",
-        Hold::Check => "waits for a ring's check",
-        Hold::CheckFailed => "held: a ring's check failed",
-        Hold::NoGoodMachine => "held: no machine of a ring runs it",
-        Hold::Bundle => "waits for another part of its bundle",
-        Hold::Devices => "waits for devices to check in",
-        Hold::DevicesMissing => "held: devices that began have not come back",
-        Hold::DevicesFailed => "held: it has failed on devices",
-        Hold::TooFewJurors => "held: too few jurors can be heard",
-        Hold::Failures => "held: too many open nodes failed",
-        Hold::Paused => "paused by an operator",
-        Hold::Superseded => "held: a later release is here",
-        Hold::Bound => "held: this juror opened another release of the same sequence",
-        Hold::Conflict => "stopped: two signed releases have the same sequence",
-        Hold::SignersRevoked => "held: the newest policy no longer accepts its signers",
-        Hold::CensusOutdated => "held: its census is outdated",
-        Hold::Expired => "held: it has expired",
-        Hold::SequenceTooFar => "held: its sequence is too far ahead",
-        Hold::RequirementNotDone => "held: something that it requires is not done",
-        Hold::WaitingForLeader => "waits for the leader to propose",
-        Hold::OutsideLimits => "held: it is outside the policy's limits for releases",
-        Hold::Rule => "held by a rule",
-        Hold::Comparison => "held by a comparison with machines without it",
-        Hold::NotKnown => "held: its numbers are not known yet",
-        Hold::BudgetUsedUp => "waits: the error budget is used up",
-        Hold::Ended => "ended",
+        Hold::None => HoldText::plain("nothing holds it"),
+        Hold::WaitingForHealth => HoldText::plain("waits for open nodes to prove healthy"),
+        Hold::Window => HoldText::plain("waits for its window"),
+        Hold::Pinned => HoldText::plain("waits for pinned machines"),
+        Hold::Approval => HoldText::plain("waits for approval"),
+        Hold::Soak => HoldText::plain("waits while a ring soaks"),
+        Hold::Check => HoldText::plain("waits for a ring's check"),
+        Hold::CheckFailed => held!("a ring's check failed"),
+        Hold::NoGoodMachine => held!("no machine of a ring runs it"),
+        Hold::Bundle => HoldText::plain("waits for another part of its bundle"),
+        Hold::Devices => HoldText::plain("waits for devices to check in"),
+        Hold::DevicesMissing => held!("devices that began have not come back"),
+        Hold::DevicesFailed => held!("it has failed on devices"),
+        Hold::TooFewJurors => held!("too few jurors can be heard"),
+        Hold::Failures => held!("too many open nodes failed"),
+        Hold::Paused => HoldText::plain("paused by an operator"),
+        Hold::Superseded => held!("a later release is here"),
+        Hold::Bound => held!("this juror opened another release of the same sequence"),
+        Hold::Conflict => HoldText::plain("stopped: two signed releases have the same sequence"),
+        Hold::SignersRevoked => held!("the newest policy no longer accepts its signers"),
+        Hold::CensusOutdated => held!("its census is outdated"),
+        Hold::Expired => held!("it has expired"),
+        Hold::SequenceTooFar => held!("its sequence is too far ahead"),
+        Hold::RequirementNotDone => held!("something that it requires is not done"),
+        Hold::WaitingForLeader => HoldText::plain("waits for the leader to propose"),
+        Hold::OutsideLimits => held!("it is outside the policy's limits for releases"),
+        Hold::Rule => HoldText::plain("held by a rule"),
+        Hold::Comparison => HoldText::plain("held by a comparison with machines without it"),
+        Hold::NotKnown => held!("its numbers are not known yet"),
+        Hold::BudgetUsedUp => HoldText::plain("waits: the error budget is used up"),
+        Hold::Ended => HoldText::plain("ended"),
     }
 }
 
 /// Says what a rollout waits for. Unlike [`describe_hold`], it can tell a wait for a budget from one for health.
 pub fn describe_waiting(rollout: &RolloutStatus) -> &'static str {
+    waiting_text(rollout).full
+}
+
+/// Words [`describe_waiting`] without the label "held", for a view that shows the state beside it.
+pub fn describe_waiting_reason(rollout: &RolloutStatus) -> &'static str {
+    waiting_text(rollout).reason
+}
+
+fn waiting_text(rollout: &RolloutStatus) -> HoldText {
     if lacks_budget(rollout) {
-        return "held: silent machines use up its budget";
+        return held!("silent machines use up its budget");
     }
     match rollout.hold {
-        Hold::WaitingForHealth if waits_for_budget(rollout) => "waits for a place in its budget",
-        hold => describe_hold(hold),
+        Hold::WaitingForHealth if waits_for_budget(rollout) => {
+            HoldText::plain("waits for a place in its budget")
+        }
+        hold => hold_text(hold),
     }
 }
 

@@ -402,7 +402,7 @@ impl Gates<'_> {
             let separator = if note.is_empty() { "" } else { ": " };
             lines.push(format!("Paused by {}{separator}{note}.", describe_signers(signers)));
         }
-        lines.extend(self.pins());
+        lines.extend(self.pins("Pinned: "));
         if self.rollout.ending.is_some() {
             lines.extend(self.parts().map(|text| format!("Bundle: {text}.")));
             return lines;
@@ -477,10 +477,11 @@ impl Gates<'_> {
     }
 
     /// Describes the pins on the release: all if it is urgent, otherwise the first to end.
-    pub fn pins(&self) -> Vec<String> {
+    /// Each begins with `label`, or else says which urgent release it blocks.
+    pub fn pins(&self, label: &str) -> Vec<String> {
         let pins = pins_of(self.status, self.rollout);
         let urgency = urgency(self.rollout);
-        let lead = urgency.map_or_else(|| "Pinned".to_owned(), |what| format!("A pin blocks this {what}"));
+        let lead = urgency.map_or_else(|| label.to_owned(), |what| format!("A pin blocks this {what}: "));
         let line = |signed: &&PinStatus| {
             let is_soon = pin_ends_soon(&signed.pin, self.wording.now);
             let then = match urgency {
@@ -488,7 +489,7 @@ impl Gates<'_> {
                 None if is_soon => " That is within a day.".to_owned(),
                 None => String::new(),
             };
-            format!("{lead}: {}.{then}", self.wording.pin(&signed.pin))
+            format!("{lead}{}.{then}", self.wording.pin(&signed.pin))
         };
         let most = if urgency.is_some() { usize::MAX } else { SHOWN };
         let mut lines: Vec<String> = pins.iter().take(most).map(line).collect();

@@ -33,6 +33,11 @@ pub fn describe_obstacles(obstacles: &Obstacles, rules: &Replicas) -> String {
     parts.join(", ")
 }
 
+/// Says why one machine cannot take a replica, as in `web-1 lacks memory`.
+pub fn describe_obstacle_on(machine: &str, obstacle: Obstacle, rules: &Replicas) -> String {
+    format!("{machine} {}", describe_obstacle(obstacle, 1, rules))
+}
+
 /// Returns the words that follow the number of `machines`.
 fn describe_obstacle(obstacle: Obstacle, machines: u32, rules: &Replicas) -> String {
     let required = rules.require.iter().map(|(key, values)| format!("{key}={}", values.join("|")));

@@ -1,7 +1,7 @@
 //! Decodes what a child `swell` prints into types.
 //!
-//! The child's output is the same as for any user or script, and marks some things only by how a line begins. Nothing
-//! else in `operations` looks into its text.
+//! Results arrive as JSON. Standard error is the same as for any user or script, and marks notes and errors only by how
+//! a line begins. Nothing but [`Diagnostic`] looks into that text.
 
 use groundswell_api::logs::LogLine;
 use groundswell_api::messages::ErrorAnswer;
@@ -72,21 +72,26 @@ pub(super) struct RollbackDryRun {
     /// The review of what would be signed.
     pub(super) text: String,
     effects: Option<Vec<String>>,
+    /// The positions in `effects` of those that warn of downtime.
+    downtime_effects: Vec<usize>,
+    warnings: Vec<String>,
 }
 
 impl RollbackDryRun {
     /// Returns its effects and the review's warnings, or `None` if there is nothing to roll back.
     pub(super) fn effects(&self) -> Option<Effects> {
         let mut effects = Effects::default();
-        for line in self.effects.clone()? {
-            if line.starts_with("downtime") {
+        for (index, line) in self.effects.clone()?.into_iter().enumerate() {
+            if self.downtime_effects.contains(&index) {
                 effects.push_downtime(line);
             } else {
                 effects.lines.push(line);
             }
         }
-        let warnings = self.text.lines().filter(|line| line.starts_with("warning"));
-        effects.lines.extend(warnings.map(str::to_owned));
+        for warning in &self.warnings {
+            let first_line = warning.lines().next().unwrap_or_default();
+            effects.lines.push(format!("warning: {first_line}"));
+        }
         Some(effects)
     }
 }

@@ -12,7 +12,7 @@ use groundswell_api::calls::request::Obey;
 use groundswell_api::calls::{CopyView, Request, request};
 use groundswell_api::components::{Action, ActionOutcome};
 use groundswell_explain::health::member;
-use groundswell_explain::replicas::{describe_obstacles, name};
+use groundswell_explain::replicas::{describe_obstacle_on, name};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::fit::Choice;
@@ -203,7 +203,11 @@ impl Relocation<'_> {
         let mut offers = offers_of(self.daemon, &[to.node]);
         let (chosen, obstacles) = choice.choose(1, &[], &[to.node], &mut offers);
         if chosen.is_empty() {
-            let why = describe_obstacles(&obstacles, &group.rules).replacen("1 machine", &to.to_string(), 1);
+            // A single candidate has at most one obstacle.
+            let why = match obstacles.first() {
+                Some((obstacle, _)) => describe_obstacle_on(&to.to_string(), *obstacle, &group.rules),
+                None => String::new(),
+            };
             return Err(self.refusal(&why, "name another machine"));
         }
         Ok(())

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use groundswell_api::messages::AgentStatus;
+use groundswell_explain::health::effects::Effects;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
@@ -115,6 +116,9 @@ enum Outcome {
     DryRun {
         target: RolloutId,
         effects: Vec<String>,
+        /// The positions in `effects` of those that warn of downtime.
+        downtime_effects: Vec<usize>,
+        warnings: Vec<String>,
         text: String,
     },
     Published {
@@ -170,12 +174,14 @@ struct Choice<'a> {
 /// What the operator sees before signing.
 struct Preview {
     reviews: String,
-    effects: Vec<String>,
+    /// The warnings that `reviews` shows.
+    warnings: Vec<String>,
+    effects: Effects,
 }
 
 impl fmt::Display for Preview {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}\n{}", self.reviews, self.effects.join("\n"))
+        write!(f, "{}\n{}", self.reviews, self.effects.lines.join("\n"))
     }
 }
 
@@ -327,11 +333,15 @@ impl<'a> Choice<'a> {
 
     fn preview(&self, set: &ReleaseSet, context: &Context) -> Result<Preview, Problem> {
         let reviews = self.reviews(set)?;
-        let effects =
-            self.steps.iter().zip(&reviews).flat_map(|(step, review)| step.effects(review)).collect();
+        let mut effects = Effects::default();
+        for (step, review) in self.steps.iter().zip(&reviews) {
+            step.add_effects(review, &mut effects);
+        }
+
         let screen = Screen { colour: false, ..context.screen };
         let text = render_reviews(set, &reviews, Signers::Hidden, screen, &context.names());
-        Ok(Preview { reviews: text.trim_end().to_owned(), effects })
+        let warnings = reviews.into_iter().flat_map(|review| review.warnings).collect();
+        Ok(Preview { reviews: text.trim_end().to_owned(), warnings, effects })
     }
 
     fn report(&self, rollout: RolloutId, outcome: Outcome) -> Report<'_> {
@@ -356,7 +366,9 @@ impl<'a> Choice<'a> {
         let text = format!("{preview}\n");
         let outcome = Outcome::DryRun {
             target: self.named.target.rollout,
-            effects: preview.effects,
+            downtime_effects: preview.effects.downtime_lines().to_vec(),
+            effects: preview.effects.lines,
+            warnings: preview.warnings,
             text: preview.reviews,
         };
         CommandOutput::new(text, &self.report(set.releases()[self.named_index()].rollout(), outcome))

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use groundswell_api::reports::Downtime;
-use groundswell_explain::health::effects::of_switch;
+use groundswell_explain::health::effects::{Effects, of_switch};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::placement::Placement;
@@ -180,29 +180,34 @@ impl Step<'_> {
         cautions
     }
 
-    /// Says how fast it goes, and what clients notice.
-    pub(super) fn effects(&self, review: &Review) -> [String; 2] {
+    /// Adds how fast it goes, and what clients notice.
+    pub(super) fn add_effects(&self, review: &Review, effects: &mut Effects) {
         let name = &self.component.name;
         let version = &self.target.manifest.version;
         let machines = audiences::describe(&self.audience);
         let pace = if review.targets.len() > 1 { "in waves" } else { "all at once" };
-        [
-            format!("{name} goes back to {version} on {machines}, {pace}"),
-            describe_downtime(&self.target.manifest),
-        ]
+        effects.lines.push(format!("{name} goes back to {version} on {machines}, {pace}"));
+        add_downtime(&self.target.manifest, effects);
     }
 }
 
-fn describe_downtime(manifest: &Manifest) -> String {
+fn add_downtime(manifest: &Manifest, effects: &mut Effects) {
     if manifest.reboots() {
-        return "downtime: each machine reboots".to_owned();
+        effects.push_downtime("downtime: each machine reboots".to_owned());
+        return;
     }
     let Some(definition) = definition_of(manifest) else {
-        return "whether there is downtime depends on each machine's agent.toml".to_owned();
+        effects.lines.push("whether there is downtime depends on each machine's agent.toml".to_owned());
+        return;
     };
     match Downtime::of(&definition) {
-        Some(Downtime::None) => format!("on each machine, {}", of_switch(Downtime::None)),
-        Some(downtime) => format!("downtime: on each machine, {}", of_switch(downtime)),
-        None => "the services that read its files reload or restart, as their definitions say".to_owned(),
+        Some(Downtime::None) => effects.lines.push(format!("on each machine, {}", of_switch(Downtime::None))),
+        Some(downtime) => {
+            effects.push_downtime(format!("downtime: on each machine, {}", of_switch(downtime)));
+        }
+        None => {
+            let line = "the services that read its files reload or restart, as their definitions say";
+            effects.lines.push(line.to_owned());
+        }
     }
 }

@@ -24,8 +24,8 @@ pub(super) fn lines(status: &Status, rollout: &RolloutStatus, wording: &Wording,
         }
         lines.push(("clocks", wrong_clocks(status, wording).map(|text| screen.warn(&text))));
     }
-    for pin in gates.pins() {
-        lines.push(("pin", Some(screen.warn(pin.trim_start_matches("Pinned: ")))));
+    for pin in gates.pins("") {
+        lines.push(("pin", Some(screen.warn(&pin))));
     }
 
     let mut text = String::new();

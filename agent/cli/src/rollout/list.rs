@@ -8,7 +8,7 @@ use groundswell_api::rollouts::RolloutRecord;
 use groundswell_explain::Wording;
 use groundswell_explain::describe::gates::pins_of;
 use groundswell_explain::describe::{
-    describe_ending, describe_rollout_state, describe_waiting, needs_operator,
+    describe_ending, describe_rollout_state, describe_waiting_reason, needs_operator,
 };
 use groundswell_explain::devices::machines_reached;
 use groundswell_protocol::facts::RolloutId;
@@ -146,10 +146,7 @@ fn ending_row(ended: &EndedStatus) -> RolloutRow {
 /// Returns the column WHY: what the rollout waits for or why it stopped, and how many pins block it.
 fn why(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
     let why = match rollout.ending {
-        None => {
-            describe_waiting(rollout).trim_start_matches("held: ").to_owned()
-                + &outlook(status, rollout, wording)
-        }
+        None => describe_waiting_reason(rollout).to_owned() + &outlook(status, rollout, wording),
         Some(_) if needs_operator(rollout) => "no more devices begin".to_owned(),
         Some(_) => rollout.stopped_why.clone().unwrap_or_default(),
     };

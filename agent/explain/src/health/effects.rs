@@ -33,6 +33,10 @@ impl Effects {
         self.has_downtime = true;
     }
 
+    pub fn downtime_lines(&self) -> &[usize] {
+        &self.downtime_lines
+    }
+
     pub fn warns_of_downtime(&self, line_index: usize) -> bool {
         self.downtime_lines.contains(&line_index)
     }
