@@ -90,12 +90,13 @@ mod snapshot;
 pub mod status;
 pub mod web;
 
-use crate::context::Context;
 use std::process::ExitCode;
 
 use clap::Subcommand;
 
-pub use groundswell_terminal::failure::{CliError, Code};
+pub use groundswell_terminal::failure::CliError;
+
+use crate::context::Context;
 
 #[derive(Subcommand, Debug)]
 pub enum Verb {

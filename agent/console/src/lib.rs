@@ -6,7 +6,7 @@
 
 mod commands;
 mod feed;
-mod key;
+pub mod key;
 pub mod model;
 pub mod overview;
 mod requests;

@@ -13,9 +13,8 @@ use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::node::{Event, Status};
 use groundswell_release::joining::admitted::Admitted;
 
+use super::key::Key;
 use super::overview::{Overview, Request};
-
-pub use super::key::Key;
 
 /// Explains a rollout's state in sentences.
 pub type Explain = fn(&Status, &RolloutStatus, &Wording) -> String;

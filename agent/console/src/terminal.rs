@@ -9,7 +9,7 @@ use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 use tokio::sync::mpsc;
 
-use super::model::Key;
+use super::key::Key;
 
 /// Capacity of the input queue; further keys are dropped.
 const KEYS_MAX: usize = 64;

@@ -15,7 +15,8 @@ use groundswell_web::operations::Preview;
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 
-use super::model::{Action, Key, Model, OperatorCommand, Overlay, TAIL_MAX};
+use super::key::Key;
+use super::model::{Action, Model, OperatorCommand, Overlay, TAIL_MAX};
 use super::overview::{Dialogue, Request};
 use super::sample::SampleFleet;
 use super::screen;

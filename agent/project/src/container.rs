@@ -36,11 +36,17 @@ pub(super) fn make(
     warnings.extend(add_image_defaults(&mut text, container, &image.config().defaults));
 
     let mounted = mounted_files(container, folder)?;
-    let fill = |tree: &Path| {
+    let copy_mounted = |tree: &Path| {
         files::copy_paths(folder, mounted.clone(), tree)?;
         files::make_mount_points(&container.volumes, tree)
     };
-    let trees = write_trees((&image, images), &text.to_string(), folder, new_tree, &fill)?;
+    let contents = TreeContents {
+        image: &image,
+        definition: &text.to_string(),
+        project: folder,
+        copy_mounted: &copy_mounted,
+    };
+    let trees = write_trees(contents, images, new_tree)?;
     // What a build reads is up to .dockerignore, and the keys are no change of the project.
     Ok(Made { set_aside: vec!["fleet".into()], warnings, trees, image: Some(image) })
 }
@@ -126,19 +132,30 @@ fn mounted_files(container: &Container, folder: &Path) -> Result<Vec<PathBuf>, C
     Ok(mounted)
 }
 
-/// Writes a tree for each of the image's builds. `fill` adds the files that the container mounts.
+/// What goes into the trees of a container's release.
+#[derive(Clone, Copy)]
+pub struct TreeContents<'a> {
+    pub image: &'a Fetched,
+    /// The text of the definition.
+    pub definition: &'a str,
+    /// The project's folder.
+    pub project: &'a Path,
+    /// Adds the files that the container mounts to a tree.
+    pub copy_mounted: &'a dyn Fn(&Path) -> Result<(), Problem>,
+}
+
+/// Writes a tree for each of the image's builds.
 pub fn write_trees(
-    (image, images): (&Fetched, &Images<'_>),
-    definition: &str,
-    project: &Path,
+    contents: TreeContents<'_>,
+    images: &Images<'_>,
     new_tree: NewTree<'_>,
-    fill: &dyn Fn(&Path) -> Result<(), Problem>,
 ) -> Result<Vec<PlatformTree>, Problem> {
+    let TreeContents { image, definition, project, copy_mounted } = contents;
     let mut trees = Vec::new();
     for ImageBuild { platform, config } in &image.builds {
         let path = new_tree(platform);
         std::fs::create_dir(&path).map_err(|error| Problem::writing(&path, &error))?;
-        fill(&path)?;
+        copy_mounted(&path)?;
         files::write(&path.join(DEFINITION_FILE), definition.as_bytes())?;
         images.cache.put_into(config, &path)?;
         files::normalise_modes(&path, project).map_err(|error| Problem::writing(&path, &error))?;

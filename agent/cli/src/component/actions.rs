@@ -93,14 +93,24 @@ fn check_exists(component: &ComponentName, machines: &[Named], agent: &AgentStat
     Ok(())
 }
 
+/// An action, and where the operator wants it.
+#[derive(Clone, Copy)]
+pub(crate) struct ActionScope<'a> {
+    pub(crate) action: &'a Action,
+    pub(crate) component: &'a ComponentName,
+    /// The values of `--machine`.
+    pub(crate) machines: &'a [String],
+    pub(crate) audience: &'a Select,
+}
+
 /// Returns the machines to act on, and what will happen there. `--machine all` leaves out those that are off, and
 /// for a restart those where the component is stopped.
 pub(crate) fn choose(
-    (texts, audience): (&[String], &Select),
-    (component, action): (&ComponentName, &Action),
+    scope: ActionScope<'_>,
     agent: &AgentStatus,
     context: &Context,
 ) -> Result<(Vec<Named>, Effects), CliError> {
+    let ActionScope { action, component, machines: texts, audience } = scope;
     let mut machines = orders::find_machines(texts, audience, component, agent, context)?;
     check_exists(component, &machines, agent)?;
 
@@ -188,7 +198,8 @@ impl ActionRequest<'_> {
         let audience = target.audience.select();
         let daemon = context.daemon()?;
         let agent = daemon.fleet_status(context.screen)?;
-        let (machines, effects) = choose((&target.machine, &audience), (component, action), &agent, context)?;
+        let scope = ActionScope { action, component, machines: &target.machine, audience: &audience };
+        let (machines, effects) = choose(scope, &agent, context)?;
         let keys = context.keys(RoleName::Operator)?;
         orders::confirm_downtime(&effects, target.yes, context)?;
 

@@ -18,7 +18,6 @@ use groundswell_api::components::Action;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::CommandOutput;
 
-pub(crate) use self::actions as acting;
 use self::actions::{Target, act};
 use crate::context::Context;
 use crate::options::ReasonArgs;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use groundswell_project::Made;
 use groundswell_project::compose::{Compose, Fleet, Mark, Service, Translated, placement};
-use groundswell_project::container::write_trees;
+use groundswell_project::container::{TreeContents, write_trees};
 use groundswell_project::image::{Fetched, Images};
 use groundswell_project::tools::Tools;
 use groundswell_protocol::digest::Digest;
@@ -256,13 +256,13 @@ impl<'a> Deployment<'a> {
         }
 
         let folder = &self.project.folder;
-        let trees = write_trees(
-            (&image, images),
-            &translated.definition,
-            folder,
-            &|_| self.session.new_tree(),
-            &|tree| self.project.copy_mounted(&translated, tree),
-        )?;
+        let contents = TreeContents {
+            image: &image,
+            definition: &translated.definition,
+            project: folder,
+            copy_mounted: &|tree| self.project.copy_mounted(&translated, tree),
+        };
+        let trees = write_trees(contents, images, &|_| self.session.new_tree())?;
         let output = Made {
             set_aside: vec!["fleet".into(), ".env".into()],
             warnings: std::mem::take(&mut image.warnings),

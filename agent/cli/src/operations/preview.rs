@@ -13,7 +13,7 @@ use groundswell_web::operations::Preview;
 
 use super::output::{Diagnostic, DiagnosticKind, RollbackDryRun};
 use super::process::{Line, Process};
-use crate::component::acting::choose;
+use crate::component::actions::{ActionScope, choose};
 use crate::context::Context;
 use crate::options::{AudienceArgs, parse_time};
 use crate::orders::find_member;
@@ -76,7 +76,8 @@ fn resolve_machines(
     let wanted: Vec<String> = operation.machines.split(',').map(str::to_owned).collect();
     let audience = audience(operation);
     let component = component(operation)?;
-    let (machines, effects) = choose((&wanted, &audience), (&component, action), agent, context)?;
+    let scope = ActionScope { action, component: &component, machines: &wanted, audience: &audience };
+    let (machines, effects) = choose(scope, agent, context)?;
 
     let names = context.wording(&agent.node).names;
     let arguments: Vec<String> = machines.iter().map(|machine| names.argument(&machine.node)).collect();

@@ -41,10 +41,19 @@ pub(crate) struct Wanted<'a> {
     pub(crate) left_out: &'a [NodeId],
 }
 
-/// Returns where the replicas go, or `None` for a release without any. `known` is a status that the caller has already.
+/// The caller's ways to learn about the running fleet.
+#[derive(Clone, Copy)]
+pub(crate) struct FleetAccess<'a> {
+    /// Only a release with replicas needs an agent.
+    pub(crate) daemon: Option<&'a Daemon>,
+    /// A status that the caller has already. It shows whether the component had replicas before.
+    pub(crate) status: Option<&'a Status>,
+}
+
+/// Returns where the replicas go, or `None` for a release without any.
 pub(crate) fn choose(
     wanted: &Wanted<'_>,
-    (daemon, known): (Option<&Daemon>, Option<&Status>),
+    fleet: FleetAccess<'_>,
     warnings: &mut Vec<String>,
     context: &Context,
 ) -> Result<Option<Placement>, CliError> {
@@ -52,14 +61,14 @@ pub(crate) fn choose(
     let Some(rules) = definition.replica_rules() else {
         let id = GroupId::of(wanted.component, wanted.audience);
         let had_some = |status: &Status| status.placement.groups.iter().any(|group| group.id == id);
-        if !definition.is_removal() && known.is_some_and(had_some) {
+        if !definition.is_removal() && fleet.status.is_some_and(had_some) {
             warnings.push(
                 "it has no `replicas` any more, so every machine of its audience will run it".to_owned(),
             );
         }
         return Ok(None);
     };
-    let Some(daemon) = daemon else {
+    let Some(daemon) = fleet.daemon else {
         let why = "only the fleet knows where they are and fit";
         return Err(CliError::new(Code::Usage, WHAT, why, "name an agent with --agent"));
     };

@@ -26,7 +26,7 @@ use crate::catalog::{definition_of, known_releases};
 use crate::publishing::obstacles;
 use crate::release::build::participants::check_jury;
 use crate::replicas;
-use crate::replicas::members::Wanted;
+use crate::replicas::members::{FleetAccess, Wanted};
 
 const EXPIRES_DAYS: u32 = 30;
 
@@ -124,7 +124,8 @@ impl Step<'_> {
             left_out,
         };
         let daemon = fleet.context.daemon()?;
-        replicas::members::choose(&wanted, (Some(&daemon), None), &mut Vec::new(), &fleet.context)
+        let access = FleetAccess { daemon: Some(&daemon), status: None };
+        replicas::members::choose(&wanted, access, &mut Vec::new(), &fleet.context)
     }
 
     /// Reviews this step's release, with the warnings that only a rollback has.

@@ -21,7 +21,7 @@ use groundswell_units::formatting::count;
 use serde_json::{Value, json};
 
 use super::folder::{self, FolderArgs, OverlayArgs, Settings};
-use super::publish::{Edit, PublishArgs, SaveArgs, exceptions};
+use super::publish::{Edit, EditedFile, PublishArgs, SaveArgs, exceptions};
 use crate::context::Context;
 use crate::options::AudienceArgs;
 use crate::release::overlays::{name_machines, refuse_findings};
@@ -357,7 +357,7 @@ fn change(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> 
         describe_value(Some(&change.after))
     );
     let lines = vec![line + &exceptions(&change.overriding, &settings.context)];
-    let edit = Edit { files: vec![(overlay, name, change.file)], lines, may_undo: true };
+    let edit = Edit { files: vec![EditedFile { overlay, name, file: change.file }], lines, may_undo: true };
     args.save.save(settings, &edit, context.screen)
 }
 

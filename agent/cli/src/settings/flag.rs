@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 
 use super::folder::{FolderArgs, OverlayArgs, Settings};
 use super::kill::{self, KillArgs};
-use super::publish::{Edit, SaveArgs, exceptions};
+use super::publish::{Edit, EditedFile, SaveArgs, exceptions};
 use crate::context::Context;
 
 /// The share that is all users. Shares are in hundredths of a per cent.
@@ -324,7 +324,10 @@ impl<'a> FlagEditor<'a> {
         let except = exceptions(&Vec::from_iter(overriding_overlays), context);
 
         Edit {
-            files: changed.into_iter().map(|(overlay, file)| (overlay, name.clone(), file)).collect(),
+            files: changed
+                .into_iter()
+                .map(|(overlay, file)| EditedFile { overlay, name: name.clone(), file })
+                .collect(),
             lines: vec![format!("flag {key}: {variant} for {whom}{place}{except}")],
             may_undo: true,
         }

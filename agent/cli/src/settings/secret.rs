@@ -19,7 +19,7 @@ use groundswell_units::formatting::{count, when};
 use serde_json::json;
 
 use super::folder::{FolderArgs, OverlayArgs, Settings};
-use super::publish::{Edit, SaveArgs};
+use super::publish::{Edit, EditedFile, SaveArgs};
 use super::secret_value::ValueArgs;
 use crate::context::Context;
 use crate::options::parse_time;
@@ -190,11 +190,8 @@ impl Edit {
         let old = settings.folder.overlays.get(overlay).and_then(|files| files.get(&path));
         let origin = old.map_or_else(|| overlay.path(&path), |old| old.origin.clone());
         self.lines.push(format!("secret {name} for {overlay}: value {:.8}", stored.about.id));
-        self.files.push((
-            overlay.clone(),
-            path,
-            File { origin, bytes: stored.to_bytes(), is_executable: false },
-        ));
+        let file = File { origin, bytes: stored.to_bytes(), is_executable: false };
+        self.files.push(EditedFile { overlay: overlay.clone(), name: path, file });
         self.may_undo &= stored.about.is_generated;
     }
 }

@@ -32,7 +32,7 @@ use crate::catalog::surroundings::Surroundings;
 use crate::context::{AgentSource, Context};
 use crate::daemon::Daemon;
 use crate::replicas;
-use crate::replicas::members::Wanted;
+use crate::replicas::members::{FleetAccess, Wanted};
 
 const UNBUILT: &str = "the release was not built";
 
@@ -141,7 +141,8 @@ fn place_replicas(
         census: inputs.fleet.census().map(Arc::as_ref),
         left_out,
     };
-    replicas::members::choose(&wanted, (inputs.daemon, inputs.node.as_ref()), warnings, inputs.context)
+    let access = FleetAccess { daemon: inputs.daemon, status: inputs.node.as_ref() };
+    replicas::members::choose(&wanted, access, warnings, inputs.context)
 }
 
 fn warnings_after_build(

@@ -33,11 +33,19 @@ pub(in crate::settings) struct SaveArgs {
 
 /// New content for some files.
 pub(in crate::settings) struct Edit {
-    pub(in crate::settings) files: Vec<(Overlay, String, File)>,
+    pub(in crate::settings) files: Vec<EditedFile>,
     /// Each change has a line here, which never holds a secret.
     pub(in crate::settings) lines: Vec<String>,
     /// Nothing is lost if it is taken back, should the fleet not take it.
     pub(in crate::settings) may_undo: bool,
+}
+
+/// A file as an edit leaves it.
+pub(in crate::settings) struct EditedFile {
+    pub(in crate::settings) overlay: Overlay,
+    /// Its path within the overlay.
+    pub(in crate::settings) name: String,
+    pub(in crate::settings) file: File,
 }
 
 /// A file as it was before an edit.
@@ -67,7 +75,7 @@ impl SaveArgs {
             findings.doubts.retain(|doubt| !before.doubts.contains(doubt));
         }
         let warnings = refuse_findings(&findings, "nothing was changed", self.how.force)?;
-        for (.., file) in &edit.files {
+        for EditedFile { file, .. } in &edit.files {
             write_file(&settings.path.join(&file.origin), &file.bytes)?;
         }
 
@@ -117,7 +125,7 @@ impl SaveArgs {
 impl Edit {
     fn apply_in_memory(&self, settings: &mut Settings) -> Vec<Backup> {
         let mut backups = Vec::new();
-        for (overlay, name, file) in &self.files {
+        for EditedFile { overlay, name, file } in &self.files {
             let files = settings.folder.overlays.entry(overlay.clone()).or_default();
             let replaced = files.insert(name.clone(), file.clone());
             backups.push(Backup { path: settings.path.join(&file.origin), file: replaced });
@@ -131,12 +139,13 @@ impl Edit {
 
     /// Refuses a change to overlays that no machine of the folder's audience can have.
     pub(super) fn check_reaches(&self, audience: &Select) -> Result<(), CliError> {
-        let Some((first, ..)) = self.files.first() else { return Ok(()) };
-        if self.files.iter().any(|(overlay, ..)| may_reach(overlay, audience)) {
+        let Some(first) = self.files.first() else { return Ok(()) };
+        if self.files.iter().any(|edited| may_reach(&edited.overlay, audience)) {
             return Ok(());
         }
         let why = format!(
-            "the change is for {first}, and this folder is published only for {}",
+            "the change is for {}, and this folder is published only for {}",
+            first.overlay,
             audiences::describe(audience)
         );
         let todo = "make it in the folder that is published for those machines, with --tree";

@@ -20,7 +20,7 @@ use groundswell_terminal::failure::{CliError, Code};
 
 pub(crate) use self::base::{Published, check_base};
 use self::base::{manifest_of, newest_release};
-pub(super) use self::edit::{Edit, SaveArgs, exceptions};
+pub(super) use self::edit::{Edit, EditedFile, SaveArgs, exceptions};
 use self::report::{PublishReport, print_exceptions};
 use super::folder::Settings;
 use crate::catalog::predecessors::{Encrypted, Predecessors};
