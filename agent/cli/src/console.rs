@@ -10,8 +10,8 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::runtime::runtime;
 
 use crate::context::Context;
+use crate::local_bundle::LocalBundleArgs;
 use crate::operations::operator::ConsoleOperator;
-use crate::own_bundle::LocalBundleArgs;
 
 /// Monitors and controls the fleet on one screen
 #[derive(Args, Debug)]

@@ -15,7 +15,7 @@ use groundswell_storage::copies::{Head, StateCopy};
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::members::Named;
+use crate::members::Machine;
 
 /// An encrypted copy of a component's state, and where it is kept.
 #[derive(Clone)]
@@ -68,8 +68,8 @@ pub(crate) fn newest(mut copies: Vec<FoundCopy>) -> Vec<FoundCopy> {
     newest.into_values().collect()
 }
 
-pub(crate) fn owner_of(head: &Head) -> Named {
-    Named { node: head.owner, name: Some(head.name.clone()) }
+pub(crate) fn owner_of(head: &Head) -> Machine {
+    Machine { node: head.owner, name: Some(head.name.clone()) }
 }
 
 #[derive(Args, Debug)]

@@ -43,7 +43,7 @@
 //! | `following` | a rollout's progress and outcome |
 //! | [`members`], `agents` | machines by name, and by the version of their agent |
 //! | `operator`, `orders` | what an operator signs besides releases |
-//! | `options`, `own_bundle`, `secrets_key` | options that several commands take |
+//! | `options`, `local_bundle`, `secrets_key` | options that several commands take |
 //!
 //! # What is deliberately absent
 //! Nothing here runs an agent or decides a rollout. Building a project is in the crate `project`, the formats of
@@ -66,6 +66,7 @@ mod history;
 mod identity;
 mod incident;
 mod init;
+mod local_bundle;
 mod maintenance;
 pub mod members;
 pub mod new_file;
@@ -74,7 +75,6 @@ mod operations;
 mod operator;
 mod options;
 mod orders;
-mod own_bundle;
 pub mod picture;
 mod pin;
 mod publishing;

@@ -17,12 +17,12 @@ const NAMES_SHOWN: usize = 8;
 
 /// A machine and its name, if one is known. It is displayed by that name, or else by its short id.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub(crate) struct Named {
+pub(crate) struct Machine {
     pub(crate) node: NodeId,
     pub(crate) name: Option<String>,
 }
 
-impl Named {
+impl Machine {
     pub(crate) fn of(node: NodeId, admitted: &Admitted) -> Self {
         Self { node, name: admitted.name(&node).map(str::to_owned) }
     }
@@ -43,7 +43,7 @@ impl Named {
     }
 }
 
-impl std::fmt::Display for Named {
+impl std::fmt::Display for Machine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.name {
             Some(name) => f.write_str(name),
@@ -74,11 +74,11 @@ pub(crate) fn members_of(status: &Status) -> Vec<NodeId> {
 /// such as "member".
 pub(crate) fn find(
     text: &str,
-    candidates: impl IntoIterator<Item = Named>,
+    candidates: impl IntoIterator<Item = Machine>,
     kind: &str,
-) -> Result<Named, Problem> {
-    let candidates: Vec<Named> = candidates.into_iter().collect();
-    let matches: Vec<&Named> = match parse_node(text.trim()) {
+) -> Result<Machine, Problem> {
+    let candidates: Vec<Machine> = candidates.into_iter().collect();
+    let matches: Vec<&Machine> = match parse_node(text.trim()) {
         Ok(node) => candidates.iter().filter(|machine| machine.node == node).collect(),
         Err(_) => candidates.iter().filter(|machine| machine.has_name_or_id_prefix(text.trim())).collect(),
     };
@@ -96,13 +96,13 @@ pub(crate) fn find(
         }
         _ => {
             let what = format!("more than one {kind} is {text:?}");
-            let names: Vec<String> = matches.into_iter().map(Named::with_id).collect();
+            let names: Vec<String> = matches.into_iter().map(Machine::with_id).collect();
             Err(Problem::usage(what, truncated_list(&names, NAMES_SHOWN), "write more digits of its id"))
         }
     }
 }
 
-pub(crate) fn list(machines: &[Named]) -> String {
+pub(crate) fn list(machines: &[Machine]) -> String {
     truncated_list(machines, NAMES_SHOWN)
 }
 
@@ -127,7 +127,7 @@ pub(crate) fn find_node(
     let enrolments = bundle.census().map(|census| census.enrolments()).unwrap_or_default();
     let names = Admitted::read(directory)?.with_names_of(&enrolments);
     let members = bundle.census().into_iter().flat_map(|census| &census.members);
-    let candidates = members.map(|member| Named::of(member.node, &names));
+    let candidates = members.map(|member| Machine::of(member.node, &names));
     match find(text, candidates, "member") {
         Ok(machine) => Ok(machine.node),
         Err(problem) => {

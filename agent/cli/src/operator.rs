@@ -10,7 +10,7 @@ use groundswell_terminal::failure::CliError;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::own_bundle::{LocalBundle, LocalBundleArgs};
+use crate::local_bundle::{LocalBundle, LocalBundleArgs};
 
 /// The highest counter that is signed. A pin or kill with the highest possible counter could not be replaced, so an
 /// agent must not be able to suggest that.

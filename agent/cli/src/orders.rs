@@ -29,15 +29,15 @@ use groundswell_terminal::prompt;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::members::{Named, find, members_of};
+use crate::members::{Machine, find, members_of};
 
 /// An order for a log. It is answered with batches of lines, and at the end with `None`.
 pub(crate) type LogOrder = Obey<Option<Vec<LogLine>>>;
 
 /// Finds the member that `text` means: a name, an id or the prefix of one.
-pub(crate) fn find_member(text: &str, status: &Status, context: &Context) -> Result<Named, CliError> {
+pub(crate) fn find_member(text: &str, status: &Status, context: &Context) -> Result<Machine, CliError> {
     let names = Admitted::read(&context.directory)?.with_names_in(status);
-    let members = members_of(status).into_iter().map(|node| Named::of(node, &names));
+    let members = members_of(status).into_iter().map(|node| Machine::of(node, &names));
     Ok(find(text, members, "member")?)
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn find_machines(
     component: &ComponentName,
     agent: &AgentStatus,
     context: &Context,
-) -> Result<Vec<Named>, CliError> {
+) -> Result<Vec<Machine>, CliError> {
     let mut machines = if means_all(texts) {
         machines_with(component, agent, context)?
     } else {
@@ -85,7 +85,7 @@ fn machines_with(
     component: &ComponentName,
     agent: &AgentStatus,
     context: &Context,
-) -> Result<Vec<Named>, CliError> {
+) -> Result<Vec<Machine>, CliError> {
     let mut installed = installations(agent, &[]);
     installed.retain(|installation| installation.component == component);
     if installed.is_empty() {
@@ -96,7 +96,7 @@ fn machines_with(
     let mut machines = Vec::new();
     for installation in installed {
         if installation.version.is_some() && !installation.member.enrolment.is_device() {
-            machines.push(Named::of(installation.node(), &names));
+            machines.push(Machine::of(installation.node(), &names));
         }
     }
     machines.sort_by(|left, right| left.name.cmp(&right.name));
@@ -104,7 +104,7 @@ fn machines_with(
 }
 
 /// Returns each machine once, in the order in which it was named.
-fn named_machines(texts: &[String], status: &Status, context: &Context) -> Result<Vec<Named>, CliError> {
+fn named_machines(texts: &[String], status: &Status, context: &Context) -> Result<Vec<Machine>, CliError> {
     let mut machines = Vec::new();
     for text in texts.iter().filter(|text| !text.trim().is_empty()) {
         let machine = find_member(text, status, context)?;
@@ -168,7 +168,7 @@ pub(crate) fn reader_key(daemon: &Daemon, context: &Context) -> Result<AnySigner
 /// Signs an order with exactly these keys, and returns the request that carries it. `A` is the type of its answer.
 pub(crate) fn permit<A>(
     daemon: &Daemon,
-    machine: &Named,
+    machine: &Machine,
     order: Order,
     keys: &[&AnySigner],
     what: &str,
@@ -180,7 +180,7 @@ pub(crate) fn permit<A>(
 /// Signs an order that changes something, which takes as many keys as the operator role asks for.
 pub(crate) fn command<A>(
     daemon: &Daemon,
-    machine: &Named,
+    machine: &Machine,
     order: Order,
     what: &str,
     context: &Context,
@@ -191,7 +191,7 @@ pub(crate) fn command<A>(
 /// Signs like [`command`], and adds a reason for the history unless that is empty.
 pub(crate) fn explained_command<A>(
     daemon: &Daemon,
-    machine: &Named,
+    machine: &Machine,
     order: Order,
     reason: &str,
     what: &str,
@@ -209,14 +209,14 @@ pub(crate) fn explained_command<A>(
 }
 
 /// Refuses a machine whose agent is known to be too old for commands.
-pub(crate) fn check_agent(machine: &Named, status: &Status, what: &str) -> Result<(), CliError> {
+pub(crate) fn check_agent(machine: &Machine, status: &Status, what: &str) -> Result<(), CliError> {
     let agent = member(status, &machine.node).and_then(|member| member.agent);
     let Some(old) = agent.filter(|agent| *agent < AgentVersion::DEPLOY) else { return Ok(()) };
     let why = format!("{machine} has agent {old}, and this needs {}", AgentVersion::DEPLOY);
     Err(CliError::new(Code::Refused, what, why, "update its agent, or log in there and use its own commands"))
 }
 
-fn challenge(daemon: &Daemon, machine: &Named, what: &str) -> Result<Digest, CliError> {
+fn challenge(daemon: &Daemon, machine: &Machine, what: &str) -> Result<Digest, CliError> {
     let answer = daemon.ask(machine.node, &Challenge);
     answer.map_err(|error| call_error_with_name(what, &error, &machine.to_string()))
 }

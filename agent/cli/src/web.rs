@@ -29,8 +29,8 @@ use tokio::net::TcpListener;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
+use crate::local_bundle::LocalBundleArgs;
 use crate::operations::operator::ConsoleOperator;
-use crate::own_bundle::LocalBundleArgs;
 
 /// The default port. An agent's own page may have 9747.
 const USUAL_PORT: u16 = 9748;

@@ -10,21 +10,21 @@ use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_terminal::failure::{CliError, Code};
 use toml_edit::DocumentMut;
 
-use super::image::{Fetched, ImageBuild, Images, Wanted, defaults};
-use super::{ANY_PLATFORM, Made, NewTree, Project, UNBUILT, files};
+use super::image::{CachedImage, ImageBuild, Images, WantedPlatforms, defaults};
+use super::{ANY_PLATFORM, BuildOutput, NewTree, Project, UNBUILT, files};
 
 /// Fetches or builds the image of the component `name`, and writes a tree for each platform.
 pub(super) fn make(
     project: &Project,
     name: &str,
-    wanted: &Wanted,
+    wanted: &WantedPlatforms,
     new_tree: NewTree<'_>,
     images: &Images<'_>,
-) -> Result<Made, CliError> {
+) -> Result<BuildOutput, CliError> {
     let definition = &project.definition;
     let folder = project.folder.as_path();
     let (Some(source), Some(container)) = (definition.image(), definition.container()) else {
-        return Ok(Made::default());
+        return Ok(BuildOutput::default());
     };
     let mut image = get_image(project, source, name, wanted, images)?;
     let mut warnings = std::mem::take(&mut image.warnings);
@@ -48,7 +48,7 @@ pub(super) fn make(
     };
     let trees = write_trees(contents, images, new_tree)?;
     // What a build reads is up to .dockerignore, and the keys are no change of the project.
-    Ok(Made { set_aside: vec!["fleet".into()], warnings, trees, image: Some(image) })
+    Ok(BuildOutput { set_aside: vec!["fleet".into()], warnings, trees, image: Some(image) })
 }
 
 /// Gets the image into the cache, and runs the build's `command` where that is called for.
@@ -56,9 +56,9 @@ fn get_image(
     project: &Project,
     source: &ImageSource,
     name: &str,
-    wanted: &Wanted,
+    wanted: &WantedPlatforms,
     images: &Images<'_>,
-) -> Result<Fetched, CliError> {
+) -> Result<CachedImage, CliError> {
     let (output, _in_use) = images.scratch_folder()?;
     let build = |platform: &str| project.run_command(output.path(), platform, images.tools);
     match source {
@@ -135,7 +135,7 @@ fn mounted_files(container: &Container, folder: &Path) -> Result<Vec<PathBuf>, C
 /// What goes into the trees of a container's release.
 #[derive(Clone, Copy)]
 pub struct TreeContents<'a> {
-    pub image: &'a Fetched,
+    pub image: &'a CachedImage,
     /// The text of the definition.
     pub definition: &'a str,
     /// The project's folder.

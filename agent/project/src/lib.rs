@@ -46,7 +46,7 @@ use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::Screen;
 
-use self::image::{Fetched, Images, Wanted};
+use self::image::{CachedImage, Images, WantedPlatforms};
 use self::tools::Tools;
 
 /// How this crate's errors begin.
@@ -64,13 +64,13 @@ pub struct Project {
 
 /// The result of building a project.
 #[derive(Default)]
-pub struct Made {
+pub struct BuildOutput {
     /// What is in the folder and no part of the program, such as the fleet directory.
     pub set_aside: Vec<PathBuf>,
     pub warnings: Vec<String>,
     /// There is one tree for all machines, or one for each platform.
     pub trees: Vec<PlatformTree>,
-    pub image: Option<Fetched>,
+    pub image: Option<CachedImage>,
 }
 
 /// The machines that a project is built for.
@@ -78,7 +78,7 @@ pub struct Made {
 pub struct Targets {
     /// The kinds of machine, each once.
     pub machines: Vec<Platform>,
-    pub platforms: Wanted,
+    pub platforms: WantedPlatforms,
 }
 
 impl Targets {
@@ -140,7 +140,7 @@ impl Project {
         mut targets: Targets,
         new_tree: NewTree<'_>,
         screen: Screen,
-    ) -> Result<Made, CliError> {
+    ) -> Result<BuildOutput, CliError> {
         let listed = self.definition.build.iter().flat_map(|build| &build.platforms);
         targets.platforms.known.extend(listed.flat_map(|name| platforms::parse(name)));
         let tools = Tools::new(screen);
@@ -157,14 +157,14 @@ impl Project {
             platforms.push(ANY_PLATFORM);
         }
 
-        let mut made = Made::default();
+        let mut output = BuildOutput::default();
         for &platform in &platforms {
             let path = new_tree(platform);
-            self.fill_tree(&path, platform, &targets.machines_of(platform), &tools, &mut made)?;
+            self.fill_tree(&path, platform, &targets.machines_of(platform), &tools, &mut output)?;
             let platform = if platforms.len() > 1 { platform } else { ANY_PLATFORM };
-            made.trees.push(PlatformTree { platform: platform.to_owned(), path });
+            output.trees.push(PlatformTree { platform: platform.to_owned(), path });
         }
-        Ok(made)
+        Ok(output)
     }
 
     fn build_command(&self) -> Option<&str> {
@@ -191,23 +191,23 @@ impl Project {
         tools.run("building", &mut command, "correct the project, or `command` in [build]")
     }
 
-    /// Fills the new folder `tree` for `machines`, and records in `made` the warnings and what was set aside.
+    /// Fills the new folder `tree` for `machines`, and records in `output` the warnings and what was set aside.
     fn fill_tree(
         &self,
         tree: &Path,
         platform: &str,
         machines: &[Platform],
         tools: &Tools,
-        made: &mut Made,
+        output: &mut BuildOutput,
     ) -> Result<(), CliError> {
         let defaults = Build::default();
         let build = self.definition.build.as_ref().unwrap_or(&defaults);
         std::fs::create_dir(tree).map_err(|error| Problem::writing(tree, &error))?;
         self.run_command(tree, platform, tools)?;
 
-        made.set_aside = files::copy(&self.folder, build, tree)?;
-        for path in made.set_aside.iter().filter(|path| files::is_env_file(path)) {
-            made.warnings.push(format!(
+        output.set_aside = files::copy(&self.folder, build, tree)?;
+        for path in output.set_aside.iter().filter(|path| files::is_env_file(path)) {
+            output.warnings.push(format!(
                 "{} stays here, since every machine could read it: use [environment], or `swell secret set`",
                 path.display()
             ));
@@ -215,10 +215,10 @@ impl Project {
 
         match build.dependencies {
             Some(Dependencies::Python) => {
-                made.warnings.extend(python::install(&self.folder, &build.add, machines, tree, tools)?);
+                output.warnings.extend(python::install(&self.folder, &build.add, machines, tree, tools)?);
             }
             Some(Dependencies::Node) => {
-                made.warnings.extend(node::install(&build.add, machines, tree, tools)?);
+                output.warnings.extend(node::install(&build.add, machines, tree, tools)?);
             }
             None => {}
         }

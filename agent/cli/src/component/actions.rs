@@ -19,7 +19,7 @@ use serde_json::json;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::members::{self, Named};
+use crate::members::{self, Machine};
 use crate::options::{AudienceArgs, ReasonArgs};
 use crate::orders;
 
@@ -73,7 +73,7 @@ fn effects_of(
 }
 
 /// Returns whether the action is a restart, and the component is stopped on this machine.
-fn stays_stopped(agent: &AgentStatus, machine: &Named, component: &ComponentName, action: &Action) -> bool {
+fn stays_stopped(agent: &AgentStatus, machine: &Machine, component: &ComponentName, action: &Action) -> bool {
     if *action != Action::Restart {
         return false;
     }
@@ -82,7 +82,11 @@ fn stays_stopped(agent: &AgentStatus, machine: &Named, component: &ComponentName
 }
 
 /// Fails if the component has no rollout, and every one of the machines reports that it lacks it.
-fn check_exists(component: &ComponentName, machines: &[Named], agent: &AgentStatus) -> Result<(), CliError> {
+fn check_exists(
+    component: &ComponentName,
+    machines: &[Machine],
+    agent: &AgentStatus,
+) -> Result<(), CliError> {
     let has_rollout = agent.node.rollouts.iter().any(|rollout| rollout.component == *component);
     let is_absent = machines.iter().all(|machine| {
         agent.health.report_of(&machine.node).is_some_and(|report| report.component(component).is_none())
@@ -109,7 +113,7 @@ pub(crate) fn choose(
     scope: ActionScope<'_>,
     agent: &AgentStatus,
     context: &Context,
-) -> Result<(Vec<Named>, Effects), CliError> {
+) -> Result<(Vec<Machine>, Effects), CliError> {
     let ActionScope { action, component, machines: texts, audience } = scope;
     let mut machines = orders::find_machines(texts, audience, component, agent, context)?;
     check_exists(component, &machines, agent)?;
@@ -232,7 +236,12 @@ impl ActionRequest<'_> {
     }
 
     /// Signs the order for one machine, and waits for its outcome.
-    fn send(&self, daemon: &Daemon, machine: &Named, keys: &[AnySigner]) -> Result<ActionOutcome, CliError> {
+    fn send(
+        &self,
+        daemon: &Daemon,
+        machine: &Machine,
+        keys: &[AnySigner],
+    ) -> Result<ActionOutcome, CliError> {
         let Self { target, action, label, context } = *self;
         let component = &target.component;
         let what = format!("{label} {component} on {machine} failed");
@@ -244,7 +253,7 @@ impl ActionRequest<'_> {
     }
 
     /// Adds where to look for the cause of a failure on `machine`, and which machines did not get their turn.
-    fn with_hints(&self, mut error: CliError, machine: &Named, remaining: &[Named]) -> CliError {
+    fn with_hints(&self, mut error: CliError, machine: &Machine, remaining: &[Machine]) -> CliError {
         if error.code == Code::Local {
             let component = &self.target.component;
             error.todo = format!("`swell logs {component} --machine {machine}` may say more");

@@ -20,8 +20,8 @@ use groundswell_terminal::screen::CommandOutput;
 
 use self::actions::{Target, act};
 use crate::context::Context;
+use crate::local_bundle::LocalBundleArgs;
 use crate::options::ReasonArgs;
-use crate::own_bundle::LocalBundleArgs;
 use crate::replicas::{GroupArgs, recommend, relocation, scale};
 
 /// Defines components, and steers them on this machine or another

@@ -21,7 +21,7 @@ use groundswell_terminal::screen::{CommandOutput, literal};
 use groundswell_units::formatting::truncated_list;
 
 use crate::context::Context;
-use crate::members::{Named, is_heard};
+use crate::members::{Machine, is_heard};
 use crate::options::{AudienceArgs, ReasonArgs};
 use crate::orders;
 
@@ -116,7 +116,7 @@ fn without_output_hint(failure: &str) -> &str {
 
 impl TaskArgs {
     /// Chooses a machine that answers, preferring one that runs the component. It never guesses among environments.
-    fn choose_machine(&self, status: &Status, context: &Context) -> Result<Named, CliError> {
+    fn choose_machine(&self, status: &Status, context: &Context) -> Result<Machine, CliError> {
         let what = format!("cannot run the task {}", self.task);
         let select = self.audience.select();
         let releases = audiences::done(status, &self.component, &select);
@@ -145,6 +145,6 @@ impl TaskArgs {
             let why = format!("no machine that answers has a release of {} that is done", self.component);
             return Err(CliError::new(Code::NotFound, what, why, "see `swell status`, or name a --machine"));
         };
-        Ok(Named::of(member.enrolment.node, &context.wording(status).names))
+        Ok(Machine::of(member.enrolment.node, &context.wording(status).names))
     }
 }

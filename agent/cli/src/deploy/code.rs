@@ -5,9 +5,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use groundswell_delta::Tree;
-use groundswell_project::image::Fetched;
+use groundswell_project::image::CachedImage;
 use groundswell_project::image::cache::Cache;
-use groundswell_project::{Made, git};
+use groundswell_project::{BuildOutput, git};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
@@ -60,11 +60,11 @@ impl<'a> Parts<'a> {
     pub(super) fn add_project_output(
         &mut self,
         component: &ComponentName,
-        output: Made,
+        output: BuildOutput,
         folder: &Path,
         given_version: Option<&str>,
     ) -> Result<(), CliError> {
-        let Made { set_aside, warnings, trees, image } = output;
+        let BuildOutput { set_aside, warnings, trees, image } = output;
         let text = read_text(&trees[0].path.join(DEFINITION_FILE))?;
         if let Ok(definition) = Definition::parse(&text) {
             self.refuse_taken_port(component, &definition)?;
@@ -282,7 +282,7 @@ fn has_build(manifest: &Manifest, platform: &str, index: &Tree) -> bool {
 }
 
 /// Lets an image's tag name the version as a commit would, if it is fit for that.
-fn tag_as_commit(image: &Fetched) -> Option<git::Commit> {
+fn tag_as_commit(image: &CachedImage) -> Option<git::Commit> {
     let version = image.tag.clone().filter(|tag| is_label(tag) && tag.len() <= TAG_BYTES_MAX)?;
     Some(git::Commit { version, subject: String::new(), has_changes: false })
 }

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use groundswell_project::Made;
+use groundswell_project::BuildOutput;
 use groundswell_project::compose::{Compose, Fleet, Mark, Service, Translated, placement};
 use groundswell_project::container::{TreeContents, write_trees};
-use groundswell_project::image::{Fetched, Images};
+use groundswell_project::image::{CachedImage, Images};
 use groundswell_project::tools::Tools;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
@@ -45,7 +45,7 @@ struct Deployment<'a> {
 struct Resolved<'a> {
     service: &'a Service,
     translated: Translated,
-    image: Fetched,
+    image: CachedImage,
 }
 
 pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliError> {
@@ -92,7 +92,7 @@ fn find_deployed(project: &Compose, session: &Session, force: bool) -> Result<Ve
     for name in session.components().into_iter().filter(|name| name.as_str().starts_with(&prefix)) {
         let is_wanted = project.services.iter().any(|service| service.component == *name);
         for PastRelease { manifest, .. } in session.predecessors(name, &Select::default()).in_force {
-            if let Some(mark) = manifest.definition.as_deref().and_then(Mark::of)
+            if let Some(mark) = manifest.definition.as_deref().and_then(Mark::parse)
                 && mark.project == project.name
             {
                 deployed.push(Deployed { manifest, mark });
@@ -211,7 +211,7 @@ impl<'a> Deployment<'a> {
         fleet: &Fleet<'_>,
     ) -> Result<Vec<Resolved<'a>>, CliError> {
         let project = self.project;
-        let mut fetched: BTreeMap<_, Fetched> = BTreeMap::new();
+        let mut fetched: BTreeMap<_, CachedImage> = BTreeMap::new();
         let mut services = Vec::new();
         for service in &project.services {
             // A service may run what another one builds.
@@ -263,7 +263,7 @@ impl<'a> Deployment<'a> {
             copy_mounted: &|tree| self.project.copy_mounted(&translated, tree),
         };
         let trees = write_trees(contents, images, &|_| self.session.new_tree())?;
-        let output = Made {
+        let output = BuildOutput {
             set_aside: vec!["fleet".into(), ".env".into()],
             warnings: std::mem::take(&mut image.warnings),
             trees,

@@ -108,7 +108,7 @@ pub(super) fn describe(set: &ReleaseSet, report: &Report<'_>, session: &Session)
     }
 
     let is_compose =
-        services.iter().any(|service| service.definition.as_deref().and_then(Mark::of).is_some());
+        services.iter().any(|service| service.definition.as_deref().and_then(Mark::parse).is_some());
     let unwatched = if is_compose {
         services.iter().filter_map(|service| unwatched_of_service(service)).collect()
     } else {

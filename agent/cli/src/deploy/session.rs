@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use groundswell_api::calls::{Platform, request};
 use groundswell_project::Targets;
-use groundswell_project::image::{Wanted, cache};
+use groundswell_project::image::{WantedPlatforms, cache};
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::builds::Builds;
 use groundswell_protocol::trust::census::Enrolment;
@@ -241,7 +241,8 @@ impl Session {
 
         let has_unknown = answers.len() < audiences::members(&self.node, audience).count();
         let machines = BTreeSet::from_iter(answers);
-        let mut platforms = Wanted { known: machines.iter().map(Platform::name).collect(), has_unknown };
+        let mut platforms =
+            WantedPlatforms { known: machines.iter().map(Platform::name).collect(), has_unknown };
         if has_unknown {
             // While a machine is silent, the platforms of the release before count too.
             for release in self.predecessors(component, audience).in_force {

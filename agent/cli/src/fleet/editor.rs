@@ -22,7 +22,7 @@ use groundswell_units::formatting::count;
 use super::handover;
 use crate::context::{Context, other_fleet};
 use crate::daemon::Daemon;
-use crate::members::Named;
+use crate::members::Machine;
 
 /// A locked fleet directory with its newest documents, and the agent that gets each change.
 pub(super) struct Editor {
@@ -49,8 +49,8 @@ pub(super) struct Applicant {
 }
 
 impl Applicant {
-    pub(super) fn named(&self) -> Named {
-        Named { node: self.request.machine.node, name: Some(self.request.machine.name.clone()) }
+    pub(super) fn named(&self) -> Machine {
+        Machine { node: self.request.machine.node, name: Some(self.request.machine.name.clone()) }
     }
 }
 
@@ -112,8 +112,8 @@ impl Editor {
         self.status.node.policy > 0
     }
 
-    pub(super) fn named(&self, node: NodeId) -> Named {
-        Named::of(node, &self.admitted)
+    pub(super) fn named(&self, node: NodeId) -> Machine {
+        Machine::of(node, &self.admitted)
     }
 
     /// Returns the machines that wait, sorted by name.

@@ -25,7 +25,7 @@ use serde::Serialize;
 use super::verdict::{Outcome, Verdict, awaits_retry, has_failed, has_version_before, passed};
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::members::Named;
+use crate::members::Machine;
 use crate::orders;
 
 pub(crate) const MACHINES_SHOWN: usize = 5;
@@ -56,7 +56,7 @@ impl VoteNote {
 /// A machine that does not run the release.
 #[derive(Serialize)]
 pub(crate) struct Exception {
-    pub(crate) machine: Named,
+    pub(crate) machine: Machine,
     has_failed: bool,
     pub(crate) why: String,
     /// This takes the place of `why` once the program's output is shown too.
@@ -83,7 +83,7 @@ impl Exception {
             _ => return None,
         };
         Some(Self {
-            machine: Named::of(vote.node, names),
+            machine: Machine::of(vote.node, names),
             has_failed: has_failed(vote),
             why: why.to_owned(),
             why_beside_output,
@@ -198,7 +198,7 @@ impl Followed {
 
     fn fetch_last_lines(
         &self,
-        machine: &Named,
+        machine: &Machine,
         daemon: &Daemon,
         context: &Context,
     ) -> Result<Vec<String>, CliError> {

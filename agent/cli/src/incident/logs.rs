@@ -25,7 +25,7 @@ use super::IncidentArgs;
 use super::archive::Archive;
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::members::{Named, find, members_of};
+use crate::members::{Machine, find, members_of};
 use crate::orders::{LogOrder, reader_key};
 
 const AT_ONCE: usize = 8;
@@ -39,8 +39,8 @@ pub(super) fn concerned(
     votes: &[VoteStatus],
     status: &Status,
     wording: &Wording,
-) -> Result<Vec<Named>, Problem> {
-    let named = |node| Named::of(node, &wording.names);
+) -> Result<Vec<Machine>, Problem> {
+    let named = |node| Machine::of(node, &wording.names);
     let mut nodes = Vec::new();
     for text in &args.machine {
         let members = members_of(status).into_iter().map(named);
@@ -79,7 +79,7 @@ fn machines_that_tried(votes: &[VoteStatus]) -> Vec<NodeId> {
 pub(super) fn add(
     archive: &mut Archive,
     order: &Order,
-    machines: &[Named],
+    machines: &[Machine],
     daemon: &Daemon,
     agent_node: NodeId,
     context: &Context,
@@ -129,7 +129,7 @@ async fn sign(client: &Client, node: NodeId, order: Order, key: &AnySigner) -> i
 }
 
 /// Returns a name like `web-1-1a2b3c4d`. Machines name themselves, so their names are not trusted in a path.
-fn file_name(machine: &Named) -> String {
+fn file_name(machine: &Machine) -> String {
     let id = machine.node.short();
     let Some(name) = &machine.name else { return id };
     let safe_name: String = name

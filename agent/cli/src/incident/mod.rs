@@ -33,7 +33,7 @@ use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::history::csv::{Sheet, write_entries};
 use crate::history::log::Log;
-use crate::members::Named;
+use crate::members::Machine;
 use crate::new_file::NewFile;
 use crate::rollout::find::{RolloutMatch, RolloutSelector};
 
@@ -131,7 +131,7 @@ impl<'a> Incident<'a> {
     fn write(
         &self,
         archive: &mut Archive,
-        machines: &[Named],
+        machines: &[Machine],
         log_lines: u32,
         daemon: &Daemon,
         context: &Context,

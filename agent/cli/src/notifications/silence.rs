@@ -12,9 +12,9 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::CommandOutput;
 
 use crate::context::Context;
+use crate::local_bundle::LocalBundleArgs;
 use crate::options::{ReasonArgs, parse_time};
 use crate::orders::{find_member, means_all, no_such_component};
-use crate::own_bundle::LocalBundleArgs;
 use crate::replicas::directive::DirectiveRequest;
 
 /// How long a silence may last. One that nobody remembers hides the next fault.

@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use self::output::{DiagnosticKind, MachineLogLine};
 use self::process::{Line, Process};
 use crate::context::Context;
-use crate::own_bundle::LocalBundleArgs;
+use crate::local_bundle::LocalBundleArgs;
 
 /// How long a command's end is waited for, since a browser does not wait for ever.
 const OUTCOME_WITHIN: Duration = Duration::from_secs(50);

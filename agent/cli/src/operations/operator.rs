@@ -16,8 +16,8 @@ use groundswell_terminal::prompt;
 
 use super::Commands;
 use crate::context::Context;
+use crate::local_bundle::LocalBundleArgs;
 use crate::operator::at_least_one;
-use crate::own_bundle::LocalBundleArgs;
 
 /// Passphrases are collected up front, since neither the console nor the page can ask later.
 pub(crate) struct ConsoleOperator {

@@ -31,7 +31,7 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::daemon::{Daemon, is_older_than};
-use crate::own_bundle::LocalBundleArgs;
+use crate::local_bundle::LocalBundleArgs;
 use scope::ScopeArgs;
 use submit::{PinSigner, of_same_scope};
 

@@ -14,7 +14,7 @@ use groundswell_release::rollback::PastRelease;
 use groundswell_units::formatting::truncated_list;
 
 use super::submit::in_force;
-use crate::members::{self, Named, members_of};
+use crate::members::{self, Machine, members_of};
 
 const NAMES_SHOWN: usize = 8;
 /// The fewest digits that count as the prefix of a rollout's id. Shorter ones could be versions.
@@ -87,7 +87,7 @@ fn known_components(status: &Status) -> BTreeSet<&ComponentName> {
 }
 
 fn find_machine(text: &str, nodes: &BTreeSet<NodeId>, wording: &Wording) -> Result<NodeId, Problem> {
-    let candidates = nodes.iter().map(|node| Named::of(*node, &wording.names));
+    let candidates = nodes.iter().map(|node| Machine::of(*node, &wording.names));
     let mut problem = match members::find(text, candidates, "member") {
         Ok(machine) => return Ok(machine.node),
         Err(problem) => problem,

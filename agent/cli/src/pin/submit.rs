@@ -16,8 +16,8 @@ use groundswell_terminal::failure::CliError;
 
 use crate::context::Context;
 use crate::daemon::Daemon;
+use crate::local_bundle::LocalBundleArgs;
 use crate::operator::{COUNTER_MAX, keys_and_documents};
-use crate::own_bundle::LocalBundleArgs;
 
 /// How long to wait for a pin that another operator gave to another agent at the same moment to arrive here.
 const WATCH: Duration = Duration::from_secs(2);

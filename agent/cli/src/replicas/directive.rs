@@ -12,8 +12,8 @@ use groundswell_units::clock::unix_seconds;
 
 use crate::context::Context;
 use crate::daemon::{Daemon, is_older_than};
+use crate::local_bundle::LocalBundleArgs;
 use crate::operator::{COUNTER_MAX, keys_and_documents};
-use crate::own_bundle::LocalBundleArgs;
 
 pub(crate) struct DirectiveRequest<'a> {
     pub(crate) demand: Demand,

@@ -16,10 +16,10 @@ use super::directive::DirectiveRequest;
 use super::{has_replica_on, offers_of, wait_while};
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::members::Named;
+use crate::local_bundle::LocalBundleArgs;
+use crate::members::Machine;
 use crate::options::parse_note;
 use crate::orders::{confirm_downtime, find_member};
-use crate::own_bundle::LocalBundleArgs;
 
 /// Moves a machine's replicas elsewhere, and keeps new ones from it until that is lifted
 #[derive(Args, Debug)]
@@ -60,7 +60,7 @@ pub(crate) fn run(args: &DrainArgs, context: &Context) -> Result<CommandOutput, 
 }
 
 impl DrainArgs {
-    fn request(&self, machine: &Named) -> DirectiveRequest<'_> {
+    fn request(&self, machine: &Machine) -> DirectiveRequest<'_> {
         DirectiveRequest {
             demand: Demand::Drain { node: machine.node },
             is_lifted: self.lift,
@@ -71,7 +71,7 @@ impl DrainArgs {
 
 fn lift(
     args: &DrainArgs,
-    machine: &Named,
+    machine: &Machine,
     status: &Status,
     daemon: &Daemon,
     context: &Context,
@@ -89,7 +89,7 @@ fn lift(
 
 fn drain(
     args: &DrainArgs,
-    machine: &Named,
+    machine: &Machine,
     agent: &AgentStatus,
     daemon: &Daemon,
     context: &Context,
@@ -127,7 +127,7 @@ fn drain(
 
 /// Waits until the `moving` groups have left the machine, and returns a line for each that says where it is now.
 fn wait_for_replacements(
-    machine: &Named,
+    machine: &Machine,
     moving: &[&GroupStatus],
     daemon: &Daemon,
     context: &Context,
@@ -154,7 +154,7 @@ fn wait_for_replacements(
 }
 
 /// Returns the components on the machine that a drain does not move, since they have no replicas.
-fn components_without_replicas<'a>(machine: &Named, status: &'a Status) -> Vec<&'a ComponentName> {
+fn components_without_replicas<'a>(machine: &Machine, status: &'a Status) -> Vec<&'a ComponentName> {
     let Some(member) = status.members.iter().find(|member| member.enrolment.node == machine.node) else {
         return Vec::new();
     };

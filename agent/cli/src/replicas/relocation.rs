@@ -29,9 +29,9 @@ use super::{GroupArgs, informed_status, offers_of, wait_while};
 use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryArgs, RecoveryKey, Survey, newest};
 use crate::daemon::Daemon;
-use crate::members::Named;
+use crate::local_bundle::LocalBundleArgs;
+use crate::members::Machine;
 use crate::orders;
-use crate::own_bundle::LocalBundleArgs;
 
 const HOLDERS_ASKED: usize = 16;
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -125,7 +125,7 @@ fn find_source(
     status: &Status,
     what: &str,
     context: &Context,
-) -> Result<Named, CliError> {
+) -> Result<Machine, CliError> {
     let refusal = |todo| {
         let why = format!("it is on {}", context.wording(status).machines(holders));
         CliError::new(Code::Refused, what, why, todo)
@@ -139,12 +139,12 @@ fn find_source(
         return Ok(from);
     }
     if let [only] = holders {
-        return Ok(Named::of(*only, &context.names().with_names_in(status)));
+        return Ok(Machine::of(*only, &context.names().with_names_in(status)));
     }
 
     // A machine that was retired has no name any more.
     match holders.iter().find(|node| member(status, node).is_none()) {
-        Some(retired) => Ok(Named::of(*retired, &context.names())),
+        Some(retired) => Ok(Machine::of(*retired, &context.names())),
         None => Err(refusal("name one with --from")),
     }
 }
@@ -171,8 +171,8 @@ struct Relocation<'a> {
     group: &'a GroupStatus,
     /// The machines that have the group's replicas before the move.
     holders: &'a [NodeId],
-    from: Named,
-    to: Named,
+    from: Machine,
+    to: Machine,
     recovery: RecoveryKey<'a>,
     /// The headline of any error.
     what: String,
@@ -291,7 +291,7 @@ impl Relocation<'_> {
     }
 
     /// Signs an order for the machine, and waits for its answer.
-    fn order<A>(&self, machine: &Named, order: Order) -> Result<A, CliError>
+    fn order<A>(&self, machine: &Machine, order: Order) -> Result<A, CliError>
     where
         Obey<A>: Request<Answer = A>,
     {

@@ -13,8 +13,8 @@ use groundswell_units::formatting::count;
 use super::directive::DirectiveRequest;
 use super::{GroupArgs, wait_while};
 use crate::context::Context;
+use crate::local_bundle::LocalBundleArgs;
 use crate::orders::announce;
-use crate::own_bundle::LocalBundleArgs;
 
 /// The value of `--replicas`, where `None` stands for `auto`.
 #[derive(Clone, Copy, Debug)]

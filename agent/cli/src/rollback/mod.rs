@@ -41,8 +41,8 @@ use crate::catalog::predecessors::Predecessors;
 use crate::catalog::{Agent, check_agent_knows_all_releases};
 use crate::context::{Context, path_word};
 use crate::daemon::Daemon;
+use crate::local_bundle::LocalBundleArgs;
 use crate::options::{AudienceArgs, parse_note};
-use crate::own_bundle::LocalBundleArgs;
 use crate::publishing::{PublishError, Publisher, procedure};
 use crate::release::bundle::PartReport;
 use crate::release::review::{Signers, render_reviews};
@@ -154,7 +154,7 @@ struct OtherPart {
 /// What is known of the fleet.
 struct Fleet {
     bundle: FleetBundle,
-    has_own_bundle: bool,
+    has_local_bundle: bool,
     /// This has the directory of the own bundle, if there is one.
     context: Context,
     status: AgentStatus,
@@ -454,7 +454,7 @@ impl Fleet {
             })?;
             context.directory = FleetDirectory::at(parent(&own.path));
         }
-        Ok(Self { bundle, has_own_bundle: own.is_some(), context, status })
+        Ok(Self { bundle, has_local_bundle: own.is_some(), context, status })
     }
 
     /// Says what comes next. A rollback is urgent, and would wait silently if too few jurors are heard.

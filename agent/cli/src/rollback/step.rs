@@ -157,7 +157,7 @@ impl Step<'_> {
     fn cautions(&self, review: &Review) -> Vec<&'static str> {
         let Self { component, target, audience } = self;
         let mut cautions = Vec::new();
-        if !component.fleet.has_own_bundle {
+        if !component.fleet.has_local_bundle {
             cautions.push("the agent's policy was taken as the newest: name your fleet directory with --dir");
         }
         if component.past.rejected > 0 {

@@ -23,9 +23,9 @@ use serde::Serialize;
 use super::find::{RolloutSelector, ended_error};
 use super::past;
 use crate::context::Context;
+use crate::local_bundle::{LocalBundle, LocalBundleArgs};
 use crate::operator;
 use crate::options::parse_note;
-use crate::own_bundle::{LocalBundle, LocalBundleArgs};
 use crate::status::rollout_line;
 
 /// Jurors that have only just learnt of a release are given this long to be heard, before they count as absent.

@@ -17,9 +17,9 @@ use groundswell_terminal::screen::{CommandOutput, Screen, literal};
 
 use crate::context::Context;
 use crate::daemon::Daemon;
+use crate::local_bundle::LocalBundleArgs;
 use crate::operator::{COUNTER_MAX, keys_and_documents};
 use crate::options::parse_note;
-use crate::own_bundle::LocalBundleArgs;
 
 /// How long to wait for an order that another operator gave to another agent at the same moment to arrive here.
 const WATCH: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use groundswell_units::formatting::{bytes, count, when};
 
 use super::layout::Verbosity;
 use super::swarm;
-use crate::members::Named;
+use crate::members::Machine;
 
 pub(super) fn render(agent: &AgentStatus, wording: &Wording, verbosity: Verbosity, screen: Screen) -> String {
     let mut text = fleet_line(&agent.node, wording.now, screen);
@@ -44,7 +44,7 @@ fn node_line(status: &Status, wording: &Wording, screen: Screen) -> String {
     } else {
         format!("{} of {} heard, ", counts.heard, count(counts.always_on as u64, "member"))
     };
-    let name = screen.strong(&Named::of(status.node, &wording.names).with_id());
+    let name = screen.strong(&Machine::of(status.node, &wording.names).with_id());
     format!("node    {name}   {}   {heard}{} linked\n", signing(status.signing, screen), counts.linked)
 }
 

@@ -12,7 +12,7 @@ use groundswell_terminal::screen::{Screen, literal, table};
 use groundswell_units::formatting::{span, truncated_list};
 
 use super::layout::{MEMBERS_SHOWN, Verbosity, more_line, paragraph, split_shown};
-use crate::members::Named;
+use crate::members::Machine;
 
 /// How many releases a member's row names without `--all`.
 const RUNS_SHOWN: usize = 4;
@@ -68,7 +68,7 @@ fn cells(row: MemberRow<'_>, fleet: &FleetModel<'_>, verbosity: Verbosity) -> [S
         None => row.link.to_owned(),
     };
     [
-        Named::of(node, &fleet.wording.names).with_id(),
+        Machine::of(node, &fleet.wording.names).with_id(),
         row.enrolment.zone.clone(),
         row.enrolment.ring.clone(),
         heard_cell(&row, &fleet.agent.node),

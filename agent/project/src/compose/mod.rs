@@ -49,7 +49,7 @@ pub use self::sealing::Sealed;
 use self::source_files::SourceFiles;
 use self::tool::Tool;
 use super::UNBUILT;
-use super::image::{Fetched, Images, Wanted, build_advice};
+use super::image::{CachedImage, Images, WantedPlatforms, build_advice};
 
 /// The names of a Compose file, in the order in which Compose looks for them.
 const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
@@ -120,7 +120,7 @@ impl Translated {
 
 impl Mark {
     /// Reads the mark of a definition. Returns `None` if it was not made from a Compose file.
-    pub fn of(definition: &str) -> Option<Self> {
+    pub fn parse(definition: &str) -> Option<Self> {
         let mut words = definition.lines().next()?.strip_prefix(MARK)?.split_whitespace().map(str::to_owned);
         Some(Self { project: words.next()?, service: words.next()?, placed_by: words.collect() })
     }
@@ -382,7 +382,7 @@ impl Compose {
     }
 
     /// Writes a service's definition. It can be used only if [`Self::check`] passes afterwards.
-    pub fn translate(&self, service: &Service, image: &Fetched, fleet: &Fleet<'_>) -> Translated {
+    pub fn translate(&self, service: &Service, image: &CachedImage, fleet: &Fleet<'_>) -> Translated {
         translation::translate(self, service, &image.name, &image.config().defaults, fleet, &self.findings)
     }
 
@@ -436,9 +436,9 @@ impl Compose {
     pub fn fetch(
         &self,
         service: &Service,
-        mut wanted: Wanted,
+        mut wanted: WantedPlatforms,
         images: &Images<'_>,
-    ) -> Result<Fetched, CliError> {
+    ) -> Result<CachedImage, CliError> {
         let model = &self.model["services"][&service.name];
         let name = self.image_name(service);
         if let Some(platform) = model["platform"].as_str() {
@@ -466,7 +466,12 @@ impl Compose {
     }
 
     /// Fails if one of the service's machines cannot run the `platform` that it names.
-    fn check_platform(&self, service: &Service, platform: &str, wanted: &Wanted) -> Result<(), CliError> {
+    fn check_platform(
+        &self,
+        service: &Service,
+        platform: &str,
+        wanted: &WantedPlatforms,
+    ) -> Result<(), CliError> {
         let platform = platforms::parse(platform).ok();
         for machine in &wanted.known {
             let can_run = platform

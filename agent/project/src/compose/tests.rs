@@ -252,7 +252,7 @@ fn a_placement_narrows_an_audience_and_can_be_taken_off_again() {
     let project = project(folder.path(), text, &[]);
     let whole = Select { rings: vec!["prod".into()], ..Default::default() };
     let service = &project.services[0];
-    let mark = Mark::of(&project.mark_of(&project.services[0]).line()).unwrap();
+    let mark = Mark::parse(&project.mark_of(&project.services[0]).line()).unwrap();
     let own = service.placement.narrow(whole.clone()).unwrap();
     assert_eq!((&own.classes[0][..], &own.labels["disk"][0][..]), ("db", "ssd"));
     assert_eq!(placement::without(own.clone(), &mark.placed_by), whole);

@@ -1,6 +1,6 @@
 //! Gets a project's image onto this machine: from a registry, from the local engine, or by building it.
 //!
-//! [`Images`] does each of these, and returns a [`Fetched`] image.
+//! [`Images`] does each of these, and returns a [`CachedImage`].
 //!
 //! | module | job |
 //! |---|---|
@@ -35,7 +35,7 @@ use super::tools::Tools;
 
 /// The platforms to get an image for.
 #[derive(Clone, Debug, Default)]
-pub struct Wanted {
+pub struct WantedPlatforms {
     /// The platforms of the machines, of the release before, and of the definition.
     pub known: BTreeSet<String>,
     /// Whether a machine has not said its platform. The common ones then go along, if a registry has them.
@@ -44,7 +44,7 @@ pub struct Wanted {
 
 /// An image whose layers are in the cache.
 #[derive(Clone)]
-pub struct Fetched {
+pub struct CachedImage {
     /// Its name, with its digest.
     pub name: String,
     /// Its tag, or `None` if it was built for this release.
@@ -70,7 +70,7 @@ pub struct Images<'a> {
     screen: Screen,
 }
 
-impl Wanted {
+impl WantedPlatforms {
     /// Pairs each wanted platform with the offered one that its machines get. Fails if none fits.
     fn choose(&self, name: &str, offered: &[String]) -> Result<Vec<Choice>, CliError> {
         let mut chosen: Vec<_> =
@@ -115,7 +115,7 @@ impl Choice {
     }
 }
 
-impl Fetched {
+impl CachedImage {
     /// Returns the configuration of the first build, whose defaults stand for all.
     pub(crate) fn config(&self) -> &ImageConfig {
         &self.builds[0].config
@@ -153,7 +153,7 @@ impl<'a> Images<'a> {
 
     /// Pulls an image. The local engine's is taken instead if it was built here and never pushed, or if no registry has
     /// the name.
-    pub(crate) fn fetch(&self, name: &str, wanted: &Wanted) -> Result<Fetched, CliError> {
+    pub(crate) fn fetch(&self, name: &str, wanted: &WantedPlatforms) -> Result<CachedImage, CliError> {
         let reference = parse_reference(name)?;
         let local = Engine::find_image(name);
         if let Some(local) = &local
@@ -179,7 +179,7 @@ impl<'a> Images<'a> {
     }
 
     /// Takes an image from the local engine, and asks no registry.
-    pub(crate) fn export_local(&self, name: &str, wanted: &Wanted) -> Result<Fetched, CliError> {
+    pub(crate) fn export_local(&self, name: &str, wanted: &WantedPlatforms) -> Result<CachedImage, CliError> {
         let reference = parse_reference(name)?;
         let Some(local) = Engine::find_image(name) else {
             return Err(CliError::new(
@@ -197,10 +197,10 @@ impl<'a> Images<'a> {
         local: &LocalImage,
         name: &str,
         reference: &Reference,
-        wanted: &Wanted,
-    ) -> Result<Fetched, CliError> {
+        wanted: &WantedPlatforms,
+    ) -> Result<CachedImage, CliError> {
         let builds = self.export(local, name, wanted)?;
-        Ok(Fetched {
+        Ok(CachedImage {
             name: pinned(without_digest(name), &builds),
             tag: reference.tag().map(str::to_owned),
             origin: "the local engine",
@@ -214,9 +214,9 @@ impl<'a> Images<'a> {
         &self,
         engine: Option<Engine>,
         tag: &str,
-        wanted: &Wanted,
+        wanted: &WantedPlatforms,
         run_build: impl Fn(&str) -> Result<(), CliError>,
-    ) -> Result<Fetched, CliError> {
+    ) -> Result<CachedImage, CliError> {
         let mut targets = wanted.known.clone();
         if targets.is_empty() {
             targets.insert(platforms::own());
@@ -237,7 +237,7 @@ impl<'a> Images<'a> {
                     "let it load its result, as with --load",
                 ));
             };
-            let this_platform = Wanted { known: [platform].into(), has_unknown: false };
+            let this_platform = WantedPlatforms { known: [platform].into(), has_unknown: false };
             builds.extend(self.export(&local, tag, &this_platform)?);
         }
 
@@ -247,7 +247,7 @@ impl<'a> Images<'a> {
                 "its image holds /{path}, which every member can read: name that in .dockerignore"
             ));
         }
-        Ok(Fetched { name: pinned(tag, &builds), tag: None, origin: "a build here", builds, warnings })
+        Ok(CachedImage { name: pinned(tag, &builds), tag: None, origin: "a build here", builds, warnings })
     }
 
     /// Builds the image of the component `name` from the Dockerfile `file`.
@@ -256,8 +256,8 @@ impl<'a> Images<'a> {
         project: &Path,
         file: &str,
         name: &str,
-        wanted: &Wanted,
-    ) -> Result<Fetched, CliError> {
+        wanted: &WantedPlatforms,
+    ) -> Result<CachedImage, CliError> {
         if !project.join(file).is_file() {
             return Err(CliError::new(
                 Code::NotFound,
@@ -283,10 +283,14 @@ impl<'a> Images<'a> {
     }
 
     /// Reads an image from a file that `docker save` has written.
-    pub(super) fn load_archive(&self, archive: &Path, wanted: &Wanted) -> Result<Fetched, CliError> {
+    pub(super) fn load_archive(
+        &self,
+        archive: &Path,
+        wanted: &WantedPlatforms,
+    ) -> Result<CachedImage, CliError> {
         let name = archive.file_name().unwrap_or_default().to_string_lossy();
         let builds = self.unpack(archive, &name, wanted)?;
-        Ok(Fetched {
+        Ok(CachedImage {
             name: pinned(&name, &builds),
             tag: None,
             origin: "its archive",
@@ -296,7 +300,12 @@ impl<'a> Images<'a> {
     }
 
     /// Copies an image from its engine into the cache, unless it is there already.
-    fn export(&self, local: &LocalImage, name: &str, wanted: &Wanted) -> Result<Vec<ImageBuild>, CliError> {
+    fn export(
+        &self,
+        local: &LocalImage,
+        name: &str,
+        wanted: &WantedPlatforms,
+    ) -> Result<Vec<ImageBuild>, CliError> {
         if let Some(config) = self.cache.whole_image(&local.id) {
             let chosen = wanted.choose(name, &[config.platform()])?;
             let builds = chosen
@@ -317,7 +326,12 @@ impl<'a> Images<'a> {
     }
 
     /// Copies the wanted builds from an archive into the cache.
-    fn unpack(&self, archive: &Path, name: &str, wanted: &Wanted) -> Result<Vec<ImageBuild>, CliError> {
+    fn unpack(
+        &self,
+        archive: &Path,
+        name: &str,
+        wanted: &WantedPlatforms,
+    ) -> Result<Vec<ImageBuild>, CliError> {
         let unusable = |error: std::io::Error| {
             Problem::bad_input(
                 UNBUILT,

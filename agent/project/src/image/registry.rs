@@ -28,7 +28,7 @@ use tempfile::NamedTempFile;
 
 use super::cache::Cache;
 use super::logins::{self, Login};
-use super::{Choice, Fetched, ImageBuild, Wanted, without_digest};
+use super::{CachedImage, Choice, ImageBuild, WantedPlatforms, without_digest};
 use crate::UNBUILT;
 
 const ACCEPTED_MEDIA_TYPES: [&str; 4] = [
@@ -167,10 +167,10 @@ struct Pull<'a> {
 pub(super) fn pull(
     name: &str,
     reference: &Reference,
-    wanted: &Wanted,
+    wanted: &WantedPlatforms,
     cache: &Cache,
     screen: Screen,
-) -> Result<Fetched, Failure> {
+) -> Result<CachedImage, Failure> {
     let login = logins::login_for(reference.registry());
     groundswell_terminal::runtime::single_threaded("pull an image")?.block_on(async {
         let progress = ProgressDisplay::new(screen);
@@ -184,7 +184,7 @@ pub(super) fn pull(
         };
         pull.fetch_missing_layers(&resolved, &progress).await?;
 
-        Ok(Fetched {
+        Ok(CachedImage {
             name: format!("{}@{digest}", without_digest(name)),
             tag: reference.tag().map(str::to_owned),
             origin: "its registry",
@@ -375,7 +375,7 @@ impl Pull<'_> {
     async fn resolve_manifest(
         &self,
         manifest: Document,
-        wanted: &Wanted,
+        wanted: &WantedPlatforms,
     ) -> Result<Vec<ResolvedBuild>, Failure> {
         let (config, layers) = self.fetch_config(manifest).await?;
         let offered = if config.os == "linux" { vec![config.platform()] } else { Vec::new() };
@@ -391,7 +391,7 @@ impl Pull<'_> {
     async fn resolve_index(
         &self,
         manifests: &[Descriptor],
-        wanted: &Wanted,
+        wanted: &WantedPlatforms,
     ) -> Result<Vec<ResolvedBuild>, Failure> {
         let mut offered = Vec::new();
         let mut digests = Vec::new();

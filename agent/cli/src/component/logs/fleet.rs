@@ -32,7 +32,7 @@ use tokio::time::{interval, sleep, timeout};
 use super::merger::Merger;
 use super::{LINES_SINCE, LogsArgs, MachineColumn, Output, note_old_agent, print_line, until_closed};
 use crate::context::Context;
-use crate::members::Named;
+use crate::members::Machine;
 use crate::orders::{
     LogOrder, call_error_with_name, find_machines, is_too_large_for_all, means_all, reader_key,
 };
@@ -207,7 +207,7 @@ impl FleetReader<'_> {
     }
 
     /// Returns the machines to read. If they are too many, those with a health report are preferred.
-    fn wanted_machines(&self, agent: &AgentStatus) -> Result<Vec<Named>, CliError> {
+    fn wanted_machines(&self, agent: &AgentStatus) -> Result<Vec<Machine>, CliError> {
         let audience = self.args.audience.select();
         let mut machines =
             find_machines(&self.machines, &audience, &self.args.component, agent, self.context)?;
@@ -225,7 +225,7 @@ impl FleetReader<'_> {
     }
 
     /// Returns the machines that answer and may have had a replica, whose output they still keep.
-    fn earlier_holders(&self, agent: &AgentStatus) -> Vec<Named> {
+    fn earlier_holders(&self, agent: &AgentStatus) -> Vec<Machine> {
         let names = self.context.wording(&agent.node).names;
         let audience = self.args.audience.select();
         let groups = &agent.node.placement.groups;
@@ -238,7 +238,7 @@ impl FleetReader<'_> {
                 .iter()
                 .any(|group| group.component == self.args.component && group.audience.selects(machine));
             if answers && is_eligible && audience.selects(machine) {
-                holders.push(Named::of(machine.node, &names));
+                holders.push(Machine::of(machine.node, &names));
             }
         }
         holders
@@ -338,7 +338,7 @@ async fn poll_status(client: &Client, events: mpsc::Sender<Event>) {
 
 /// How far one machine has been read. Times are on the clock of the machine that runs this command.
 struct Source {
-    machine: Named,
+    machine: Machine,
     clock_ahead_ms: i64,
     /// The task that reads the machine, while one does.
     task: Option<AbortHandle>,
@@ -352,7 +352,7 @@ struct Source {
 
 impl Source {
     /// Works out how far the machine's clock is off, and prints a note if it is.
-    fn new(machine: Named, agent: &AgentStatus) -> Self {
+    fn new(machine: Machine, agent: &AgentStatus) -> Self {
         let ahead_of_agent_ms =
             agent.health.report_of(&machine.node).map_or(0, |report| report.clock_ahead_ms);
         let clock_ahead_ms = ahead_of_agent_ms.saturating_add(agent_clock_ahead_ms(agent));

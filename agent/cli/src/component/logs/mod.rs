@@ -25,7 +25,7 @@ use tokio::net::unix::pipe;
 
 use crate::context::Context;
 use crate::daemon::is_older_than;
-use crate::members::Named;
+use crate::members::Machine;
 use crate::options::{AudienceArgs, parse_time};
 
 /// The default of `--lines` with `--since`.
@@ -130,7 +130,7 @@ enum Output {
 /// The column that says which machine a line is from.
 #[derive(Clone, Copy)]
 struct MachineColumn<'a> {
-    machine: &'a Named,
+    machine: &'a Machine,
     width: usize,
 }
 

@@ -33,7 +33,7 @@ use crate::agents::describe_members;
 use crate::context::Context;
 use crate::copies::{FoundCopy, Survey, newest, owner_of};
 use crate::daemon::Daemon;
-use crate::members::{Named, members_of};
+use crate::members::{Machine, members_of};
 
 /// Saves all that the fleet needs to come back, except keys
 #[derive(Args, Debug)]
@@ -375,7 +375,11 @@ impl Backup<'_> {
         for (node, views) in self.daemon.ask_each(members, &request::State) {
             for view in views.unwrap_or_default() {
                 let line = |why: &str| {
-                    format!("copies of {} on {}: {why}", view.component, Named::of(node, &contents.machines))
+                    format!(
+                        "copies of {} on {}: {why}",
+                        view.component,
+                        Machine::of(node, &contents.machines)
+                    )
                 };
                 if saved.contains(&(node, &view.component)) {
                     report.notes.extend(view.problem.as_deref().map(line));

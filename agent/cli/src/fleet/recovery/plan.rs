@@ -33,7 +33,7 @@ use serde_json::{Value, json};
 use super::folder::Contents;
 use crate::copies::{FoundCopy, RecoveryKey};
 use crate::fleet::editor::{Applicant, Editor};
-use crate::members::{Named, fingerprint};
+use crate::members::{Machine, fingerprint};
 
 /// How long an admitted machine may take to learn of that, and to link.
 const LINK_TIMEOUT: Duration = Duration::from_secs(90);
@@ -41,7 +41,7 @@ const LINK_TIMEOUT: Duration = Duration::from_secs(90);
 /// A machine that waits to be admitted, or for state.
 #[derive(Clone)]
 pub(super) struct Newcomer {
-    pub(super) named: Named,
+    pub(super) named: Machine,
     enrolment: Enrolment,
     /// Its request to join, or `None` if an interrupted run has enrolled it already.
     applicant: Option<Applicant>,
@@ -97,7 +97,7 @@ impl Newcomer {
 
 /// A member that no longer answers.
 pub(super) struct Lost {
-    pub(super) named: Named,
+    pub(super) named: Machine,
     pub(super) enrolment: Enrolment,
     /// The newest copy of each component.
     pub(super) state: Vec<FoundCopy>,
@@ -299,7 +299,7 @@ impl Plan {
 /// Orders a machine to restore a copy of state. If only the backup has that copy, it is uploaded first.
 fn send_state(
     editor: &Editor,
-    machine: &Named,
+    machine: &Machine,
     found: &FoundCopy,
     resources: &Resources<'_>,
 ) -> Result<(), CliError> {
