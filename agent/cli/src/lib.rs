@@ -4,23 +4,25 @@
 //! does the work, and returns a `CommandOutput` or a [`CliError`].
 //!
 //! # The way of `swell deploy`
-//! It begins at `run` in `deploy/mod.rs`. A Compose project takes steps 1 to 4 from `run` in `deploy/compose.rs`.
+//! It begins at `run` in `deploy/mod.rs`, or for a Compose project at `run` in `deploy/compose.rs`. An indented step
+//! happens within the one above it. A *part* is the release of one component, such as the code or its settings.
 //!
-//! | step | file | function |
-//! |---|---|---|
-//! | 1. Find the fleet, an agent and the machines. | `deploy/session.rs` | `Session::open`, `Session::audience` |
-//! | 2. Have the crate `project` make the files. | `deploy/mod.rs` | `DeployArgs::add_project` |
-//! | 3. Leave out what the fleet has already. | `deploy/code.rs` | `Parts::add_project_output` |
-//! | 4. Build an unsigned release of each part. | `release/build/mod.rs` | `build_release` |
-//! | 5. Bundle the parts, and lead them through the rest. | `deploy/publication.rs` | `roll_out` |
-//! | 6. Check them against the fleet. | `publishing/mod.rs` | `Publisher::check` |
-//! | 7. Show what will change, before the operator agrees. | `deploy/overview.rs` | `describe` |
-//! | 8. Sign the manifests. | `publishing/mod.rs` | `Publication::sign` |
-//! | 9. Hand blobs and manifests to the agent. | `publishing/mod.rs` | `Publication::publish` |
-//! | 10. Poll the agent until the rollout ends or waits. | `following/mod.rs` | `follow` |
+//! 1. `Session::open` and `Session::audience` in `deploy/session.rs` find the fleet, an agent and the machines.
+//! 2. `DeployArgs::add_project` in `deploy/mod.rs` has the crate `project` make the files.
+//!    - `Parts::add_project_output` in `deploy/code.rs` goes on with them, unless the fleet has them already.
+//!      - `Parts::build` in `deploy/parts.rs` adds a part to the deployment.
+//!        - `build_release` in `release/build/mod.rs` writes its unsigned release.
+//! 3. `roll_out` in `deploy/publication.rs` bundles the parts, and takes them to the fleet.
+//!    1. `Publisher::check` in `publishing/mod.rs` checks them against the fleet.
+//!    2. `describe` in `deploy/overview.rs` shows what will change, before the operator agrees.
+//!    3. `Publication::sign` in `publishing/mod.rs` signs the manifests.
+//!    4. `Publication::publish`, beside it, hands them to the agent.
+//!       - `publish_set` in `agent/release/src/publish.rs` sends missing blobs, then the manifests, to a `Recipient`.
+//!         - `Daemon` in `daemon.rs` implements that trait with the `Client` of the crate `api`.
+//!    5. `follow` in `following/mod.rs` polls the agent until the rollout ends or waits.
 //!
-//! Step 9 ends in `Client::submit` of the crate `api`. From there the crate `daemon` carries the release on, with or
-//! without this command. `release publish`, `config publish` and `rollback` go through `publishing` too, and
+//! Publishing ends in `Client::submit`. From there the crate `daemon` carries the release on, with or without this
+//! command. `release publish`, `config publish` and `rollback` go through `publishing` too, and
 //! `publishing/procedure.rs` lists how the four differ.
 //!
 //! # Modules

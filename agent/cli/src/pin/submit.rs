@@ -1,4 +1,8 @@
 //! Signs a pin, hands it to the agent, and makes sure that it was not lost to another operator's.
+//!
+//! The fleet keeps its pins in [`PINS_MAX`] numbered slots, called *registers*. Each holds one pin, and a pin is signed
+//! for its register. Two operators may choose the same one at the same moment. Only one of their pins then stays, so
+//! [`PinSigner::submit`] watches the register for a moment, and tries again if it has lost.
 
 use std::time::{Duration, Instant};
 
@@ -108,7 +112,11 @@ pub(super) fn in_force(status: &Status) -> impl Iterator<Item = &Pin> {
     status.pins.iter().filter(|entry| entry.in_force).map(|entry| &entry.pin)
 }
 
-/// Finds a register for `wanted`. Without `replaces` it may renew a pin, but not undo any of it.
+/// Returns `wanted` with its register and counter set. It takes the register of the pin for the same machines and
+/// component, or else one that holds no pin in force.
+///
+/// Unless `replaces` is set, a pin in force is only renewed: `wanted` must keep back the same releases for the same
+/// reason, and end no sooner. It is refused otherwise, and also if all registers are taken.
 pub(super) fn place(
     wanted: &Pin,
     replaces: bool,

@@ -52,7 +52,7 @@ impl Translation<'_> {
         let health = self.take_healthcheck(keys);
         self.add_healing(keys, &restart);
 
-        if self.project.is_awaited(&self.service.name) {
+        if self.project.is_job(&self.service.name) {
             self.set_in_container("completes", "must".into());
             return;
         }

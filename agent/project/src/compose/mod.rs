@@ -351,8 +351,8 @@ impl Compose {
         self.service_models().any(|(_, other)| other["depends_on"].get(service).is_some())
     }
 
-    /// Returns whether another service waits until this one has completed.
-    fn is_awaited(&self, service: &str) -> bool {
+    /// Returns whether the service is a job, such as a migration: another one starts only after it has run to its end.
+    fn is_job(&self, service: &str) -> bool {
         self.service_models()
             .any(|(_, other)| other["depends_on"][service]["condition"] == "service_completed_successfully")
     }

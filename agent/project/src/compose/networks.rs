@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use groundswell_protocol::trust::names::ComponentName;
 use toml_edit::{InlineTable, Value};
 
 use super::keys::Keys;
@@ -16,6 +17,17 @@ struct ProxiedPort {
     outside: u16,
     /// `None` stands for all addresses of the machine.
     host: Option<IpAddr>,
+}
+
+/// An entry of `depends_on`: another service, which this one needs.
+struct Dependency {
+    name: String,
+    component: ComponentName,
+    is_required: bool,
+    /// Whether the entry has `restart: true`.
+    has_restart: bool,
+    /// Whether it runs on every machine that this service runs on.
+    runs_beside: bool,
 }
 
 impl Translation<'_> {
@@ -81,7 +93,7 @@ impl Translation<'_> {
         }
         let ports = keys.tables("ports", "target");
         self.has_ports = !ports.is_empty();
-        let is_job = self.project.is_awaited(&self.service.name);
+        let is_job = self.project.is_job(&self.service.name);
 
         let mut proxied = Vec::new();
         for mut port in ports {
@@ -127,41 +139,68 @@ impl Translation<'_> {
     pub(super) fn take_needs(&mut self, keys: &mut Keys<'_>, networks: &[String]) {
         let written_links = keys.list("links").unwrap_or_default();
         let mut links = Vec::new();
-        for (name, mut need) in keys.named_tables("depends_on") {
-            // A need always waits until the other is ready, by its healthcheck if it has one.
-            need.skip(&["condition"]);
-            let is_required = need.flag("required") != Some(false);
-            let follows = need.flag("restart") == Some(true);
-            let Some(other) = self.project.services.iter().find(|other| other.name == name) else { continue };
-
-            let runs_beside = (self.fleet.runs_beside)(&name, &self.service.name);
-            if !runs_beside {
-                need.note("", format!("not all its machines run {name}, and a name is found only on the same machine; on the others, give it {name}'s address"));
+        for dependency in self.take_dependencies(keys) {
+            self.add_need(&dependency);
+            if dependency.restarts_dependent(&written_links) {
+                self.follows.push(dependency.name.clone());
             }
-            let requirement: Value = if runs_beside && is_required {
-                "*".into()
-            } else {
-                InlineTable::from_iter([("optional", true)]).into()
-            };
-            section(&mut self.definition, "needs").insert(other.component.as_str(), requirement.into());
-
-            // Compose also sets `restart` by itself for each of `links`.
-            let is_linked = written_links.iter().any(|link| link.split(':').next() == Some(&name));
-            if follows && !is_linked {
-                self.follows.push(name.clone());
-            }
-
-            let shares_network =
-                matches!(networks, [network] if self.project.networks_of(&name).contains(network));
-            if runs_beside && shares_network && !self.project.is_awaited(&name) {
-                links.extend(aliases_of(&name, &written_links));
-                links.push(name);
+            if self.can_link(&dependency, networks) {
+                links.extend(aliases_of(&dependency.name, &written_links));
+                links.push(dependency.name);
             }
         }
+
         links.dedup();
         if !links.is_empty() {
             self.set_in_container("links", Value::from_iter(&links));
         }
+    }
+
+    /// Reads `depends_on`. Services that the project does not have are left out.
+    fn take_dependencies(&self, keys: &mut Keys<'_>) -> Vec<Dependency> {
+        let mut dependencies = Vec::new();
+        for (name, mut entry) in keys.named_tables("depends_on") {
+            // A need always waits until the other is ready, by its healthcheck if it has one.
+            entry.skip(&["condition"]);
+            let is_required = entry.flag("required") != Some(false);
+            let has_restart = entry.flag("restart") == Some(true);
+            let Some(other) = self.project.services.iter().find(|other| other.name == name) else { continue };
+
+            let runs_beside = (self.fleet.runs_beside)(&name, &self.service.name);
+            if !runs_beside {
+                entry.note("", format!("not all its machines run {name}, and a name is found only on the same machine; on the others, give it {name}'s address"));
+            }
+            let component = other.component.clone();
+            dependencies.push(Dependency { name, component, is_required, has_restart, runs_beside });
+        }
+        dependencies
+    }
+
+    /// Adds a dependency to the definition's `[needs]`. One that some machines lack can only be optional.
+    fn add_need(&mut self, dependency: &Dependency) {
+        let requirement: Value = if dependency.runs_beside && dependency.is_required {
+            "*".into()
+        } else {
+            InlineTable::from_iter([("optional", true)]).into()
+        };
+        section(&mut self.definition, "needs").insert(dependency.component.as_str(), requirement.into());
+    }
+
+    /// Returns whether a dependency can be among the definition's `links`, which keep their address when they are
+    /// updated. That works only for a container with exactly one network.
+    fn can_link(&self, dependency: &Dependency, networks: &[String]) -> bool {
+        let [network] = networks else { return false };
+        let shares_network = self.project.networks_of(&dependency.name).contains(network);
+        dependency.runs_beside && shares_network && !self.project.is_job(&dependency.name)
+    }
+}
+
+impl Dependency {
+    /// Returns whether an update of it restarts the service that needs it.
+    fn restarts_dependent(&self, written_links: &[String]) -> bool {
+        // Compose also sets `restart` by itself for each of `links`.
+        let is_linked = written_links.iter().any(|link| link.split(':').next() == Some(&self.name));
+        self.has_restart && !is_linked
     }
 }
 

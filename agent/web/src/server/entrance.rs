@@ -1,4 +1,8 @@
 //! Finds out who asks, before any route runs, and turns a token into a cookie.
+//!
+//! [`guard`] sees every request. On loopback without TLS, signing in first redirects the browser to the session's
+//! *room*: a path prefix like `/~3f9a…/` that nobody can guess. The cookie is set for that path alone, since a browser
+//! would otherwise send it to every port of the machine, where other users may listen. See [`room`].
 
 use std::sync::Arc;
 
@@ -56,6 +60,7 @@ pub(super) fn known_visitor(site: &Site, peer: &Peer, headers: &HeaderMap) -> Op
         .max_by_key(|visitor| visitor.role)
 }
 
+/// Admits or refuses a request, and adds the security headers to the response.
 pub(super) async fn guard(
     State(site): State<Arc<Site>>,
     Extension(peer): Extension<Peer>,
@@ -162,6 +167,7 @@ fn denied(site: &Site, denial: Option<Denial>, then: &str) -> Response {
 /// Where a token was shown.
 struct Arrival<'a> {
     host: &'a str,
+    /// The session's path prefix, if the request had one.
     room: Option<String>,
     /// The path and query that would show it again.
     again: &'a str,
@@ -176,7 +182,7 @@ fn sign_in(site: &Site, peer: &Peer, arrival: &Arrival<'_>, token: &str, then: &
 
     let has_tls = site.access.config().certificate.is_some();
     let session_room = room::of_cookie(&cookie);
-    // With TLS, another port would need the certificate.
+    // With TLS, a listener on another port would need the certificate to get the cookie.
     let needs_room = !has_tls && room::is_loopback(arrival.host);
     if needs_room && arrival.room.as_ref() != Some(&session_room) {
         // The cookie gets the folder that the browser sees, of which a proxy may hide a part.
