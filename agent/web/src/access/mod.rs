@@ -153,6 +153,7 @@ impl Access {
     pub(crate) fn takes_tokens(&self) -> bool {
         self.config.token_file.is_some()
             || self.config.operator_token_file.is_some()
+            || self.config.admin_token_file.is_some()
             || self.own_token.is_some()
     }
 
@@ -245,4 +246,20 @@ fn read_tokens(path: &Path) -> Result<Vec<(String, String)>, Problem> {
         tokens.push((name.trim_end_matches([' ', '\t', ':', '=']).to_owned(), token.to_owned()));
     }
     if tokens.is_empty() { Err(refuse("there is none".to_owned())) } else { Ok(tokens) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_with_only_admin_tokens_asks_for_a_token() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "admin-0123456789abcdef\n").unwrap();
+        let mut config = WebConfig::at(([127, 0, 0, 1], 0).into());
+        assert!(!Access::new(config.clone(), None).unwrap().takes_tokens());
+
+        config.admin_token_file = Some(file.path().to_owned());
+        assert!(Access::new(config, None).unwrap().takes_tokens());
+    }
 }
