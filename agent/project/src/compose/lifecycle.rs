@@ -102,7 +102,7 @@ impl Translation<'_> {
         let test = table.list("test").filter(|test| !test.is_empty());
         let names_test = test.is_some();
         check.test = test.or(check.test);
-        if check.test.is_some() && table.flag("disable") == Some(true) {
+        if table.flag("disable") == Some(true) {
             check.test = None;
         }
         let has_own_test = names_test && defaults::command_of(&check).is_some();

@@ -258,3 +258,15 @@ fn a_placement_narrows_an_audience_and_can_be_taken_off_again() {
     assert_eq!(placement::without(own.clone(), &mark.placed_by), whole);
     assert_eq!(service.placement.narrow(Select { classes: vec!["web".into()], ..own }), None);
 }
+
+#[test]
+fn a_healthcheck_can_be_disabled_whether_or_not_the_image_has_one() {
+    let text = "services: { a: { restart: always, healthcheck: { disable: true } } }";
+    for image in [json!({}), json!({ "Healthcheck": { "Test": ["CMD", "check-health"] } })] {
+        let folder = tempfile::tempdir().unwrap();
+        let project = project(folder.path(), text, &[]);
+        let (_, translated) = translate_on(1, &project, &image).remove(0);
+        project.check().unwrap();
+        assert!(!translated.definition.contains("check-health"), "{}", translated.definition);
+    }
+}
