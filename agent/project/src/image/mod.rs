@@ -83,6 +83,9 @@ impl WantedPlatforms {
                 chosen.extend(Choice::best(common, offered));
             }
         }
+        if chosen.is_empty() {
+            return Err(self.nothing_fits(name, offered));
+        }
         chosen.truncate(BUILDS_MAX);
         Ok(chosen)
     }
@@ -90,6 +93,11 @@ impl WantedPlatforms {
     fn nothing_fits(&self, name: &str, offered: &[String]) -> CliError {
         let offered = offered.join(", ");
         let offered = if offered.is_empty() { "no Linux" } else { &offered };
+        if self.known.is_empty() {
+            let why = format!("{name} is for {offered}, and none of its machines says what it is");
+            return CliError::new(Code::Refused, UNBUILT, why, "start one, or update its agent");
+        }
+
         let wanted = Vec::from_iter(self.known.iter().map(String::as_str)).join(", ");
         let why = format!("{name} is for {offered}, and its machines are {wanted}");
         let todo = format!(
@@ -371,4 +379,20 @@ pub(super) fn build_advice(platform: &str) -> String {
     format!(
         "correct the Dockerfile; to run its steps for {platform}, this machine needs QEMU's binfmt support"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_known_platform_a_common_build_is_chosen_or_the_image_is_refused() {
+        let builds = |has_unknown, offered: &str| {
+            let wanted = WantedPlatforms { known: BTreeSet::new(), has_unknown };
+            wanted.choose("app", &[offered.to_owned()]).map(|chosen| chosen.len()).map_err(|error| error.code)
+        };
+        assert_eq!(builds(true, "amd64"), Ok(1));
+        assert_eq!(builds(true, "riscv64"), Err(Code::Refused));
+        assert_eq!(builds(false, "amd64"), Err(Code::Refused));
+    }
 }
