@@ -1,4 +1,4 @@
-//! Adapts the link's streams to the transfer's [`Streams`] interface, so that neither depends on the other.
+//! Connects the link, the transfer and the background limit, so that none of them depends on another.
 
 use std::io;
 
@@ -21,16 +21,16 @@ impl Streams for LinkStreams {
 
 /// Forwards incoming piece streams from the link to the transfer.
 pub fn opened_by_peers(mut incoming: IncomingPieces) -> mpsc::Receiver<(NodeId, PieceStream)> {
-    let (into, out_of) = mpsc::channel(1);
+    let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(async move {
         while let Some((peer, stream)) = incoming.recv().await {
             let stream: PieceStream = Box::new(stream);
-            if into.send((peer, stream)).await.is_err() {
+            if sender.send((peer, stream)).await.is_err() {
                 return;
             }
         }
     });
-    out_of
+    receiver
 }
 
 /// Limits piece uploads to the bandwidth that other programs leave unused on the uplink.
@@ -38,10 +38,10 @@ pub fn start_background_limit(uplink: Uplink, link: &Link, transfer: &Transfer) 
     let link = link.clone();
     let measured = transfer.clone();
     let limited = transfer.clone();
-    let own = move || {
+    let own_traffic = move || {
         let traffic = link.traffic();
         let uploaded_bytes = measured.counters().uploaded_bytes;
         OwnTraffic { sent_bytes: traffic.sent_bytes, received_bytes: traffic.received_bytes, uploaded_bytes }
     };
-    BackgroundLimit::start(uplink, own, move |left| limited.set_background_limit(left).is_ok())
+    BackgroundLimit::start(uplink, own_traffic, move |limit| limited.set_background_limit(limit).is_ok())
 }

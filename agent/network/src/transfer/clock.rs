@@ -3,6 +3,8 @@
 use groundswell_protocol::time::Time;
 use tokio::time::{Duration, Instant};
 
+const DAY_MS: u64 = 24 * 3600 * 1000;
+
 /// Counts milliseconds since it was started.
 #[derive(Clone, Copy)]
 pub struct TransferClock(Instant);
@@ -18,7 +20,7 @@ impl TransferClock {
 
     /// The instant at which `time` is reached, at most a day ahead.
     pub(super) fn instant(&self, time: Time) -> Instant {
-        let ahead = time.since(self.now()).0.min(86_400_000);
+        let ahead = time.since(self.now()).0.min(DAY_MS);
         Instant::now() + Duration::from_millis(ahead)
     }
 }

@@ -13,10 +13,10 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::sessions::SessionId;
 
-/// Enough for fsyncs to share a disk flush, but few enough to leave threads for others.
+/// How many jobs run at once: enough for fsyncs to share a disk flush, but few enough to leave threads for others.
 const JOBS_AT_ONCE: usize = 16;
 
-/// A network disk that has gone away may never answer.
+/// How long a read may take. A network disk that has gone away may never answer.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// With this many pending jobs the engine stops reading from peers.
@@ -29,17 +29,18 @@ pub(super) struct Prepared {
     pub(super) hashes: Option<Arc<PieceHashes>>,
 }
 
-/// `fetch` distinguishes a fetch from an earlier, cancelled one of the same blob.
+/// The result of a disk job. `fetch` distinguishes a fetch from an earlier, cancelled one of the same blob.
 pub(super) enum DiskOutcome {
     Prepared { blob: Digest, fetch: u64, outcome: Result<Box<Prepared>, StoreError> },
     Written { blob: Digest, fetch: u64, piece: u32, outcome: Result<(), StoreError> },
     Finished { blob: Digest, fetch: u64, outcome: Result<(), StoreError> },
-    Read { serve: Serve, session: SessionId, answers: Option<Vec<Answer>> },
+    Read { grant: Serve, session: SessionId, answers: Option<Vec<Answer>> },
     HashesRead { peer: NodeId, blob: Digest, page: u16, session: SessionId, hashes: Option<Arc<PieceHashes>> },
 }
 
+/// Starts disk jobs, and counts those whose outcome the engine has yet to handle.
 pub(super) struct TransferDisk {
-    done: mpsc::UnboundedSender<DiskOutcome>,
+    sender: mpsc::UnboundedSender<DiskOutcome>,
     permits: Arc<Semaphore>,
     /// Limits the threads stuck in the kernel, which cannot be cancelled.
     hanging: Arc<Semaphore>,
@@ -47,12 +48,13 @@ pub(super) struct TransferDisk {
 }
 
 impl TransferDisk {
-    /// The channel is unbounded, but the engine limits jobs to [`JOBS_MAX`].
+    /// Creates the runner and the channel of its outcomes. The channel is unbounded, but the engine limits jobs to
+    /// [`JOBS_MAX`].
     pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<DiskOutcome>) {
-        let (done, outcomes) = mpsc::unbounded_channel();
+        let (sender, outcomes) = mpsc::unbounded_channel();
         let permits = Semaphore::new(JOBS_AT_ONCE);
         let hanging = Semaphore::new(2 * JOBS_AT_ONCE);
-        (Self { done, permits: permits.into(), hanging: hanging.into(), pending: 0 }, outcomes)
+        (Self { sender, permits: permits.into(), hanging: hanging.into(), pending: 0 }, outcomes)
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -62,19 +64,19 @@ impl TransferDisk {
     /// Queues the outcome of a job that needed no disk, and so no thread.
     pub(super) fn report(&mut self, outcome: DiskOutcome) {
         self.pending += 1;
-        let _ = self.done.send(outcome);
+        let _ = self.sender.send(outcome);
     }
 
     /// Runs `job` on a thread that may block.
     pub(super) fn run(&mut self, job: impl FnOnce() -> DiskOutcome + Send + 'static) {
         self.pending += 1;
-        let done = self.done.clone();
+        let sender = self.sender.clone();
         let permits = self.permits.clone();
         tokio::spawn(async move {
             // Neither fails unless the runtime ends: the semaphore is never closed, and no job panics.
             let Ok(_permit) = permits.acquire_owned().await else { return };
             if let Ok(outcome) = tokio::task::spawn_blocking(job).await {
-                let _ = done.send(outcome);
+                let _ = sender.send(outcome);
             }
         });
     }
@@ -82,13 +84,13 @@ impl TransferDisk {
     /// Runs a read that may hang, and reports `fallback` if it times out.
     pub(super) fn read(&mut self, fallback: DiskOutcome, job: impl FnOnce() -> DiskOutcome + Send + 'static) {
         self.pending += 1;
-        let done = self.done.clone();
+        let sender = self.sender.clone();
         let permits = self.permits.clone();
         let hanging = self.hanging.clone();
         tokio::spawn(async move {
             let Ok(_permit) = permits.acquire_owned().await else { return };
             let Ok(may_hang) = hanging.try_acquire_owned() else {
-                let _ = done.send(fallback);
+                let _ = sender.send(fallback);
                 return;
             };
             let read = tokio::task::spawn_blocking(move || {
@@ -100,7 +102,7 @@ impl TransferDisk {
                 Ok(Ok(outcome)) => outcome,
                 _ => fallback,
             };
-            let _ = done.send(outcome);
+            let _ = sender.send(outcome);
         });
     }
 

@@ -6,14 +6,18 @@
 //!
 //! The caller decides what to fetch and when to cancel: a fetch never times out. The network layer rejects unknown
 //! peers before they get a stream.
+//!
+//! Start reading at `engine`, the task's loop. It drives `fetches` (downloads) and `server` (uploads), which reach
+//! peers and the disk through `context`. A *lane* is a download's priority, and a *site* is a zone of the census.
 
 mod clock;
+mod context;
 mod disk;
 mod engine;
 mod fetches;
 mod offences;
 mod pacing;
-mod serves;
+mod server;
 mod sessions;
 mod sources;
 mod stats;
@@ -56,10 +60,11 @@ pub const WANTS_MAX: usize = 262_144;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Want {
     pub blob: Digest,
-    /// Must come from a source as trusted as the digest.
+    /// The blob's size. It must come from a source as trusted as the digest.
     pub bytes: u64,
 }
 
+/// The limits that a transfer starts with.
 #[derive(Clone, Copy, Debug)]
 pub struct TransferLimits {
     /// The caps at the start.
@@ -80,6 +85,7 @@ impl Default for TransferLimits {
     }
 }
 
+/// What the transfer reports to its caller.
 #[derive(Debug)]
 pub enum TransferEvent {
     /// The blob is complete, verified and in the store.
@@ -105,6 +111,7 @@ pub enum FetchError {
 #[error("the transfer has stopped or its queue is full")]
 pub struct TransferUnavailable;
 
+/// A request to the engine. The methods of [`Transfer`] say what each does.
 pub(super) enum TransferCommand {
     Fetch { wants: Vec<Want>, holders: Vec<NodeId>, lane: Lane },
     AddHolders { blob: Digest, holders: Vec<NodeId> },
@@ -184,7 +191,7 @@ impl Transfer {
         self.stats.holds_back(lane)
     }
 
-    /// Has no effect if the blob is not wanted.
+    /// Names more peers that may have a blob. Has no effect if the blob is not wanted.
     pub fn add_holders(&self, blob: Digest, holders: Vec<NodeId>) -> Result<(), TransferUnavailable> {
         self.call(TransferCommand::AddHolders { blob, holders })
     }

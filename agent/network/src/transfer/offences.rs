@@ -14,7 +14,7 @@ pub const CORRUPTIONS_MAX: u32 = 3;
 /// Unsolicited pieces tolerated per stream: as many as can be in flight when fetches are cancelled.
 pub(super) const UNASKED_MAX: u32 = 512;
 
-/// The peer with the fewest corruptions is evicted first.
+/// How many peers are tracked. The peer with the fewest corruptions is evicted first.
 const PEERS_MAX: usize = 256;
 
 /// Totals since the start, by kind.
@@ -31,17 +31,20 @@ impl Offences {
     }
 }
 
+/// Counts how often each peer has served corrupt data.
 #[derive(Default)]
 pub(super) struct BanList {
     corruptions: BTreeMap<NodeId, u32>,
 }
 
 impl BanList {
-    /// Returns true if this corruption triggers the ban.
+    /// Counts a corruption, and returns true if it triggers the ban.
     pub(super) fn count_corruption(&mut self, peer: NodeId) -> bool {
         if self.corruptions.len() >= PEERS_MAX && !self.corruptions.contains_key(&peer) {
             let mildest = self.corruptions.iter().min_by_key(|(_, count)| **count).map(|(peer, _)| *peer);
-            mildest.and_then(|mildest| self.corruptions.remove(&mildest));
+            if let Some(mildest) = mildest {
+                self.corruptions.remove(&mildest);
+            }
         }
         let count = self.corruptions.entry(peer).or_default();
         *count = count.saturating_add(1);

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::clock::TransferClock;
 use super::stream::{flush, with_write_timeout, write_message};
 
-/// Shared by all streams.
+/// The upload caps, shared by all streams.
 #[derive(Clone)]
 pub struct Pacing {
     shared: Arc<Mutex<SharedPace>>,
@@ -23,7 +23,8 @@ pub struct Pacing {
 }
 
 struct SharedPace {
-    all: Pace,
+    total: Pace,
+    /// The cap of each stream, in bytes/s.
     per_link: Option<u64>,
 }
 
@@ -35,14 +36,14 @@ pub struct LinkPacing {
 
 impl Pacing {
     pub fn new(caps: &Caps, clock: TransferClock) -> Self {
-        let all = Pace::new(caps.upload_bytes_per_second, clock.now());
-        let shared = SharedPace { all, per_link: caps.link_upload_bytes_per_second };
+        let total = Pace::new(caps.upload_bytes_per_second, clock.now());
+        let shared = SharedPace { total, per_link: caps.link_upload_bytes_per_second };
         Self { shared: Arc::new(Mutex::new(shared)), clock }
     }
 
     pub(super) fn set(&self, caps: &Caps) {
         let mut shared = self.shared();
-        shared.all.set_rate(self.clock.now(), caps.upload_bytes_per_second);
+        shared.total.set_rate(self.clock.now(), caps.upload_bytes_per_second);
         shared.per_link = caps.link_upload_bytes_per_second;
     }
 
@@ -82,7 +83,7 @@ impl LinkPacing {
 
     fn is_capped(&self) -> bool {
         let shared = self.pacing.shared();
-        shared.all.bytes_per_second().is_some() || shared.per_link.is_some()
+        shared.total.bytes_per_second().is_some() || shared.per_link.is_some()
     }
 
     /// Grants 1 to `wanted` bytes, or returns when to retry.
@@ -97,10 +98,10 @@ impl LinkPacing {
         if by_link == 0 {
             return Err(self.pacing.clock.instant(self.link.opens_at(wanted)));
         }
-        let granted = shared.all.take(now, by_link);
+        let granted = shared.total.take(now, by_link);
         self.link.refund(by_link - granted);
         if granted == 0 {
-            return Err(self.pacing.clock.instant(shared.all.opens_at(by_link)));
+            return Err(self.pacing.clock.instant(shared.total.opens_at(by_link)));
         }
         Ok(usize::try_from(granted).unwrap_or(usize::MAX))
     }

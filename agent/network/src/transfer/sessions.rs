@@ -30,10 +30,12 @@ const ALIVE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Batches small messages. Pieces bypass the buffer.
 const READ_BUFFER_BYTES: usize = 16 * 1024;
+const WRITE_BUFFER_BYTES: usize = 16 * 1024;
 
 /// Identifies a stream, since a peer may open another before the end of the first is noticed.
 pub(super) type SessionId = u64;
 
+/// What a stream's task tells the engine.
 pub(super) enum StreamEvent {
     Opened {
         peer: NodeId,
@@ -55,8 +57,9 @@ pub(super) enum StreamEvent {
         peer: NodeId,
         session: SessionId,
     },
+    /// A grant, which is a piece that the core chose to send, was written and flushed.
     Sent {
-        serve: Serve,
+        grant: Serve,
         bytes: u64,
         session: SessionId,
     },
@@ -73,7 +76,7 @@ pub(super) struct Outgoing {
     /// Only payload is subject to the caps.
     is_payload: bool,
     /// On the last message of a grant: the grant and its payload size, to report once sent.
-    serve: Option<(Serve, u64)>,
+    grant: Option<(Serve, u64)>,
 }
 
 /// The download cap, shared by all readers, which take turns to wait for it.
@@ -89,7 +92,7 @@ impl DownloadLimiter {
         Self { bucket: Arc::new(Mutex::new(bucket)), clock }
     }
 
-    /// Takes effect after the pieces that are already waiting.
+    /// Changes the cap. It takes effect after the pieces that are already waiting.
     pub(super) fn set(&self, bytes_per_second: Option<u64>) {
         let bucket = self.bucket.clone();
         let clock = self.clock;
@@ -151,8 +154,11 @@ pub(super) async fn run_asking(
         }
         Ok(())
     };
-    let ended = tokio::select! { ended = reading => ended, ended = write_all(writer, asks, session, &stream_events, None) => ended };
-    end(peer, session, ended, &stream_events).await;
+    let ended = tokio::select! {
+        ended = reading => ended,
+        ended = write_queued(writer, asks, session, &stream_events, None) => ended,
+    };
+    report_end(peer, session, ended, &stream_events).await;
 }
 
 /// Runs an incoming stream: reads asks and writes answers.
@@ -174,11 +180,15 @@ pub(super) async fn run_answering(
         }
         Ok(())
     };
-    let ended = tokio::select! { ended = reading => ended, ended = write_all(writer, answers, session, &stream_events, Some(pacing)) => ended };
-    end(peer, session, ended, &stream_events).await;
+    let ended = tokio::select! {
+        ended = reading => ended,
+        ended = write_queued(writer, answers, session, &stream_events, Some(pacing)) => ended,
+    };
+    report_end(peer, session, ended, &stream_events).await;
 }
 
-async fn end(
+/// Tells the engine that a stream has ended, and whether the peer is to blame.
+async fn report_end(
     peer: NodeId,
     session: SessionId,
     ended: io::Result<()>,
@@ -192,14 +202,15 @@ async fn end(
     let _ = stream_events.send(StreamEvent::Ended { peer, session, offence }).await;
 }
 
-async fn write_all(
+/// Writes queued messages until the queue closes. Whenever it runs empty, flushes and reports the grants sent.
+async fn write_queued(
     writer: impl tokio::io::AsyncWrite + Unpin,
     mut queue: mpsc::Receiver<Outgoing>,
     session: SessionId,
     stream_events: &mpsc::Sender<StreamEvent>,
     mut pacing: Option<LinkPacing>,
 ) -> io::Result<()> {
-    let mut writer = BufWriter::with_capacity(16 * 1024, writer);
+    let mut writer = BufWriter::with_capacity(WRITE_BUFFER_BYTES, writer);
     let mut sent = Vec::new();
     while let Some(first) = queue.recv().await {
         let mut next = Some(first);
@@ -208,12 +219,12 @@ async fn write_all(
                 Some(pacing) if message.is_payload => pacing.write(&mut writer, &message.bytes).await?,
                 _ => write_message(&mut writer, &message.bytes).await?,
             }
-            sent.extend(message.serve);
+            sent.extend(message.grant);
             next = queue.try_recv().ok();
         }
         flush(&mut writer).await?;
-        for (serve, bytes) in sent.drain(..) {
-            if stream_events.send(StreamEvent::Sent { serve, bytes, session }).await.is_err() {
+        for (grant, bytes) in sent.drain(..) {
+            if stream_events.send(StreamEvent::Sent { grant, bytes, session }).await.is_err() {
                 return Ok(());
             }
         }
@@ -223,10 +234,10 @@ async fn write_all(
 
 /// Encodes a control message.
 pub(super) fn outgoing(message: &impl Message) -> Outgoing {
-    Outgoing { bytes: message.encode(), is_payload: false, serve: None }
+    Outgoing { bytes: message.encode(), is_payload: false, grant: None }
 }
 
-/// Encodes one message of a grant. Pass `serve` with the last.
-pub(super) fn outgoing_payload(answer: &Answer, serve: Option<(Serve, u64)>) -> Outgoing {
-    Outgoing { bytes: answer.encode(), is_payload: answer.payload_bytes() > 0, serve }
+/// Encodes one message of a grant. Pass `grant` with the last.
+pub(super) fn outgoing_payload(answer: &Answer, grant: Option<(Serve, u64)>) -> Outgoing {
+    Outgoing { bytes: answer.encode(), is_payload: answer.payload_bytes() > 0, grant }
 }

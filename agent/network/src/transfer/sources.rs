@@ -14,23 +14,24 @@ use groundswell_storage::store::{ContentLocation, ContentLocator};
 /// Blobs in slots whose piece hashes are cached.
 const HASH_CACHE_MAX: usize = 256;
 
+/// The places that pieces are read from: the blob store, and slots, which hold the files of installed versions.
 #[derive(Clone)]
 pub(super) struct Sources {
     pub(super) store: BlobStore,
-    contents: Arc<[Arc<dyn ContentLocator>]>,
-    /// Newest last. Most entries are for chunks, and so are small.
+    locators: Arc<[Arc<dyn ContentLocator>]>,
+    /// The piece hashes of blobs in slots, newest last. Most entries are for chunks, and so are small.
     hash_cache: Arc<Mutex<VecDeque<Arc<PieceHashes>>>>,
 }
 
 impl Sources {
-    pub(super) fn new(store: BlobStore, contents: Vec<Arc<dyn ContentLocator>>) -> Self {
-        Self { store, contents: contents.into(), hash_cache: Arc::default() }
+    pub(super) fn new(store: BlobStore, locators: Vec<Arc<dyn ContentLocator>>) -> Self {
+        Self { store, locators: locators.into(), hash_cache: Arc::default() }
     }
 
     /// Finds a blob in a slot, without verifying it.
     pub(super) fn locate(&self, blob: &Digest) -> Option<ContentLocation> {
-        let found = self.contents.iter().find_map(|content| content.locate(blob));
-        found.filter(|located| located.bytes <= BLOB_BYTES_MAX)
+        let found = self.locators.iter().find_map(|locator| locator.locate(blob));
+        found.filter(|location| location.bytes <= BLOB_BYTES_MAX)
     }
 
     /// Reads and verifies a piece. `None` if it is missing or has changed.
@@ -46,9 +47,9 @@ impl Sources {
         };
         match stored {
             Ok(Some(data)) => Some(data),
-            Ok(None) => self.read_located(blob, piece),
-            Err(refused) => {
-                tracing::warn!(blob = %blob.short(), piece, error = %refused, "a piece cannot be served");
+            Ok(None) => self.read_from_slot(blob, piece),
+            Err(error) => {
+                tracing::warn!(blob = %blob.short(), piece, error = %error, "a piece cannot be served");
                 None
             }
         }
@@ -58,37 +59,38 @@ impl Sources {
     pub(super) fn piece_hashes(&self, blob: &Digest) -> Option<Arc<PieceHashes>> {
         match self.store.piece_hashes(blob) {
             Ok(Some(hashes)) => Some(hashes),
-            Ok(None) => self.locate(blob).and_then(|located| self.located_hashes(blob, &located)),
-            Err(refused) => {
-                tracing::warn!(blob = %blob.short(), error = %refused, "a blob cannot be served");
+            Ok(None) => self.locate(blob).and_then(|location| self.hashes_from_slot(blob, &location)),
+            Err(error) => {
+                tracing::warn!(blob = %blob.short(), error = %error, "a blob cannot be served");
                 None
             }
         }
     }
 
-    fn read_located(&self, blob: &Digest, piece: u32) -> Option<Vec<u8>> {
-        let located = self.locate(blob)?;
-        let (offset, length) = piece_range(located.bytes, piece)?;
-        let hashes = match PieceHashes::single(*blob, located.bytes) {
+    fn read_from_slot(&self, blob: &Digest, piece: u32) -> Option<Vec<u8>> {
+        let location = self.locate(blob)?;
+        let (offset, length) = piece_range(location.bytes, piece)?;
+        let hashes = match PieceHashes::single(*blob, location.bytes) {
             Some(hashes) => Arc::new(hashes),
-            None => self.located_hashes(blob, &located)?,
+            None => self.hashes_from_slot(blob, &location)?,
         };
         let mut data = vec![0; length as usize];
-        let file = located.open().ok()?;
-        file.read_exact_at(&mut data, located.offset.checked_add(offset)?).ok()?;
+        let file = location.open().ok()?;
+        file.read_exact_at(&mut data, location.offset.checked_add(offset)?).ok()?;
         hashes.verify(piece, &data).then_some(data)
     }
 
-    fn located_hashes(&self, blob: &Digest, located: &ContentLocation) -> Option<Arc<PieceHashes>> {
-        let known = |hashes: &&Arc<PieceHashes>| hashes.blob() == *blob && hashes.bytes() == located.bytes;
+    /// Hashes a blob in a slot, unless its hashes are cached. Returns `None` if it is unreadable or has changed.
+    fn hashes_from_slot(&self, blob: &Digest, location: &ContentLocation) -> Option<Arc<PieceHashes>> {
+        let known = |hashes: &&Arc<PieceHashes>| hashes.blob() == *blob && hashes.bytes() == location.bytes;
         let cache = || self.hash_cache.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(hashes) = cache().iter().find(known) {
             return Some(hashes.clone());
         }
-        let file = located.open().ok()?;
-        let hashes = Arc::new(hash_file_range(&file, located.offset, located.bytes).ok()?);
+        let file = location.open().ok()?;
+        let hashes = Arc::new(hash_file_range(&file, location.offset, location.bytes).ok()?);
         if hashes.blob() != *blob {
-            tracing::warn!(blob = %blob.short(), file = %located.path.display(), "a file in a slot has changed");
+            tracing::warn!(blob = %blob.short(), file = %location.path.display(), "a file in a slot has changed");
             return None;
         }
         let mut cache = cache();

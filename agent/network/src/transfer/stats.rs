@@ -16,7 +16,7 @@ use super::offences::Offences;
 pub struct DownloadProgress {
     pub blob: Digest,
     pub bytes: u64,
-    /// Received and verified.
+    /// How many bytes were received and verified.
     pub done_bytes: u64,
     /// Responsive peers that have at least one piece.
     pub peers: usize,
@@ -37,6 +37,7 @@ pub struct TransferCounters {
     pub corrupt_pieces: u64,
 }
 
+/// The statistics, shared between the engine and the handles.
 #[derive(Default)]
 pub(super) struct TransferStats(Mutex<StatsInner>);
 
@@ -59,6 +60,7 @@ impl TransferStats {
         self.lock().progress.values().cloned().collect()
     }
 
+    /// Returns whether downloads of this priority wait for more urgent ones.
     pub(super) fn holds_back(&self, lane: Lane) -> bool {
         self.lock().leading_lane > Some(lane)
     }
@@ -84,11 +86,11 @@ impl TransferStats {
     }
 
     pub(super) fn set_shortage(&self, blob: Digest, shortage: Option<Shortage>) {
-        let mut written = self.lock();
+        let mut stats = self.lock();
         match shortage {
-            Some(shortage) => drop(written.shortages.insert(blob, shortage)),
-            None => drop(written.shortages.remove(&blob)),
-        }
+            Some(shortage) => stats.shortages.insert(blob, shortage),
+            None => stats.shortages.remove(&blob),
+        };
     }
 
     pub(super) fn budgets(&self) -> Vec<EgressReport> {
@@ -104,9 +106,9 @@ impl TransferStats {
     }
 
     pub(super) fn remove_progress(&self, blob: &Digest) {
-        let mut written = self.lock();
-        written.progress.remove(blob);
-        written.shortages.remove(blob);
+        let mut stats = self.lock();
+        stats.progress.remove(blob);
+        stats.shortages.remove(blob);
     }
 
     pub(super) fn count_upload(&self, bytes: u64) {
@@ -114,9 +116,11 @@ impl TransferStats {
     }
 
     pub(super) fn count_download(&self, bytes: u64, from_site: bool) {
-        let mut written = self.lock();
-        written.counters.downloaded_bytes += bytes;
-        written.counters.site_bytes += if from_site { bytes } else { 0 };
+        let mut stats = self.lock();
+        stats.counters.downloaded_bytes += bytes;
+        if from_site {
+            stats.counters.site_bytes += bytes;
+        }
     }
 
     pub(super) fn count_wasted(&self, bytes: u64) {

@@ -29,7 +29,7 @@ pub type PieceStream = Box<dyn Duplex>;
 
 /// Opens streams to peers.
 pub trait Streams: Clone + Send + Sync + 'static {
-    /// Connects to `peer` if necessary. Fails if it is unreachable now.
+    /// Opens a stream, connecting to `peer` if necessary. Fails if it is unreachable now.
     fn open(&self, peer: NodeId) -> impl Future<Output = io::Result<PieceStream>> + Send;
 }
 
@@ -41,8 +41,8 @@ pub(super) async fn read_message<M: Message>(
     let mut length = [0; 4];
     match from.read_exact(&mut length).await {
         Ok(_) => {}
-        Err(ended) if ended.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
-        Err(failed) => return Err(failed),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+        Err(error) => return Err(error),
     }
     let length = u32::from_le_bytes(length) as usize;
     if length > FRAME_BYTES_MAX {
@@ -64,7 +64,7 @@ pub(super) async fn read_message<M: Message>(
     })
     .await;
     read.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, TooSlow)))?;
-    M::decode(&bytes).map(Some).map_err(|refused| io::Error::new(io::ErrorKind::InvalidData, refused))
+    M::decode(&bytes).map(Some).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -79,9 +79,11 @@ fn read_timeout(length: usize) -> Duration {
 
 /// The offence, if the peer is to blame for a stream error.
 pub(super) fn offence_of(error: &io::Error) -> Option<Offence> {
-    let why = error.get_ref()?;
-    let refused = why.downcast_ref::<WireError>().map(|refused| Offence::of(*refused));
-    refused.or_else(|| why.downcast_ref::<TooSlow>().map(|_| Offence::Slow))
+    let cause = error.get_ref()?;
+    if let Some(wire_error) = cause.downcast_ref::<WireError>() {
+        return Some(Offence::of(*wire_error));
+    }
+    cause.is::<TooSlow>().then_some(Offence::Slow)
 }
 
 /// Writes one frame. The caller must flush.

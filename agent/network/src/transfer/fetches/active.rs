@@ -1,4 +1,6 @@
-//! The blobs being fetched now, with the weight of each lane and ordered deadlines.
+//! An index of the blobs that are being downloaded now: their deadlines in order, and the load of each lane (priority).
+//!
+//! Load is measured by weight, so that several small blobs count as one large one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,16 +38,17 @@ impl ActiveBlobs {
 
     pub(super) fn set_lane(&mut self, blob: &Digest, lane: Lane) {
         let Some(entry) = self.blobs.get_mut(blob) else { return };
-        *self.weights.entry(std::mem::replace(&mut entry.lane, lane)).or_default() -= entry.weight;
+        *self.weights.entry(entry.lane).or_default() -= entry.weight;
         *self.weights.entry(lane).or_default() += entry.weight;
+        entry.lane = lane;
     }
 
-    pub(super) fn has(&self, lane: Lane) -> bool {
+    pub(super) fn has_any_in(&self, lane: Lane) -> bool {
         self.weights.get(&lane).is_some_and(|weight| *weight > 0)
     }
 
     /// The blobs of lower lanes.
-    pub(super) fn below(&self, lane: Lane) -> Vec<Digest> {
+    pub(super) fn in_lanes_below(&self, lane: Lane) -> Vec<Digest> {
         if self.weights.range(..lane).all(|(_, weight)| *weight == 0) {
             return Vec::new();
         }
@@ -57,18 +60,21 @@ impl ActiveBlobs {
         if let Some(old) = std::mem::replace(&mut entry.deadline, deadline) {
             self.deadlines.remove(&(old, blob));
         }
-        self.deadlines.extend(deadline.map(|deadline| (deadline, blob)));
+        if let Some(deadline) = deadline {
+            self.deadlines.insert((deadline, blob));
+        }
     }
 
     pub(super) fn next_deadline(&self) -> Option<Time> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
+    /// Returns the blobs whose deadline has passed.
     pub(super) fn due(&self, now: Time) -> Vec<Digest> {
         self.deadlines.iter().take_while(|(deadline, _)| *deadline <= now).map(|(_, blob)| *blob).collect()
     }
 
-    pub(super) fn all(&self) -> Vec<Digest> {
+    pub(super) fn blobs(&self) -> Vec<Digest> {
         self.blobs.keys().copied().collect()
     }
 
@@ -76,8 +82,8 @@ impl ActiveBlobs {
         self.blobs.is_empty()
     }
 
-    /// Whether those of a lane weigh less than `limit` large blobs.
-    pub(super) fn is_below(&self, lane: Lane, limit: usize) -> bool {
+    /// Returns whether a lane's downloads weigh less than `limit` large blobs.
+    pub(super) fn has_capacity(&self, lane: Lane, limit: usize) -> bool {
         self.weights.get(&lane).copied().unwrap_or(0) < limit * PIECE_WEIGHT
     }
 }

@@ -1,4 +1,7 @@
 //! The fetching side: queues wanted blobs, drives their downloads and writes the pieces to the store.
+//!
+//! A fetch waits in the `queue` of its lane (priority), is prepared from what is on disk, and then runs the core's
+//! [`Download`], which chooses peers and pieces. [`Fetches::handle`] feeds that events and performs its actions.
 
 mod active;
 mod queue;
@@ -20,9 +23,8 @@ use groundswell_protocol::transfer::{BLOB_BYTES_MAX, PIECE_BYTES, PieceHashesErr
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_storage::store::blobs::{PartialBlob, StoreError};
 
-use super::disk::{DiskOutcome, JOBS_MAX, Prepared};
-use super::engine::EngineContext;
-use super::sessions::outgoing;
+use super::context::EngineContext;
+use super::disk::{DiskOutcome, JOBS_MAX, Prepared, TransferDisk};
 use super::stats::DownloadProgress;
 use super::stream::Streams;
 use super::{FetchError, TransferEvent, TransferLimits, WANTS_MAX, Want};
@@ -38,14 +40,22 @@ const CAPPED_WINDOW: Duration = Duration::from_secs(5);
 /// How many blobs are remembered as fetched in this run.
 const FETCHED_MAX: usize = 4096;
 
+/// Who named a possible holder of a blob.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum HolderSource {
+    Caller,
+    Peer,
+}
+
 /// A wanted blob.
 struct Fetch {
     /// Distinguishes this fetch from an earlier one of the same blob.
     number: u64,
     bytes: u64,
     lane: Lane,
+    /// The peers to start with, each with the core's `hinted` flag: whether the caller named it.
     holders: Vec<(NodeId, bool)>,
-    /// Survives requeueing.
+    /// Watches for pieces that no peer has. It survives requeueing.
     shortage: ShortageWatch,
     state: FetchState,
 }
@@ -66,31 +76,58 @@ enum FetchState {
     Running(Box<Running>),
 }
 
+/// A download in progress, and how much of it is on disk.
 struct Running {
     download: Download,
     partial: Arc<PartialBlob>,
     written: PieceSet,
+    /// How many pieces are being written.
     writing: usize,
+    /// Whether the complete blob is being moved into the store.
     finishing: bool,
-    /// Bytes held, and when that last changed.
-    last_progress: (u64, Time),
+    /// How many bytes were held at the last check for a stall.
+    progress_bytes: u64,
+    /// When `progress_bytes` last changed.
+    progress_at: Time,
 }
 
+impl Running {
+    fn has_disk_job(&self) -> bool {
+        self.finishing || self.writing > 0
+    }
+
+    /// Starts writing a verified piece. The result goes to [`Fetches::on_written`].
+    fn write_piece(&mut self, blob: Digest, fetch: u64, piece: u32, data: Vec<u8>, disk: &mut TransferDisk) {
+        self.writing += 1;
+        let partial = self.partial.clone();
+        let write = move || DiskOutcome::Written { blob, fetch, piece, outcome: partial.write(piece, data) };
+        if PartialBlob::stays_in_memory(self.partial.bytes()) {
+            disk.report(write());
+        } else {
+            disk.run(write);
+        }
+    }
+}
+
+/// All blobs that this node wants, queued or active.
 pub(super) struct Fetches {
     me: NodeId,
     at_once_max: usize,
+    /// How many downloads a lane may run under the current cap.
     at_once: usize,
+    /// How many requests each download may have in flight.
     requests_max: usize,
     shortage_grace: Span,
     /// The other live members of this node's site, sorted.
     site: Vec<NodeId>,
     fetches: BTreeMap<Digest, Fetch>,
     queue: Queue,
-    /// As last published.
+    /// The lane that holds back lower ones, as last published in the statistics.
     leading: Lane,
     active: ActiveBlobs,
     last_number: u64,
     entropy: u64,
+    /// The blobs most recently fetched in this run. This node serves them as a relay, not as their origin.
     fetched: BTreeSet<Digest>,
     fetched_order: VecDeque<Digest>,
 }
@@ -118,7 +155,7 @@ impl Fetches {
         fetches
     }
 
-    /// Applies to downloads started from now on.
+    /// Sets the other members of this node's site, for downloads started from now on.
     pub(super) fn set_site(&mut self, mut site: Vec<NodeId>) {
         site.sort_unstable();
         self.site = site;
@@ -146,6 +183,8 @@ impl Fetches {
         self.fetched.contains(blob)
     }
 
+    /// Queues the blobs that are new, and starts as many as fit. Reports at once those that are stored or cannot be
+    /// fetched.
     pub(super) fn want<S: Streams>(
         &mut self,
         wants: Vec<Want>,
@@ -158,7 +197,7 @@ impl Fetches {
         for want in wants {
             if self.fetches.contains_key(&want.blob) {
                 is_raised |= self.raise_lane(want.blob, lane);
-                self.add_holders(want.blob, holders, true, context);
+                self.add_holders(want.blob, holders, HolderSource::Caller, context);
             } else if context.sources.store.is_complete(&want.blob) {
                 context.report(TransferEvent::Stored { blob: want.blob });
             } else if want.bytes > BLOB_BYTES_MAX {
@@ -177,22 +216,23 @@ impl Fetches {
             }
         }
         if (is_raised || !new.is_empty()) && !holders.is_empty() {
-            self.queue.lead(lane, context.clock.now() + FIRST_BYTES_WAIT);
+            self.queue.extend_lead(lane, context.clock.now() + FIRST_BYTES_WAIT);
         }
         self.shuffle(&mut new);
-        self.queue.of(lane).extend(new);
+        self.queue.waiting_in(lane).extend(new);
         self.start_queued(context);
     }
 
-    /// Adds possible holders of a wanted blob. `hinted` if the caller named them.
+    /// Adds possible holders of a wanted blob.
     pub(super) fn add_holders<S: Streams>(
         &mut self,
         blob: Digest,
         holders: &[NodeId],
-        hinted: bool,
+        source: HolderSource,
         context: &mut EngineContext<S>,
     ) {
         let Some(fetch) = self.fetches.get_mut(&blob) else { return };
+        let hinted = source == HolderSource::Caller;
         if let FetchState::Running(_) = fetch.state {
             for peer in holders {
                 self.handle(blob, DownloadEvent::PeerFound { peer: *peer, hinted }, context);
@@ -206,11 +246,14 @@ impl Fetches {
         }
     }
 
+    /// Ends these fetches, and tells their peers to send no more.
     pub(super) fn cancel<S: Streams>(&mut self, blobs: &[Digest], context: &mut EngineContext<S>) {
         self.queue.remove(&blobs.iter().collect());
         for &blob in blobs {
-            for peer in self.running(&blob).iter().flat_map(|running| running.download.known_peers()) {
-                context.ask(peer, outgoing(&Ask::Forget { blob }), false);
+            if let Some(running) = self.running(&blob) {
+                for peer in running.download.known_peers() {
+                    context.ask(peer, &Ask::Forget { blob });
+                }
             }
             self.remove(blob, context);
         }
@@ -227,7 +270,8 @@ impl Fetches {
         }
     }
 
-    /// Returns true for payload of a blob that is not being fetched, which is normal just after a cancellation.
+    /// Passes a peer's answer to its download. Returns true for payload of a blob that is not being fetched, which is
+    /// normal just after a cancellation.
     pub(super) fn on_answer<S: Streams>(
         &mut self,
         peer: NodeId,
@@ -237,15 +281,14 @@ impl Fetches {
         let blob = answer.blob();
         let payload = answer.payload_bytes();
         if payload > 0 {
-            let near = self.site.binary_search(&peer).is_ok();
-            context.stats.count_download(payload, near);
+            context.stats.count_download(payload, self.is_in_site(&peer));
         }
         if let (Answer::Have(have), Some(fetch)) = (&answer, self.fetches.get(&blob))
             && have.bytes != fetch.bytes
         {
             context.stats.count_offence(Offence::Size);
         }
-        if matches!(self.fetches.get(&blob), Some(Fetch { state: FetchState::Running(_), .. })) {
+        if self.running(&blob).is_some() {
             self.handle(blob, DownloadEvent::Answered { peer, answer }, context);
             return false;
         }
@@ -255,6 +298,7 @@ impl Fetches {
         payload > 0
     }
 
+    /// Passes the download a message about who may fetch a piece from outside the site.
     pub(super) fn on_lease_message<S: Streams>(
         &mut self,
         peer: NodeId,
@@ -265,34 +309,34 @@ impl Fetches {
         self.handle(blob, DownloadEvent::LeaseMessage { peer, ask }, context);
     }
 
-    /// Replies directly if the blob is complete, since no download is left to do so.
-    pub(super) fn on_lease_request<S: Streams>(
-        &mut self,
+    /// Answers a lease request for a blob that is complete here, since no download is left to do so.
+    pub(super) fn answer_lease_for_complete_blob<S: Streams>(
+        &self,
         peer: NodeId,
-        blob: Digest,
-        ask: Ask,
-        is_complete: bool,
+        request: &Ask,
         context: &mut EngineContext<S>,
     ) {
-        if !is_complete {
-            return self.on_lease_message(peer, blob, ask, context);
-        }
-        let is_near = self.site.binary_search(&peer).is_ok();
-        if let Some(brings) = ask.lease_reply_when_complete(self.me).filter(|_| is_near) {
-            context.ask(peer, outgoing(&brings), true);
+        if self.is_in_site(&peer)
+            && let Some(reply) = request.lease_reply_when_complete(self.me)
+        {
+            context.ask(peer, &reply);
         }
     }
 
-    /// Part of an answer arrived.
+    fn is_in_site(&self, peer: &NodeId) -> bool {
+        self.site.binary_search(peer).is_ok()
+    }
+
+    /// Tells all downloads that part of an answer arrived from the peer.
     pub(super) fn on_alive<S: Streams>(&mut self, peer: NodeId, context: &mut EngineContext<S>) {
-        for blob in self.active.all() {
+        for blob in self.active.blobs() {
             self.handle(blob, DownloadEvent::Alive { peer }, context);
         }
     }
 
-    /// Our stream to a peer could not be opened, or ended.
+    /// Tells all downloads that our stream to the peer could not be opened, or ended.
     pub(super) fn on_disconnect<S: Streams>(&mut self, peer: NodeId, context: &mut EngineContext<S>) {
-        for blob in self.active.all() {
+        for blob in self.active.blobs() {
             self.handle(blob, DownloadEvent::Lost { peer }, context);
         }
     }
@@ -327,25 +371,26 @@ impl Fetches {
         let download = Download::new(self.me, blob, fetch.bytes, held.clone(), hashes, seed)
             .with_requests_max(self.requests_max)
             .with_site(context.clock.now(), &self.site);
-        let near = download.initial_site_peers(INITIAL_SITE_PEERS_MAX);
-        let last_progress = (download.held_bytes(), context.clock.now());
+        let site_peers = download.initial_site_peers(INITIAL_SITE_PEERS_MAX);
+        let progress_bytes = download.held_bytes();
         let running = Running {
             download,
             partial: Arc::new(prepared.partial),
             written: held,
             writing: 0,
             finishing: false,
-            last_progress,
+            progress_bytes,
+            progress_at: context.clock.now(),
         };
         fetch.state = FetchState::Running(Box::new(running));
         let holders = std::mem::take(&mut fetch.holders);
-        for (peer, hinted) in holders.into_iter().chain(near.into_iter().map(|peer| (peer, true))) {
+        for (peer, hinted) in holders.into_iter().chain(site_peers.into_iter().map(|peer| (peer, true))) {
             self.handle(blob, DownloadEvent::PeerFound { peer, hinted }, context);
         }
         self.handle(blob, DownloadEvent::Wake, context);
     }
 
-    /// Returns whether the piece can now be served.
+    /// Handles the result of writing a piece. Returns whether the piece can now be served.
     pub(super) fn on_written<S: Streams>(
         &mut self,
         blob: Digest,
@@ -391,6 +436,7 @@ impl Fetches {
         self.remove(blob, context);
     }
 
+    /// Gives an event to the blob's download, if it is running, and performs the resulting actions.
     fn handle<S: Streams>(&mut self, blob: Digest, event: DownloadEvent, context: &mut EngineContext<S>) {
         let Some(Fetch { state: FetchState::Running(running), number, lane, .. }) =
             self.fetches.get_mut(&blob)
@@ -401,34 +447,20 @@ impl Fetches {
         let held_before = running.download.held().held();
         running.download.handle(context.clock.now(), event, &mut actions);
         let number = *number;
-        let mut refused = None;
+        let mut store_error = None;
         for action in actions {
             match action {
-                Action::Send { peer, ask } => {
-                    let may_open =
-                        !matches!(ask, Ask::Forget { .. } | Ask::Cancel { .. } | Ask::Received { .. });
-                    context.ask(peer, outgoing(&ask), may_open);
-                }
+                Action::Send { peer, ask } => context.ask(peer, &ask),
                 // Written inline because pieces may follow at once. The file is small and not synced.
                 Action::StoreHashes(hashes) => {
-                    refused = running.partial.set_piece_hashes(hashes).err().or(refused);
+                    if let Err(error) = running.partial.set_piece_hashes(hashes) {
+                        store_error = Some(error);
+                    }
                 }
                 Action::StorePiece { piece, data, .. } => {
                     // Only verified bytes count, so no peer can hold lower lanes back with others.
-                    self.queue.lead(*lane, context.clock.now() + NEXT_BYTES_WAIT);
-                    running.writing += 1;
-                    let partial = running.partial.clone();
-                    let write = move || DiskOutcome::Written {
-                        blob,
-                        fetch: number,
-                        piece,
-                        outcome: partial.write(piece, data),
-                    };
-                    if PartialBlob::stays_in_memory(running.partial.bytes()) {
-                        context.disk.report(write());
-                    } else {
-                        context.disk.run(write);
-                    }
+                    self.queue.extend_lead(*lane, context.clock.now() + NEXT_BYTES_WAIT);
+                    running.write_piece(blob, number, piece, data, &mut context.disk);
                 }
                 Action::AdvertisePartial(partial_piece) => context.new_partials.push((blob, partial_piece)),
                 Action::Wasted { bytes, .. } => context.stats.count_wasted(bytes),
@@ -451,18 +483,19 @@ impl Fetches {
                 peers: running.download.ready_peers(),
             });
         }
-        match refused {
+        match store_error {
             Some(why) => self.fail(blob, why, context),
             None => self.finish_if_complete(blob, context),
         }
     }
 
+    /// Starts moving the blob into the store once all its pieces are written.
     fn finish_if_complete<S: Streams>(&mut self, blob: Digest, context: &mut EngineContext<S>) {
         let Some(Fetch { state: FetchState::Running(running), number, .. }) = self.fetches.get_mut(&blob)
         else {
             return;
         };
-        if running.finishing || running.writing > 0 || !running.written.is_full() {
+        if running.has_disk_job() || !running.written.is_full() {
             return;
         }
         running.finishing = true;

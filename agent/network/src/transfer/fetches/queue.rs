@@ -1,7 +1,8 @@
 //! Decides which of the wanted blobs are downloaded now.
 //!
-//! While bytes of a lane arrive, all lower lanes are held back: their downloads go back into the queue, and their peers
-//! are told to send no more. Each lane has its own limit on downloads, so one that is stuck takes no other's place.
+//! A *lane* is a priority. While bytes of a lane arrive it *leads*, and all lower lanes are held back: their downloads
+//! go back into the queue, and their peers are told to send no more. Each lane has its own limit on downloads, so one
+//! that is stuck takes no other's place.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -13,9 +14,8 @@ use groundswell_protocol::trust::lane::Lane;
 use groundswell_storage::store::blobs::{BlobStore, PartialBlob, StoreError};
 
 use super::{FetchState, Fetches};
+use crate::transfer::context::EngineContext;
 use crate::transfer::disk::{DiskOutcome, Prepared};
-use crate::transfer::engine::EngineContext;
-use crate::transfer::sessions::outgoing;
 use crate::transfer::stats::DownloadProgress;
 use crate::transfer::stream::Streams;
 
@@ -28,7 +28,7 @@ const STALL_TIMEOUT: Span = Span::seconds(10);
 
 /// How long lower lanes wait for a lane's first bytes.
 pub(super) const FIRST_BYTES_WAIT: Span = Span::seconds(3);
-/// And for its next ones. Under a low cap a piece takes seconds.
+/// How long lower lanes wait for a lane's next bytes. Under a low cap a piece takes seconds.
 pub(super) const NEXT_BYTES_WAIT: Span = Span::seconds(8);
 
 /// The blobs that wait for their turn.
@@ -45,17 +45,20 @@ struct LaneQueue {
 }
 
 impl Queue {
-    pub(super) fn of(&mut self, lane: Lane) -> &mut VecDeque<Digest> {
+    pub(super) fn waiting_in(&mut self, lane: Lane) -> &mut VecDeque<Digest> {
         &mut self.lanes.entry(lane).or_default().waiting
     }
 
     pub(super) fn remove(&mut self, blobs: &BTreeSet<&Digest>) {
-        self.lanes.values_mut().for_each(|lane| lane.waiting.retain(|blob| !blobs.contains(blob)));
+        for lane in self.lanes.values_mut() {
+            lane.waiting.retain(|blob| !blobs.contains(blob));
+        }
     }
 
-    pub(super) fn lead(&mut self, lane: Lane, until: Time) {
-        let known = &mut self.lanes.entry(lane).or_default().leads_until;
-        *known = (*known).max(Some(until));
+    /// Lets `lane` hold back the lower ones at least until `until`.
+    pub(super) fn extend_lead(&mut self, lane: Lane, until: Time) {
+        let leads_until = &mut self.lanes.entry(lane).or_default().leads_until;
+        *leads_until = (*leads_until).max(Some(until));
     }
 }
 
@@ -64,19 +67,20 @@ impl Fetches {
     fn leading_lane(&self, now: Time) -> Lane {
         let leads = |(lane, queue): &(&Lane, &LaneQueue)| {
             queue.leads_until.is_some_and(|until| now < until)
-                && (self.active.has(**lane) || !queue.waiting.is_empty())
+                && (self.active.has_any_in(**lane) || !queue.waiting.is_empty())
         };
         self.queue.lanes.iter().rfind(leads).map_or(Lane::Low, |(lane, _)| *lane)
     }
 
-    /// A blob that two releases share goes with the more urgent.
+    /// Moves a fetch to `lane` if that is higher, and returns whether it did. A blob that two releases share goes with
+    /// the more urgent.
     pub(super) fn raise_lane(&mut self, blob: Digest, lane: Lane) -> bool {
         let Some(fetch) = self.fetches.get_mut(&blob).filter(|fetch| fetch.lane < lane) else { return false };
         let before = std::mem::replace(&mut fetch.lane, lane);
         match fetch.state {
             FetchState::Waiting => {
-                self.queue.of(before).retain(|waiting| *waiting != blob);
-                self.queue.of(lane).push_back(blob);
+                self.queue.waiting_in(before).retain(|waiting| *waiting != blob);
+                self.queue.waiting_in(lane).push_back(blob);
             }
             FetchState::Preparing | FetchState::Running(_) => self.active.set_lane(&blob, lane),
         }
@@ -86,45 +90,47 @@ impl Fetches {
     /// Requeues the downloads of lower lanes, each as soon as its pieces are written.
     pub(in crate::transfer) fn hold_back<S: Streams>(&mut self, context: &mut EngineContext<S>) {
         let leading = self.leading_lane(context.clock.now());
-        if std::mem::replace(&mut self.leading, leading) != leading {
+        if self.leading != leading {
+            self.leading = leading;
             context.stats.set_leading_lane(leading);
             self.start_queued(context);
         }
-        for blob in self.active.below(leading) {
+        for blob in self.active.in_lanes_below(leading) {
             let Some(fetch) = self.fetches.get_mut(&blob) else { continue };
             let FetchState::Running(running) = &fetch.state else { continue };
-            if running.finishing || running.writing > 0 {
+            if running.has_disk_job() {
                 continue;
             }
             for peer in running.download.known_peers() {
-                context.ask(peer, outgoing(&Ask::Forget { blob }), false);
+                context.ask(peer, &Ask::Forget { blob });
             }
             let holders = running.download.all_peers();
             fetch.reset(holders);
             self.active.remove(&blob);
-            self.queue.of(fetch.lane).push_front(blob);
+            self.queue.waiting_in(fetch.lane).push_front(blob);
         }
     }
 
     /// Publishes shortages, and requeues stuck downloads so that others can run.
     pub(in crate::transfer) fn check_shortages<S: Streams>(&mut self, context: &mut EngineContext<S>) {
         let now = context.clock.now();
-        for blob in self.active.all() {
+        for blob in self.active.blobs() {
             let Some(fetch) = self.fetches.get_mut(&blob) else { continue };
             let FetchState::Running(running) = &mut fetch.state else { continue };
             let shortage = fetch.shortage.check(now, &running.download);
             let is_short = shortage.is_some();
             context.stats.set_shortage(blob, shortage);
             let held = running.download.held_bytes();
-            if running.last_progress.0 != held {
-                running.last_progress = (held, now);
+            if running.progress_bytes != held {
+                running.progress_bytes = held;
+                running.progress_at = now;
             }
             // A peer that advertises a blob but cannot serve it must not keep the download active for ever.
-            let is_stalled = now.since(running.last_progress.1) >= STALL_TIMEOUT
+            let is_stalled = now.since(running.progress_at) >= STALL_TIMEOUT
                 && running.download.unavailable_pieces().next().is_some();
             let should_yield = is_short || is_stalled;
-            let waiting = self.queue.of(fetch.lane);
-            if should_yield && running.writing == 0 && !running.finishing && !waiting.is_empty() {
+            let waiting = self.queue.waiting_in(fetch.lane);
+            if should_yield && !running.has_disk_job() && !waiting.is_empty() {
                 let holders = running.download.all_peers();
                 fetch.reset(holders);
                 self.active.remove(&blob);
@@ -142,13 +148,13 @@ impl Fetches {
     pub(in crate::transfer) fn recheck<S: Streams>(&mut self, blob: Digest, context: &mut EngineContext<S>) {
         let Some(fetch) = self.fetches.get_mut(&blob) else { return };
         let FetchState::Running(running) = &mut fetch.state else { return };
-        if running.finishing || running.writing > 0 {
+        if running.has_disk_job() {
             return;
         }
         let holders = running.download.known_peers().into_iter().map(|peer| (peer, true)).collect();
         fetch.reset(holders);
         self.active.remove(&blob);
-        self.queue.of(fetch.lane).push_front(blob);
+        self.queue.waiting_in(fetch.lane).push_front(blob);
         self.start_queued(context);
     }
 
@@ -160,9 +166,11 @@ impl Fetches {
         }
     }
 
+    /// Opens the partial blobs of as many queued fetches as the lane can take. [`Self::on_prepared`] goes on from
+    /// there.
     fn start_lane<S: Streams>(&mut self, lane: Lane, context: &mut EngineContext<S>) {
-        while self.active.is_below(lane, self.at_once)
-            && let Some(blob) = self.queue.of(lane).pop_front()
+        while self.active.has_capacity(lane, self.at_once)
+            && let Some(blob) = self.queue.waiting_in(lane).pop_front()
         {
             let Some(fetch) = self.fetches.get_mut(&blob) else { continue };
             fetch.state = FetchState::Preparing;
@@ -179,9 +187,12 @@ impl Fetches {
                 });
                 DiskOutcome::Prepared { blob, fetch: number, outcome }
             };
-            match PartialBlob::stays_in_memory(bytes).then(|| store.partial(blob, bytes)) {
-                Some(opened @ Ok(_)) => context.disk.report(prepared(opened)),
-                _ => context.disk.run(move || prepared(open_partial(&store, blob, bytes))),
+            if PartialBlob::stays_in_memory(bytes)
+                && let Ok(partial) = store.partial(blob, bytes)
+            {
+                context.disk.report(prepared(Ok(partial)));
+            } else {
+                context.disk.run(move || prepared(open_partial(&store, blob, bytes)));
             }
         }
     }

@@ -1,4 +1,6 @@
 //! Read-only access to downloads in progress, for the serving side.
+//!
+//! A piece consists of *groups* of 16 KiB, which can be relayed from memory before the piece is complete.
 
 use std::sync::Arc;
 
@@ -14,32 +16,32 @@ use groundswell_storage::store::blobs::PartialBlob;
 use super::{FetchState, Fetches};
 
 /// The servable state of an unfinished blob.
-pub(crate) struct Fetching<'a> {
+pub(crate) struct UnfinishedBlob<'a> {
     pub bytes: u64,
-    /// `None` until the download is running.
+    /// The pieces on disk, or `None` until the download is running.
     pub written: Option<&'a PieceSet>,
     pub partial: Option<&'a Arc<PartialBlob>>,
     pub(crate) hashes: Option<&'a Arc<PieceHashes>>,
 }
 
 impl Fetches {
-    /// `None` if the blob is not wanted.
-    pub(crate) fn fetching(&self, blob: &Digest) -> Option<Fetching<'_>> {
+    /// Returns what there is of a blob so far, or `None` if it is not being fetched.
+    pub(crate) fn unfinished(&self, blob: &Digest) -> Option<UnfinishedBlob<'_>> {
         let fetch = self.fetches.get(blob)?;
         Some(match &fetch.state {
-            FetchState::Running(running) => Fetching {
+            FetchState::Running(running) => UnfinishedBlob {
                 bytes: fetch.bytes,
                 written: Some(&running.written),
                 partial: Some(&running.partial),
                 hashes: running.download.piece_hashes(),
             },
             FetchState::Waiting | FetchState::Preparing => {
-                Fetching { bytes: fetch.bytes, written: None, partial: None, hashes: None }
+                UnfinishedBlob { bytes: fetch.bytes, written: None, partial: None, hashes: None }
             }
         })
     }
 
-    /// A peer known to have a piece needs no announcement of it.
+    /// Returns whether a peer is known to have a piece, and so needs no announcement of it.
     pub(crate) fn peer_has_piece(&self, blob: &Digest, peer: &NodeId, piece: u32) -> bool {
         self.running(blob).is_some_and(|running| running.download.peer_has_piece(peer, piece))
     }
@@ -65,7 +67,7 @@ impl Fetches {
     }
 
     /// The answers for a partial piece. `None` if it is complete or not buffered.
-    pub(crate) fn relay_groups(&self, serve: &Serve) -> Option<Vec<Answer>> {
-        self.running(&serve.piece.0)?.download.relay_groups(serve)
+    pub(crate) fn relay_groups(&self, grant: &Serve) -> Option<Vec<Answer>> {
+        self.running(&grant.piece.0)?.download.relay_groups(grant)
     }
 }
