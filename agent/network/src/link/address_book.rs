@@ -12,16 +12,16 @@ use groundswell_protocol::identity::NodeId;
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 
-use super::dial_limits::{AddressChangeLimiter, HostBackoff, LONG_ABSENCE_FAILURES, stretched};
-use super::settings::{ADDRESSES_MAX, ip_of, other_transport};
+use super::dial_limits::{AddressChangeLimiter, HostBackoff, LONG_ABSENCE_FAILURES, doubled, stretched};
+use super::settings::{ADDRESSES_MAX, ip_of, other_transport, port_of};
 
-/// Beyond this, a new node evicts another.
+/// How many nodes the book holds. Beyond this, a new node evicts another.
 pub(super) const NODES_MAX: usize = 16_384;
 /// Longest address, bytes in its binary form; a DNS name has at most 253.
 const ADDRESS_BYTES_MAX: usize = 320;
 /// Per node: remembered addresses at which a different node answered.
 const WRONG_ADDRESSES_MAX: usize = 16;
-/// Short, because a fleet's agents often start together in any order.
+/// The first backoff. It is short, because a fleet's agents often start together in any order.
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// Longest backoff while this node has no link.
@@ -53,8 +53,17 @@ struct AddressEntry {
     wrong_addresses: Vec<Multiaddr>,
     /// When dials began to fail, and the last error. Bootstrap peers only.
     unreachable: Option<(Instant, String)>,
+    /// How many dials were begun since the backoff was last reset.
     failures: u32,
+    /// When the node may be dialled next.
     due: Instant,
+}
+
+/// A bootstrap peer whose dials keep failing.
+pub(super) struct UnreachablePeer {
+    pub(super) node: NodeId,
+    pub(super) addresses: Vec<Multiaddr>,
+    pub(super) last_error: String,
 }
 
 /// Addresses of nodes and the state of their dials.
@@ -104,7 +113,7 @@ impl AddressBook {
         }
     }
 
-    /// The node connected from `ip`, so it is probably reachable there on a port it advertised.
+    /// Records that the node connected from `ip`, so it is probably reachable there on a port it advertised.
     pub(super) fn record_inbound(&mut self, node: &NodeId, ip: IpAddr) {
         self.host_backoff.answered(&Multiaddr::from(ip));
         if let Some(entry) = self.entries.get_mut(node)
@@ -115,6 +124,7 @@ impl AddressBook {
         }
     }
 
+    /// Records why a dial failed, if the node is a bootstrap peer.
     pub(super) fn record_failure(&mut self, node: &NodeId, why: String, now: Instant) {
         if let Some(entry) = self.entries.get_mut(node).filter(|entry| !entry.configured.is_empty()) {
             let since = entry.unreachable.as_ref().map_or(now, |(since, _)| *since);
@@ -122,14 +132,14 @@ impl AddressBook {
         }
     }
 
-    /// A different node answered at this address. The remaining addresses become due immediately.
+    /// Records that a different node answered at this address. The remaining addresses become due immediately.
     pub(super) fn record_wrong_peer(&mut self, node: &NodeId, address: &Multiaddr, now: Instant) {
         let address: Multiaddr = address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect();
         let known = self.addresses(node);
         if let Some(entry) = self.entries.get_mut(node)
             && known.contains(&address)
         {
-            entry.last_working = entry.last_working.take().filter(|reached| *reached != address);
+            entry.last_working.take_if(|working| *working == address);
             entry.wrong_addresses.push(address);
             if known.iter().any(|address| !entry.wrong_addresses.contains(address)) {
                 entry.due = entry.due.min(now);
@@ -210,61 +220,71 @@ impl AddressBook {
     /// A node's addresses, best first: last working, learned, configured.
     pub(super) fn addresses(&self, node: &NodeId) -> Vec<Multiaddr> {
         let Some(entry) = self.entries.get(node) else { return Vec::new() };
-        let mut all: Vec<Multiaddr> = Vec::new();
+        let mut addresses: Vec<Multiaddr> = Vec::new();
         for address in entry.last_working.iter().chain(&entry.learned).chain(&entry.configured) {
-            if !all.contains(address) {
-                all.push(address.clone());
+            if !addresses.contains(address) {
+                addresses.push(address.clone());
             }
         }
-        all
+        addresses
     }
 
-    /// After a failure, includes the other transport for each address: a firewall may drop UDP, and QUIC needs a
-    /// correct clock. Unresponsive hosts are rate-limited unless the address is configured or has worked.
+    /// Returns the addresses for one dial, and counts it against their hosts. After a failure, includes the other
+    /// transport for each address: a firewall may drop UDP, and QUIC needs a correct clock. Unresponsive hosts are
+    /// rate-limited unless the address is configured or has worked.
     pub(super) fn addresses_to_dial(&mut self, node: &NodeId, now: Instant) -> Vec<Multiaddr> {
-        let mut all = self.addresses(node);
-        let Some(entry) = self.entries.get_mut(node) else { return all };
+        let mut addresses = self.addresses(node);
+        let Some(entry) = self.entries.get_mut(node) else { return addresses };
         if entry.failures > 1 {
-            let others: Vec<_> = all.iter().filter_map(other_transport).collect();
+            let others: Vec<_> = addresses.iter().filter_map(other_transport).collect();
             for other in others {
-                if !all.contains(&other) {
-                    all.push(other);
+                if !addresses.contains(&other) {
+                    addresses.push(other);
                 }
             }
         }
-        if all.iter().all(|address| entry.wrong_addresses.contains(address))
+        if addresses.iter().all(|address| entry.wrong_addresses.contains(address))
             || entry.wrong_addresses.len() > WRONG_ADDRESSES_MAX
         {
             entry.wrong_addresses.clear();
         }
-        all.retain(|address| !entry.wrong_addresses.contains(address));
+        addresses.retain(|address| !entry.wrong_addresses.contains(address));
         let is_proven = |address: &Multiaddr| {
             entry.configured.contains(address) || entry.last_working.as_ref() == Some(address)
         };
-        all.retain(|address| is_proven(address) || self.host_backoff.allow_dial(address, now));
-        all
+        addresses.retain(|address| is_proven(address) || self.host_backoff.allow_dial(address, now));
+        addresses
     }
 
-    /// Omits loopback addresses unless there are no others.
+    /// Returns the addresses to tell other peers. Omits loopback addresses unless there are no others.
     pub(super) fn addresses_to_share(&self, node: &NodeId) -> Vec<Multiaddr> {
-        let mut all = self.addresses(node);
-        if !all.iter().all(is_loopback) {
-            all.retain(|address| !is_loopback(address));
+        let mut addresses = self.addresses(node);
+        if !addresses.iter().all(is_loopback) {
+            addresses.retain(|address| !is_loopback(address));
         }
-        all.truncate(ADDRESSES_MAX);
-        all
+        addresses.truncate(ADDRESSES_MAX);
+        addresses
     }
 
-    /// Bootstrap peers unreachable for at least `least`, with their configured addresses and last error.
+    /// Returns the bootstrap peers that have been unreachable for at least `duration`.
     pub(super) fn unreachable_bootstrap_peers(
         &self,
         now: Instant,
-        least: Duration,
-    ) -> impl Iterator<Item = (&NodeId, &[Multiaddr], &str)> {
-        self.entries.iter().filter_map(move |(node, entry)| {
-            let (since, why) = entry.unreachable.as_ref()?;
-            (now.duration_since(*since) >= least).then_some((node, entry.configured.as_slice(), why.as_str()))
-        })
+        duration: Duration,
+    ) -> Vec<UnreachablePeer> {
+        let mut peers = Vec::new();
+        for (&node, entry) in &self.entries {
+            if let Some((since, why)) = &entry.unreachable
+                && now.duration_since(*since) >= duration
+            {
+                peers.push(UnreachablePeer {
+                    node,
+                    addresses: entry.configured.clone(),
+                    last_error: why.clone(),
+                });
+            }
+        }
+        peers
     }
 
     /// Nodes whose addresses may be shared: configured or self-reported.
@@ -284,7 +304,7 @@ impl AddressBook {
         }
     }
 
-    /// A node that was long away has a link again, so others may be back too.
+    /// Resets all backoffs if this newly linked node was long away, since others may be back too.
     pub(super) fn record_return(&mut self, node: &NodeId, now: Instant) {
         if self.entries.get(node).is_some_and(|entry| entry.failures > LONG_ABSENCE_FAILURES) {
             self.retry_all(now);
@@ -296,7 +316,7 @@ impl AddressBook {
         self.entries.get(node).is_some_and(|entry| entry.failures > LONG_ABSENCE_FAILURES && now < entry.due)
     }
 
-    /// A stable link ended: restarts the backoff.
+    /// Restarts the backoff after a stable link has ended.
     pub(super) fn record_link_lost(&mut self, node: &NodeId, now: Instant, random: u64) {
         let own = self.own;
         if let Some(entry) = self.entries.get_mut(node) {
@@ -372,14 +392,16 @@ fn head_start(own: &NodeId, node: &NodeId) -> Duration {
     if own < node { Duration::ZERO } else { HEAD_START }
 }
 
-/// Doubles from [`RETRY_FIRST`], with ±25% jitter.
+/// Returns the pause before the next dial. It doubles from [`RETRY_FIRST`], with ±25% jitter. `is_isolated` says that
+/// this node has no link.
 fn backoff(failures: u32, is_isolated: bool, random: u64) -> Duration {
     let longest = if is_isolated {
         stretched(RETRY_ISOLATED_MAX, failures).min(RETRY_MAX)
     } else {
         stretched(RETRY_MAX, failures)
     };
-    let base = RETRY_FIRST.saturating_mul(1 << failures.min(16)).min(longest);
+    let base = doubled(RETRY_FIRST, failures).min(longest);
+    // From 75 to 125.
     let percent = 75 + u32::try_from(random % 51).unwrap_or(0);
     base * percent / 100
 }
@@ -399,16 +421,13 @@ fn usable(node: &NodeId, mut address: Multiaddr) -> Option<Multiaddr> {
         }
         address.pop();
     }
-    let unspecified = match address.iter().next()? {
+    let names_no_host = match address.iter().next()? {
         Protocol::Ip4(ip) => ip.is_unspecified() || ip.is_multicast() || ip.is_broadcast(),
         Protocol::Ip6(ip) => ip.is_unspecified() || ip.is_multicast(),
         _ => false,
     };
-    let port = address.iter().find_map(|part| match part {
-        Protocol::Tcp(port) | Protocol::Udp(port) => Some(port),
-        _ => None,
-    });
-    (!unspecified && port != Some(0) && transport_of(&address).is_some()).then_some(address)
+    let is_dialable = !names_no_host && port_of(&address) != Some(0) && transport_of(&address).is_some();
+    is_dialable.then_some(address)
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 //! Most are useless to other hosts: each Docker network adds a bridge with the same address everywhere. Only a few fit,
 //! so addresses observed by peers come first, then those of default routes, and bridges last.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
@@ -36,8 +35,8 @@ impl ObservedAddresses {
     }
 }
 
-/// At most [`ADDRESSES_MAX`] addresses. Loopback only if there is nothing else (a fleet on one machine); never
-/// link-local.
+/// Returns at most [`ADDRESSES_MAX`] addresses, best first. Loopback ones are used only if there is nothing else (a
+/// fleet on one machine), and link-local ones never.
 pub(super) fn advertised_addresses(listening: &BTreeSet<Multiaddr>, seen: &ObservedAddresses) -> Vec<String> {
     choose(listening, seen, &rank_interfaces())
 }
@@ -58,6 +57,7 @@ fn rank_interfaces() -> BTreeMap<IpAddr, Reachability> {
     found.iter().map(|interface| (interface.ip(), rank(&interface.name))).collect()
 }
 
+/// Does the work of [`advertised_addresses`], with the interfaces already ranked.
 fn choose(
     listening: &BTreeSet<Multiaddr>,
     seen: &ObservedAddresses,
@@ -86,9 +86,18 @@ fn choose(
     // All transports of the best IP, then each other IP once: another route helps more than a second transport on a
     // route that may not work.
     let best = usable.first().map(|(ip, ..)| *ip);
-    let mut once = BTreeSet::new();
-    usable.sort_by_cached_key(|(ip, ..)| Reverse(Some(*ip) == best || once.insert(*ip)));
-    usable.iter().take(ADDRESSES_MAX).map(|(.., address)| address.to_string()).collect()
+    let mut listed_ips = BTreeSet::new();
+    let mut preferred = Vec::new();
+    let mut spare = Vec::new();
+    for (ip, _, address) in usable {
+        let is_new_ip = listed_ips.insert(ip);
+        if Some(ip) == best || is_new_ip {
+            preferred.push(address);
+        } else {
+            spare.push(address);
+        }
+    }
+    preferred.into_iter().chain(spare).take(ADDRESSES_MAX).map(ToString::to_string).collect()
 }
 
 #[cfg(test)]

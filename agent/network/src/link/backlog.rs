@@ -5,6 +5,8 @@
 
 use std::collections::VecDeque;
 
+use groundswell_protocol::identity::NodeId;
+
 use super::{LinkEvent, Via};
 
 /// Gossiped frames that wait; each has at most [`GOSSIP_FRAME_BYTES_MAX`](super::GOSSIP_FRAME_BYTES_MAX).
@@ -23,15 +25,11 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    /// Returns false if the event was dropped for lack of capacity.
+    /// Queues an event. Returns false if it was dropped for lack of capacity.
     pub(super) fn push(&mut self, event: LinkEvent) -> bool {
         let fits = match &event {
             LinkEvent::Down { node } => {
-                let unseen = self.events.iter().rposition(|event| is_state_of(event, *node));
-                if let Some(position) = unseen
-                    && matches!(self.events[position], LinkEvent::Up { .. })
-                {
-                    self.events.remove(position);
+                if self.remove_undelivered_up(*node) {
                     return true;
                 }
                 true
@@ -39,7 +37,7 @@ impl Backlog {
             LinkEvent::Up { .. } => true,
             LinkEvent::PeerVersion { node, .. } => {
                 // A peer can repeat this at will; keep only the latest.
-                let is_older = |event: &LinkEvent| matches!(event, LinkEvent::PeerVersion { node: of, .. } if of == node);
+                let is_older = |event: &LinkEvent| matches!(event, LinkEvent::PeerVersion { node: other, .. } if other == node);
                 self.events.retain(|event| !is_older(event));
                 true
             }
@@ -48,7 +46,9 @@ impl Backlog {
             LinkEvent::Listening { .. } | LinkEvent::Refused { .. } => self.info_events < INFO_EVENTS_MAX,
         };
         if fits {
-            self.count(&event, 1);
+            if let Some((counter, size)) = self.counter_for(&event) {
+                *counter += size;
+            }
             self.events.push_back(event);
         }
         fits
@@ -61,7 +61,9 @@ impl Backlog {
     /// The oldest event.
     pub(super) fn pop(&mut self) -> Option<LinkEvent> {
         let event = self.events.pop_front()?;
-        self.count(&event, -1);
+        if let Some((counter, size)) = self.counter_for(&event) {
+            *counter -= size;
+        }
         Some(event)
     }
 
@@ -69,18 +71,30 @@ impl Backlog {
         self.events.is_empty()
     }
 
-    fn count(&mut self, event: &LinkEvent, sign: isize) {
-        let (counter, size) = match event {
-            LinkEvent::Up { .. } | LinkEvent::Down { .. } | LinkEvent::PeerVersion { .. } => return,
-            LinkEvent::Frame { via: Via::Gossip(_), .. } => (&mut self.gossip, 1),
-            LinkEvent::Frame { via: Via::Direct, bytes, .. } => (&mut self.direct_bytes, bytes.len()),
-            LinkEvent::Listening { .. } | LinkEvent::Refused { .. } => (&mut self.info_events, 1),
+    /// Removes the node's last queued change of state if that is `Up`, and returns whether it was.
+    fn remove_undelivered_up(&mut self, node: NodeId) -> bool {
+        let Some(position) = self.events.iter().rposition(|event| is_state_of(event, node)) else {
+            return false;
         };
-        *counter = if sign > 0 { *counter + size } else { *counter - size };
+        let is_up = matches!(self.events[position], LinkEvent::Up { .. });
+        if is_up {
+            self.events.remove(position);
+        }
+        is_up
+    }
+
+    /// Returns the counter that limits this kind of event, and how much the event adds to it.
+    fn counter_for(&mut self, event: &LinkEvent) -> Option<(&mut usize, usize)> {
+        match event {
+            LinkEvent::Up { .. } | LinkEvent::Down { .. } | LinkEvent::PeerVersion { .. } => None,
+            LinkEvent::Frame { via: Via::Gossip(_), .. } => Some((&mut self.gossip, 1)),
+            LinkEvent::Frame { via: Via::Direct, bytes, .. } => Some((&mut self.direct_bytes, bytes.len())),
+            LinkEvent::Listening { .. } | LinkEvent::Refused { .. } => Some((&mut self.info_events, 1)),
+        }
     }
 }
 
-fn is_state_of(event: &LinkEvent, wanted: super::NodeId) -> bool {
+fn is_state_of(event: &LinkEvent, wanted: NodeId) -> bool {
     matches!(event, LinkEvent::Up { node } | LinkEvent::Down { node } if *node == wanted)
 }
 

@@ -27,7 +27,7 @@ use super::pings::Pings;
 use super::settings::{GOSSIP_FRAME_BYTES_MAX, LinkError, LinkSettings};
 use super::topics::{Audience, Topics};
 
-/// Listen addresses rarely change, and beacons carry them too.
+/// How often peers identify themselves again. Listen addresses rarely change, and beacons carry them too.
 const IDENTIFY_EVERY: Duration = Duration::from_secs(3600);
 /// Mesh upkeep and lazy gossip; also how soon a message lost on all eager paths is asked for.
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -48,13 +48,15 @@ const _: () =
 const QUEUE_PER_PEER_MAX: usize = 512;
 /// Handshakes in progress, per direction. A check-in counts as one until it ends.
 pub(super) const PENDING_MAX: u32 = 192;
-/// A device asks on every interface, its metered one too. A new neighbour makes itself known at once.
+/// How often a device sends mDNS queries. It is rare, since they go out on every interface, the metered one too. A new
+/// neighbour makes itself known at once.
 const DEVICE_DISCOVERY_EVERY: Duration = Duration::from_secs(3600);
 /// One connection, plus a second until simultaneous dials are resolved.
 const PER_NODE_MAX: u32 = 2;
 /// Connections beyond the links wanted: peers that chose this node, and links for one exchange.
 const SPARE_CONNECTIONS: u32 = 24;
-/// Each takes one of the connection's streams, and must leave some for the relay's own traffic.
+/// How many links a relay carries for one peer. Each takes one of the connection's streams, and must leave some for the
+/// relay's own traffic.
 const CIRCUITS_PER_PEER_MAX: usize = 40;
 
 /// Gossip on the fleet's topics only.
@@ -87,13 +89,14 @@ impl Behaviour {
         registry: &mut Registry,
     ) -> Result<Self, LinkError> {
         let own = keypair.public().to_peer_id();
+        let is_relay = settings.relay && !settings.is_device;
+        let relay = is_relay.then(|| relay_server(own, links_max(settings) as usize));
+        let mdns = if settings.discover { discovery(own, settings.is_device) } else { None };
         Ok(Self {
             gate,
-            relay: (settings.relay && !settings.is_device)
-                .then(|| relay_server(own, links_max(settings) as usize))
-                .into(),
+            relay: relay.into(),
             relayed,
-            mdns: settings.discover.then(|| discovery(own, settings.is_device)).flatten().into(),
+            mdns: mdns.into(),
             handshakes: HandshakeLimit::default(),
             limits: connection_limits::Behaviour::new(limits(links_max(settings))),
             memory: memory_connection_limits::Behaviour::with_max_bytes(settings.memory_bytes_max),
@@ -130,12 +133,14 @@ pub(super) fn version_of(name: &str) -> AgentVersion {
     name.strip_prefix(PROGRAM).and_then(|version| version.parse().ok()).unwrap_or_default()
 }
 
+/// Returns the configured limit on connections, or one that follows from the target.
 pub(super) fn links_max(settings: &LinkSettings) -> u32 {
     let target = u32::try_from(settings.connections_target).unwrap_or(u32::MAX);
     settings.links_max.unwrap_or(target.saturating_mul(2).saturating_add(SPARE_CONNECTIONS))
 }
 
-/// The library's limits are meant for strangers and short circuits. Here only admitted peers get this far.
+/// Configures the relay, with most limits lifted. The library's limits are meant for strangers and short circuits. Here
+/// only admitted peers get this far.
 fn relay_server(own: PeerId, links_max: usize) -> relay::Behaviour {
     let config = relay::Config {
         max_reservations: links_max.saturating_mul(2),
@@ -150,6 +155,7 @@ fn relay_server(own: PeerId, links_max: usize) -> relay::Behaviour {
     relay::Behaviour::new(own, config)
 }
 
+/// Starts mDNS, or logs why it cannot.
 fn discovery(own: PeerId, is_device: bool) -> Option<mdns::tokio::Behaviour> {
     let mut config = mdns::Config::default();
     if is_device {
@@ -169,6 +175,7 @@ pub(super) fn limits(links_max: u32) -> ConnectionLimits {
         .with_max_established(Some(links_max))
 }
 
+/// Configures gossipsub and, except on a device, subscribes to the fleet's topics.
 fn gossip(topics: &Topics, is_device: bool, registry: &mut Registry) -> Result<Gossip, LinkError> {
     let config = gossipsub::ConfigBuilder::default()
         .validation_mode(gossipsub::ValidationMode::Anonymous)
@@ -200,7 +207,10 @@ fn gossip(topics: &Topics, is_device: bool, registry: &mut Registry) -> Result<G
         Gossip::new_with_subscription_filter(gossipsub::MessageAuthenticity::Anonymous, config, only_topics)
             .map_err(|error| LinkError::Setup(error.into()))?
             .with_metrics(registry, gossipsub::MetricsConfig::default());
-    for audience in Audience::ALL.into_iter().filter(|_| !is_device) {
+    if is_device {
+        return Ok(gossip);
+    }
+    for audience in Audience::ALL {
         gossip.subscribe(topics.of(audience)).map_err(|error| LinkError::Setup(error.to_string()))?;
     }
     Ok(gossip)

@@ -1,4 +1,4 @@
-//! A device's check-in on the wire.
+//! The wire format of a check-in: the one request and answer by which a device, a member outside the mesh, keeps in touch.
 //!
 //! The device connects with a key made for the occasion, so that no protocol of a link starts, and signs that key with
 //! its own. It sends that signature and a frame of the core. The answer is one byte for its kind, and a frame.
@@ -19,12 +19,12 @@ use super::exchange::{self, Kind};
 use super::identity::keypair;
 
 pub(super) const KIND: Kind = *b"GSWCHCK1";
-/// With the most votes and the largest sketches that the core allows.
+/// The limit on a device's frame. It fits the most votes and the largest sketches that the core allows.
 pub(super) const FRAME_BYTES_MAX: usize = 1 << 20;
-/// An answer may hold a census, and the line may be slow.
+/// How long a device waits. An answer may hold a census, and the line may be slow.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(100);
 
-/// One that has arrived from a member. If `answer` is dropped, the device is told to try elsewhere.
+/// A check-in that has arrived from a member. If `answer` is dropped, the device is told to try elsewhere.
 #[derive(Debug)]
 pub struct CheckIn {
     pub device: NodeId,
@@ -32,12 +32,13 @@ pub struct CheckIn {
     pub answer: oneshot::Sender<Vec<u8>>,
 }
 
+/// The answer to a check-in. One with a frame says whether a hub or another device gave it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
     Busy,
     NotEnrolled,
-    OfHub(Vec<u8>),
-    OfDevice(Vec<u8>),
+    FromHub(Vec<u8>),
+    FromDevice(Vec<u8>),
 }
 
 impl Reply {
@@ -45,27 +46,28 @@ impl Reply {
         match self {
             Self::Busy => Vec::new(),
             Self::NotEnrolled => vec![0],
-            Self::OfHub(frame) => [&[1], &frame[..]].concat(),
-            Self::OfDevice(frame) => [&[2], &frame[..]].concat(),
+            Self::FromHub(frame) => [&[1], &frame[..]].concat(),
+            Self::FromDevice(frame) => [&[2], &frame[..]].concat(),
         }
     }
 
     fn decode(bytes: &[u8]) -> Self {
         match bytes {
             [0, ..] => Self::NotEnrolled,
-            [1, frame @ ..] => Self::OfHub(frame.to_vec()),
-            [2, frame @ ..] => Self::OfDevice(frame.to_vec()),
+            [1, frame @ ..] => Self::FromHub(frame.to_vec()),
+            [2, frame @ ..] => Self::FromDevice(frame.to_vec()),
             _ => Self::Busy,
         }
     }
 }
 
-/// The connection proves who holds `sender`, so the signature is of no use on another.
+/// Returns the bytes that a device signs. The connection proves who holds `sender`, so the signature is of no use on
+/// another.
 fn to_sign(sender: &PublicKey) -> Vec<u8> {
     [&b"groundswell check-in 1\0"[..], &sender.0].concat()
 }
 
-/// The device that has signed the key of this connection.
+/// Returns the device that has signed the key of this connection, if the signature is valid.
 pub(super) fn signer(introduction: &[u8], sender: &PublicKey) -> Option<NodeId> {
     let (device, signature): (NodeId, Signature) = codec::decode(introduction).ok()?;
     device.verify(&to_sign(sender), &signature).then_some(device)
@@ -79,13 +81,14 @@ pub(crate) struct Visit {
 }
 
 impl Visit {
+    /// Connects with a new temporary key.
     pub(crate) async fn begin(dialer: &Dialer, to: &StreamAddress) -> io::Result<Self> {
         let sender = keys::generate().map_err(io::Error::other)?;
         let (peer, muxer) = dialer.connect(to, &keypair(sender.seed())).await?;
         Ok(Self { peer: node_of(&peer).ok_or(io::ErrorKind::InvalidData)?, sender: sender.public(), muxer })
     }
 
-    /// Hangs up without a farewell, which would cost packets.
+    /// Sends the frame and returns the reply. It then drops the connection, since an orderly close would cost packets.
     pub(crate) async fn check_in(mut self, identity: &KeyPair, frame: &[u8]) -> io::Result<Reply> {
         let introduction = codec::encode(&(identity.public(), identity.sign(&to_sign(&self.sender))));
         let (answer, _) =

@@ -15,15 +15,15 @@ use tokio::time::{Sleep, sleep};
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) fn with_close_timeout(muxer: StreamMuxerBox) -> StreamMuxerBox {
-    StreamMuxerBox::new(Limited { muxer, timer: None })
+    StreamMuxerBox::new(TimedClose { muxer, timer: None })
 }
 
-struct Limited {
+struct TimedClose {
     muxer: StreamMuxerBox,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl StreamMuxer for Limited {
+impl StreamMuxer for TimedClose {
     type Substream = SubstreamBox;
     type Error = io::Error;
 
@@ -36,7 +36,8 @@ impl StreamMuxer for Limited {
     }
 
     fn poll_close(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.timer.get_or_insert_with(|| Box::pin(sleep(CLOSE_TIMEOUT))).poll_unpin(context).is_ready() {
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(CLOSE_TIMEOUT)));
+        if timer.poll_unpin(context).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         Pin::new(&mut self.muxer).poll_close(context)

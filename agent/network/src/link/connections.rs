@@ -62,9 +62,10 @@ impl Connections {
         Self { own, by_node: BTreeMap::new() }
     }
 
+    /// Records a new connection, and returns what to do about it.
     pub(super) fn opened(&mut self, node: NodeId, connection: Connection) -> OpenOutcome {
-        let present = self.by_node.entry(node).or_default();
-        let opened = match present.first() {
+        let connections = self.by_node.entry(node).or_default();
+        let opened = match connections.first() {
             None => OpenOutcome::NewLink,
             Some(first) if first.kind.is_relayed() && !connection.kind.is_relayed() => {
                 OpenOutcome::Duplicate(first.id)
@@ -76,22 +77,23 @@ impl Connections {
                 OpenOutcome::Duplicate(connection.id)
             }
             Some(first) => {
-                let keeps = if self.own < node { Direction::Outbound } else { Direction::Inbound };
-                let surplus = if first.direction == keeps { connection.id } else { first.id };
+                let kept_direction = if self.own < node { Direction::Outbound } else { Direction::Inbound };
+                let surplus = if first.direction == kept_direction { connection.id } else { first.id };
                 OpenOutcome::Duplicate(surplus)
             }
         };
-        present.push(connection);
+        connections.push(connection);
         opened
     }
 
+    /// Removes a connection, and returns whether the link has ended with it.
     pub(super) fn closed(&mut self, node: NodeId, id: ConnectionId, now: Instant) -> CloseOutcome {
-        let Some(present) = self.by_node.get_mut(&node) else { return CloseOutcome::Remains };
-        let Some(position) = present.iter().position(|connection| connection.id == id) else {
+        let Some(connections) = self.by_node.get_mut(&node) else { return CloseOutcome::Remains };
+        let Some(position) = connections.iter().position(|connection| connection.id == id) else {
             return CloseOutcome::Remains;
         };
-        let connection = present.remove(position);
-        if present.is_empty() {
+        let connection = connections.remove(position);
+        if connections.is_empty() {
             self.by_node.remove(&node);
             return CloseOutcome::Last(now.duration_since(connection.since));
         }
@@ -105,14 +107,14 @@ impl Connections {
     pub(super) fn is_direct(&self, node: &NodeId) -> bool {
         self.by_node
             .get(node)
-            .is_some_and(|present| present.iter().any(|connection| !connection.kind.is_relayed()))
+            .is_some_and(|connections| connections.iter().any(|connection| !connection.kind.is_relayed()))
     }
 
     /// Whether `id` is one of several to its node.
     pub(super) fn is_one_of_several(&self, node: &NodeId, id: ConnectionId) -> bool {
-        self.by_node
-            .get(node)
-            .is_some_and(|present| present.len() > 1 && present.iter().any(|connection| connection.id == id))
+        self.by_node.get(node).is_some_and(|connections| {
+            connections.len() > 1 && connections.iter().any(|connection| connection.id == id)
+        })
     }
 
     /// The peer's IP address, if the connection is inbound.
@@ -125,31 +127,47 @@ impl Connections {
     }
 
     pub(super) fn record_pong(&mut self, node: &NodeId, id: ConnectionId, now: Instant) {
-        let present = self.by_node.get_mut(node).into_iter().flatten();
-        present.filter(|connection| connection.id == id).for_each(|connection| connection.last_pong = now);
+        let Some(connections) = self.by_node.get_mut(node) else { return };
+        for connection in connections.iter_mut().filter(|connection| connection.id == id) {
+            connection.last_pong = now;
+        }
     }
 
-    /// Call after this process was paused, when no reply could have been received.
+    /// Treats all pings as answered now. Call after this process was paused, when no reply could have been received.
     pub(super) fn reset_ping_timers(&mut self, now: Instant) {
-        self.by_node.values_mut().flatten().for_each(|connection| connection.last_pong = now);
+        for connection in self.by_node.values_mut().flatten() {
+            connection.last_pong = now;
+        }
     }
 
-    /// Connections without a ping reply for at least `least`. QUIC has no pings.
-    pub(super) fn unanswered(&self, now: Instant, least: Duration) -> Vec<ConnectionId> {
-        let all = self.by_node.values().flatten().filter(|connection| connection.kind != RouteKind::Quic);
-        all.filter(|connection| now.duration_since(connection.last_pong) >= least)
+    /// Returns the connections without a ping reply for at least `timeout`. QUIC has no pings.
+    pub(super) fn unanswered(&self, now: Instant, timeout: Duration) -> Vec<ConnectionId> {
+        let pinged = self.by_node.values().flatten().filter(|connection| connection.kind != RouteKind::Quic);
+        pinged
+            .filter(|connection| now.duration_since(connection.last_pong) >= timeout)
             .map(|connection| connection.id)
             .collect()
     }
 
-    /// Linked nodes.
+    /// Returns whether every connection to the node has been open for at least `age`.
+    pub(super) fn all_older_than(&self, node: &NodeId, age: Duration, now: Instant) -> bool {
+        let mut connections = self.by_node.get(node).into_iter().flatten();
+        connections.all(|connection| now.duration_since(connection.since) >= age)
+    }
+
+    /// Returns the linked nodes, in key order.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.by_node.keys().copied()
+    }
+
+    /// Returns how many nodes are linked.
     pub(super) fn count(&self) -> usize {
         self.by_node.len()
     }
 
     /// Linked nodes with their connections, in key order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&NodeId, &[Connection])> {
-        self.by_node.iter().map(|(node, present)| (node, present.as_slice()))
+        self.by_node.iter().map(|(node, connections)| (node, connections.as_slice()))
     }
 }
 

@@ -20,9 +20,23 @@ const CHANGE_INTERVAL: Duration = Duration::from_secs(60);
 /// After so many failures in a row a peer has been away for minutes.
 pub(super) const LONG_ABSENCE_FAILURES: u32 = 16;
 
-/// The longest pause between tries. It grows during a long absence, since a peer that returns dials by itself.
+/// During a long absence, this many further failures add the usual pause once more.
+const STRETCH_FAILURES: u32 = 8;
+/// A pause grows to at most this many times the usual one.
+const STRETCH_FACTOR_MAX: u32 = 20;
+/// Keeps the shift in [`doubled`] from overflowing.
+const DOUBLINGS_MAX: u32 = 16;
+
+/// Returns the longest pause between tries. It grows during a long absence, since a peer that returns dials by itself.
 pub(super) fn stretched(usual: Duration, failures: u32) -> Duration {
-    usual + usual * failures.saturating_sub(LONG_ABSENCE_FAILURES).min(152) / 8
+    let further_failures = failures.saturating_sub(LONG_ABSENCE_FAILURES);
+    let counted = further_failures.min((STRETCH_FACTOR_MAX - 1) * STRETCH_FAILURES);
+    usual + usual * counted / STRETCH_FAILURES
+}
+
+/// Returns `first` doubled so many `times`, for an exponential backoff.
+pub(super) fn doubled(first: Duration, times: u32) -> Duration {
+    first.saturating_mul(1 << times.min(DOUBLINGS_MAX))
 }
 
 /// Backoff for hosts that were dialled and have not answered.
@@ -48,7 +62,7 @@ impl HostBackoff {
         }
         silent.tries = silent.tries.saturating_add(1);
         if let Some(more) = silent.tries.checked_sub(TRIES_FREE) {
-            silent.due = now + BACKOFF_FIRST.saturating_mul(1 << more.min(16)).min(BACKOFF_MAX);
+            silent.due = now + doubled(BACKOFF_FIRST, more).min(BACKOFF_MAX);
         }
         true
     }
@@ -87,7 +101,7 @@ pub(super) struct AddressChangeLimiter {
 impl AddressChangeLimiter {
     /// Returns whether another change is allowed, and counts it if so.
     pub(super) fn allow_change(&mut self, now: Instant) -> bool {
-        let full_at = self.full_at.map_or(now, |rested| rested.max(now)) + CHANGE_INTERVAL;
+        let full_at = self.full_at.map_or(now, |full_at| full_at.max(now)) + CHANGE_INTERVAL;
         let allowed = full_at <= now + CHANGE_INTERVAL * CHANGE_BURST;
         if allowed {
             self.full_at = Some(full_at);

@@ -1,7 +1,7 @@
 //! Opens the connections that libp2p's TCP transport cannot: through a proxy, counted, or as a WebSocket.
 //!
-//! With a proxy both ways are tried, since `HTTPS_PROXY` is often set on machines whose peers are next door. TLS is not
-//! verified: Noise inside it proves both keys, so a proxy that inspects TLS learns and changes nothing.
+//! With a proxy, a direct connection is tried too, since `HTTPS_PROXY` is often set on machines whose peers are next door.
+//! TLS is not verified: Noise inside it proves both keys, so a proxy that inspects TLS learns and changes nothing.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -27,13 +27,13 @@ use tokio_util::compat::{Compat, TokioAsyncReadCompatExt as _};
 use super::meter::Meter;
 use super::securing::{Connected, root_cause, secure};
 
-/// How long the way that worked last has to itself.
+/// How long the way that worked last, proxy or direct, is tried before the other is tried too.
 const HEAD_START: Duration = Duration::from_secs(1);
-/// For each way, so that a silent one does not hide the other's error.
-const WAY_TIMEOUT: Duration = Duration::from_secs(9);
+/// How long each way may take, so that a silent one does not hide the other's error.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(9);
 pub(super) const NEW_PORT: DialOpts = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
 
-/// Clones share what they have learnt.
+/// Opens TCP and WebSocket connections. Clones share whether the proxy or the direct way worked last.
 #[derive(Clone, Default)]
 pub struct Dialer {
     proxy: Option<Arc<Proxy>>,
@@ -50,6 +50,7 @@ impl Dialer {
         self.proxy.is_some()
     }
 
+    /// Connects and authenticates. If a proxy applies, it races that against a direct connection.
     pub(super) async fn connect(&self, to: &StreamAddress, keypair: &Keypair) -> io::Result<Connected> {
         let Some(proxy) = self.proxy.as_deref().filter(|proxy| proxy.is_for(&to.host)) else {
             return self.connect_by(None, to, keypair).await.map_err(io::Error::other);
@@ -61,26 +62,28 @@ impl Dialer {
                 .inspect(|_| self.proxy_goes_first.store(by_proxy, Ordering::Relaxed))
                 .map_err(|why| format!("{way}, {why}"))
         };
-        let goes_first = self.proxy_goes_first.load(Ordering::Relaxed);
-        let mut first = pin!(attempt(goes_first));
-        let second = pin!(attempt(!goes_first));
-        let (one, other) = match timeout(HEAD_START, &mut first).await {
+        let proxy_first = self.proxy_goes_first.load(Ordering::Relaxed);
+        let mut first = pin!(attempt(proxy_first));
+        let second = pin!(attempt(!proxy_first));
+        let (outcome, remaining) = match timeout(HEAD_START, &mut first).await {
             Ok(outcome) => (outcome, Either::Left(second)),
             Err(_) => match future::select(first, second).await {
                 Either::Left((outcome, second)) => (outcome, Either::Left(second)),
                 Either::Right((outcome, first)) => (outcome, Either::Right(first)),
             },
         };
-        match one {
-            Ok(connected) => Ok(connected),
-            Err(one) => other.await.map_err(|other| {
-                let mut both = [one, other];
-                both.sort_unstable();
-                io::Error::other(both.join("; "))
-            }),
-        }
+        let first_error = match outcome {
+            Ok(connected) => return Ok(connected),
+            Err(error) => error,
+        };
+        remaining.await.map_err(|second_error| {
+            let mut errors = [first_error, second_error];
+            errors.sort_unstable();
+            io::Error::other(errors.join("; "))
+        })
     }
 
+    /// Makes one attempt: TCP, then the proxy's tunnel and TLS where they apply, then the handshake.
     async fn connect_by(
         &self,
         proxy: Option<&Proxy>,
@@ -88,8 +91,8 @@ impl Dialer {
         keypair: &Keypair,
     ) -> Result<Connected, String> {
         let connected = async {
-            let first = proxy.map_or((to.host.trim_matches(['[', ']']), to.port), Proxy::host_and_port);
-            let socket = TcpStream::connect(first).await.map_err(|error| error.to_string())?;
+            let first_hop = proxy.map_or((to.host.trim_matches(['[', ']']), to.port), Proxy::host_and_port);
+            let socket = TcpStream::connect(first_hop).await.map_err(|error| error.to_string())?;
             socket.set_nodelay(true).map_err(|error| error.to_string())?;
             let mut stream: Box<dyn Stream> = match &self.meter {
                 Some(meter) => Box::new(meter.wrap(socket)),
@@ -105,15 +108,16 @@ impl Dialer {
             }
             handshake(stream, to, keypair).await.map_err(|error| describe_handshake(&root_cause(&error), to))
         };
-        timeout(WAY_TIMEOUT, connected).await.unwrap_or_else(|_| Err("no answer in time".to_owned()))
+        timeout(ATTEMPT_TIMEOUT, connected).await.unwrap_or_else(|_| Err("no answer in time".to_owned()))
     }
 }
 
+/// Runs the WebSocket upgrade if the address has a path, then Noise and yamux, on an open stream.
 async fn handshake(stream: Box<dyn Stream>, to: &StreamAddress, keypair: &Keypair) -> io::Result<Connected> {
     let host = to.host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
     let host = host.map_or_else(|_| Protocol::Dns(to.host.as_str().into()), Protocol::from);
     let address = Multiaddr::empty().with(host).with(Protocol::Tcp(to.port));
-    let opened = Opened(Some(stream.compat()));
+    let opened = OpenStreamTransport(Some(stream.compat()));
     let (transport, address) = match &to.path {
         Some(path) => {
             (secure(websocket::Config::new(opened), keypair), address.with(Protocol::Ws(path.into())))
@@ -124,15 +128,15 @@ async fn handshake(stream: Box<dyn Stream>, to: &StreamAddress, keypair: &Keypai
     dialled.await
 }
 
+/// Explains a failed handshake to the operator. `cause` is the message of a library or of the system.
 fn describe_handshake(cause: &str, to: &StreamAddress) -> String {
     let cause = cause.trim_end_matches('.');
+    let lowercase = cause.to_lowercase();
+    let was_closed = ["reset", "end of file", "eof", "pipe"].iter().any(|word| lowercase.contains(word));
+    if was_closed {
+        return "the connection was closed before the handshake ended".to_owned();
+    }
     match &to.path {
-        _ if ["reset", "end of file", "eof", "pipe"]
-            .iter()
-            .any(|word| cause.to_lowercase().contains(word)) =>
-        {
-            "the connection was closed before the handshake ended".to_owned()
-        }
         Some(_) => format!(
             "no agent's WebSocket is there, but perhaps a captive portal, or a reverse proxy that does not pass `Upgrade` on ({cause})"
         ),
@@ -141,9 +145,9 @@ fn describe_handshake(cause: &str, to: &StreamAddress) -> String {
 }
 
 /// A transport whose one dial yields a stream that is open already.
-struct Opened(Option<Compat<Box<dyn Stream>>>);
+struct OpenStreamTransport(Option<Compat<Box<dyn Stream>>>);
 
-impl Transport for Opened {
+impl Transport for OpenStreamTransport {
     type Output = Compat<Box<dyn Stream>>;
     type Error = io::Error;
     type ListenerUpgrade = future::Pending<io::Result<Self::Output>>;
@@ -170,7 +174,10 @@ impl Transport for Opened {
 }
 
 /// Takes the swarm's dials that need a [`Dialer`].
-pub(super) struct DialerTransport(pub(super) Dialer, pub(super) Keypair);
+pub(super) struct DialerTransport {
+    pub(super) dialer: Dialer,
+    pub(super) keypair: Keypair,
+}
 
 impl Transport for DialerTransport {
     type Output = Connected;
@@ -187,8 +194,8 @@ impl Transport for DialerTransport {
     }
 
     fn dial(&mut self, address: Multiaddr, _: DialOpts) -> Result<Self::Dial, TransportError<io::Error>> {
-        let dialer = self.0.clone();
-        let keypair = self.1.clone();
+        let dialer = self.dialer.clone();
+        let keypair = self.keypair.clone();
         let plain = address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect();
         match StreamAddress::of(&plain)
             .filter(|to| to.path.is_some() || dialer.has_proxy() || dialer.meter.is_some())

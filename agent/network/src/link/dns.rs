@@ -106,7 +106,7 @@ fn name_of(address: &Multiaddr) -> Option<(String, IpFilter)> {
     }
 }
 
-/// Returns at least one address.
+/// Resolves a name to at least one address of the wanted IP version.
 async fn resolve(name: &str, wanted: IpFilter) -> io::Result<Vec<IpAddr>> {
     let unknown = |why: String| io::Error::new(io::ErrorKind::NotFound, format!("the name {name} {why}"));
     let found = tokio::net::lookup_host((name, 0)).await;

@@ -8,6 +8,7 @@ use std::io;
 use futures::{AsyncReadExt as _, AsyncWriteExt as _};
 use libp2p::core::muxing::{StreamMuxerBox, StreamMuxerExt as _, SubstreamBox};
 
+/// The tag that tells a join request from a check-in.
 pub(super) type Kind = [u8; 8];
 
 const ANSWER_BYTES_MAX: usize = 9 << 20;
@@ -23,10 +24,11 @@ pub(super) async fn ask(
         write(&mut stream, kind, request).await?;
         read(&mut stream, &[kind], ANSWER_BYTES_MAX).await
     };
-    Ok((drive(muxer, asked).await?.1, stream))
+    let (_kind, answer) = drive(muxer, asked).await?;
+    Ok((answer, stream))
 }
 
-/// A stream makes progress only while its connection is polled.
+/// Runs `work` while polling the connection, without which its streams make no progress.
 pub(super) async fn drive<T>(
     muxer: &mut StreamMuxerBox,
     work: impl Future<Output = io::Result<T>>,
@@ -41,26 +43,30 @@ pub(super) async fn drive<T>(
     }
 }
 
+/// Writes the messages in one piece, and flushes.
 pub(super) async fn write(stream: &mut SubstreamBox, kind: Kind, messages: &[&[u8]]) -> io::Result<()> {
     let mut bytes = Vec::new();
     for message in messages {
         let length = u32::try_from(message.len()).map_err(io::Error::other)?;
-        [&kind[..], &length.to_le_bytes(), message].iter().for_each(|part| bytes.extend_from_slice(part));
+        bytes.extend_from_slice(&kind);
+        bytes.extend_from_slice(&length.to_le_bytes());
+        bytes.extend_from_slice(message);
     }
     stream.write_all(&bytes).await?;
     stream.flush().await
 }
 
+/// Reads one message. Fails unless it is of one of the `kinds` and at most `bytes_max` long.
 pub(super) async fn read(
     stream: &mut SubstreamBox,
     kinds: &[Kind],
-    most: usize,
+    bytes_max: usize,
 ) -> io::Result<(Kind, Vec<u8>)> {
     let mut head = [0; 12];
     stream.read_exact(&mut head).await?;
     let [kind @ .., a, b, c, d] = head;
     let length = u32::from_le_bytes([a, b, c, d]) as usize;
-    if !kinds.contains(&kind) || length > most {
+    if !kinds.contains(&kind) || length > bytes_max {
         return Err(io::ErrorKind::InvalidData.into());
     }
     let mut bytes = vec![0; length];

@@ -117,6 +117,7 @@ pub(super) async fn accept(
     }
 }
 
+/// Forwards one peer's frames to the swarm task, until the stream ends or the peer breaks the framing.
 async fn read_frames(
     node: NodeId,
     mut stream: Stream,
@@ -128,22 +129,22 @@ async fn read_frames(
         return;
     }
     loop {
-        let (message, reservation) = match read_frame(&mut stream, &budget).await {
-            Ok((bytes, reservation)) => {
+        match read_frame(&mut stream, &budget).await {
+            // The reservation is held until the frame is handed on.
+            Ok((bytes, _reservation)) => {
                 counters.frames_received.add_one();
-                (Inbound::Frame { from: node, bytes }, Some(reservation))
+                if inbound.send(Inbound::Frame { from: node, bytes }).await.is_err() {
+                    return;
+                }
             }
             Err(ReadError::Stream(error)) => {
                 tracing::debug!(node = %node.short(), %error, "the peer's frame stream ended");
                 return;
             }
             Err(error @ ReadError::Length { .. }) => {
-                (Inbound::Misbehaved { node, why: error.to_string() }, None)
+                let _ = inbound.send(Inbound::Misbehaved { node, why: error.to_string() }).await;
+                return;
             }
-        };
-        let ends = reservation.is_none();
-        if inbound.send(message).await.is_err() || ends {
-            return;
         }
     }
 }
@@ -168,6 +169,7 @@ pub(super) async fn write_frames(
     }
 }
 
+/// Writes a frame with retries, and keeps the stream that worked in `cached`.
 async fn deliver(
     to: NodeId,
     control: &mut Control,
@@ -187,6 +189,7 @@ async fn deliver(
     }
 }
 
+/// Writes a frame on the cached stream or a new one, and returns that stream.
 async fn write_on(
     to: NodeId,
     control: &mut Control,

@@ -38,7 +38,7 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    /// Until a census is known, only bootstrap peers pass.
+    /// Creates a gate that lets only bootstrap peers pass, until a census is known.
     pub(super) fn new(own: NodeId, bootstrap: BTreeSet<NodeId>) -> Self {
         Self { own, bootstrap, members: None, devices: Arc::default(), join_handler: None }
     }
@@ -54,18 +54,17 @@ impl Gate {
             return false;
         }
         let is_bootstrap = self.bootstrap.contains(node);
-        match &self.members {
-            None => is_bootstrap,
-            Some(members) => {
-                members.contains(node)
-                    || match direction {
-                        Direction::Outbound => is_bootstrap,
-                        Direction::Inbound => self.is_guest(node),
-                    }
-            }
+        let Some(members) = &self.members else { return is_bootstrap };
+        if members.contains(node) {
+            return true;
+        }
+        match direction {
+            Direction::Outbound => is_bootstrap,
+            Direction::Inbound => self.is_guest(node),
         }
     }
 
+    /// Returns whether the node is outside the census, but has shown a token that allows it a link.
     pub(super) fn is_guest(&self, node: &NodeId) -> bool {
         !self.is_member(node) && self.join_handler.as_ref().is_some_and(|handler| handler.is_guest(node))
     }
@@ -86,9 +85,10 @@ impl Gate {
         linked.filter(|node| expected.contains(node) && !self.devices.contains(node)).count() >= others
     }
 
-    /// `None` if there are more than `most`, or no census is known.
-    pub(super) fn always_on(&self, most: usize) -> Option<impl Iterator<Item = &NodeId>> {
-        let members = self.members.as_deref().filter(|members| members.len() <= most + self.devices.len())?;
+    /// Returns the members that are not devices, or `None` if there are more than `limit` or no census is known.
+    pub(super) fn always_on(&self, limit: usize) -> Option<impl Iterator<Item = &NodeId>> {
+        let members =
+            self.members.as_deref().filter(|members| members.len() <= limit + self.devices.len())?;
         Some(members.difference(&self.devices))
     }
 

@@ -17,7 +17,7 @@ use super::behaviour::PENDING_MAX;
 use super::settings::ip_of;
 
 /// Handshakes per address. A whole site may be behind one router; refused nodes retry.
-const SHARE: usize = PENDING_MAX as usize / 4;
+const PER_ADDRESS_MAX: usize = PENDING_MAX as usize / 4;
 /// An IPv6 /64 counts as one address, since its owner controls all of it.
 const NETWORK_BITS: u32 = 64;
 
@@ -26,13 +26,13 @@ const NETWORK_BITS: u32 = 64;
 pub(super) struct HandshakeLimit(BTreeMap<ConnectionId, IpAddr>);
 
 #[derive(Debug, thiserror::Error)]
-#[error("{SHARE} handshakes from {0} are already in progress")]
+#[error("{PER_ADDRESS_MAX} handshakes from {0} are already in progress")]
 struct TooManyHandshakes(IpAddr);
 
 impl HandshakeLimit {
     fn admit(&mut self, connection: ConnectionId, from: &Multiaddr) -> Result<(), ConnectionDenied> {
         let Some(from) = ip_of(from).map(network_of) else { return Ok(()) };
-        if self.0.values().filter(|other| **other == from).count() >= SHARE {
+        if self.0.values().filter(|other| **other == from).count() >= PER_ADDRESS_MAX {
             return Err(ConnectionDenied::new(TooManyHandshakes(from)));
         }
         self.0.insert(connection, from);
@@ -40,6 +40,7 @@ impl HandshakeLimit {
     }
 }
 
+/// Returns what counts as one address for limits: an IPv4 address, or an IPv6 /64.
 pub(super) fn network_of(ip: IpAddr) -> IpAddr {
     match ip.to_canonical() {
         IpAddr::V6(ip) => {
@@ -115,7 +116,7 @@ mod tests {
             callers.admit(ConnectionId::new_unchecked(number), &from.parse().expect("an address")).is_ok()
         };
         let strangers = |port: usize| format!("/ip6/2001:db8::{port:x}/udp/{port}/quic-v1");
-        assert_eq!((1..100).filter(|port| call(&mut callers, strangers(*port))).count(), SHARE);
+        assert_eq!((1..100).filter(|port| call(&mut callers, strangers(*port))).count(), PER_ADDRESS_MAX);
         assert!(call(&mut callers, "/ip6/2001:db8:0:1::1/tcp/1".to_owned()));
         assert!(call(&mut callers, "/ip4/10.0.0.1/tcp/1".to_owned()));
         callers.0.retain(|id, _| *id != ConnectionId::new_unchecked(1));

@@ -74,8 +74,14 @@ impl Listeners {
         Ok((listeners, events))
     }
 
+    /// Tries again to open the postponed listeners.
     pub(super) fn retry(&mut self, swarm: &mut Swarm<Behaviour>) {
-        self.postponed.retain(|address| !matches!(listen(swarm, address), Ok(Some(_))));
+        for address in std::mem::take(&mut self.postponed) {
+            let is_open = matches!(listen(swarm, &address), Ok(Some(_)));
+            if !is_open {
+                self.postponed.push(address);
+            }
+        }
     }
 
     pub(super) fn postponed(&self) -> &[Multiaddr] {
@@ -85,15 +91,16 @@ impl Listeners {
     /// Adds a TCP listener for each QUIC-only address, for when a wrong clock on either side breaks QUIC. Skips ports
     /// in use.
     pub(super) fn enable_tcp_fallback(&mut self, swarm: &mut Swarm<Behaviour>) {
-        if std::mem::replace(&mut self.has_tcp_fallback, true) {
+        if self.has_tcp_fallback {
             return;
         }
+        self.has_tcp_fallback = true;
         let quic = self.wanted.iter().filter(|address| transport_of(address) == Some(Transport::Quic));
-        for beside in quic.filter(|address| port_of(address) != Some(0)).filter_map(other_transport) {
-            if !self.wanted.contains(&beside) {
-                match listen(swarm, &beside) {
+        for tcp in quic.filter(|address| port_of(address) != Some(0)).filter_map(other_transport) {
+            if !self.wanted.contains(&tcp) {
+                match listen(swarm, &tcp) {
                     Ok(_) => {
-                        tracing::info!(address = %beside, "Listening on TCP too, for peers whose clock is wrong.");
+                        tracing::info!(address = %tcp, "Listening on TCP too, for peers whose clock is wrong.");
                     }
                     Err(error) => {
                         tracing::warn!("Peers whose clock is wrong cannot link here: {error}.");
@@ -106,12 +113,6 @@ impl Listeners {
 
 /// Removes duplicates, and addresses that a wildcard address covers.
 fn deduplicate(wanted: &[Multiaddr]) -> Vec<Multiaddr> {
-    let key = |address: &Multiaddr| (transport_of(address), port_of(address));
-    let covers = |all: &Multiaddr, one: &Multiaddr| {
-        let (Some(all_ip), Some(one_ip)) = (ip_of(all), ip_of(one)) else { return false };
-        let same_kind = all_ip.is_ipv4() == one_ip.is_ipv4() && key(all) == key(one);
-        same_kind && port_of(one) != Some(0) && all_ip.is_unspecified() && !one_ip.is_unspecified()
-    };
     let mut kept: Vec<Multiaddr> = Vec::new();
     for address in wanted {
         let is_repeated = port_of(address) != Some(0) && kept.contains(address);
@@ -120,6 +121,15 @@ fn deduplicate(wanted: &[Multiaddr]) -> Vec<Multiaddr> {
         }
     }
     kept
+}
+
+/// Returns whether `wildcard` is 0.0.0.0 or ::, and listening on it includes the specific `address`.
+fn covers(wildcard: &Multiaddr, address: &Multiaddr) -> bool {
+    let Some(wildcard_ip) = ip_of(wildcard) else { return false };
+    let Some(ip) = ip_of(address) else { return false };
+    let same_kind = wildcard_ip.is_ipv4() == ip.is_ipv4() && transport_of(wildcard) == transport_of(address);
+    let same_port = port_of(wildcard) == port_of(address) && port_of(address) != Some(0);
+    same_kind && same_port && wildcard_ip.is_unspecified() && !ip.is_unspecified()
 }
 
 /// Starts a listener; `None` if it must be postponed.

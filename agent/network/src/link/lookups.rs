@@ -10,10 +10,11 @@ use groundswell_protocol::identity::NodeId;
 
 use super::peers::{ANSWER_NODES_MAX, ANSWER_PAUSE};
 
-/// As long as a call waits for its link.
+/// How long until a node may be looked up again: as long as a call waits for its link.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
 const WAITING_MAX: usize = 256;
 
+/// The nodes that are yet to be looked up, and those that were lately.
 #[derive(Default)]
 pub(super) struct Lookups {
     waiting: BTreeSet<NodeId>,
@@ -21,6 +22,7 @@ pub(super) struct Lookups {
 }
 
 impl Lookups {
+    /// Queues a lookup, unless the node was looked up lately.
     pub(super) fn want(&mut self, node: NodeId, now: Instant) {
         self.asked.retain(|_, at| now < *at + AGAIN_AFTER);
         if !self.asked.contains_key(&node) && self.waiting.len() < WAITING_MAX {
@@ -28,13 +30,17 @@ impl Lookups {
         }
     }
 
-    /// A peer refuses questions that follow each other more closely.
+    /// Returns when the next lookup may be sent, if any is queued.
     pub(super) fn next_due(&self, now: Instant) -> Option<Instant> {
-        let last = self.asked.values().max();
-        (!self.waiting.is_empty()).then(|| last.map_or(now, |at| *at + 2 * ANSWER_PAUSE))
+        if self.waiting.is_empty() {
+            return None;
+        }
+        // A peer refuses questions that follow each other more closely.
+        let last_asked = self.asked.values().max();
+        Some(last_asked.map_or(now, |at| *at + 2 * ANSWER_PAUSE))
     }
 
-    /// The nodes to ask all links for now.
+    /// Returns the nodes to ask all links for now, and marks them as asked.
     pub(super) fn take_due(&mut self, now: Instant) -> Vec<NodeId> {
         if self.next_due(now).is_none_or(|due| due > now) {
             return Vec::new();

@@ -11,22 +11,22 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// IPv4 and TCP with timestamps.
+/// The size of a packet's headers, for IPv4 and TCP with timestamps.
 const HEADER_BYTES: u64 = 52;
 const SEGMENT_BYTES: u64 = 1_448;
 /// The packets that open and close a connection, or that try to.
 const CONNECTION_BYTES: u64 = 7 * HEADER_BYTES;
 
-/// Clones share the count.
+/// Counts the bytes on a metered line. Clones share the count.
 #[derive(Clone, Debug, Default)]
 pub struct Meter {
     bytes: Arc<AtomicU64>,
-    /// Found in the local network, where bytes cost nothing.
+    /// The hosts found in the local network, where bytes cost nothing.
     nearby: Arc<Mutex<BTreeSet<IpAddr>>>,
 }
 
 impl Meter {
-    /// The bytes since the last call.
+    /// Returns the bytes counted since the last call.
     pub fn take(&self) -> u64 {
         self.bytes.swap(0, Ordering::Relaxed)
     }
@@ -35,6 +35,7 @@ impl Meter {
         *self.nearby.lock().unwrap_or_else(PoisonError::into_inner) = nearby;
     }
 
+    /// Makes a socket count its traffic, unless its peer is in the local network.
     pub(super) fn wrap(&self, stream: TcpStream) -> Metered {
         let nearby = self.nearby.lock().unwrap_or_else(PoisonError::into_inner);
         let is_free = stream.peer_addr().is_ok_and(|peer| nearby.contains(&peer.ip()));
@@ -50,7 +51,8 @@ pub(super) struct Metered {
 }
 
 impl Metered {
-    /// Every second segment is acknowledged by a packet of its own.
+    /// Adds a read or write with its headers. They count 1.5 times, since every second segment is acknowledged by a
+    /// packet of its own.
     fn count(&self, bytes: usize) {
         let headers = (bytes as u64).div_ceil(SEGMENT_BYTES) * HEADER_BYTES * 3 / 2;
         self.bytes.fetch_add(bytes as u64 + headers, Ordering::Relaxed);

@@ -3,6 +3,13 @@
 //! [`Link::start`] opens the listening sockets and runs a swarm in its own task. The driver gets a [`Link`] for
 //! sending, a channel of [`LinkEvent`]s, and a channel of incoming piece streams.
 //!
+//! # Terms
+//! - The *driver* is the user of this module: the daemon's event loop.
+//! - Two nodes have a *link* while at least one connection between them is open.
+//! - *Members* are the nodes in the census. A *guest* is not, but has a token that allows it a link. Any other key is a
+//!   *stranger*.
+//! - A *device* is a member that stays out of the mesh, and checks in with a *hub*, a member that is always on.
+//!
 //! # Modules
 //! - Setup: `settings`, `start`, `transport`, `dns`, `behaviour`, `topics`, `identity`, `listeners`.
 //! - Dialling: `dialer` for proxies and WebSockets, `securing` for the handshake, `meter` for a device's bytes.
@@ -176,7 +183,8 @@ enum LinkCommand {
     PreferAddress(NodeId, Multiaddr),
     /// Dial this node now unless it is linked.
     Connect(NodeId),
-    Answer(oneshot::Sender<()>),
+    /// Reply at once, as a sign of life.
+    Ping(oneshot::Sender<()>),
     Close,
 }
 
@@ -198,8 +206,8 @@ struct SharedLink {
     addresses: watch::Receiver<Arc<Vec<String>>>,
     notices: watch::Receiver<Arc<Vec<Notice>>>,
     streams: libp2p_stream::Control,
-    /// One permit per byte of outgoing frames.
     usage: usage::Usage,
+    /// Holds one permit per byte of outgoing frames.
     send_budget: Arc<Semaphore>,
     counters: Arc<TrafficCounters>,
     registry: Registry,
@@ -226,12 +234,7 @@ impl Link {
     /// known address is dialled, and the frame waits up to 5 s. A frame that is empty, too large or overflows a queue
     /// is dropped and counted in [`Traffic::frames_dropped`].
     pub fn send(&self, to: NodeId, frame: Vec<u8>) {
-        let queued = Some(frame)
-            .filter(|frame| !frame.is_empty() && frame.len() <= DIRECT_FRAME_BYTES_MAX)
-            .and_then(|frame| QueuedFrame::new(frame, &self.shared.send_budget));
-        let sent = queued
-            .is_some_and(|frame| self.shared.commands.try_send(LinkCommand::Send { to, frame }).is_ok());
-        if !sent {
+        if !self.try_queue(frame, DIRECT_FRAME_BYTES_MAX, |frame| LinkCommand::Send { to, frame }) {
             self.shared.counters.frames_dropped.add_one();
         }
     }
@@ -245,19 +248,27 @@ impl Link {
 
     /// Like [`Self::broadcast`], but only to agents that can read frames meant for version `agents`.
     pub fn broadcast_to(&self, agents: AgentVersion, frame: Vec<u8>) {
-        let queued = Some(frame)
-            .filter(|frame| !frame.is_empty() && frame.len() <= GOSSIP_FRAME_BYTES_MAX)
-            .and_then(|frame| QueuedFrame::new(frame, &self.shared.send_budget));
-        let sent = queued.is_some_and(|frame| {
-            let command = LinkCommand::Broadcast(Audience::of(agents), frame);
-            self.shared.commands.try_send(command).is_ok()
-        });
-        if !sent {
+        let audience = Audience::of(agents);
+        if !self.try_queue(frame, GOSSIP_FRAME_BYTES_MAX, |frame| LinkCommand::Broadcast(audience, frame)) {
             self.shared.counters.gossip_dropped.add_one();
         }
     }
 
-    /// Only an accepted frame is forwarded.
+    /// Hands a frame to the swarm task. Returns false if it is empty or too large, or the budget or queue is full.
+    fn try_queue(
+        &self,
+        frame: Vec<u8>,
+        bytes_max: usize,
+        command: impl FnOnce(QueuedFrame) -> LinkCommand,
+    ) -> bool {
+        if frame.is_empty() || frame.len() > bytes_max {
+            return false;
+        }
+        let Some(frame) = QueuedFrame::new(frame, &self.shared.send_budget) else { return false };
+        self.shared.commands.try_send(command(frame)).is_ok()
+    }
+
+    /// Reports the core's verdict on a gossiped frame. Only an accepted frame is forwarded.
     pub fn report_validation(&self, token: GossipToken, verdict: GossipValidation) {
         self.command(LinkCommand::ReportValidation(token, verdict));
     }
@@ -268,22 +279,23 @@ impl Link {
         self.shared.members.send_replace(Some(Arc::new(members)));
     }
 
-    /// These members are never dialled or meshed with, and their links have a limit of their own.
+    /// Names the members that are devices. They are never dialled or meshed with, and their links have a limit of their
+    /// own.
     pub fn set_devices(&self, devices: BTreeSet<NodeId>) {
         self.shared.devices.send_modify(|links| links.devices = Arc::new(devices));
     }
 
-    /// On a device: the hub to stay linked with. Other links that it opened end soon, unless it is fetching.
+    /// Tells a device which hub to stay linked with. Other links that it opened end soon, unless it is fetching.
     pub fn keep_links(&self, hub: Option<NodeId>, is_fetching: bool) {
         self.shared.devices.send_if_modified(|links| {
-            let before = (links.kept, links.is_fetching);
-            links.kept = hub;
+            let before = (links.hub, links.is_fetching);
+            links.hub = hub;
             links.is_fetching = is_fetching;
             before != (hub, is_fetching)
         });
     }
 
-    /// `None` if they were taken already.
+    /// Returns the channel of devices' check-ins, or `None` if it was taken already.
     pub fn accept_check_ins(&self) -> Option<mpsc::Receiver<CheckIn>> {
         self.shared.check_ins.lock().ok()?.take()
     }
@@ -292,6 +304,7 @@ impl Link {
         &self.shared.dialer
     }
 
+    /// Records that the node has just answered at `address`, which is then dialled first.
     pub(crate) fn prefer_address(&self, node: NodeId, address: Multiaddr) {
         self.command(LinkCommand::PreferAddress(node, address));
     }
@@ -322,11 +335,11 @@ impl Link {
 
     /// The streams that peers open for calls. `None` if they were taken already.
     pub fn accept_calls(&self) -> Option<IncomingPieces> {
-        let (taken, incoming) = mpsc::channel(settings::INCOMING_PIECES_MAX);
+        let (sender, incoming) = mpsc::channel(settings::INCOMING_PIECES_MAX);
         tokio::spawn(pieces::accept(
             self.shared.streams.clone().accept(CALLS).ok()?,
             self.shared.usage.clone(),
-            taken,
+            sender,
         ));
         Some(incoming)
     }
@@ -348,6 +361,7 @@ impl Link {
         }
     }
 
+    /// Has the node dialled if necessary, and waits for the link.
     async fn until_linked(&self, to: NodeId, deadline: tokio::time::Instant) -> io::Result<()> {
         let mut linked = self.shared.linked.clone();
         if linked.borrow_and_update().contains_key(&to) {
@@ -396,7 +410,7 @@ impl Link {
     /// Asks the link's task for a sign of life. `false` if its queue is full, or it has ended.
     pub async fn is_answering(&self) -> bool {
         let (answer, answered) = oneshot::channel();
-        self.command(LinkCommand::Answer(answer));
+        self.command(LinkCommand::Ping(answer));
         answered.await.is_ok()
     }
 

@@ -21,6 +21,7 @@ struct NoticeEntry {
     notice: Notice,
     raised_at: Instant,
     logged_at: Instant,
+    /// Whether it is shown. An inactive entry stays for a while, so that a notice that comes back is not logged again.
     is_active: bool,
 }
 
@@ -58,29 +59,31 @@ impl Notices {
 
     pub(super) fn clear(&mut self, kind: NoticeKind, node: Option<NodeId>) {
         if let Some(entry) = self.entries.get_mut(&(kind, node))
-            && std::mem::replace(&mut entry.is_active, false)
+            && entry.is_active
         {
+            entry.is_active = false;
             self.publish();
         }
     }
 
     /// Deactivates notices that were not refreshed.
     pub(super) fn expire(&mut self, now: Instant) {
-        let mut any = false;
-        for entry in
-            self.entries.values_mut().filter(|kept| now.duration_since(kept.raised_at) >= EXPIRES_AFTER)
-        {
-            any |= std::mem::replace(&mut entry.is_active, false);
+        let mut has_changed = false;
+        for entry in self.entries.values_mut() {
+            if entry.is_active && now.duration_since(entry.raised_at) >= EXPIRES_AFTER {
+                entry.is_active = false;
+                has_changed = true;
+            }
         }
         self.entries.retain(|_, entry| entry.is_active || now.duration_since(entry.logged_at) < LOGGED_EVERY);
-        if any {
+        if has_changed {
             self.publish();
         }
     }
 
     fn publish(&self) {
-        let holding = self.entries.values().filter(|kept| kept.is_active).map(|kept| kept.notice.clone());
-        self.sender.send_replace(Arc::new(holding.collect()));
+        let active = self.entries.values().filter(|entry| entry.is_active).map(|entry| entry.notice.clone());
+        self.sender.send_replace(Arc::new(active.collect()));
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) struct QueuedFrame {
 }
 
 impl QueuedFrame {
-    /// `None` if the budget is exhausted.
+    /// Reserves the frame's bytes. Returns `None` if the budget is exhausted.
     pub(super) fn new(frame: Vec<u8>, budget: &Arc<Semaphore>) -> Option<Self> {
         let permit = try_reserve(budget, &frame)?;
         Some(Self { frame, permit, peer_permit: None })
@@ -66,7 +66,8 @@ impl SendQueues {
 
     /// Takes a parked queue's receiver. The caller must start a writer.
     pub(super) fn unpark(&mut self, to: &NodeId) -> Option<mpsc::Receiver<QueuedFrame>> {
-        Some(self.queues.get_mut(to)?.parked.take()?.0)
+        let (receiver, _since) = self.queues.get_mut(to)?.parked.take()?;
+        Some(receiver)
     }
 
     /// Removes the peer's queue. Frames not yet written are dropped with its writer.

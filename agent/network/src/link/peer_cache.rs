@@ -13,7 +13,7 @@ use groundswell_release::disk::{read_bounded, write_atomic};
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 
-/// A few suffice: any one node leads to the others.
+/// How many nodes are cached. A few suffice: any one node leads to the others.
 pub(super) const CACHED_NODES_MAX: usize = 64;
 const FILE_BYTES_MAX: usize = 256 * 1024;
 /// Minimum time between writes: links change often while a fleet starts.
@@ -58,7 +58,7 @@ impl PeerCache {
     }
 }
 
-/// Empty if the file is missing. Damaged lines are skipped.
+/// Returns the cached nodes, or none if the file is missing. Damaged lines are skipped.
 pub(super) fn read(path: &Path) -> Vec<(NodeId, Vec<Multiaddr>)> {
     let bytes = match read_bounded(path, FILE_BYTES_MAX) {
         Ok(bytes) => bytes,

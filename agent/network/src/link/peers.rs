@@ -38,6 +38,15 @@ pub(super) const ANSWER_PAUSE: Duration = Duration::from_millis(200);
 /// Answers in flight over all peers.
 const ANSWERS_MAX: usize = 64;
 
+/// Which of the two protocols a stream speaks.
+#[derive(Clone, Copy)]
+pub(super) enum QueryKind {
+    /// The peer asks for any nodes, by [`PROTOCOL`].
+    Any,
+    /// The peer names the nodes, by [`LOOKUP`].
+    Lookup,
+}
+
 /// A node's addresses as reported by a peer.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub(super) struct NodeAddresses {
@@ -48,17 +57,15 @@ pub(super) struct NodeAddresses {
 
 /// A message from a peer exchange stream to the swarm task.
 pub(super) enum PeerExchangeEvent {
-    /// Dropping `reply` closes the stream.
+    /// A peer asks for addresses. Dropping `reply` closes the stream.
     Request {
         by: NodeId,
         /// `None` asks for any.
         wanted: Option<Vec<NodeId>>,
         reply: oneshot::Sender<Vec<NodeAddresses>>,
     },
-    Response {
-        by: NodeId,
-        answer: Result<Vec<NodeAddresses>, QueryError>,
-    },
+    /// A query of this node has ended.
+    Response { by: NodeId, answer: Result<Vec<NodeAddresses>, QueryError> },
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -80,8 +87,8 @@ pub(super) async fn ask(
     wanted: Option<&[NodeId]>,
     mut control: Control,
 ) -> Result<Vec<NodeAddresses>, QueryError> {
-    let mut stream =
-        streams::open(&mut control, peer, if wanted.is_some() { LOOKUP } else { PROTOCOL }).await?;
+    let protocol = if wanted.is_some() { LOOKUP } else { PROTOCOL };
+    let mut stream = streams::open(&mut control, peer, protocol).await?;
     let exchange = async {
         if let Some(wanted) = wanted {
             let number = u8::try_from(wanted.len()).map_err(io::Error::other)?;
@@ -122,7 +129,7 @@ async fn read_answer(stream: &mut (impl AsyncRead + Unpin)) -> Result<Vec<NodeAd
 /// Serves requests until the link shuts down.
 pub(super) async fn accept(
     mut incoming: IncomingStreams,
-    is_lookup: bool,
+    kind: QueryKind,
     task: mpsc::Sender<PeerExchangeEvent>,
 ) {
     let mut answers = JoinSet::new();
@@ -133,7 +140,7 @@ pub(super) async fn accept(
                 let Some(node) = node_of(&peer) else { continue };
                 // Dropping the stream tells the peer that we are busy.
                 if answers.len() < ANSWERS_MAX && answered.try_acquire(node, Instant::now()) {
-                    answers.spawn(answer(node, stream, is_lookup, task.clone()));
+                    answers.spawn(answer(node, stream, kind, task.clone()));
                 }
             }
             Some(_) = answers.join_next() => {}
@@ -158,10 +165,14 @@ impl AnswerLimiter {
     }
 }
 
-async fn answer(to: NodeId, mut stream: Stream, is_lookup: bool, task: mpsc::Sender<PeerExchangeEvent>) {
+/// Serves one request, with the addresses that the swarm task chooses.
+async fn answer(to: NodeId, mut stream: Stream, kind: QueryKind, task: mpsc::Sender<PeerExchangeEvent>) {
     let outcome = timeout(ANSWER_TIMEOUT, async {
         streams::greet(&mut stream).await?;
-        let wanted = if is_lookup { Some(read_wanted(&mut stream).await?) } else { None };
+        let wanted = match kind {
+            QueryKind::Any => None,
+            QueryKind::Lookup => Some(read_wanted(&mut stream).await?),
+        };
         let (reply, entries) = oneshot::channel();
         task.send(PeerExchangeEvent::Request { by: to, wanted, reply }).await.map_err(io::Error::other)?;
         write_answer(&mut stream, entries.await.map_err(io::Error::other)?).await

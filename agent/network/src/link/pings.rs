@@ -15,9 +15,11 @@ use libp2p::{Multiaddr, PeerId, ping};
 pub(super) const PING_EVERY: Duration = Duration::from_secs(20);
 /// The swarm task closes a connection after `PING_EVERY` plus this without a reply.
 pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(8);
-/// The library cannot answer pings without sending any, and older agents send them over QUIC too.
+/// Pings over QUIC are rare, but not off. The library cannot answer pings without sending any, and older agents send
+/// them over QUIC too.
 const QUIC_PING_EVERY: Duration = Duration::from_secs(24 * 3600);
 
+/// libp2p's ping behaviour, with an interval that depends on the transport. All events go through `usual`.
 pub(super) struct Pings {
     usual: ping::Behaviour,
     over_quic: ping::Behaviour,
@@ -31,8 +33,9 @@ impl Pings {
         Self { usual: every(PING_EVERY), over_quic: every(QUIC_PING_EVERY) }
     }
 
-    /// A circuit may be dead while the connection to its relay lives.
-    fn of(&mut self, address: &Multiaddr) -> &mut ping::Behaviour {
+    /// Chooses the behaviour for a connection. A circuit is pinged even over QUIC, since it may be dead while the
+    /// connection to its relay lives.
+    fn behaviour_for(&mut self, address: &Multiaddr) -> &mut ping::Behaviour {
         let has = |protocol| address.iter().any(|part| part == protocol);
         if has(Protocol::QuicV1) && !has(Protocol::P2pCircuit) {
             &mut self.over_quic
@@ -53,7 +56,7 @@ impl NetworkBehaviour for Pings {
         local: &Multiaddr,
         remote: &Multiaddr,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.of(local).handle_established_inbound_connection(id, peer, local, remote)
+        self.behaviour_for(local).handle_established_inbound_connection(id, peer, local, remote)
     }
 
     fn handle_established_outbound_connection(
@@ -64,7 +67,7 @@ impl NetworkBehaviour for Pings {
         role: Endpoint,
         port: PortUse,
     ) -> Result<THandler<Self>, ConnectionDenied> {
-        self.of(address).handle_established_outbound_connection(id, peer, address, role, port)
+        self.behaviour_for(address).handle_established_outbound_connection(id, peer, address, role, port)
     }
 
     fn on_swarm_event(&mut self, _: FromSwarm<'_>) {}

@@ -33,7 +33,7 @@ impl ScheduledPeer {
 pub(super) struct QuerySchedule {
     peers: BTreeMap<NodeId, ScheduledPeer>,
     steady_due: Instant,
-    /// Since the last new link.
+    /// How many of the occasional queries were made since the last new link.
     steady_queries: u32,
 }
 
@@ -42,6 +42,7 @@ impl QuerySchedule {
         Self { peers: BTreeMap::new(), steady_due: now + STEADY_INTERVAL, steady_queries: 0 }
     }
 
+    /// Starts the schedule of a newly linked peer.
     pub(super) fn linked(&mut self, node: NodeId, now: Instant) {
         self.steady_queries = 0;
         self.steady_due = self.steady_due.min(now + STEADY_INTERVAL);
@@ -52,7 +53,7 @@ impl QuerySchedule {
         self.peers.remove(node);
     }
 
-    /// A query finished, successfully or not.
+    /// Records that a query has finished, successfully or not.
     pub(super) fn answered(&mut self, node: &NodeId) {
         if let Some(peer) = self.peers.get_mut(node) {
             peer.in_flight = false;
@@ -67,8 +68,9 @@ impl QuerySchedule {
         }
     }
 
-    /// The peers to ask now, except those with a query in flight. `missing`: whether this node lacks links.
-    pub(super) fn due(&mut self, now: Instant, missing: bool, random: u64) -> Vec<NodeId> {
+    /// Returns the peers to ask now, and marks their queries as in flight. Those with one in flight already are left
+    /// out.
+    pub(super) fn due(&mut self, now: Instant, lacks_links: bool, random: u64) -> Vec<NodeId> {
         let mut due = Vec::new();
         for (node, peer) in &mut self.peers {
             let passed = INITIAL_DELAYS.iter().filter(|wait| peer.since + **wait <= now).count();
@@ -77,14 +79,16 @@ impl QuerySchedule {
             }
             peer.passed = passed;
         }
-        if missing && self.steady_due <= now {
+        if lacks_links && self.steady_due <= now {
             self.steady_queries = self.steady_queries.saturating_add(1);
             self.steady_due = now + stretched(STEADY_INTERVAL, self.steady_queries);
-            let idle: Vec<_> = self.peers.iter().filter(|(_, peer)| !peer.in_flight).collect();
-            let chosen = idle.get(usize::try_from(random % idle.len().max(1) as u64).unwrap_or(0));
-            due.extend(chosen.map(|(node, _)| **node).filter(|node| !due.contains(node)));
+            if let Some(node) = self.random_idle_peer(random)
+                && !due.contains(&node)
+            {
+                due.push(node);
+            }
         }
-        if !missing {
+        if !lacks_links {
             due.clear();
         }
         for node in &due {
@@ -93,6 +97,14 @@ impl QuerySchedule {
             }
         }
         due
+    }
+
+    /// Picks one of the peers that have no query in flight.
+    fn random_idle_peer(&self, random: u64) -> Option<NodeId> {
+        let idle: Vec<_> =
+            self.peers.iter().filter(|(_, peer)| !peer.in_flight).map(|(node, _)| *node).collect();
+        let index = random.checked_rem(idle.len() as u64)?;
+        idle.get(usize::try_from(index).ok()?).copied()
     }
 
     /// When the next query is due.
@@ -111,11 +123,11 @@ mod tests {
     const OTHER: NodeId = PublicKey([2; 32]);
 
     /// The milliseconds at which `ONE` is asked within a minute, when it answers at once.
-    fn asked_at(asking: &mut QuerySchedule, begin: Instant, missing: impl Fn(u64) -> bool) -> Vec<u64> {
+    fn asked_at(asking: &mut QuerySchedule, begin: Instant, lacks_links: impl Fn(u64) -> bool) -> Vec<u64> {
         let mut times = Vec::new();
         for millisecond in 0..60_000 {
             let now = begin + Duration::from_millis(millisecond);
-            for node in asking.due(now, missing(millisecond), millisecond) {
+            for node in asking.due(now, lacks_links(millisecond), millisecond) {
                 asking.answered(&node);
                 times.push(millisecond);
             }

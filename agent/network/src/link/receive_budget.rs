@@ -17,12 +17,14 @@ const EVICT_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct ReceiveBudget {
+    /// Holds one permit for each byte that is not reserved.
     free: Arc<Semaphore>,
     frames: Mutex<Frames>,
 }
 
 #[derive(Debug, Default)]
 struct Frames {
+    /// The number of the newest frame.
     last: u64,
     arriving: BTreeMap<u64, PartialFrame>,
 }
@@ -127,7 +129,7 @@ impl Reservation {
         Ok(())
     }
 
-    /// A complete frame can no longer be evicted.
+    /// Marks the frame as complete, so that it can no longer be evicted.
     pub(super) fn mark_complete(&self) {
         self.budget.lock().arriving.remove(&self.number);
     }

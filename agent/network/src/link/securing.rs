@@ -13,8 +13,10 @@ use super::closing::with_close_timeout;
 /// 256 KiB each with yamux.
 pub(super) const STREAMS_PER_CONNECTION_MAX: u32 = 64;
 
+/// An authenticated connection: the peer's key, and the multiplexer of its streams.
 pub(super) type Connected = (PeerId, StreamMuxerBox);
 
+/// Adds Noise and yamux to a transport's connections.
 pub(super) fn secure<T>(transport: T, keypair: &Keypair) -> Result<Boxed<Connected>, noise::Error>
 where
     T: Transport<Dial: Send, ListenerUpgrade: Send, Error: Send + Sync> + Send + Unpin + 'static,
@@ -30,7 +32,7 @@ where
         .boxed())
 }
 
-/// Without libp2p's wrappers.
+/// Returns the message of the innermost error, without libp2p's wrappers.
 pub(super) fn root_cause(error: &std::io::Error) -> String {
     let mut deepest: &dyn std::error::Error = error;
     while let Some(source) = deepest.source() {

@@ -52,6 +52,7 @@ const _: () = assert!(OUTGOING_BYTES_MAX >= OUTGOING_PEER_BYTES_MAX);
 const _: () = assert!(INCOMING_BYTES_MAX >= DIRECT_FRAME_BYTES_MAX, "a full frame can be received");
 const _: () = assert!(DIRECT_FRAME_BYTES_MAX <= u32::MAX as usize, "a length fits its prefix");
 
+/// What a link is started with.
 #[derive(Clone)]
 pub struct LinkSettings {
     /// Seed of the node's ed25519 key: its network identity and its signing key are one.
@@ -78,10 +79,10 @@ pub struct LinkSettings {
     pub relay: bool,
     /// Find peers in the local network by mDNS, and be found.
     pub discover: bool,
-    /// Without one, no stranger is heard.
+    /// Answers join requests. Without one, no stranger is heard.
     pub join_handler: Option<Arc<dyn JoinHandler>>,
     pub dialer: Dialer,
-    /// It then has no gossip, no mesh and no relays, and dials only over TCP.
+    /// Whether this node is a device. It then has no gossip, no mesh and no relays, and dials only over TCP.
     pub is_device: bool,
 }
 
@@ -136,7 +137,8 @@ pub enum LinkError {
     Setup(String),
 }
 
-/// To follow the advice for a port that is taken: who else has it by default.
+/// Returns a sentence on the programs that use this port by default, to append to the advice for a port that is taken.
+/// It is empty for most ports.
 pub fn usual_owners(address: &Multiaddr) -> &'static str {
     match port_of(address) {
         Some(groundswell_release::joining::peer::DEFAULT_PORT) => {
@@ -175,7 +177,7 @@ pub(crate) fn other_transport(address: &Multiaddr) -> Option<Multiaddr> {
     })
 }
 
-/// TCP in the place of QUIC.
+/// Returns the address with TCP in the place of QUIC. TCP and WebSocket addresses stay as they are.
 pub(crate) fn over_tcp(address: &Multiaddr) -> Option<Multiaddr> {
     match transport_of(address)? {
         Transport::Quic => other_transport(address),

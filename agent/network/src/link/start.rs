@@ -1,11 +1,13 @@
 //! Starts a link: validates the settings, builds the swarm, opens the listeners and spawns the task.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use groundswell_config::addresses::{node_of, parse_bootstrap};
+use groundswell_protocol::identity::NodeId;
 use libp2p::metrics::Registry;
-use libp2p::{Swarm, relay, swarm};
+use libp2p::{Multiaddr, Swarm, relay, swarm};
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use super::address_book::AddressBook;
@@ -14,6 +16,7 @@ use super::gate::Gate;
 use super::identity::keypair;
 use super::listeners::Listeners;
 use super::peer_cache::{self, PeerCache};
+use super::peers::QueryKind;
 use super::random::Random;
 use super::settings::{
     COMMANDS_MAX, CONFIGURED_ADDRESSES_MAX, EVENTS_MAX, INCOMING_PIECES_MAX, LinkError, LinkSettings,
@@ -26,9 +29,10 @@ use super::traffic::TrafficCounters;
 use super::usage::Usage;
 use super::{IncomingPieces, Link, LinkEvent, SharedLink, frames, peers, pieces, transport};
 
-/// Effectively disabled: idle links stay open.
+/// libp2p's timeout for idle connections is so long that they stay open.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
+/// Does the work of [`Link::start`].
 pub(super) async fn start(
     settings: LinkSettings,
 ) -> Result<(Link, mpsc::Receiver<LinkEvent>, IncomingPieces), LinkError> {
@@ -38,19 +42,20 @@ pub(super) async fn start(
     let own = node_of(&keypair.public().to_peer_id()).expect("BUG: an ed25519 key is a node's");
     let random = Random::new().map_err(|error| LinkError::Setup(format!("no randomness: {error}")))?;
 
+    // Build the swarm and open its sockets. Nothing after that can fail.
     let mut registry = Registry::default();
     let topics = Topics::new(&settings.fleet);
     let mut gate = Gate::new(own, bootstrap.iter().map(|(node, _)| *node).collect());
     gate.join_handler.clone_from(&settings.join_handler);
     let (members, admitted) = watch::channel(None);
-    let (checking_in, check_ins) = mpsc::channel(PENDING_MAX as usize);
+    let (check_in_sender, check_ins) = mpsc::channel(PENDING_MAX as usize);
     let (devices, device_links) = watch::channel(DeviceLinks::default());
     let screening =
-        Screening::new(settings.join_handler.clone(), admitted.clone(), checking_in, settings.is_device);
-    let (circuits, relayed) = relay::client::new(keypair.public().to_peer_id());
-    let behaviour = Behaviour::new(&keypair, gate, &topics, &settings, relayed, &mut registry)?;
+        Screening::new(settings.join_handler.clone(), admitted.clone(), check_in_sender, settings.is_device);
+    let (relay_transport, relay_client) = relay::client::new(keypair.public().to_peer_id());
+    let behaviour = Behaviour::new(&keypair, gate, &topics, &settings, relay_client, &mut registry)?;
     let mut swarm = Swarm::new(
-        transport::build(&keypair, &settings, circuits, screening, &mut registry)?,
+        transport::build(&keypair, &settings, relay_transport, screening, &mut registry)?,
         behaviour,
         keypair.public().to_peer_id(),
         swarm::Config::with_tokio_executor().with_idle_connection_timeout(IDLE_TIMEOUT).with_smart_dial(),
@@ -58,33 +63,28 @@ pub(super) async fn start(
     let (listeners, early_events) = Listeners::open(&mut swarm, &settings.listen).await?;
 
     let now = Instant::now();
-    let mut book = AddressBook::new(own);
-    for (node, address) in bootstrap {
-        book.add_bootstrap(node, address, now);
-    }
-    for (node, addresses) in settings.peer_cache.as_deref().map(peer_cache::read).unwrap_or_default() {
-        book.add_cached(node, addresses.into_iter(), now);
-    }
+    let book = initial_address_book(own, bootstrap, &settings, now);
     let streams = swarm.behaviour().streams.new_control();
     let usage = Usage::default();
     let counters = Arc::new(TrafficCounters::default());
+
+    // These channels connect the task with the handle, the driver and the helper tasks.
     let (commands, from_driver) = mpsc::channel(COMMANDS_MAX);
     let (events, to_driver) = mpsc::channel(EVENTS_MAX);
-
     let (linked_sender, linked) = watch::channel(Arc::default());
     let (addresses_sender, addresses) = watch::channel(Arc::default());
     let (notices_sender, notices) = watch::channel(Arc::default());
     let (discovered_sender, discovered) = watch::channel(Vec::new());
     let (inbound, from_readers) = mpsc::channel(1);
     let (exchange_sender, exchange_events) = mpsc::channel(1);
-    let (pieces_taken, incoming_pieces) = mpsc::channel(INCOMING_PIECES_MAX);
+    let (pieces_sender, incoming_pieces) = mpsc::channel(INCOMING_PIECES_MAX);
 
     let mut task = SwarmTask::new(SwarmTaskSetup {
         swarm,
         own,
         fleet: topics.fleet().to_owned(),
         topics,
-        target: if settings.is_device { 0 } else { settings.connections_target },
+        links_target: if settings.is_device { 0 } else { settings.connections_target },
         is_device: settings.is_device,
         links_max: links_max(&settings),
         meter: settings.dialer.meter.clone(),
@@ -112,21 +112,13 @@ pub(super) async fn start(
     for event in early_events {
         task.on_swarm_event(event);
     }
-    let registered = "BUG: each protocol is accepted once";
-    task.spawn_helper(frames::accept(
-        streams.clone().accept(frames::PROTOCOL).expect(registered),
-        inbound,
-        Arc::clone(&counters),
-    ));
-    for (protocol, is_lookup) in [(peers::PROTOCOL, false), (peers::LOOKUP, true)] {
-        let incoming = streams.clone().accept(protocol).expect(registered);
-        task.spawn_helper(peers::accept(incoming, is_lookup, exchange_sender.clone()));
-    }
-    task.spawn_helper(pieces::accept(
-        streams.clone().accept(pieces::PROTOCOL).expect(registered),
-        usage.clone(),
-        pieces_taken,
-    ));
+
+    // One helper task accepts the streams of each protocol.
+    let incoming = |protocol| streams.clone().accept(protocol).expect("BUG: each protocol is accepted once");
+    task.spawn_helper(frames::accept(incoming(frames::PROTOCOL), inbound, Arc::clone(&counters)));
+    task.spawn_helper(peers::accept(incoming(peers::PROTOCOL), QueryKind::Any, exchange_sender.clone()));
+    task.spawn_helper(peers::accept(incoming(peers::LOOKUP), QueryKind::Lookup, exchange_sender));
+    task.spawn_helper(pieces::accept(incoming(pieces::PROTOCOL), usage.clone(), pieces_sender));
     tokio::spawn(task.run());
 
     let shared = SharedLink {
@@ -149,6 +141,26 @@ pub(super) async fn start(
     Ok((Link { shared: Arc::new(shared) }, to_driver, incoming_pieces))
 }
 
+/// Fills an address book with the bootstrap peers, and with those that an earlier run has cached.
+fn initial_address_book(
+    own: NodeId,
+    bootstrap: BTreeSet<(NodeId, Multiaddr)>,
+    settings: &LinkSettings,
+    now: Instant,
+) -> AddressBook {
+    let mut book = AddressBook::new(own);
+    for (node, address) in bootstrap {
+        book.add_bootstrap(node, address, now);
+    }
+    if let Some(path) = &settings.peer_cache {
+        for (node, addresses) in peer_cache::read(path) {
+            book.add_cached(node, addresses.into_iter(), now);
+        }
+    }
+    book
+}
+
+/// Refuses settings that list too many addresses.
 fn check_counts(settings: &LinkSettings) -> Result<(), LinkError> {
     let lists =
         [("listen", &settings.listen), ("announce", &settings.announce), ("bootstrap", &settings.bootstrap)];

@@ -1,7 +1,7 @@
 //! The exchanges that a key outside the census may have: a join request, or a device's check-in.
 //!
-//! They run between the handshake and the swarm, so no other protocol ever sees a stranger. A guest makes its request on
-//! each of its connections, which then go on to the swarm.
+//! They run between the handshake and the swarm, so no other protocol ever sees a stranger. A guest, whose token allows
+//! it a link, makes its request on each of its connections, which then go on to the swarm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -31,22 +31,24 @@ use super::transport::{self, HANDSHAKE_TIMEOUT};
 
 const JOIN: Kind = *b"GSWJOIN1";
 const REQUEST_BYTES_MAX: usize = 24 * 1024;
-/// For all answers on their way. Those with a large fleet's documents would otherwise add up.
+/// How much memory all answers on their way may take. Those with a large fleet's documents would otherwise add up.
 const ANSWERS_BYTES_MAX: usize = 64 << 20;
-/// For a request, and for a short answer.
+/// How long a request, or a short answer, may take.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// For a device's frame, and the answer of the core.
+/// How long a device's frame and the core's answer to it may take.
 const CHECK_IN_TIMEOUT: Duration = Duration::from_secs(20);
-/// For an answer with the fleet's documents.
+/// How long an answer with the fleet's documents may take.
 const LONG_TIMEOUT: Duration = Duration::from_secs(120);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
+/// The period over which join requests are counted.
 const WINDOW: Duration = Duration::from_secs(5);
 /// Requests that are read in one window. A whole site may be behind one address.
 const PER_ADDRESS_MAX: u32 = 50;
 const PER_WINDOW_MAX: u32 = 250;
 
-/// Gives the exchange its content.
+/// Decides on join requests. The link only carries their bytes.
 pub trait JoinHandler: Send + Sync + 'static {
-    /// `None` ends the connection without an answer.
+    /// Returns the answer to a request. `None` ends the connection without an answer.
     fn answer(&self, sender: NodeId, from: Option<IpAddr>, request: &[u8]) -> Option<Vec<u8>>;
 
     /// Whether this key may have a link, by an earlier request.
@@ -63,7 +65,7 @@ pub trait JoinHandler: Send + Sync + 'static {
 pub(super) struct Screening {
     handler: Option<Arc<dyn JoinHandler>>,
     members: watch::Receiver<Option<Arc<BTreeSet<NodeId>>>>,
-    rate: Mutex<Rate>,
+    limiter: Mutex<RateLimiter>,
     answers: Budget,
     check_ins: mpsc::Sender<CheckIn>,
     is_device: bool,
@@ -86,11 +88,13 @@ impl Screening {
             is_device,
             handler,
             members,
-            rate: Mutex::default(),
+            limiter: Mutex::default(),
             answers: Budget::new(ANSWERS_BYTES_MAX, REQUEST_BYTES_MAX),
         }
     }
 
+    /// Serves a stranger that has connected, or makes this guest's request on a connection that it opened. `Ok` hands
+    /// the connection on to the swarm.
     pub(super) async fn screen(
         self: Arc<Self>,
         (peer, mut muxer): Connected,
@@ -98,7 +102,8 @@ impl Screening {
     ) -> io::Result<Connected> {
         if let (Some(handler), Some(node)) = (&self.handler, node_of(&peer)) {
             if point.is_listener() && !self.is_member(&node) {
-                self.hear(handler.as_ref(), node, ip_of(point.get_remote_address()), &mut muxer).await?;
+                self.serve_stranger(handler.as_ref(), node, ip_of(point.get_remote_address()), &mut muxer)
+                    .await?;
             } else if point.is_dialer()
                 && let Some(request) = handler.guest_request()
             {
@@ -108,8 +113,9 @@ impl Screening {
         Ok((peer, muxer))
     }
 
-    /// `Ok` leaves the decision to the gate, which also reports strangers that made no request.
-    async fn hear(
+    /// Reads and answers a stranger's one request. `Ok` leaves the decision to the gate, which also reports strangers
+    /// that made no request.
+    async fn serve_stranger(
         &self,
         handler: &dyn JoinHandler,
         sender: NodeId,
@@ -127,11 +133,12 @@ impl Screening {
         };
         if kind == check_ins::KIND {
             let device = check_ins::signer(&request, &sender).ok_or(io::ErrorKind::InvalidData)?;
-            let reply = timeout(CHECK_IN_TIMEOUT, drive(muxer, self.reply_to(device, &mut stream))).await??;
+            let reply =
+                timeout(CHECK_IN_TIMEOUT, drive(muxer, self.answer_check_in(device, &mut stream))).await??;
             self.deliver(muxer, &mut stream, kind, reply.encode()).await?;
             return Err(io::Error::other(Answered));
         }
-        let is_allowed = self.rate().allow(from, Instant::now());
+        let is_allowed = self.limiter().allow(from, Instant::now());
         // An empty answer asks for patience.
         let answer = if is_allowed { handler.answer(sender, from, &request) } else { Some(Vec::new()) };
         if let Some(answer) = answer {
@@ -140,17 +147,24 @@ impl Screening {
         if handler.is_guest(&sender) { Ok(()) } else { Err(io::Error::other(Answered)) }
     }
 
-    async fn reply_to(&self, device: NodeId, stream: &mut SubstreamBox) -> io::Result<Reply> {
+    /// Reads an enrolled device's frame, and waits for the driver's answer to it.
+    async fn answer_check_in(&self, device: NodeId, stream: &mut SubstreamBox) -> io::Result<Reply> {
         if !self.is_member(&device) {
             return Ok(Reply::NotEnrolled);
         }
         let (_, frame) = read(stream, &[check_ins::KIND], check_ins::FRAME_BYTES_MAX).await?;
         let (answer, answered) = oneshot::channel();
         // With a full queue the answer is dropped.
-        drop(self.check_ins.try_send(CheckIn { device, frame, answer }));
-        Ok(answered.await.map_or(Reply::Busy, if self.is_device { Reply::OfDevice } else { Reply::OfHub }))
+        let _ = self.check_ins.try_send(CheckIn { device, frame, answer });
+        Ok(match answered.await {
+            Ok(frame) if self.is_device => Reply::FromDevice(frame),
+            Ok(frame) => Reply::FromHub(frame),
+            Err(_) => Reply::Busy,
+        })
     }
 
+    /// Writes an answer and waits for the peer to end the stream. Beyond the memory budget it sends an empty one:
+    /// "busy".
     async fn deliver(
         &self,
         muxer: &mut StreamMuxerBox,
@@ -176,18 +190,20 @@ impl Screening {
         self.members.borrow().as_ref().is_some_and(|members| members.contains(node))
     }
 
-    fn rate(&self) -> MutexGuard<'_, Rate> {
-        self.rate.lock().unwrap_or_else(PoisonError::into_inner)
+    fn limiter(&self) -> MutexGuard<'_, RateLimiter> {
+        self.limiter.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
+/// Counts the join requests of the current [`WINDOW`] by source address.
 #[derive(Default)]
-struct Rate {
+struct RateLimiter {
     since: Option<Instant>,
     counts: BTreeMap<Option<IpAddr>, u32>,
 }
 
-impl Rate {
+impl RateLimiter {
+    /// Returns whether another request may be answered, and counts it if so.
     fn allow(&mut self, from: Option<IpAddr>, now: Instant) -> bool {
         if self.since.is_none_or(|since| now >= since + WINDOW) {
             *self = Self { since: Some(now), ..Self::default() };
@@ -196,9 +212,11 @@ impl Rate {
             return false;
         }
         let count = self.counts.entry(from.map(network_of)).or_default();
-        let is_allowed = *count < PER_ADDRESS_MAX;
-        *count += u32::from(is_allowed);
-        is_allowed
+        if *count >= PER_ADDRESS_MAX {
+            return false;
+        }
+        *count += 1;
+        true
     }
 }
 
@@ -210,24 +228,26 @@ pub async fn send_join_request(
     seed: [u8; 32],
     request: &[u8],
 ) -> io::Result<(NodeId, Vec<u8>)> {
-    let (peer, mut muxer) = match StreamAddress::of(&address) {
-        Some(to) => dialer
-            .connect(&to, &keypair(seed))
-            .await
-            .map_err(|why| io::Error::other(format!("no agent answers there: {why}")))?,
-        None => {
-            let mut transport = transport::quic_or_tcp(&keypair(seed)).map_err(io::Error::other)?;
-            let dialled =
-                timeout(HANDSHAKE_TIMEOUT, transport.dial(address, NEW_PORT).map_err(io::Error::other)?)
-                    .await;
-            dialled.ok().and_then(Result::ok).ok_or_else(|| io::Error::other("no agent answers there"))?
-        }
-    };
+    let (peer, mut muxer) = connect(dialer, address, seed).await?;
     let answer = ask_to_join(&mut muxer, request)
         .await
         .map_err(|_| io::Error::other("it takes no join requests, and may be older than 0.2"))?;
-    let _ = timeout(Duration::from_millis(200), muxer.close()).await;
+    let _ = timeout(CLOSE_TIMEOUT, muxer.close()).await;
     Ok((node_of(&peer).ok_or(io::ErrorKind::InvalidData)?, answer))
+}
+
+/// Opens a connection outside the swarm, with the key of `seed`.
+async fn connect(dialer: &Dialer, address: Multiaddr, seed: [u8; 32]) -> io::Result<Connected> {
+    if let Some(to) = StreamAddress::of(&address) {
+        let connected = dialer.connect(&to, &keypair(seed)).await;
+        return connected.map_err(|why| io::Error::other(format!("no agent answers there: {why}")));
+    }
+    let mut transport = transport::quic_or_tcp(&keypair(seed)).map_err(io::Error::other)?;
+    let dial = transport.dial(address, NEW_PORT).map_err(io::Error::other)?;
+    match timeout(HANDSHAKE_TIMEOUT, dial).await {
+        Ok(Ok(connected)) => Ok(connected),
+        _ => Err(io::Error::other("no agent answers there")),
+    }
 }
 
 async fn ask_to_join(muxer: &mut StreamMuxerBox, request: &[u8]) -> io::Result<Vec<u8>> {
@@ -245,10 +265,10 @@ mod tests {
 
     #[test]
     fn one_address_cannot_use_up_the_rate_and_many_cannot_exceed_it() {
-        let mut rate = Rate::default();
+        let mut limiter = RateLimiter::default();
         let now = Instant::now();
         let mut heard = |host: u8, at| {
-            (0..1_000).map(|_| u32::from(rate.allow(Some([10, 0, 0, host].into()), at))).sum::<u32>()
+            (0..1_000).map(|_| u32::from(limiter.allow(Some([10, 0, 0, host].into()), at))).sum::<u32>()
         };
         assert_eq!(heard(0, now), PER_ADDRESS_MAX);
         assert_eq!((1..100).map(|host| heard(host, now)).sum::<u32>(), PER_WINDOW_MAX - PER_ADDRESS_MAX);

@@ -14,12 +14,12 @@ use libp2p::{Stream, StreamProtocol};
 use libp2p_stream::{Control, OpenStreamError};
 use tokio::time::timeout;
 
-/// Sent by the acceptor.
+/// The byte that the acceptor sends.
 const GREETING: u8 = 1;
-/// From asking for a stream to the greeting.
+/// How long it may take from asking for a stream to the greeting.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const OPEN_TRIES: u32 = 4;
-/// Multiplied by the attempt number.
+/// The pause before a retry is this times the number of attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(30);
 
 /// Opens a stream to a linked node.

@@ -2,6 +2,9 @@
 //!
 //! It waits only in the select loop of [`SwarmTask::run`]. The decisions are made by the IO-free tables in sibling
 //! modules.
+//!
+//! This file has the state, the loop, and the handling of commands and connections. Each submodule adds the methods for
+//! one subject. [`super`] explains the terms: link, guest, device.
 
 mod devices;
 mod diagnostics;
@@ -28,6 +31,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 pub(super) use self::devices::DeviceLinks;
+use self::gossip::Attempt;
 use self::relaying::{Relaying, is_circuit};
 use super::address_book::{AddressBook, AddressSource};
 use super::announcing::{self, ObservedAddresses};
@@ -58,8 +62,12 @@ use crate::link::route::kind_of;
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 /// How long a duplicate connection stays open, so that in-flight data arrives.
 const LINGER: Duration = Duration::from_secs(2);
-/// For the last packets, which nothing acknowledges. Less than a peer waits before it dials again.
+/// How long shutdown waits for the last packets, which nothing acknowledges. It is less than a peer waits before it
+/// dials again.
 const CLOSE_TIME: Duration = Duration::from_millis(120);
+/// A census that arrives this soon is the one that the agent started with.
+const STARTUP_TIME: Duration = Duration::from_secs(1);
+
 /// The ends of the channels that the task holds.
 pub(super) struct Channels {
     pub(super) commands: mpsc::Receiver<LinkCommand>,
@@ -76,12 +84,14 @@ pub(super) struct Channels {
     pub(super) notices: watch::Sender<Arc<Vec<Notice>>>,
 }
 
+/// The swarm, and all state of this node's links.
 pub(super) struct SwarmTask {
     swarm: Swarm<Behaviour>,
     own: NodeId,
     fleet: String,
     topics: Topics,
-    target: usize,
+    /// How many direct links this node tries to keep.
+    links_target: usize,
     links_max: u32,
     is_device: bool,
     meter: Option<Meter>,
@@ -95,22 +105,24 @@ pub(super) struct SwarmTask {
     lookups: Lookups,
     dialling: BTreeSet<NodeId>,
     relaying: Relaying,
-    /// By mDNS, whether members or not.
+    /// The nodes that mDNS has found, whether members or not.
     discovered: BTreeSet<(NodeId, Multiaddr)>,
     /// Nodes that this node dialled for one exchange, not to be meshed with.
     on_demand: BTreeSet<NodeId>,
+    /// Second connections to a node, and when to close each.
     duplicates: BTreeMap<ConnectionId, (NodeId, Instant)>,
     /// Consecutive links that each peer closed immediately.
     rejections: BTreeMap<NodeId, u32>,
     notices: Notices,
     peer_cache: Option<PeerCache>,
     outgoing: SendQueues,
-    /// By audience, in the order of `Audience::ALL`.
+    /// The gossip that waits for a subscriber, in the order of `Audience::ALL`.
     unpublished: [Unpublished; 2],
     backlog: Backlog,
     listeners: Listeners,
     listening: BTreeSet<Multiaddr>,
     observed: ObservedAddresses,
+    /// The configured addresses to advertise instead of `listening`.
     announced: Vec<String>,
     helpers: JoinSet<()>,
     upkeep_at: Instant,
@@ -122,13 +134,14 @@ pub(super) struct SwarmTask {
     census_changed_at: Option<Instant>,
 }
 
+/// What `start` prepares for a [`SwarmTask`].
 pub(super) struct SwarmTaskSetup {
     pub(super) swarm: Swarm<Behaviour>,
     pub(super) own: NodeId,
     /// The shortened fleet id used in topics and identify.
     pub(super) fleet: String,
     pub(super) topics: Topics,
-    pub(super) target: usize,
+    pub(super) links_target: usize,
     pub(super) links_max: u32,
     pub(super) is_device: bool,
     pub(super) meter: Option<Meter>,
@@ -148,30 +161,33 @@ impl SwarmTask {
             own,
             fleet,
             topics,
-            target,
+            links_target,
             book,
-            peer_cache: neighbours,
+            peer_cache,
             listeners,
             random,
-            ..
+            links_max,
+            is_device,
+            meter,
+            usage,
+            counters,
+            channels,
         } = setup;
-        let counters = setup.counters;
-        let channels = setup.channels;
         let now = Instant::now();
         Self {
             swarm,
             own,
             fleet,
             topics,
-            target,
-            links_max: setup.links_max,
-            is_device: setup.is_device,
-            meter: setup.meter,
+            links_target,
+            links_max,
+            is_device,
+            meter,
             random,
             counters,
             book,
             connections: Connections::new(own),
-            usage: setup.usage,
+            usage,
             queries: QuerySchedule::new(now),
             lookups: Lookups::default(),
             dialling: BTreeSet::new(),
@@ -181,7 +197,7 @@ impl SwarmTask {
             duplicates: BTreeMap::new(),
             rejections: BTreeMap::new(),
             notices: Notices::new(channels.notices.clone()),
-            peer_cache: neighbours,
+            peer_cache,
             outgoing: SendQueues::default(),
             unpublished: Default::default(),
             backlog: Backlog::default(),
@@ -224,7 +240,7 @@ impl SwarmTask {
                     Some(command) => self.on_command(command),
                 },
                 Some(inbound) = self.channels.inbound.recv(), if self.backlog.accepts_direct() => self.on_inbound(inbound),
-                Some(introduction) = self.channels.exchange_events.recv() => self.on_peer_exchange(introduction),
+                Some(event) = self.channels.exchange_events.recv() => self.on_peer_exchange(event),
                 Ok(()) = self.channels.admitted.changed() => self.on_admitted(),
                 Ok(()) = self.channels.device_links.changed() => self.on_device_links(),
                 permit = events.reserve(), if !self.backlog.is_empty() => match permit {
@@ -259,9 +275,9 @@ impl SwarmTask {
             LinkCommand::Send { to, frame } => self.send(to, frame),
             LinkCommand::Broadcast(audience, frame) => {
                 let frame = frame.into_frame();
-                if !self.publish(audience, &frame, false) {
+                if !self.publish(audience, &frame, Attempt::First) {
                     let dropped = self.unpublished[audience as usize].push(frame, Instant::now());
-                    self.count_gossip_dropped(dropped);
+                    self.counters.gossip_dropped.add(dropped);
                 }
             }
             LinkCommand::ReportValidation(token, verdict) => self.report_validation(token, verdict),
@@ -272,12 +288,16 @@ impl SwarmTask {
             LinkCommand::PreferAddress(node, address) => {
                 self.book.add_cached(node, [address].into_iter(), Instant::now());
             }
-            LinkCommand::Answer(answer) => drop(answer.send(())),
+            LinkCommand::Ping(answer) => {
+                let _ = answer.send(());
+            }
+            // `run` handles it.
             LinkCommand::Close => {}
             LinkCommand::Connect(node) => self.connect(node),
         }
     }
 
+    /// Queues a direct frame, and dials its node if there is no link.
     fn send(&mut self, to: NodeId, frame: QueuedFrame) {
         let linked = self.connections.is_linked(&to);
         let reachable = linked || self.dialling.contains(&to) || self.dial_for_frame(to);
@@ -290,6 +310,7 @@ impl SwarmTask {
         }
     }
 
+    /// Starts the task that writes a node's queued frames, unless it runs already.
     fn start_writer(&mut self, to: NodeId) {
         if let Some(queue) = self.outgoing.unpark(&to) {
             let control = self.swarm.behaviour().streams.new_control();
@@ -315,10 +336,11 @@ impl SwarmTask {
         self.disconnect(node);
     }
 
+    /// Applies a new census: drops the nodes that have left it, and tries the others again.
     fn on_admitted(&mut self) {
         let Some(members) = self.channels.admitted.borrow_and_update().clone() else { return };
         self.swarm.behaviour_mut().gate.admit(members);
-        self.census_changed_at = (self.started.elapsed() > Duration::from_secs(1)).then(Instant::now);
+        self.census_changed_at = (self.started.elapsed() > STARTUP_TIME).then(Instant::now);
         let gate = &self.swarm.behaviour().gate;
         self.book.retain_admitted(|node| gate.allows(node, Direction::Outbound));
         self.close_disallowed();
@@ -328,18 +350,15 @@ impl SwarmTask {
         self.upkeep_soon();
     }
 
-    /// A member may have been retired, and a guest's token may have expired.
+    /// Closes the connections that the gate no longer allows. A member may have been retired, and a guest's token may
+    /// have expired.
     fn close_disallowed(&mut self) {
-        let gate = &self.swarm.behaviour().gate;
-        let disallowed: Vec<_> = self
-            .connections
-            .iter()
-            .flat_map(|(node, connections)| connections.iter().map(move |connection| (node, connection)))
-            .filter(|(node, connection)| !gate.allows(node, connection.direction))
-            .map(|(_, connection)| connection.id)
-            .collect();
-        for connection in disallowed {
-            self.swarm.close_connection(connection);
+        for (node, connections) in self.connections.iter() {
+            for connection in connections {
+                if !self.swarm.behaviour().gate.allows(node, connection.direction) {
+                    self.swarm.close_connection(connection.id);
+                }
+            }
         }
     }
 
@@ -435,19 +454,21 @@ impl SwarmTask {
         if let Some(ip) = self.connections.inbound_ip(&node, connection) {
             self.book.record_inbound(&node, ip);
         }
-        let seen = ip_of(&info.observed_addr);
-        let own = seen.filter(|ip| self.listening.iter().any(|address| ip_of(address) == Some(*ip)));
-        if own.is_some_and(|ip| self.observed.add(ip)) {
+
+        let Some(observed_ip) = ip_of(&info.observed_addr) else { return };
+        let is_local = self.listening.iter().any(|address| ip_of(address) == Some(observed_ip));
+        if is_local && self.observed.add(observed_ip) {
             self.publish_addresses();
         }
     }
 
+    /// Records a new connection, and reports the link if it is the node's first.
     fn on_connected(&mut self, peer: &PeerId, id: ConnectionId, endpoint: &ConnectedPoint) {
         let Some(node) = node_of(peer) else { return };
         let direction = if endpoint.is_dialer() { Direction::Outbound } else { Direction::Inbound };
         let now = Instant::now();
         let kind = kind_of(endpoint);
-        let ip = ip_of(endpoint.get_remote_address()).filter(|_| !kind.is_relayed());
+        let ip = if kind.is_relayed() { None } else { ip_of(endpoint.get_remote_address()) };
         if kind.is_relayed() {
             self.relaying.end_dial(id);
         } else if direction == Direction::Outbound {
@@ -455,10 +476,9 @@ impl SwarmTask {
             self.book.record_success(&node, endpoint.get_remote_address().clone());
         }
         tracing::debug!(node = %node.short(), ?direction, address = %endpoint.get_remote_address(), "connected");
-        match self
-            .connections
-            .opened(node, Connection { id, kind, direction, since: now, last_pong: now, ip })
-        {
+
+        let connection = Connection { id, kind, direction, since: now, last_pong: now, ip };
+        match self.connections.opened(node, connection) {
             // The core only answers a guest: it neither syncs with one nor fetches from it.
             OpenOutcome::NewLink if self.is_guest(&node) => self.publish_linked(),
             OpenOutcome::NewLink if !self.is_meshed(&node) && self.has_too_many_devices() => {
@@ -474,8 +494,8 @@ impl SwarmTask {
                     self.queries.linked(node, now);
                 }
             }
-            OpenOutcome::Duplicate(surplus) => {
-                self.duplicates.insert(surplus, (node, now + LINGER));
+            OpenOutcome::Duplicate(duplicate) => {
+                self.duplicates.insert(duplicate, (node, now + LINGER));
             }
             // While starved, simultaneous dials look like a restart. After a real one the old connection times out.
             OpenOutcome::Restarted if self.starvation.is_starved() => {}
@@ -487,6 +507,7 @@ impl SwarmTask {
         self.upkeep_soon();
     }
 
+    /// Records the end of a connection, and reports the link as down if it was the node's last.
     fn on_closed(&mut self, peer: &PeerId, id: ConnectionId, closed_by_dialled_peer: bool) {
         let Some(node) = node_of(peer) else { return };
         self.duplicates.remove(&id);
@@ -548,20 +569,16 @@ impl SwarmTask {
         let _ = self.backlog.push(event);
     }
 
+    /// Tells the handles and the join handler which nodes are linked now.
     fn publish_linked(&self) {
-        let route = |(node, connections): (&NodeId, &[Connection])| {
-            let best = connections.iter().min_by_key(|connection| connection.kind.is_relayed())?;
-            Some((
-                *node,
-                Route {
-                    node: *node,
-                    kind: best.kind,
-                    outbound: best.direction == Direction::Outbound,
-                    ip: best.ip,
-                },
-            ))
-        };
-        let linked: BTreeMap<NodeId, Route> = self.connections.iter().filter_map(route).collect();
+        let mut linked = BTreeMap::new();
+        for (&node, connections) in self.connections.iter() {
+            // A direct connection goes before a relayed one.
+            if let Some(best) = connections.iter().min_by_key(|connection| connection.kind.is_relayed()) {
+                let outbound = best.direction == Direction::Outbound;
+                linked.insert(node, Route { node, kind: best.kind, outbound, ip: best.ip });
+            }
+        }
         if let Some(handler) = &self.swarm.behaviour().gate.join_handler {
             handler.set_linked_guests(&linked.keys().copied().filter(|node| self.is_guest(node)).collect());
         }

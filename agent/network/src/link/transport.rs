@@ -18,7 +18,7 @@ use super::securing::{Connected, STREAMS_PER_CONNECTION_MAX, secure};
 use super::settings::{LinkError, LinkSettings};
 use super::strangers::Screening;
 
-/// From the first packet to a connection with a known key.
+/// How long it may take from the first packet to a connection with a known key.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Unread bytes of one QUIC stream: 160 Mbit/s over a path of 50 ms. libp2p's default is ten times that.
 const QUIC_STREAM_BYTES_MAX: u32 = 1024 * 1024;
@@ -39,22 +39,22 @@ pub(super) fn build(
     registry: &mut Registry,
 ) -> Result<Boxed<Connected>, LinkError> {
     seed_randomness()?;
-    let dialled = DialerTransport(settings.dialer.clone(), keypair.clone()).boxed();
+    let dialled = DialerTransport { dialer: settings.dialer.clone(), keypair: keypair.clone() }.boxed();
     let plain = DnsTransport::new(quic_or_tcp(keypair)?).boxed();
+    let direct = either(dialled, either(websockets(keypair, settings)?, plain));
     let counted =
-        BandwidthTransport::new(either(dialled, either(websockets(keypair, settings)?, plain)), registry)
-            .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
+        BandwidthTransport::new(direct, registry).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
     // Relayed bytes are counted on the link to the relay.
-    let all = either(secure(relayed, keypair).map_err(setup_error)?, counted.boxed());
+    let combined = either(secure(relayed, keypair).map_err(setup_error)?, counted.boxed());
     let screening = Arc::new(screening);
-    Ok(TransportTimeout::new(all, HANDSHAKE_TIMEOUT)
+    Ok(TransportTimeout::new(combined, HANDSHAKE_TIMEOUT)
         .boxed()
         .and_then(move |connected, point| screening.screen(connected, point))
         .boxed())
 }
 
-/// The handshake RNG spends 25 ms of CPU on jitter entropy when first used. Pay that now rather than while a peer
-/// waits.
+/// Seeds the random generator of handshakes. It spends 25 ms of CPU on jitter entropy when first used, which is better
+/// paid now than while a peer waits.
 fn seed_randomness() -> Result<(), LinkError> {
     aws_lc_rs::rand::fill(&mut [0; 32]).map_err(|_| LinkError::Setup("no randomness".to_owned()))
 }
@@ -67,19 +67,22 @@ pub(super) fn quic_or_tcp(keypair: &Keypair) -> Result<Boxed<Connected>, LinkErr
     Ok(either(quic.boxed(), tcp))
 }
 
-/// For listening. Nobody checks the certificate: see `dialer`.
+/// Builds the transport that listens for WebSockets. Its certificate is self-signed, since nobody checks it: see
+/// `dialer`.
 fn websockets(keypair: &Keypair, settings: &LinkSettings) -> Result<Boxed<Connected>, LinkError> {
     let mut transport =
         websocket::Config::new(tcp::tokio::Transport::new(tcp::Config::default().nodelay(true)));
     if settings.listen.iter().filter_map(StreamAddress::of).any(|address| address.has_tls) {
-        let made = rcgen::generate_simple_self_signed(["groundswell".to_owned()]).map_err(setup_error)?;
-        let key = websocket::tls::PrivateKey::new(made.key_pair.serialize_der());
-        let certificate = websocket::tls::Certificate::new(made.cert.der().to_vec());
+        let generated =
+            rcgen::generate_simple_self_signed(["groundswell".to_owned()]).map_err(setup_error)?;
+        let key = websocket::tls::PrivateKey::new(generated.key_pair.serialize_der());
+        let certificate = websocket::tls::Certificate::new(generated.cert.der().to_vec());
         transport.set_tls_config(websocket::tls::Config::new(key, [certificate]).map_err(setup_error)?);
     }
     secure(transport, keypair).map_err(setup_error)
 }
 
+/// Combines two transports. An address goes to the first that supports it.
 fn either(first: Boxed<Connected>, second: Boxed<Connected>) -> Boxed<Connected> {
     OrTransport::new(first, second).map(|either, _| either.into_inner()).boxed()
 }

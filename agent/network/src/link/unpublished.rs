@@ -13,7 +13,7 @@ pub(super) struct Unpublished {
 }
 
 impl Unpublished {
-    /// Returns the number of older frames evicted.
+    /// Queues a frame, and returns how many older ones it evicted.
     pub(super) fn push(&mut self, frame: Vec<u8>, now: Instant) -> usize {
         let surplus = (self.frames.len() + 1).saturating_sub(UNPUBLISHED_MAX);
         self.frames.drain(..surplus);

@@ -11,34 +11,40 @@ struct Streams {
     last_change: Instant,
 }
 
-/// Clones share it.
+/// Counts the open streams with each node. Clones share the counts.
 #[derive(Clone, Default)]
 pub(super) struct Usage(Arc<Mutex<BTreeMap<NodeId, Streams>>>);
 
 /// Counts as an open stream until it is dropped.
-pub(super) struct InUse(Usage, NodeId);
+pub(super) struct InUse {
+    usage: Usage,
+    node: NodeId,
+}
 
 impl Usage {
     fn by_node(&self) -> MutexGuard<'_, BTreeMap<NodeId, Streams>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Counts one more stream with `node`, until the guard is dropped.
     pub(super) fn begin(&self, node: NodeId) -> InUse {
-        self.by_node().entry(node).or_insert(Streams { open: 0, last_change: Instant::now() }).open += 1;
-        InUse(self.clone(), node)
+        let mut by_node = self.by_node();
+        let streams = by_node.entry(node).or_insert(Streams { open: 0, last_change: Instant::now() });
+        streams.open += 1;
+        InUse { usage: self.clone(), node }
     }
 
-    /// The nodes, in order, with a stream that is open or has ended `within` that time. It forgets the others.
-    pub(super) fn recent(&self, within: Duration, now: Instant) -> Vec<NodeId> {
-        let mut all = self.by_node();
-        all.retain(|_, streams| streams.open > 0 || now < streams.last_change + within);
-        all.keys().copied().collect()
+    /// Returns the nodes, sorted, with a stream that is open or has ended `within` that time, and forgets the others.
+    pub(super) fn prune_and_list(&self, within: Duration, now: Instant) -> Vec<NodeId> {
+        let mut by_node = self.by_node();
+        by_node.retain(|_, streams| streams.open > 0 || now < streams.last_change + within);
+        by_node.keys().copied().collect()
     }
 }
 
 impl Drop for InUse {
     fn drop(&mut self) {
-        if let Some(streams) = self.0.by_node().get_mut(&self.1) {
+        if let Some(streams) = self.usage.by_node().get_mut(&self.node) {
             *streams = Streams { open: streams.open - 1, last_change: Instant::now() };
         }
     }

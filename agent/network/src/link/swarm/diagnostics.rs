@@ -31,6 +31,15 @@ impl SwarmTask {
             return;
         }
         self.diagnostics_due = now + CHECK_INTERVAL;
+        self.check_clock(now);
+        self.open_postponed(now);
+        self.clear_resolved_notices(now);
+        self.check_bootstrap_peers(now);
+        self.notices.expire(now);
+    }
+
+    /// Raises a notice and falls back to TCP if the clock is too wrong for QUIC.
+    fn check_clock(&mut self, now: Instant) {
         if clock_is_plausible() {
             self.notices.clear(NoticeKind::Clock, None);
         } else {
@@ -40,24 +49,23 @@ impl SwarmTask {
             self.raise(NoticeKind::Clock, None, what, todo.to_owned(), now);
             self.listeners.enable_tcp_fallback(&mut self.swarm);
         }
-        self.open_postponed(now);
-        self.clear_resolved_notices(now);
-        let silent: Vec<_> = self
-            .book
-            .unreachable_bootstrap_peers(now, UNREACHABLE_AFTER)
-            .filter(|(node, ..)| !self.connections.is_linked(node))
-            .map(|(node, addresses, why)| (*node, addresses.to_vec(), why.to_owned()))
-            .collect();
-        for (node, addresses, why) in silent {
-            let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
-            let what = format!("nobody answers at {} ({why})", addresses.join(" or "));
-            let todo = "check that the agent there runs, that its address in `bootstrap` is right, and that firewalls let \
-                        its port through, UDP or TCP";
-            self.raise(NoticeKind::Silent, Some(node), what, todo.to_owned(), now);
-        }
-        self.notices.expire(now);
     }
 
+    /// Raises a notice for each bootstrap peer that does not answer.
+    fn check_bootstrap_peers(&mut self, now: Instant) {
+        for peer in self.book.unreachable_bootstrap_peers(now, UNREACHABLE_AFTER) {
+            if self.connections.is_linked(&peer.node) {
+                continue;
+            }
+            let addresses: Vec<String> = peer.addresses.iter().map(ToString::to_string).collect();
+            let what = format!("nobody answers at {} ({})", addresses.join(" or "), peer.last_error);
+            let todo = "check that the agent there runs, that its address in `bootstrap` is right, and that firewalls let \
+                        its port through, UDP or TCP";
+            self.raise(NoticeKind::Silent, Some(peer.node), what, todo.to_owned(), now);
+        }
+    }
+
+    /// Retries the listeners that could not be opened, and raises a notice for those that still cannot.
     fn open_postponed(&mut self, now: Instant) {
         if self.listeners.postponed().is_empty() {
             return;
@@ -83,7 +91,7 @@ impl SwarmTask {
     /// Clears rejection notices for peers that now have a stable link.
     fn clear_resolved_notices(&mut self, now: Instant) {
         let lasts = |connections: &[Connection]| {
-            connections.iter().any(|one| now.duration_since(one.since) >= STABLE_AFTER)
+            connections.iter().any(|connection| now.duration_since(connection.since) >= STABLE_AFTER)
         };
         for (node, _) in self.connections.iter().filter(|(_, connections)| lasts(connections)) {
             self.rejections.remove(node);
@@ -93,7 +101,7 @@ impl SwarmTask {
         }
     }
 
-    /// A dialled peer closed the link immediately.
+    /// Counts that a dialled peer closed the link immediately, and raises a notice if it keeps doing so.
     pub(super) fn on_rejected_by(&mut self, node: NodeId) {
         let times = self.rejections.entry(node).or_default();
         *times = times.saturating_add(1);
@@ -136,6 +144,7 @@ impl SwarmTask {
         }
     }
 
+    /// Records a failed direct dial in the address book, and reports a wrong or refused key.
     pub(super) fn on_dial_failed(&mut self, peer: Option<PeerId>, error: &DialError) {
         let Some(node) = peer.as_ref().and_then(node_of) else { return };
         if matches!(error, DialError::DialPeerConditionFalse(_)) {
@@ -160,6 +169,7 @@ impl SwarmTask {
         self.upkeep_soon();
     }
 
+    /// Logs a failed inbound connection, and falls back to TCP if a wrong clock was the cause.
     pub(super) fn on_inbound_failed(&mut self, error: &ListenError, from: &Multiaddr) {
         match error {
             ListenError::Denied { cause } => self.on_denied(cause, Some(from)),
@@ -174,7 +184,7 @@ impl SwarmTask {
         }
     }
 
-    /// A behaviour denied a connection. `from` is the remote address of an inbound one.
+    /// Reports a connection that a behaviour denied. `from` is the remote address of an inbound one.
     pub(super) fn on_denied(&mut self, cause: &ConnectionDenied, from: Option<&Multiaddr>) {
         let Some(refusal) = cause.downcast_ref::<NotAdmitted>() else {
             tracing::debug!(%cause, "a connection was denied");
@@ -183,7 +193,9 @@ impl SwarmTask {
         self.counters.peers_refused.add_one();
         self.report_refused(refusal.node, refusal.to_string());
         // Before a census is known, every non-bootstrap peer is refused, so raise no notice.
-        if let (Some(node), Some(from), true) = (refusal.node, from, self.swarm.behaviour().gate.has_census())
+        if self.swarm.behaviour().gate.has_census()
+            && let Some(node) = refusal.node
+            && let Some(from) = from
         {
             let host = ip_of(from).map_or_else(|| from.to_string(), |ip: IpAddr| ip.to_string());
             let what =
@@ -202,7 +214,7 @@ fn is_certificate_error(why: &str) -> bool {
     why.contains("certificate") || why.contains("cryptographic handshake failed")
 }
 
-/// Lists each distinct reason once.
+/// Says why a dial failed, with each distinct reason once.
 fn describe_dial_error(error: &DialError) -> String {
     let DialError::Transport(errors) = error else {
         return match error {

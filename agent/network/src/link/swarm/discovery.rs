@@ -14,6 +14,7 @@ use super::SwarmTask;
 const DISCOVERED_MAX: usize = 1_024;
 
 impl SwarmTask {
+    /// Records the addresses that mDNS has found or lost.
     pub(super) fn on_discovery(&mut self, event: &mdns::Event) {
         let (mdns::Event::Discovered(list) | mdns::Event::Expired(list)) = event;
         for (peer, address) in list {
@@ -24,29 +25,39 @@ impl SwarmTask {
                 self.discovered.insert((node, address));
             }
         }
-        let plain =
-            self.discovered.iter().filter(|(_, address)| transport_of(address) != Some(Transport::WebSocket));
-        let places = plain
-            .filter_map(|(node, address)| Some((*node, SocketAddr::new(ip_of(address)?, port_of(address)?))));
-        let places = Vec::from_iter(places.collect::<BTreeSet<_>>());
-        self.meter
-            .iter()
-            .for_each(|meter| meter.set_nearby(places.iter().map(|(_, place)| place.ip()).collect()));
-        self.channels.discovered.send_replace(places);
+        self.publish_discovered();
         self.learn_discovered();
     }
 
+    /// Tells the handles where the discovered nodes listen, and the meter which hosts are local.
+    fn publish_discovered(&self) {
+        let mut sockets = BTreeSet::new();
+        for (node, address) in &self.discovered {
+            if transport_of(address) != Some(Transport::WebSocket)
+                && let Some(ip) = ip_of(address)
+                && let Some(port) = port_of(address)
+            {
+                sockets.insert((*node, SocketAddr::new(ip, port)));
+            }
+        }
+        if let Some(meter) = &self.meter {
+            meter.set_nearby(sockets.iter().map(|(_, socket)| socket.ip()).collect());
+        }
+        self.channels.discovered.send_replace(Vec::from_iter(sockets));
+    }
+
+    /// Adds the discovered addresses of members to the address book, as hints.
     pub(super) fn learn_discovered(&mut self) {
-        for (node, address) in
-            self.discovered.iter().filter(|(node, _)| self.swarm.behaviour().gate.is_member(node))
-        {
-            self.book.learn(*node, [address.clone()].into_iter(), AddressSource::Hint, Instant::now());
+        for (node, address) in &self.discovered {
+            if self.swarm.behaviour().gate.is_member(node) {
+                self.book.learn(*node, [address.clone()].into_iter(), AddressSource::Hint, Instant::now());
+            }
         }
         self.upkeep_soon();
     }
 }
 
-/// Without the peer id at its end. `None` for a circuit.
+/// Returns the address without the peer id at its end, or `None` for a circuit.
 fn direct_part(address: &Multiaddr) -> Option<Multiaddr> {
     let mut address = address.clone();
     address.pop();

@@ -11,9 +11,16 @@ use super::super::topics::Audience;
 use super::super::{GossipToken, GossipValidation, LinkEvent, Via};
 use super::SwarmTask;
 
+/// Whether a frame was offered to gossipsub before.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Attempt {
+    First,
+    Retry,
+}
+
 impl SwarmTask {
     /// Hands a frame to gossipsub. Returns false if it must be retried.
-    pub(super) fn publish(&mut self, audience: Audience, frame: &[u8], is_retry: bool) -> bool {
+    pub(super) fn publish(&mut self, audience: Audience, frame: &[u8], attempt: Attempt) -> bool {
         let topic = self.topics.of(audience).hash();
         match self.swarm.behaviour_mut().gossip.publish(topic, frame) {
             Ok(_) => {
@@ -22,7 +29,7 @@ impl SwarmTask {
             }
             Err(PublishError::NoPeersSubscribedToTopic | PublishError::AllQueuesFull(_)) => false,
             Err(PublishError::Duplicate) => {
-                if is_retry {
+                if attempt == Attempt::Retry {
                     // All queues were full, but gossipsub cached the message. Accepting it makes gossipsub forward it.
                     let token = GossipToken { message: *blake3::hash(frame).as_bytes(), from: self.own };
                     self.report_validation(token, GossipValidation::Accept);
@@ -38,15 +45,18 @@ impl SwarmTask {
         }
     }
 
+    /// Retries the frames that could not be published earlier.
     pub(super) fn publish_waiting(&mut self) {
         for audience in Audience::ALL {
             let mut waiting = std::mem::take(&mut self.unpublished[audience as usize]);
-            let expired = waiting.retry(Instant::now(), |frame| self.publish(audience, frame, true));
+            let expired =
+                waiting.retry(Instant::now(), |frame| self.publish(audience, frame, Attempt::Retry));
             self.unpublished[audience as usize] = waiting;
-            self.count_gossip_dropped(expired);
+            self.counters.gossip_dropped.add(expired);
         }
     }
 
+    /// Tells gossipsub whether to forward a message.
     pub(super) fn report_validation(&mut self, token: GossipToken, verdict: GossipValidation) {
         let acceptance = match verdict {
             GossipValidation::Accept => MessageAcceptance::Accept,
@@ -61,6 +71,7 @@ impl SwarmTask {
         );
     }
 
+    /// Checks a received message's size and sender, and queues it for the driver to validate.
     pub(super) fn on_gossip(&mut self, source: &PeerId, message: &MessageId, bytes: Vec<u8>) {
         let (Some(from), Ok(message)) = (node_of(source), <[u8; 32]>::try_from(message.0.as_slice())) else {
             return;
@@ -75,9 +86,5 @@ impl SwarmTask {
             self.counters.gossip_dropped.add_one();
             self.report_validation(token, GossipValidation::Ignore);
         }
-    }
-
-    pub(super) fn count_gossip_dropped(&self, count: usize) {
-        (0..count).for_each(|_| self.counters.gossip_dropped.add_one());
     }
 }

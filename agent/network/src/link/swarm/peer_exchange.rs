@@ -26,14 +26,18 @@ impl SwarmTask {
         }
         let wanted = self.lookups.take_due(now);
         if !wanted.is_empty() {
-            let linked = self.connections.iter().map(|(node, _)| *node).filter(|node| self.is_meshed(node));
-            for node in BTreeSet::from_iter(linked) {
+            let linked: BTreeSet<_> = self.connections.nodes().filter(|node| self.is_meshed(node)).collect();
+            for node in linked {
                 self.query(node, Some(wanted.clone()));
             }
         }
-        missing.then(|| self.queries.next_due()).into_iter().chain(self.lookups.next_due(now)).min()
+
+        let next_query = missing.then(|| self.queries.next_due());
+        let next_lookup = self.lookups.next_due(now);
+        [next_query, next_lookup].into_iter().flatten().min()
     }
 
+    /// Asks a peer in the background for the addresses of the `wanted` nodes, or of any.
     fn query(&mut self, node: NodeId, wanted: Option<Vec<NodeId>>) {
         let control = self.swarm.behaviour().streams.new_control();
         let sender = self.channels.exchange_sender.clone();
@@ -46,13 +50,17 @@ impl SwarmTask {
 
     /// Dials a node for a call, or first looks for its address.
     pub(super) fn connect(&mut self, node: NodeId) {
-        let is_unknown = !self.dial_on_demand(node) && self.book.addresses(&node).is_empty();
+        if self.dial_on_demand(node) {
+            return;
+        }
+        let is_unknown = self.book.addresses(&node).is_empty();
         if is_unknown && self.is_meshed(&node) {
             self.lookups.want(node, Instant::now());
             self.upkeep_soon();
         }
     }
 
+    /// Answers a peer's query, or takes in its answer to ours.
     pub(super) fn on_peer_exchange(&mut self, event: PeerExchangeEvent) {
         match event {
             PeerExchangeEvent::Request { by, wanted, reply } => {
@@ -76,7 +84,7 @@ impl SwarmTask {
 
     fn is_missing_links(&self) -> bool {
         let linked = self.connections.iter().map(|(node, _)| node);
-        self.direct_links() < self.target && !self.swarm.behaviour().gate.is_complete(linked)
+        self.direct_links() < self.links_target && !self.swarm.behaviour().gate.is_complete(linked)
     }
 
     /// The answer for `asker`. Linked nodes come first, since they are known to be up.
@@ -101,6 +109,7 @@ impl SwarmTask {
             .collect()
     }
 
+    /// Records the addresses that a peer has named, and dials the nodes that a call waits for.
     fn add_hints(&mut self, hints: Vec<NodeAddresses>) {
         let now = Instant::now();
         for NodeAddresses { node, addresses } in hints {

@@ -14,11 +14,12 @@ use libp2p::multiaddr::Protocol;
 use libp2p::swarm::ConnectionId;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 
-use super::super::dial_limits::stretched;
+use super::super::dial_limits::{doubled, stretched};
 use super::SwarmTask;
 
-/// How long direct dials have to themselves. The node with the greater key waits a little more, to avoid two circuits.
+/// How long direct dials are tried before a relay is.
 const DIRECT_FIRST: Duration = Duration::from_millis(2_500);
+/// How much longer the node with the greater key waits, to avoid two circuits.
 const HEAD_START: Duration = Duration::from_millis(700);
 const NEXT_RELAY_AFTER: Duration = Duration::from_millis(250);
 /// The pause grows to this once every relay was tried, since the node is probably down.
@@ -28,27 +29,32 @@ const WANTED_MAX: usize = 256;
 const DIALS_MAX: usize = 8;
 const RESERVE_EVERY: Duration = Duration::from_secs(2);
 
+/// The relays that this node can use, and the links that it wants through them.
 #[derive(Default)]
 pub(super) struct Relaying {
     /// Direct peers that relay.
     relays: BTreeMap<NodeId, Reservation>,
-    wanted: BTreeMap<NodeId, Wanted>,
+    wanted: BTreeMap<NodeId, WantedLink>,
     dials: BTreeMap<ConnectionId, NodeId>,
 }
 
+/// This node's registration with a relay, by which others can reach it there.
 enum Reservation {
     Held(ListenerId),
     Due(Instant),
 }
 
 /// A member without a link.
-struct Wanted {
+struct WantedLink {
+    /// When to give up, unless the link is wanted again.
     until: Instant,
+    /// When to try the next relay.
     due: Instant,
     tries: usize,
 }
 
 impl Relaying {
+    /// Records that a peer relays. A new relay resets the backoff of all wanted links.
     pub(super) fn add_relay(&mut self, node: NodeId, now: Instant) {
         if self.relays.contains_key(&node) {
             return;
@@ -60,42 +66,59 @@ impl Relaying {
         }
     }
 
-    /// Returns whether it was a dial through a relay.
+    /// Forgets a dial that has ended. Returns whether it was a dial through a relay.
     pub(super) fn end_dial(&mut self, connection: ConnectionId) -> bool {
         self.dials.remove(&connection).is_some()
     }
 
     pub(super) fn on_listener_closed(&mut self, listener: ListenerId, now: Instant) {
-        for reservation in
-            self.relays.values_mut().filter(|one| matches!(one, Reservation::Held(id) if *id == listener))
-        {
-            *reservation = Reservation::Due(now + RESERVE_EVERY);
+        for reservation in self.relays.values_mut() {
+            if matches!(reservation, Reservation::Held(id) if *id == listener) {
+                *reservation = Reservation::Due(now + RESERVE_EVERY);
+            }
         }
     }
 
     /// Asks for a relayed link unless a direct one comes up soon.
     pub(super) fn want(&mut self, own: NodeId, node: NodeId, now: Instant) {
-        if node != own && (self.wanted.len() < WANTED_MAX || self.wanted.contains_key(&node)) {
-            let due = now + DIRECT_FIRST + if own < node { Duration::ZERO } else { HEAD_START };
-            self.wanted.entry(node).or_insert(Wanted { until: now, due, tries: 0 }).until = now + WANTED_FOR;
+        let fits = self.wanted.len() < WANTED_MAX || self.wanted.contains_key(&node);
+        if node == own || !fits {
+            return;
         }
+        let head_start = if own < node { Duration::ZERO } else { HEAD_START };
+        let due = now + DIRECT_FIRST + head_start;
+        let wanted = self.wanted.entry(node).or_insert(WantedLink { until: now, due, tries: 0 });
+        wanted.until = now + WANTED_FOR;
     }
 }
 
 impl SwarmTask {
-    /// Returns when the next dial is due.
+    /// Keeps up the reservations, and dials through relays where needed. Returns when the next dial is due.
     pub(super) fn maintain_relays(&mut self, now: Instant) -> Option<Instant> {
         self.reserve(now);
+        self.update_wanted_links(now);
+        self.dial_through_relays(now)
+    }
+
+    /// Wants a link with every member if the fleet is small enough for a full mesh, and drops the wishes that are over.
+    fn update_wanted_links(&mut self, now: Instant) {
         let gate = &self.swarm.behaviour().gate;
-        for member in gate.always_on(self.target + 1).into_iter().flatten() {
-            self.relaying.want(self.own, *member, now);
+        if let Some(members) = gate.always_on(self.links_target + 1) {
+            for member in members {
+                self.relaying.want(self.own, *member, now);
+            }
         }
-        let Relaying { relays, wanted, dials } = &mut self.relaying;
-        wanted.retain(|node, wanted| {
+        self.relaying.wanted.retain(|node, wanted| {
             now < wanted.until && gate.is_member(node) && !self.connections.is_linked(node)
         });
+    }
+
+    /// Dials each wanted node that is due through its next relay. Returns when the next dial is due.
+    fn dial_through_relays(&mut self, now: Instant) -> Option<Instant> {
+        let Relaying { relays, wanted, dials } = &mut self.relaying;
         // On an overloaded machine direct dials are merely slow, and a circuit would add to the load.
-        if relays.is_empty() || self.starvation.is_starved() && !self.dialling.is_empty() {
+        let is_overloaded = self.starvation.is_starved() && !self.dialling.is_empty();
+        if relays.is_empty() || is_overloaded {
             return None;
         }
         for (node, wanted) in wanted.iter_mut().filter(|(_, wanted)| wanted.due <= now) {
@@ -103,8 +126,8 @@ impl SwarmTask {
                 continue;
             }
             // Each pair begins with another relay, to spread the load.
-            let relay =
-                relays.keys().nth((usize::from(node.0[0] ^ self.own.0[0]) + wanted.tries) % relays.len())?;
+            let first_relay = usize::from(node.0[0] ^ self.own.0[0]);
+            let relay = relays.keys().nth((first_relay + wanted.tries) % relays.len())?;
             let options = DialOpts::peer_id(peer_of(*node))
                 .condition(PeerCondition::Disconnected)
                 .addresses(vec![circuit(*relay)])
@@ -115,12 +138,12 @@ impl SwarmTask {
             }
             wanted.tries += 1;
             let failures = u32::try_from(wanted.tries.saturating_sub(relays.len())).unwrap_or(u32::MAX);
-            wanted.due =
-                now + (NEXT_RELAY_AFTER * (1 << failures.min(16))).min(stretched(PAUSE_MAX, failures));
+            wanted.due = now + doubled(NEXT_RELAY_AFTER, failures).min(stretched(PAUSE_MAX, failures));
         }
         wanted.values().map(|wanted| wanted.due).filter(|due| *due > now).min()
     }
 
+    /// Makes the reservations that are due, and forgets the relays without a direct link.
     fn reserve(&mut self, now: Instant) {
         // A listener closes with its connection. It must not be removed earlier: the library forgets the reservation
         // then, and panics if the relay's answer to it is still on its way.
@@ -134,7 +157,8 @@ impl SwarmTask {
     }
 }
 
-/// The library wants an address of the relay, but uses the link that exists. This one cannot be dialled.
+/// Returns the address of a circuit through `relay`. The library wants an address of the relay in it, but uses the link
+/// that exists, so that part is a placeholder which cannot be dialled.
 fn circuit(relay: NodeId) -> Multiaddr {
     Multiaddr::from_iter([Protocol::Memory(0), Protocol::P2p(peer_of(relay)), Protocol::P2pCircuit])
 }

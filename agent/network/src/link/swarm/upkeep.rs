@@ -1,4 +1,7 @@
 //! Periodic work of the swarm task: dials peers, expires queued frames, and closes dead or unneeded connections.
+//!
+//! A node keeps about `links_target` links. One that it opens beyond that for a frame or a call is *on demand*, and is
+//! closed when idle. While the process is *starved* of CPU, it dials less and waits longer.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -6,6 +9,7 @@ use std::time::{Duration, Instant};
 use groundswell_config::addresses::{node_of, peer_of};
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::identity::NodeId;
+use libp2p::Multiaddr;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 
 use super::super::gate::Direction;
@@ -23,6 +27,10 @@ const STARVED_DIALS_MAX: usize = 2;
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Idle time after which an on-demand link beyond the target is closed.
 const ON_DEMAND_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How many of a node's addresses from mDNS are added to a dial.
+const DISCOVERED_ADDRESSES_MAX: usize = 2;
+/// How often frames that wait for a dial are checked for expiry.
+const PARKED_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Upkeep happens at least this often.
 const UPKEEP_EVERY: Duration = Duration::from_secs(5);
 /// Minimum time between upkeep runs.
@@ -34,10 +42,11 @@ impl SwarmTask {
         let now = Instant::now();
         self.starvation.record_delay(now.saturating_duration_since(self.upkeep_at));
         let expired = self.outgoing.expire(now);
-        (0..expired).for_each(|_| self.counters.frames_dropped.add_one());
+        self.counters.frames_dropped.add(expired);
         if self.unpublished.iter().any(|waiting| !waiting.is_empty()) {
             self.publish_waiting();
         }
+
         self.close_unanswered(now);
         self.close_duplicates(now);
         self.close_disallowed();
@@ -50,13 +59,14 @@ impl SwarmTask {
         self.relink_unsubscribed(now);
         self.save_peer_cache(now);
         self.run_diagnostics(now);
+
         let next_dial = self.dial_due(now);
         let next_relay = self.maintain_relays(now);
         let next_ask = self.send_due_queries(now);
-        let next_surplus = self.duplicates.values().map(|(_, due)| *due).min();
-        let parked = self.outgoing.any_parked().then_some(now + Duration::from_secs(1));
-        let next_write = self.peer_cache.as_ref().and_then(|neighbours| neighbours.next_due(now));
-        let next = [next_dial, next_hub, next_relay, next_ask, next_surplus, next_write, parked]
+        let next_duplicate = self.duplicates.values().map(|(_, due)| *due).min();
+        let parked = self.outgoing.any_parked().then_some(now + PARKED_CHECK_EVERY);
+        let next_write = self.peer_cache.as_ref().and_then(|cache| cache.next_due(now));
+        let next = [next_dial, next_hub, next_relay, next_ask, next_duplicate, next_write, parked]
             .into_iter()
             .flatten()
             .min();
@@ -71,8 +81,8 @@ impl SwarmTask {
     /// Dials the nodes that are due, and returns when the next one is.
     fn dial_due(&mut self, now: Instant) -> Option<Instant> {
         let links = self.direct_links() + self.dialling.len();
-        let most = if self.starvation.is_starved() { STARVED_DIALS_MAX } else { DIALS_MAX };
-        let free = self.target.saturating_sub(links).min(most.saturating_sub(self.dialling.len()));
+        let dials_max = if self.starvation.is_starved() { STARVED_DIALS_MAX } else { DIALS_MAX };
+        let free = self.links_target.saturating_sub(links).min(dials_max.saturating_sub(self.dialling.len()));
         let random = self.random.next();
         let gate = &self.swarm.behaviour().gate;
         let wanted = |node: &NodeId| {
@@ -85,10 +95,11 @@ impl SwarmTask {
         for node in due {
             self.dial(node, now);
         }
-        next.filter(|_| free > 0)
+        if free > 0 { next } else { None }
     }
 
-    /// The core goes on sending to a member that has long been away, which must not undo the backoff.
+    /// Dials a node for a frame, unless it has long been away: the core goes on sending to such a member, which must
+    /// not undo the backoff. Returns false if no link is to be expected.
     pub(super) fn dial_for_frame(&mut self, node: NodeId) -> bool {
         !self.book.is_long_absent(&node, Instant::now()) && self.dial_on_demand(node)
     }
@@ -118,7 +129,7 @@ impl SwarmTask {
             return false;
         }
         let now = Instant::now();
-        if self.mesh_links() >= self.target {
+        if self.mesh_links() >= self.links_target {
             self.on_demand.insert(node);
         } else if self.book.defers_to(&node, now) {
             // The peer is about to dial, or we will shortly. Simultaneous dials would cost a second handshake and
@@ -133,25 +144,13 @@ impl SwarmTask {
         self.connections.iter().filter(|(node, _)| self.is_meshed(node)).count()
     }
 
+    /// Dials a node now, and starts its backoff.
     pub(super) fn dial(&mut self, node: NodeId, now: Instant) {
         let is_isolated = self.mesh_links() == 0 && !self.is_device;
         let random = self.random.next();
         self.book.record_dial(&node, now, is_isolated, random);
 
-        let mut addresses = self.book.addresses_to_dial(&node, now);
-        if !self.discovered.is_empty() {
-            // The book prefers what a node once said of itself, but DHCP may have moved it since.
-            let nearby = self
-                .discovered
-                .iter()
-                .filter(|(found, address)| *found == node && !addresses.contains(address));
-            addresses.extend(nearby.map(|(_, address)| address.clone()).take(2).collect::<Vec<_>>());
-        }
-        if self.is_device {
-            addresses = Vec::from_iter(addresses.iter().filter_map(over_tcp).collect::<BTreeSet<_>>());
-        }
-        // Bridges have the same address on every host, so skip addresses that lead back to this node.
-        addresses.retain(|address| !self.listening.contains(address));
+        let addresses = self.choose_addresses(node, now);
         let opts =
             DialOpts::peer_id(peer_of(node)).condition(PeerCondition::Always).addresses(addresses).build();
         match self.swarm.dial(opts) {
@@ -162,14 +161,36 @@ impl SwarmTask {
         }
     }
 
+    /// Chooses the addresses for one dial, which counts towards their hosts' rate limits.
+    fn choose_addresses(&mut self, node: NodeId, now: Instant) -> Vec<Multiaddr> {
+        let mut addresses = self.book.addresses_to_dial(&node, now);
+
+        // The book prefers what a node once said of itself, but DHCP may have moved it since.
+        let nearby =
+            self.discovered.iter().filter(|(found, address)| *found == node && !addresses.contains(address));
+        let nearby: Vec<_> =
+            nearby.map(|(_, address)| address.clone()).take(DISCOVERED_ADDRESSES_MAX).collect();
+        addresses.extend(nearby);
+
+        if self.is_device {
+            let distinct: BTreeSet<_> = addresses.iter().filter_map(over_tcp).collect();
+            addresses = Vec::from_iter(distinct);
+        }
+        // Bridges have the same address on every host, so skip addresses that lead back to this node.
+        addresses.retain(|address| !self.listening.contains(address));
+        addresses
+    }
+
     /// Closes connections to dead peers. libp2p would report a failed ping only after the next one.
     fn close_unanswered(&mut self, now: Instant) {
-        if now.duration_since(std::mem::replace(&mut self.last_upkeep, now)) > UPKEEP_EVERY * 2 {
+        let was_paused = now.duration_since(self.last_upkeep) > UPKEEP_EVERY * 2;
+        self.last_upkeep = now;
+        if was_paused {
             self.connections.reset_ping_timers(now);
         }
-        for connection in
-            self.connections.unanswered(now, PING_EVERY + self.starvation.scale_timeout(PING_TIMEOUT))
-        {
+
+        let timeout = PING_EVERY + self.starvation.scale_timeout(PING_TIMEOUT);
+        for connection in self.connections.unanswered(now, timeout) {
             self.counters.peers_unresponsive.add_one();
             self.swarm.close_connection(connection);
         }
@@ -177,27 +198,23 @@ impl SwarmTask {
 
     /// Saves peer addresses, linked peers first.
     fn save_peer_cache(&mut self, now: Instant) {
-        let Some(neighbours) = self.peer_cache.as_mut().filter(|neighbours| neighbours.is_due(now)) else {
+        let Some(cache) = &mut self.peer_cache else { return };
+        if !cache.is_due(now) {
             return;
-        };
-        let linked: Vec<NodeId> = self
-            .connections
-            .iter()
-            .map(|(node, _)| *node)
-            .filter(|node| {
-                !self.swarm.behaviour().gate.is_guest(node)
-                    && !self.swarm.behaviour().gate.devices.contains(node)
-            })
-            .collect();
+        }
+        let gate = &self.swarm.behaviour().gate;
+        let is_dialable = |node: &NodeId| !gate.is_guest(node) && !gate.devices.contains(node);
+        let linked: Vec<NodeId> = self.connections.nodes().filter(is_dialable).collect();
         if linked.is_empty() {
             return;
         }
         let others = self.book.shareable_nodes().filter(|node| !linked.contains(node));
         let nodes = linked.iter().chain(others).take(CACHED_NODES_MAX);
         let entries: Vec<_> = nodes.map(|node| (*node, self.book.addresses(node))).collect();
-        neighbours.save(&entries, now);
+        cache.save(&entries, now);
     }
 
+    /// Closes the second connections whose time to linger is over.
     fn close_duplicates(&mut self, now: Instant) {
         let due: Vec<_> = self
             .duplicates
@@ -214,30 +231,29 @@ impl SwarmTask {
         }
     }
 
+    /// Closes idle links that are on demand or relayed, as far as there are more links than the target.
     fn close_idle_on_demand(&mut self, now: Instant) {
-        let in_use = self.usage.recent(ON_DEMAND_IDLE_TIMEOUT, now);
-        if self.mesh_links() <= self.target || self.starvation.is_starved() {
+        let in_use = self.usage.prune_and_list(ON_DEMAND_IDLE_TIMEOUT, now);
+        if self.mesh_links() <= self.links_target || self.starvation.is_starved() {
             return;
         }
-        let idle: Vec<_> = self
-            .connections
-            .iter()
-            .filter(|(node, connections)| {
-                (self.on_demand.contains(node) || !self.connections.is_direct(node) && !self.is_guest(node))
-                    && connections
-                        .iter()
-                        .all(|connection| now.duration_since(connection.since) >= ON_DEMAND_IDLE_TIMEOUT)
-                    && in_use.binary_search(node).is_err()
-                    && self.outgoing.idle_for(node, now).is_none_or(|idle| idle >= ON_DEMAND_IDLE_TIMEOUT)
-            })
-            .map(|(node, _)| *node)
-            .take(self.mesh_links() - self.target)
-            .collect();
+        let is_unneeded = |node: &NodeId| {
+            let is_relayed_member = !self.connections.is_direct(node) && !self.is_guest(node);
+            let is_temporary = self.on_demand.contains(node) || is_relayed_member;
+            let is_old = self.connections.all_older_than(node, ON_DEMAND_IDLE_TIMEOUT, now);
+            let has_streams = in_use.binary_search(node).is_ok();
+            let has_frames =
+                self.outgoing.idle_for(node, now).is_some_and(|idle| idle < ON_DEMAND_IDLE_TIMEOUT);
+            is_temporary && is_old && !has_streams && !has_frames
+        };
+        let surplus = self.mesh_links() - self.links_target;
+        let idle: Vec<_> = self.connections.nodes().filter(is_unneeded).take(surplus).collect();
         for node in idle {
             self.disconnect(node);
         }
     }
 
+    /// Disconnects the peers that have not subscribed to gossip within [`SUBSCRIBE_TIMEOUT`].
     fn relink_unsubscribed(&mut self, now: Instant) {
         let topic = self.topics.of(Audience::Everybody).hash();
         let gossip = &self.swarm.behaviour().gossip;
@@ -246,19 +262,13 @@ impl SwarmTask {
             .filter(|(_, topics)| topics.contains(&&topic))
             .filter_map(|(peer, _)| node_of(peer))
             .collect();
-        let unsubscribed: Vec<_> = self
-            .connections
-            .iter()
-            .filter(|(node, connections)| {
-                !subscribed.contains(node)
-                    && self.is_meshed(node)
-                    && connections.iter().all(|connection| {
-                        now.duration_since(connection.since)
-                            >= self.starvation.scale_timeout(SUBSCRIBE_TIMEOUT)
-                    })
-            })
-            .map(|(node, _)| *node)
-            .collect();
+        let timeout = self.starvation.scale_timeout(SUBSCRIBE_TIMEOUT);
+        let is_overdue = |node: &NodeId| {
+            !subscribed.contains(node)
+                && self.is_meshed(node)
+                && self.connections.all_older_than(node, timeout, now)
+        };
+        let unsubscribed: Vec<_> = self.connections.nodes().filter(is_overdue).collect();
         for node in unsubscribed {
             tracing::debug!(node = %node.short(), "the peer never subscribed: reconnecting");
             self.disconnect(node);
