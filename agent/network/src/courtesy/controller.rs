@@ -60,6 +60,11 @@ const ROUTE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const ROUTE_CHECK_BYTES_MIN: u64 = 64 << 10;
 const OTHER_ROUTE_DIVISOR: u64 = 8;
 
+/// While no queue is building, each sample reduces the backlog by itself divided by this.
+const BACKLOG_DECAY_DIVISOR: u64 = 32;
+/// The overhead is a moving average over about this many samples.
+const OVERHEAD_SAMPLES: u64 = 16;
+
 /// Counter increments since the previous sample.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TrafficSample {
@@ -75,8 +80,9 @@ pub(super) struct TrafficSample {
 /// Estimates the uplink's bandwidth and derives the limit.
 #[derive(Debug)]
 pub(super) struct RateController {
+    /// The current limit, in bytes/s.
     cap: u64,
-    /// Measured, in bytes/s.
+    /// The uplink's measured bandwidth, in bytes/s.
     bandwidth: u64,
     /// Estimated wire bytes per 1,000 bytes written.
     overhead: u64,
@@ -136,9 +142,9 @@ impl TrafficSplit {
 impl RateController {
     /// Returns the new limit in bytes/s; `None` if our traffic uses another interface.
     pub(super) fn update(&mut self, sample: TrafficSample) -> Option<u64> {
-        let moment = self.attribute(sample);
-        self.check_route(moment);
-        self.push_recent(moment);
+        let split = self.attribute(sample);
+        self.check_route(split);
+        self.push_recent(split);
         let recent = self.sum_last(self.recent.len());
         self.bandwidth = self.bandwidth.max(per_second(recent.uplink, recent.elapsed)).min(CAP_MAX);
         self.quiet = if self.others_send() { Duration::ZERO } else { self.quiet + sample.elapsed };
@@ -162,8 +168,8 @@ impl RateController {
     }
 
     /// Checks whether our traffic uses this interface.
-    fn check_route(&mut self, moment: TrafficSplit) {
-        self.since_route_check = self.since_route_check.merge(moment);
+    fn check_route(&mut self, split: TrafficSplit) {
+        self.since_route_check = self.since_route_check.merge(split);
         if self.since_route_check.elapsed >= ROUTE_CHECK_INTERVAL {
             if self.since_route_check.own >= ROUTE_CHECK_BYTES_MIN {
                 self.uses_other_route =
@@ -185,7 +191,7 @@ impl RateController {
         let others = if self.is_draining() { 0 } else { sample.uplink_bytes - ours };
         if !self.is_probing() {
             // No queue is building. Decay the backlog so that overestimated overhead does not accumulate.
-            self.backlog -= self.backlog / 32;
+            self.backlog -= self.backlog / BACKLOG_DECAY_DIVISOR;
         }
         TrafficSplit {
             elapsed: sample.elapsed,
@@ -199,37 +205,42 @@ impl RateController {
     /// Whether we are sending above the known bandwidth.
     fn is_probing(&self) -> bool {
         let recent = self.sum_last(SHORT_WINDOW_SAMPLES);
-        self.cap > self.safe_rate() && per_second(recent.own, recent.elapsed) >= self.cap / 5 * 4
+        self.cap > self.safe_rate() && self.is_cap_used(recent)
+    }
+
+    /// Returns whether our traffic reaches four fifths of the limit.
+    fn is_cap_used(&self, traffic: TrafficSplit) -> bool {
+        per_second(traffic.own, traffic.elapsed) >= self.cap / 5 * 4
     }
 
     fn is_draining(&self) -> bool {
         self.since_saturated < DRAIN
     }
 
-    /// Learns only while nobody else sends and the queue is steady.
+    /// Refines the overhead estimate, but only while nobody else sends and the queue is steady.
     fn update_overhead(&mut self, recent: TrafficSplit) {
         let carried = per_second(recent.uplink, recent.elapsed);
         let steady = self.since_saturated > DRAIN + WINDOW && self.backlog <= bytes_in(DRAINED_MS, carried);
         if self.is_yielding() || !steady || recent.own < CAP_MIN {
             return;
         }
-        let weighs = recent.uplink.saturating_mul(self.overhead) / recent.own;
-        if (OVERHEAD_MIN..=OVERHEAD_MAX).contains(&weighs) {
-            self.overhead = (self.overhead * 15 + weighs) / 16;
+        let measured = recent.uplink.saturating_mul(self.overhead) / recent.own;
+        if (OVERHEAD_MIN..=OVERHEAD_MAX).contains(&measured) {
+            self.overhead = (self.overhead * (OVERHEAD_SAMPLES - 1) + measured) / OVERHEAD_SAMPLES;
         }
     }
 
-    fn push_recent(&mut self, moment: TrafficSplit) {
-        self.recent.push_back(moment);
+    fn push_recent(&mut self, split: TrafficSplit) {
+        self.recent.push_back(split);
         while self.recent.len() > 1
-            && self.recent.iter().skip(1).map(|one| one.elapsed).sum::<Duration>() >= WINDOW
+            && self.recent.iter().skip(1).map(|split| split.elapsed).sum::<Duration>() >= WINDOW
         {
             self.recent.pop_front();
         }
     }
 
     fn sum_last(&self, sample_count: usize) -> TrafficSplit {
-        self.recent.iter().rev().take(sample_count).fold(TrafficSplit::NONE, |sum, one| sum.merge(*one))
+        self.recent.iter().rev().take(sample_count).fold(TrafficSplit::NONE, |sum, split| sum.merge(*split))
     }
 
     fn others_send(&self) -> bool {
@@ -241,16 +252,17 @@ impl RateController {
         })
     }
 
-    /// Only a lasting backlog counts, since a burst causes a brief one. Very low traffic never counts, even if the
-    /// interface shows none of it.
+    /// Notes when our backlog shows that the uplink is full, and takes its rate then as the bandwidth. Only a lasting
+    /// backlog counts, since a burst causes a brief one. Very low traffic never counts, even if the interface shows
+    /// none of it.
     fn detect_saturation(&mut self, recent: TrafficSplit) {
         let last = self.sum_last(SHORT_WINDOW_SAMPLES);
         let unseen = self.sum_last(1).elapsed / COUNTER_LAG_DIVISOR;
-        let full = SATURATED_MS + u64::try_from(unseen.as_millis()).unwrap_or(u64::MAX);
-        let full = bytes_in(full, per_second(recent.uplink, recent.elapsed)).max(CAP_MIN);
-        let much = OTHERS_MIN.max(self.cap.min(self.bandwidth) / 2);
-        let sends_much = recent.elapsed >= WINDOW / 2 && per_second(recent.own, recent.elapsed) >= much;
-        if sends_much && !self.is_draining() && last.backlog > full {
+        let saturated_ms = SATURATED_MS + u64::try_from(unseen.as_millis()).unwrap_or(u64::MAX);
+        let saturated_bytes = bytes_in(saturated_ms, per_second(recent.uplink, recent.elapsed)).max(CAP_MIN);
+        let busy_rate = OTHERS_MIN.max(self.cap.min(self.bandwidth) / 2);
+        let is_busy = recent.elapsed >= WINDOW / 2 && per_second(recent.own, recent.elapsed) >= busy_rate;
+        if is_busy && !self.is_draining() && last.backlog > saturated_bytes {
             self.since_saturated = Duration::ZERO;
             self.backlog = 0;
             // Use the short window: the uplink may have been idle earlier in the second.
@@ -260,19 +272,21 @@ impl RateController {
 
     /// The limit that stays just below the known bandwidth.
     fn safe_rate(&self) -> u64 {
+        // The factor 10 converts per cent to the thousandths of `overhead`.
         self.bandwidth * SATURATED_PERCENT / self.overhead * 10
     }
 
     /// Below the known bandwidth, grows by 50%, or jumps there if samples are infrequent. Above it, grows only while
     /// the limit is used: by 1%, or by 50% if there was no recent saturation.
     fn grow(&mut self, recent: TrafficSplit) {
-        let used = per_second(recent.own, recent.elapsed);
         let known = self.safe_rate();
         if self.cap < known {
-            let seldom = self.sum_last(1).elapsed >= WINDOW / 2;
-            self.cap = if seldom { known } else { (self.cap + self.cap / 2).min(known) };
-        } else if used >= self.cap / 5 * 4 {
-            self.cap += self.cap / if self.since_saturated >= SATURATION_EXPIRY { 2 } else { 100 };
+            let is_sampled_rarely = self.sum_last(1).elapsed >= WINDOW / 2;
+            self.cap = if is_sampled_rarely { known } else { (self.cap + self.cap / 2).min(known) };
+        } else if self.is_cap_used(recent) {
+            let was_saturated_lately = self.since_saturated < SATURATION_EXPIRY;
+            let step = if was_saturated_lately { self.cap / 100 } else { self.cap / 2 };
+            self.cap += step;
         }
     }
 }

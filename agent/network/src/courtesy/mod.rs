@@ -18,9 +18,9 @@ use tokio::time::{Instant, MissedTickBehavior};
 use controller::{RateController, TrafficSample};
 pub use uplink::Uplink;
 
-/// While pieces are being uploaded.
+/// How often the counters are read while pieces are being uploaded.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
-/// Longer, so that an idle agent rarely wakes.
+/// How often they are read otherwise. It is longer, so that an idle agent rarely wakes.
 const IDLE_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Many network cards update their counters only once a second. An unchanged counter means no traffic only after this
 /// long.
@@ -64,9 +64,9 @@ impl BackgroundLimit {
         set_limit: impl Fn(Option<u64>) -> bool + Send + 'static,
     ) -> Self {
         let (status_sender, status) = watch::channel(LimitStatus::default());
-        let mut watch = JoinSet::new();
-        watch.spawn(monitor(uplink, own, set_limit, status_sender));
-        Self { status, _task: watch }
+        let mut task = JoinSet::new();
+        task.spawn(monitor(uplink, own, set_limit, status_sender));
+        Self { status, _task: task }
     }
 
     pub fn status(&self) -> LimitStatus {
@@ -74,6 +74,7 @@ impl BackgroundLimit {
     }
 }
 
+/// Samples the counters for ever, and applies the limit that the controller derives from them.
 async fn monitor(
     uplink: Uplink,
     own: impl Fn() -> OwnTraffic,
@@ -96,7 +97,8 @@ async fn monitor(
             pace.tick().await;
         }
         let now = read_counters();
-        if now.own.uploaded_bytes != std::mem::replace(&mut uploaded_bytes, now.own.uploaded_bytes) {
+        if now.own.uploaded_bytes != uploaded_bytes {
+            uploaded_bytes = now.own.uploaded_bytes;
             last_upload = Some(now.at);
         }
         if now.uplink_bytes == before.uplink_bytes && now.at - before.at < COUNTER_UPDATE_TIMEOUT {
@@ -121,7 +123,7 @@ struct CounterReading {
 }
 
 impl CounterReading {
-    /// `None` unless the interface existed at both readings.
+    /// Returns the traffic between two readings, or `None` unless the interface existed at both.
     fn since(&self, earlier: &Self) -> Option<TrafficSample> {
         Some(TrafficSample {
             elapsed: self.at - earlier.at,
@@ -132,6 +134,7 @@ impl CounterReading {
     }
 }
 
+/// Returns whether the new cap is far enough from the applied one to replace it.
 fn differs(applied: Option<u64>, cap: Option<u64>) -> bool {
     match (applied, cap) {
         (Some(applied), Some(cap)) => applied.abs_diff(cap) > applied / CHANGE_DIVISOR,

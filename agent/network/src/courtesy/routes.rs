@@ -16,7 +16,11 @@ fn default_ipv4(routes: &str) -> Option<String> {
         let columns: Vec<&str> = route.split_whitespace().collect();
         let [name, destination, _, _, _, _, metric, mask, ..] = columns[..] else { return None };
         let is_default = destination == "00000000" && mask == "00000000";
-        is_default.then(|| Some((metric.parse::<u64>().ok()?, name.to_owned()))).flatten()
+        if !is_default {
+            return None;
+        }
+        let metric: u64 = metric.parse().ok()?;
+        Some((metric, name.to_owned()))
     });
     defaults.min().map(|(_, name)| name)
 }
@@ -27,7 +31,11 @@ fn default_ipv6(routes: &str) -> Option<String> {
         let [destination, length, _, _, _, metric, _, _, _, name] = columns[..] else { return None };
         // The kernel's reject route uses `lo`.
         let is_default = length == "00" && destination.bytes().all(|digit| digit == b'0') && name != "lo";
-        is_default.then(|| Some((u64::from_str_radix(metric, 16).ok()?, name.to_owned()))).flatten()
+        if !is_default {
+            return None;
+        }
+        let metric = u64::from_str_radix(metric, 16).ok()?;
+        Some((metric, name.to_owned()))
     });
     defaults.min().map(|(_, name)| name)
 }

@@ -4,13 +4,17 @@ use groundswell_protocol::trust::names::to_note;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
+    /// The agent cannot take the request now. An unknown kind of answer is read as this too.
     Busy,
+    /// The request is listed for the operator to admit.
     Waiting {
+        /// Whether the answering agent is a member itself.
         is_member: bool,
     },
-    /// With the fleet bundle, except on a guest's link.
+    /// The machine may take part. The bytes are the fleet bundle, or empty on a guest's link.
     Admitted(Vec<u8>),
     Refused(String),
+    /// The token is not for the answering agent's fleet.
     OtherFleet,
 }
 

@@ -1,4 +1,7 @@
 //! Sends this machine's join request until it is admitted. A member sends it again whenever it has lost all links.
+//!
+//! The *candidates* to ask are the peers that the token or the operator named, and the agents found in the local
+//! network. Each is asked again after a pause, and the outcomes are published as a [`JoinView`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,27 +26,34 @@ use super::answer::Answer;
 use super::hearing::Hearing;
 use crate::link::{Dialer, Link, other_transport, send_join_request};
 
-/// Each round asks one place.
+/// How often the next candidate is asked.
 const ROUND: Duration = Duration::from_millis(400);
 const IN_FLIGHT_MAX: usize = 8;
-/// The pause before a place is asked again grows from one to the other.
+/// The pause before a candidate is asked again is the time since the start divided by this, within the bounds below.
+const PAUSE_DIVISOR: u32 = 30;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// Its line may be metered. A request is forgotten after twice this.
+/// A device pauses longer, since its line may be metered. A request is forgotten after twice this.
 const DEVICE_PAUSE_MAX: Duration = Duration::from_secs(60);
 const OTHER_FLEET_PAUSE: Duration = Duration::from_secs(120);
 const RESOLVE_EVERY: Duration = Duration::from_secs(5);
-/// How long TCP has to itself.
+/// How many problems the view lists before it leaves out further candidates.
+const PROBLEMS_MAX: usize = 8;
+/// How long QUIC may still take once TCP has failed.
+const QUIC_WAIT_AFTER_TCP: Duration = Duration::from_secs(4);
+/// How long TCP is tried before QUIC is tried too.
 const QUIC_DELAY: Duration = Duration::from_secs(1);
 
+/// Who answered a request, and what.
 type Outcome = io::Result<(NodeId, Answer)>;
 
 /// An address at which an agent may listen.
-struct Place {
+struct Candidate {
     due: Instant,
     outcome: Option<Outcome>,
 }
 
+/// The task that sends this machine's join requests.
 pub struct Asking {
     hearing: Arc<Hearing>,
     record: JoinRecord,
@@ -53,13 +63,14 @@ pub struct Asking {
     began: Instant,
     /// The addresses of the peers that were named.
     named: BTreeSet<Multiaddr>,
+    /// A message for each name that could not be resolved.
     unresolved: Vec<String>,
     resolve_at: Instant,
-    places: BTreeMap<Multiaddr, Place>,
+    candidates: BTreeMap<Multiaddr, Candidate>,
 }
 
 impl Asking {
-    /// `None` for a machine that has no token.
+    /// Returns `None` for a machine that has no token.
     pub fn new(
         hearing: Arc<Hearing>,
         link: Link,
@@ -79,11 +90,12 @@ impl Asking {
             named: BTreeSet::new(),
             unresolved: Vec::new(),
             resolve_at: now,
-            places: BTreeMap::new(),
+            candidates: BTreeMap::new(),
         })
     }
 
-    /// `submit` hands a document to the core.
+    /// Asks candidates whenever this machine needs to. Returns only on a device, once it is enrolled. `submit` hands a
+    /// document to the core.
     pub async fn run<F: Future>(mut self, submit: impl Fn(SignedFact) -> F) {
         let mut rounds = interval(ROUND);
         let mut asked = FuturesUnordered::new();
@@ -92,7 +104,7 @@ impl Asking {
         while !(self.is_device && self.hearing.is_enrolled()) {
             tokio::select! {
                 _ = rounds.tick() => {
-                    if in_flight.len() < IN_FLIGHT_MAX && let Some(address) = self.next_place(&in_flight).await {
+                    if in_flight.len() < IN_FLIGHT_MAX && let Some(address) = self.next_candidate(&in_flight).await {
                         in_flight.insert(address.clone());
                         let hearing = Arc::clone(&self.hearing);
                         let dialer = self.link.dialer().clone();
@@ -108,7 +120,8 @@ impl Asking {
         }
     }
 
-    async fn next_place(&mut self, in_flight: &BTreeSet<Multiaddr>) -> Option<Multiaddr> {
+    /// Refreshes the candidates, and returns the one that has been due longest. Named ones win a tie.
+    async fn next_candidate(&mut self, in_flight: &BTreeSet<Multiaddr>) -> Option<Multiaddr> {
         let takes_part = self.hearing.is_enrolled() || self.record.token.invitation.guest;
         // A peer that is about to turn this node away also has a link for a moment; the next round will tell.
         if takes_part && !self.link.connected().is_empty() {
@@ -117,31 +130,30 @@ impl Asking {
         if Instant::now() >= self.resolve_at {
             self.resolve().await;
         }
-        let known: BTreeSet<Multiaddr> = self
-            .named
-            .iter()
-            .cloned()
-            .chain(self.link.discovered().into_iter().map(|(_, place)| tcp_address(place)))
-            .collect();
+        let mut known = self.named.clone();
+        known.extend(self.link.discovered().into_iter().map(|(_, socket)| tcp_address(socket)));
         let now = Instant::now();
-        self.places.retain(|address, _| known.contains(address));
+        self.candidates.retain(|address, _| known.contains(address));
         for address in known {
-            self.places.entry(address).or_insert(Place { due: self.began, outcome: None });
+            self.candidates.entry(address).or_insert(Candidate { due: self.began, outcome: None });
         }
-        let due =
-            self.places.iter().filter(|(address, place)| place.due <= now && !in_flight.contains(address));
-        due.min_by_key(|(address, place)| (place.due, !self.named.contains(address)))
+        let due = self
+            .candidates
+            .iter()
+            .filter(|(address, candidate)| candidate.due <= now && !in_flight.contains(address));
+        due.min_by_key(|(address, candidate)| (candidate.due, !self.named.contains(address)))
             .map(|(address, _)| address.clone())
     }
 
+    /// Looks up the addresses of the named peers.
     async fn resolve(&mut self) {
         self.named = BTreeSet::new();
         self.unresolved = Vec::new();
         let names = self.record.peers.iter().chain(&self.record.token.invitation.peers);
-        // Whatever is in between may need the name, and may be alone in knowing it.
-        let (whole, names): (Vec<_>, Vec<_>) =
+        // These are not resolved here: whatever is in between may need the name, and may be alone in knowing it.
+        let (verbatim, names): (Vec<_>, Vec<_>) =
             names.partition(|name| name.contains("://") || self.link.dialer().has_proxy());
-        self.named.extend(whole.into_iter().filter_map(|name| address_of_peer(name)));
+        self.named.extend(verbatim.into_iter().filter_map(|name| address_of_peer(name)));
         let lookups = names
             .into_iter()
             .map(|name| async move { (name, timeout(RESOLVE_EVERY, tokio::net::lookup_host(name)).await) });
@@ -152,10 +164,11 @@ impl Asking {
             }
         }
         self.resolve_at = Instant::now() + RESOLVE_EVERY.max(self.pause());
-        self.publish();
+        self.publish_view();
     }
 
-    /// Anybody may have answered. The token's fleet id is what makes the documents trustworthy.
+    /// On admission, gives the fleet's documents to the core and the peer's address to the link. Anybody may have
+    /// answered. The token's fleet id is what makes the documents trustworthy.
     async fn take_documents<F: Future>(
         &self,
         address: &Multiaddr,
@@ -180,58 +193,62 @@ impl Asking {
     }
 
     fn pause(&self) -> Duration {
-        (self.began.elapsed() / 30)
-            .clamp(PAUSE_MIN, if self.is_device { DEVICE_PAUSE_MAX } else { PAUSE_MAX })
+        let longest = if self.is_device { DEVICE_PAUSE_MAX } else { PAUSE_MAX };
+        (self.began.elapsed() / PAUSE_DIVISOR).clamp(PAUSE_MIN, longest)
     }
 
+    /// Stores what a candidate answered, and when to ask it again.
     fn record_outcome(&mut self, address: Multiaddr, outcome: Outcome) {
         let pause = match &outcome {
             Ok((_, Answer::OtherFleet)) => OTHER_FLEET_PAUSE,
             Ok((_, Answer::Busy | Answer::Refused(_) | Answer::Admitted(_))) => PAUSE_MAX.max(self.pause()),
             Ok((_, Answer::Waiting { .. })) | Err(_) => self.pause(),
         };
-        self.places.insert(address, Place { due: Instant::now() + pause, outcome: Some(outcome) });
-        self.publish();
+        self.candidates.insert(address, Candidate { due: Instant::now() + pause, outcome: Some(outcome) });
+        self.publish_view();
     }
 
-    fn publish(&self) {
+    /// Publishes the state of joining, and logs the problems that are new.
+    fn publish_view(&self) {
         let mut view = JoinView {
             guest: self.record.token.invitation.guest,
             problems: self.unresolved.clone(),
             ..JoinView::default()
         };
-        for (address, place) in &self.places {
-            let is_named = self.named.contains(address) && view.problems.len() < IN_FLIGHT_MAX;
+        for (address, candidate) in &self.candidates {
+            let is_reported = self.named.contains(address) && view.problems.len() < PROBLEMS_MAX;
             let address =
-                StreamAddress::of(address).map_or_else(|| address.to_string(), |one| one.to_string());
-            match &place.outcome {
+                StreamAddress::of(address).map_or_else(|| address.to_string(), |stream| stream.to_string());
+            match &candidate.outcome {
                 Some(Ok((node, Answer::Admitted(_) | Answer::Waiting { is_member: true }))) => {
                     view.heard_by = Some(*node);
                     view.heard_by_member = true;
                 }
                 Some(Ok((node, Answer::Waiting { .. }))) => view.heard_by = view.heard_by.or(Some(*node)),
                 Some(Ok((_, Answer::Refused(why)))) => view.refused = Some(why.clone()),
-                Some(Ok((_, Answer::OtherFleet))) if is_named => {
+                Some(Ok((_, Answer::OtherFleet))) if is_reported => {
                     view.problems.push(format!("{address}: its agent is of another fleet"));
                 }
-                Some(Err(error)) if is_named => view.problems.push(format!("{address}: {error}")),
+                Some(Err(error)) if is_reported => view.problems.push(format!("{address}: {error}")),
                 _ => {}
             }
         }
-        view.refused.take_if(|_| view.heard_by_member);
+        if view.heard_by_member {
+            view.refused = None;
+        }
+
         let before = self.view.send_replace(view.clone());
-        for why in view
-            .refused
-            .iter()
-            .chain(&view.problems)
-            .filter(|why| before.refused.as_ref() != Some(why) && !before.problems.contains(why))
-        {
-            tracing::warn!("The join request was not taken: {why}.");
+        for why in view.refused.iter().chain(&view.problems) {
+            let is_new = before.refused.as_ref() != Some(why) && !before.problems.contains(why);
+            if is_new {
+                tracing::warn!("The join request was not taken: {why}.");
+            }
         }
     }
 }
 
-/// Uses a key of its own, so that the exchange is the same whether or not the peer knows this node by now.
+/// Sends one request, over TCP and a little later over QUIC. It uses a temporary key, so that the exchange is the same
+/// whether or not the peer knows this node by now.
 async fn ask(
     hearing: Arc<Hearing>,
     dialer: Dialer,
@@ -251,7 +268,7 @@ async fn ask(
         let (node, answer) = match future::select(tcp, quic).await {
             Either::Left((Ok(answered), _)) | Either::Right((Ok(answered), _)) => answered,
             Either::Left((Err(error), quic)) => {
-                timeout(QUIC_DELAY * 4, quic).await.ok().and_then(Result::ok).ok_or(error)?
+                timeout(QUIC_WAIT_AFTER_TCP, quic).await.ok().and_then(Result::ok).ok_or(error)?
             }
             Either::Right((Err(_), tcp)) => tcp.await?,
         };
@@ -261,7 +278,7 @@ async fn ask(
     (address, outcome)
 }
 
-fn tcp_address(place: std::net::SocketAddr) -> Multiaddr {
-    let [_, tcp] = peer_addresses(place);
+fn tcp_address(socket: std::net::SocketAddr) -> Multiaddr {
+    let [_, tcp] = peer_addresses(socket);
     tcp
 }

@@ -1,5 +1,9 @@
 //! Answers join requests, and keeps the lists of waiting machines and of guests. Both are only in memory: machines
 //! repeat their requests.
+//!
+//! A *waiting* machine has a valid token and needs `swell fleet admit`. Its request is passed on to the *collectors*,
+//! the members that gather the whole fleet's list. A *guest* has a token that allows it a link without being in the
+//! census.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,17 +25,18 @@ use super::answer::Answer;
 use crate::link::JoinHandler;
 
 const WAITING_MAX: usize = 4_096;
-/// Requests beyond a token's number are listed too, so that the operator can see them and choose.
+/// How many requests beyond a token's number are listed, so that the operator can see them and choose.
 const SURPLUS_MAX: usize = 16;
 const FORGET_AFTER: Duration = Duration::from_secs(120);
 const PASS_ON_EVERY: Duration = Duration::from_secs(30);
 /// How long a guest keeps its place without a link, as while its agent restarts.
 const LINK_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The answering side of joining. The link calls it as its [`JoinHandler`].
 pub struct Hearing {
     identity: KeyPair,
     documents: Documents,
-    /// This machine's own, if it came with a token.
+    /// This machine's own join record, if it came with a token.
     pub record: Option<JoinRecord>,
     guests_max: usize,
     components: Vec<ComponentName>,
@@ -40,15 +45,15 @@ pub struct Hearing {
 
 #[derive(Default)]
 struct Lists {
-    waiting: BTreeMap<NodeId, Entry>,
+    waiting: BTreeMap<NodeId, WaitingEntry>,
     guests: BTreeMap<NodeId, Guest>,
 }
 
-struct Entry {
+struct WaitingEntry {
     request: Request,
     waiting: Waiting,
     heard_at: Instant,
-    /// `None` if another member passed it on.
+    /// A repeat of the request from this time on goes to the collectors. It is `None` if another member passed it on.
     pass_on_at: Option<Instant>,
 }
 
@@ -69,10 +74,10 @@ impl Hearing {
         Self { identity, documents, record, guests_max, components, lists: Mutex::default() }
     }
 
-    /// With this machine's own request, if it waits too.
+    /// Returns the requests of all waiting machines, this one included.
     pub fn waiting(&self) -> Vec<Waiting> {
-        let own = self
-            .own_record(false)
+        let record = self.record_until_enrolled().filter(|record| !record.token.invitation.guest);
+        let own = record
             .map(|record| Waiting { request: self.request(record, self.identity.public()), from: None });
         self.current_lists().waiting.values().map(|entry| entry.waiting.clone()).chain(own).collect()
     }
@@ -81,17 +86,14 @@ impl Hearing {
         self.current_lists().waiting.len()
     }
 
-    /// The requests that the collectors have not had lately.
+    /// Returns the requests that the collectors have not had lately, and marks them as passed on.
     pub fn take_due(&self) -> Vec<Waiting> {
         let mut due = Vec::new();
-        for entry in self
-            .lists()
-            .waiting
-            .values_mut()
-            .filter(|entry| entry.pass_on_at.is_some_and(|at| at <= entry.heard_at))
-        {
-            entry.pass_on_at = Some(Instant::now() + PASS_ON_EVERY);
-            due.push(entry.waiting.clone());
+        for entry in self.lists().waiting.values_mut() {
+            if entry.pass_on_at.is_some_and(|at| at <= entry.heard_at) {
+                entry.pass_on_at = Some(Instant::now() + PASS_ON_EVERY);
+                due.push(entry.waiting.clone());
+            }
         }
         due
     }
@@ -99,12 +101,15 @@ impl Hearing {
     /// Lists requests that another member has heard.
     pub fn collect(&self, heard: Vec<Waiting>) {
         for waiting in heard.into_iter().take(WAITING_MAX) {
-            if let Some(request) = Request::open(&waiting.request).filter(|request| {
-                self.check(request).is_ok()
-                    && !request.invitation.guest
-                    && !self.is_member(&request.machine.node)
-            }) {
-                self.list(Entry { request, waiting, heard_at: Instant::now(), pass_on_at: None });
+            let Some(request) = Request::open(&waiting.request) else { continue };
+            let is_valid = self.check_token(&request).is_ok();
+            if is_valid && !request.invitation.guest && !self.is_member(&request.machine.node) {
+                self.add_waiting(WaitingEntry {
+                    request,
+                    waiting,
+                    heard_at: Instant::now(),
+                    pass_on_at: None,
+                });
             }
         }
     }
@@ -114,6 +119,7 @@ impl Hearing {
             .is_some_and(|bundle| bundle.census().is_some_and(|census| census.member(node).is_some()))
     }
 
+    /// Returns whether this machine is in the census.
     pub fn is_enrolled(&self) -> bool {
         self.is_member(&self.identity.public())
     }
@@ -131,15 +137,20 @@ impl Hearing {
         record.token.request(machine, &self.identity, sender)
     }
 
-    fn own_record(&self, guest: bool) -> Option<&JoinRecord> {
-        self.record.as_ref().filter(|record| record.token.invitation.guest == guest && !self.is_enrolled())
+    /// Returns this machine's join record for as long as it is not in the census.
+    fn record_until_enrolled(&self) -> Option<&JoinRecord> {
+        if self.is_enrolled() {
+            return None;
+        }
+        self.record.as_ref()
     }
 
     fn bundle(&self) -> Option<Arc<FleetBundle>> {
         self.documents.borrow().clone()
     }
 
-    fn check(&self, request: &Request) -> Result<(), BadToken> {
+    /// Checks a request's token against the fleet's policy or, while there is none, against this machine's own token.
+    fn check_token(&self, request: &Request) -> Result<(), BadToken> {
         match (self.bundle(), &self.record) {
             (Some(bundle), _) => request.check(bundle.fleet(), bundle.newest_policy(), unix_seconds()),
             (None, Some(record)) => request.check_against(&record.token, unix_seconds()),
@@ -147,24 +158,25 @@ impl Hearing {
         }
     }
 
+    /// Chooses the answer to a request, and lists its machine as waiting or as a guest.
     fn decide(&self, request: Request, waiting: Waiting) -> Answer {
-        let is_member = self.is_enrolled();
+        let is_enrolled = self.is_enrolled();
         let now = Instant::now();
-        let admitted = || Answer::Admitted(self.bundle().map(|bundle| bundle.encode()).unwrap_or_default());
-        match self.check(&request) {
+        match self.check_token(&request) {
             Err(BadToken::OtherFleet) => Answer::OtherFleet,
             // Its token may have expired since it was admitted.
-            _ if self.is_member(&request.machine.node) => admitted(),
-            Err(why) if is_member => Answer::Refused(why.to_string()),
+            _ if self.is_member(&request.machine.node) => self.admitted_with_documents(),
+            Err(why) if is_enrolled => Answer::Refused(why.to_string()),
             Ok(()) if !request.invitation.guest => {
-                self.list(Entry { request, waiting, heard_at: now, pass_on_at: Some(now) })
+                self.add_waiting(WaitingEntry { request, waiting, heard_at: now, pass_on_at: Some(now) })
             }
-            Ok(()) if is_member => self.take_guest(request).unwrap_or_else(admitted),
+            Ok(()) if is_enrolled => self.take_guest(request),
             _ => Answer::Busy,
         }
     }
 
-    fn list(&self, mut entry: Entry) -> Answer {
+    /// Lists a waiting machine or refreshes its entry, within the limits of its token and of the list.
+    fn add_waiting(&self, mut entry: WaitingEntry) -> Answer {
         let mut lists = self.lists();
         let Request { machine, invitation, .. } = &entry.request;
         if let Some(before) = lists.waiting.get(&machine.node) {
@@ -173,9 +185,9 @@ impl Hearing {
             }
         } else {
             self.forget_old(&mut lists);
-            let of_token =
+            let with_same_token =
                 lists.waiting.values().filter(|other| other.request.invitation.key == invitation.key).count();
-            if of_token >= SURPLUS_MAX.saturating_add(invitation.machines as usize) {
+            if with_same_token >= SURPLUS_MAX.saturating_add(invitation.machines as usize) {
                 return Answer::Refused(BadToken::UsedUp.to_string());
             }
             if lists.waiting.len() >= WAITING_MAX {
@@ -191,31 +203,38 @@ impl Hearing {
         Answer::Waiting { is_member: self.is_enrolled() }
     }
 
-    /// `None` if there is room and the guest only asks for the documents.
-    fn take_guest(&self, request: Request) -> Option<Answer> {
+    /// Accepts a guest, unless its token or this member has too many.
+    fn take_guest(&self, request: Request) -> Answer {
         let mut lists = self.current_lists();
         let node = request.machine.node;
         let others = || lists.guests.values().filter(|guest| guest.request.machine.node != node);
-        if others().filter(|guest| guest.request.invitation.key == request.invitation.key).count()
-            >= request.invitation.machines as usize
-        {
-            return Some(Answer::Refused("the token has as many guests as it allows".to_owned()));
+        let with_same_token =
+            others().filter(|guest| guest.request.invitation.key == request.invitation.key).count();
+        if with_same_token >= request.invitation.machines as usize {
+            return Answer::Refused("the token has as many guests as it allows".to_owned());
         }
         if others().count() >= self.guests_max {
-            return Some(Answer::Refused(
-                "the member has as many guests as its `links_max` allows".to_owned(),
-            ));
+            return Answer::Refused("the member has as many guests as its `links_max` allows".to_owned());
         }
-        (request.sender == node).then(|| {
-            lists.guests.insert(node, Guest { request, heard_at: Instant::now(), is_linked: false });
-            Answer::Admitted(Vec::new())
-        })
+
+        // Under a temporary key the guest only asks for the documents. Under its own, it asks for a link.
+        if request.sender != node {
+            drop(lists);
+            return self.admitted_with_documents();
+        }
+        lists.guests.insert(node, Guest { request, heard_at: Instant::now(), is_linked: false });
+        Answer::Admitted(Vec::new())
+    }
+
+    fn admitted_with_documents(&self) -> Answer {
+        Answer::Admitted(self.bundle().map(|bundle| bundle.encode()).unwrap_or_default())
     }
 
     fn lists(&self) -> MutexGuard<'_, Lists> {
         self.lists.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Locks the lists, and removes what has expired from them.
     fn current_lists(&self) -> MutexGuard<'_, Lists> {
         let mut lists = self.lists();
         self.forget_old(&mut lists);
@@ -233,26 +252,27 @@ impl JoinHandler for Hearing {
         let signed = codec::decode(request).ok()?;
         let request = Request::open(&signed).filter(|request| request.sender == sender)?;
         // A machine may be its own peer.
-        let is_own = request.machine.node == self.identity.public();
-        Some(
-            if is_own { Answer::Busy } else { self.decide(request, Waiting { request: signed, from }) }
-                .encode(),
-        )
+        if request.machine.node == self.identity.public() {
+            return Some(Answer::Busy.encode());
+        }
+        Some(self.decide(request, Waiting { request: signed, from }).encode())
     }
 
     fn is_guest(&self, node: &NodeId) -> bool {
-        self.lists().guests.get(node).is_some_and(|guest| self.check(&guest.request).is_ok())
+        self.lists().guests.get(node).is_some_and(|guest| self.check_token(&guest.request).is_ok())
     }
 
     fn set_linked_guests(&self, linked: &BTreeSet<NodeId>) {
         for (node, guest) in &mut self.lists().guests {
-            if std::mem::replace(&mut guest.is_linked, linked.contains(node)) {
+            if guest.is_linked {
                 guest.heard_at = Instant::now();
             }
+            guest.is_linked = linked.contains(node);
         }
     }
 
     fn guest_request(&self) -> Option<Vec<u8>> {
-        Some(codec::encode(&self.request(self.own_record(true)?, self.identity.public())))
+        let record = self.record_until_enrolled().filter(|record| record.token.invitation.guest)?;
+        Some(codec::encode(&self.request(record, self.identity.public())))
     }
 }

@@ -1,4 +1,7 @@
 //! Gives a clone of a joined machine a key of its own.
+//!
+//! A copied disk brings the original's key along. So the machine's ids are stored beside the key, and if they have
+//! changed the key is renamed, which makes the agent generate a new one.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,6 +17,9 @@ const FILE: &str = "machine.json";
 const MACHINE_ID: &str = "/etc/machine-id";
 const PRODUCT_ID: &str = "/sys/class/dmi/id/product_uuid";
 
+/// Both ids have 32 hexadecimal digits.
+const ID_LENGTH_MIN: usize = 32;
+
 /// Digests of the files that tell machines apart, by path.
 type Ids = BTreeMap<String, Digest>;
 
@@ -22,7 +28,7 @@ pub fn set_aside_if_cloned(data: &Path) -> Result<Option<PathBuf>, Problem> {
     compare(data, &own_ids())
 }
 
-/// The next start makes a new key.
+/// Renames the key file, if there is one, and returns its new path. The next start makes a new key.
 pub fn set_key_aside(data: &Path) -> Result<Option<PathBuf>, Problem> {
     let path = data.join("identity.key");
     if !path.exists() {
@@ -33,6 +39,7 @@ pub fn set_key_aside(data: &Path) -> Result<Option<PathBuf>, Problem> {
     Ok(Some(aside))
 }
 
+/// Sets the key aside if one of the `own` ids differs from the stored one, and then stores them.
 fn compare(data: &Path, own: &Ids) -> Result<Option<PathBuf>, Problem> {
     let stored: Ids = read_json(&data.join(FILE))?.unwrap_or_default();
     let is_clone = own.iter().any(|(path, id)| stored.get(path).is_some_and(|before| before != id));
@@ -43,18 +50,26 @@ fn compare(data: &Path, own: &Ids) -> Result<Option<PathBuf>, Problem> {
     Ok(aside)
 }
 
+/// Reads those of this machine's ids that outlast a reboot.
 fn own_ids() -> Ids {
-    // On a read-only root, systemd mounts a new machine id at every boot.
+    let paths: &[&str] = if is_machine_id_transient() { &[PRODUCT_ID] } else { &[MACHINE_ID, PRODUCT_ID] };
+    paths.iter().filter_map(|&path| Some((path.to_owned(), read_id(path)?))).collect()
+}
+
+/// Returns whether the machine id comes from `/run`. On a read-only root, systemd mounts a new one at every boot.
+fn is_machine_id_transient() -> bool {
     let device = |path| fs::metadata(path).map(|found| found.dev()).ok();
-    let lasts = |path: &&str| {
-        *path != MACHINE_ID || device(MACHINE_ID) != device("/run") || device("/run") == device("/etc")
-    };
-    let read = |path: &str| {
-        let text = fs::read_to_string(path).ok().filter(|text| text.trim().len() >= 32)?;
-        // Kernels differ in the letter case of the product id.
-        Some((path.to_owned(), Digest::of(text.trim().to_lowercase().as_bytes())))
-    };
-    [MACHINE_ID, PRODUCT_ID].into_iter().filter(lasts).filter_map(read).collect()
+    device(MACHINE_ID) == device("/run") && device("/run") != device("/etc")
+}
+
+fn read_id(path: &str) -> Option<Digest> {
+    let text = fs::read_to_string(path).ok()?;
+    let id = text.trim();
+    if id.len() < ID_LENGTH_MIN {
+        return None;
+    }
+    // Kernels differ in the letter case of the product id.
+    Some(Digest::of(id.to_lowercase().as_bytes()))
 }
 
 #[cfg(test)]
