@@ -1,4 +1,7 @@
 //! Decides which ring an approval is for, and for which parts of a bundle it must be signed.
+//!
+//! A *ring* is a group of machines in a rollout's plan, such as staging. A *bundle* is several releases, its parts, that
+//! roll out together.
 
 use groundswell_protocol::facts::SignedFact;
 use groundswell_protocol::node::status::gates::{RingState, RingStatus};
@@ -11,7 +14,7 @@ use groundswell_release::problem::Problem;
 use crate::command::CommandTarget;
 use crate::rollouts::lacks_approval;
 
-/// All parts of the rollout's bundle in order, or the rollout alone.
+/// Returns all parts of the rollout's bundle in order, or the rollout alone.
 pub fn parts<'a>(status: &'a Status, rollout: &'a RolloutStatus) -> Result<Vec<&'a RolloutStatus>, Problem> {
     if rollout.gates.bundle.is_empty() {
         return Ok(vec![rollout]);
@@ -21,7 +24,7 @@ pub fn parts<'a>(status: &'a Status, rollout: &'a RolloutStatus) -> Result<Vec<&
         let known = status.rollouts.iter().find(|other| Some(other.rollout) == part.rollout);
         parts.push(known.ok_or_else(|| {
             Problem::not_found(
-                failure(rollout),
+                cannot_approve(rollout),
                 format!("its bundle has a release of {} that this agent does not know", part.component),
                 "publish the whole bundle, or wait until it has arrived here",
             )
@@ -30,78 +33,125 @@ pub fn parts<'a>(status: &'a Status, rollout: &'a RolloutStatus) -> Result<Vec<&
     Ok(parts)
 }
 
-fn failure(rollout: &RolloutStatus) -> String {
+fn cannot_approve(rollout: &RolloutStatus) -> String {
     format!("cannot approve {} {}", rollout.component, rollout.version)
 }
 
-/// The position of the ring to approve: the one `named`, else the next that lacks an approval. `parts` are those of
-/// `rollout`. A named ring may be approved already, so that a script can run twice.
+/// Returns the position of the ring to approve: the one `named`, or else the next that lacks an approval. `parts` are
+/// those of `rollout`.
 pub fn choose_ring(
     rollout: &RolloutStatus,
     parts: &[&RolloutStatus],
     named: Option<&str>,
 ) -> Result<usize, Problem> {
-    let rings = &rollout.gates.rings;
-    let what = failure(rollout);
-    let in_any_part = |index: usize, holds: fn(&RingStatus) -> bool| {
-        parts.iter().any(|part| part.gates.rings.get(index).is_some_and(holds))
-    };
-    let explain = format!("`swell rollout explain {}` says what it waits for", rollout.component);
-    if !(0..rings.len()).any(|index| in_any_part(index, |ring| ring.plan.approve)) {
-        return Err(Problem::refused(what, "its plan asks for no approval", explain));
+    let rings = BundleRings { rollout, parts };
+    if rings.first_where(|ring| ring.plan.approve).is_none() {
+        return Err(rings.refusal("its plan asks for no approval", rings.explain_hint()));
     }
-    let next = (0..rings.len()).find(|index| in_any_part(*index, lacks_approval));
-    let Some(named) = named else {
-        let why = "every ring that needs an approval has one, or is open already";
-        let next = next.ok_or_else(|| Problem::refused(&what, why, explain))?;
+    match named {
+        Some(name) => rings.choose_named(name.trim()),
+        None => rings.choose_next(),
+    }
+}
+
+/// A rollout's rings, whose state may differ between the parts of its bundle.
+struct BundleRings<'a> {
+    rollout: &'a RolloutStatus,
+    parts: &'a [&'a RolloutStatus],
+}
+
+impl BundleRings<'_> {
+    fn choose_next(&self) -> Result<usize, Problem> {
+        let Some(next) = self.first_where(lacks_approval) else {
+            let why = "every ring that needs an approval has one, or is open already";
+            return Err(self.refusal(why, self.explain_hint()));
+        };
+
         // Otherwise a command that is repeated would approve one ring after the other.
-        let is_unfinished = |ring: &RingStatus| {
-            ring.plan.approve
-                && ring.first < ring.end
-                && matches!(ring.state, RingState::Waiting | RingState::Open)
-        };
-        return match (0..next).find(|index| in_any_part(*index, is_unfinished)) {
-            None => Ok(next),
-            Some(earlier) => Err(Problem::refused(
-                what,
-                format!("ring {} is approved already, and is not complete yet", rings[earlier].plan.name),
-                format!("wait for it, or approve the next in advance with --ring {}", rings[next].plan.name),
-            )),
-        };
-    };
-    let index = position(rings, named.trim(), &what)?;
-    let name = &rings[index].plan.name;
-    match next {
-        Some(next) if next < index => Err(Problem::refused(
-            what,
-            format!(
-                "ring {} comes before {name} and is not approved; an approval covers all earlier rings",
-                rings[next].plan.name
-            ),
-            format!("approve that first, with --ring {}", rings[next].plan.name),
-        )),
-        _ if in_any_part(index, |ring| lacks_approval(ring) || ring.plan.approve && ring.approved) => {
-            Ok(index)
+        if let Some(earlier) = self.first_where(is_gated_and_unfinished)
+            && earlier < next
+        {
+            return Err(self.refusal(
+                format!("ring {} is approved already, and is not complete yet", self.name(earlier)),
+                format!("wait for it, or approve the next in advance with --ring {}", self.name(next)),
+            ));
         }
-        _ => {
-            let todo =
-                next.map_or(explain, |next| format!("the next that does is {}", rings[next].plan.name));
-            Err(Problem::refused(what, format!("ring {name} waits for no approval"), todo))
+        Ok(next)
+    }
+
+    fn choose_named(&self, named: &str) -> Result<usize, Problem> {
+        let index = find_ring(self.rollout, named)?;
+        let name = self.name(index);
+        let next = self.first_where(lacks_approval);
+        if let Some(next) = next
+            && next < index
+        {
+            let earlier = self.name(next);
+            return Err(self.refusal(
+                format!("ring {earlier} comes before {name} and is not approved; an approval covers all earlier rings"),
+                format!("approve that first, with --ring {earlier}"),
+            ));
         }
+
+        // It may be approved again, so that a script can run twice.
+        let is_approved = self.in_any_part(index, |ring| ring.plan.approve && ring.approved);
+        if is_approved || next == Some(index) {
+            return Ok(index);
+        }
+
+        let todo = match next {
+            Some(next) => format!("the next that does is {}", self.name(next)),
+            None => self.explain_hint(),
+        };
+        Err(self.refusal(format!("ring {name} waits for no approval"), todo))
+    }
+
+    /// Returns the position of the first ring that meets the condition in any part.
+    fn first_where(&self, condition: fn(&RingStatus) -> bool) -> Option<usize> {
+        (0..self.rollout.gates.rings.len()).find(|index| self.in_any_part(*index, condition))
+    }
+
+    fn in_any_part(&self, index: usize, condition: fn(&RingStatus) -> bool) -> bool {
+        self.parts.iter().any(|part| part.gates.rings.get(index).is_some_and(condition))
+    }
+
+    fn name(&self, index: usize) -> &str {
+        &self.rollout.gates.rings[index].plan.name
+    }
+
+    fn refusal(&self, why: impl Into<String>, todo: String) -> Problem {
+        Problem::refused(cannot_approve(self.rollout), why.into(), todo)
+    }
+
+    fn explain_hint(&self) -> String {
+        format!("`swell rollout explain {}` says what it waits for", self.rollout.component)
     }
 }
 
-fn position(rings: &[RingStatus], named: &str, what: &str) -> Result<usize, Problem> {
-    let names: Vec<&str> = rings.iter().map(|ring| ring.plan.name.as_str()).collect();
-    let exact = names.iter().position(|name| *name == named);
-    exact.or_else(|| names.iter().position(|name| name.eq_ignore_ascii_case(named))).ok_or_else(|| {
-        let why = format!("its plan has no ring {named:?}, but {}", names.join(", "));
-        let todo = nearest(named, &names).map(|near| format!("did you mean `{near}`?"));
-        Problem::not_found(what, why, todo.unwrap_or_else(|| "name one of those".to_owned()))
-    })
+/// Whether the ring's plan asks for an approval, and its machines have yet to finish.
+fn is_gated_and_unfinished(ring: &RingStatus) -> bool {
+    let has_machines = ring.first < ring.end;
+    ring.plan.approve && has_machines && matches!(ring.state, RingState::Waiting | RingState::Open)
 }
 
-/// Approves the ring at this position, and those before it.
+/// Returns the position of a ring. Case matters only between names that differ in nothing else.
+fn find_ring(rollout: &RolloutStatus, named: &str) -> Result<usize, Problem> {
+    let names: Vec<&str> = rollout.gates.rings.iter().map(|ring| ring.plan.name.as_str()).collect();
+    let exact = names.iter().position(|name| *name == named);
+    let in_any_case = names.iter().position(|name| name.eq_ignore_ascii_case(named));
+    if let Some(index) = exact.or(in_any_case) {
+        return Ok(index);
+    }
+
+    let why = format!("its plan has no ring {named:?}, but {}", names.join(", "));
+    let todo = match nearest(named, &names) {
+        Some(near) => format!("did you mean `{near}`?"),
+        None => "name one of those".to_owned(),
+    };
+    Err(Problem::not_found(cannot_approve(rollout), why, todo))
+}
+
+/// Returns the instruction that approves the ring at this position, and those before it.
 pub fn instruction(index: usize) -> Instruction {
     Instruction::Approve(u32::try_from(index).unwrap_or(u32::MAX))
 }

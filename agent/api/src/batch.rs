@@ -3,7 +3,7 @@
 use groundswell_protocol::digest::Digest;
 use hyper::body::Bytes;
 
-/// In bytes.
+/// The largest size of a batch, in bytes.
 pub const BODY_MAX: usize = 16 << 20;
 pub const BLOBS_MAX: usize = 8_192;
 
@@ -17,14 +17,15 @@ pub fn encode(blobs: &[(Digest, Vec<u8>)]) -> Vec<u8> {
     body
 }
 
-/// `None` if it ends in the middle of a blob, or has too many.
+/// Splits a batch into its blobs. Returns `None` if it ends in the middle of one, or has too many.
 pub fn decode(body: &Bytes) -> Option<Vec<(Digest, Bytes)>> {
     let mut blobs = Vec::new();
     let mut rest = &body[..];
     while !rest.is_empty() && blobs.len() < BLOBS_MAX {
         let (digest, after) = rest.split_first_chunk()?;
         let (length, after) = after.split_first_chunk()?;
-        let (content, after) = after.split_at_checked(u64::from_le_bytes(*length).try_into().ok()?)?;
+        let length = usize::try_from(u64::from_le_bytes(*length)).ok()?;
+        let (content, after) = after.split_at_checked(length)?;
         blobs.push((Digest(*digest), body.slice_ref(content)));
         rest = after;
     }

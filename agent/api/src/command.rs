@@ -23,7 +23,7 @@ pub trait Operator {
     /// Loads the keys. Called for each command, so that they do not stay in memory.
     fn keys(&self) -> Result<Vec<AnySigner>, Problem>;
 
-    /// The bundle to verify the agent's claims against. `None` means that the agent is trusted.
+    /// Returns the bundle to verify the agent's claims against. `None` means that the agent is trusted.
     fn bundle(&self, keys: &[PublicKey], agent_fleet: FleetId) -> Result<Option<FleetBundle>, Problem>;
 }
 
@@ -53,6 +53,7 @@ impl CommandTarget {
         if own.is_none() {
             return Ok(Self { rollout: claimed.clone(), bundle, vouched: None });
         }
+
         let what = "cannot verify which release the command is for";
         let documents = match client.release(claimed.rollout).await {
             Ok(documents) => documents,
@@ -70,16 +71,15 @@ impl CommandTarget {
                 });
             }
         };
+
+        let unproven = |why| {
+            let todo = "do not trust this agent: name another one's socket, and look at its machine";
+            bad_input(what, why, todo)
+        };
         let manifest = documents.first().cloned();
-        let vouched = VerifiedRelease::check(claimed, documents, &bundle)
-            .and_then(|vouched| check_gates(claimed, manifest, &bundle).map(|()| vouched))
-            .map_err(|why| {
-                bad_input(
-                    what,
-                    why,
-                    "do not trust this agent: name another one's socket, and look at its machine",
-                )
-            })?;
+        let vouched = VerifiedRelease::check(claimed, documents, &bundle).map_err(unproven)?;
+        check_gates(claimed, manifest, &bundle).map_err(unproven)?;
+
         let members = vouched.members;
         let targets = vouched.targets.clone();
         let rollout = RolloutStatus { members, targets, ..claimed.clone() };
@@ -94,11 +94,13 @@ impl CommandTarget {
         };
         let newest = self.bundle.newest_policy();
         // Prefer a policy that every member of the rollout understands, so that the command reaches them all.
-        let mut understood = (1..=newest.version).rev().filter_map(|version| self.bundle.policy(version));
-        match understood.find(|policy| policy.needs_agent <= self.rollout.needs_agent).map(choose) {
-            Some(Ok(chosen)) => Ok(chosen),
-            _ => choose(newest),
+        let mut policies = (1..=newest.version).rev().filter_map(|version| self.bundle.policy(version));
+        if let Some(understood) = policies.find(|policy| policy.needs_agent <= self.rollout.needs_agent)
+            && let Ok(chosen) = choose(understood)
+        {
+            return Ok(chosen);
         }
+        choose(newest)
     }
 
     /// Signs the command under the given policy version.
@@ -114,7 +116,7 @@ impl CommandTarget {
     }
 }
 
-/// The agent's policies and census. With the operator's `own` bundle, the newer of the two, which must agree.
+/// Fetches the agent's policies and census. With the operator's `own` bundle, the newer of the two, which must agree.
 pub async fn fleet_documents(client: &Client, own: Option<&FleetBundle>) -> Result<FleetBundle, ClientError> {
     let theirs = FleetBundle::from_facts(client.trust().await?).map_err(|why| {
         let todo = "check the agent's log and its fleet bundle";
@@ -127,7 +129,8 @@ pub async fn fleet_documents(client: &Client, own: Option<&FleetBundle>) -> Resu
     })
 }
 
-/// An approval names its ring by position, so an agent that renamed rings could get the wrong one approved.
+/// Checks that the rings and parts which the agent reports are the signed ones. An approval names its ring by position,
+/// so an agent that renamed rings could get the wrong one approved.
 fn check_gates(
     claimed: &RolloutStatus,
     manifest: Option<SignedFact>,
@@ -137,13 +140,15 @@ fn check_gates(
     let Some(Statement::Manifest(manifest)) = fact.as_ref().map(|fact| &fact.statement) else {
         return Err("the document is not a manifest".to_owned());
     };
-    let parts =
+
+    let claimed_rings = claimed.gates.rings.iter().map(|ring| &ring.plan);
+    let claimed_parts = claimed.gates.bundle.iter().map(|part| (&part.component, part.order));
+    let signed_parts =
         manifest.bundle.iter().flat_map(|bundle| &bundle.parts).map(|part| (&part.component, part.order));
-    let is_as_signed = claimed.gates.rings.iter().map(|ring| &ring.plan).eq(&manifest.plan.rings)
-        && claimed.gates.bundle.iter().map(|part| (&part.component, part.order)).eq(parts);
-    is_as_signed
-        .then_some(())
-        .ok_or_else(|| "the agent reports other rings or parts than were signed".to_owned())
+    if claimed_rings.ne(&manifest.plan.rings) || claimed_parts.ne(signed_parts) {
+        return Err("the agent reports other rings or parts than were signed".to_owned());
+    }
+    Ok(())
 }
 
 /// Whether an agent of this version may be unable to serve the signed documents.
@@ -161,12 +166,12 @@ pub fn statement(rollout: RolloutId, instruction: Instruction, note: &str, polic
     Statement::Command(Command { rollout, policy, instruction, note: to_note(note) })
 }
 
-/// Pause, outranking every pause and resume that `rollout` has seen.
+/// Returns a pause that outranks every pause and resume that `rollout` has seen.
 pub fn pause(rollout: &RolloutStatus) -> Instruction {
     Instruction::Flow { counter: rollout.next_flow_counter, pause: true }
 }
 
-/// Resume, outranking every pause and resume that `rollout` has seen.
+/// Returns a resume that outranks every pause and resume that `rollout` has seen.
 pub fn resume(rollout: &RolloutStatus) -> Instruction {
     Instruction::Flow { counter: rollout.next_flow_counter, pause: false }
 }

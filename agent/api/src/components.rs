@@ -7,23 +7,23 @@ use groundswell_release::definition::Port;
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
-/// It is signed in permits, so new variants go last.
+/// An operator's command to a component. It is signed in permits, so new variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "snake_case")]
 pub enum Action {
     Start,
-    /// Lasts until `Start`, across restarts of the agent. Releases wait meanwhile.
+    /// Stops it until `Start`, across restarts of the agent. Releases wait meanwhile.
     Stop,
     Restart,
-    /// Lasts until `ScaleAuto`, whatever the load.
+    /// Sets the number of instances until `ScaleAuto`, whatever the load.
     Scale {
         instances: u16,
     },
     /// Lets `[scaling]` set the number of instances again.
     ScaleAuto,
-    /// Runs the backup hook first. Without one, the service is stopped meanwhile.
+    /// Saves its state, after running the backup hook. Without one, the service is stopped meanwhile.
     Snapshot,
-    /// Stops the service meanwhile, and snapshots the state that it replaces.
+    /// Brings a snapshot back. It stops the service meanwhile, and snapshots the state that it replaces.
     Restore {
         snapshot: u64,
     },
@@ -50,6 +50,7 @@ pub enum ActionError {
     Failed(String),
 }
 
+/// A component on one machine, as the status shows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComponentView {
     pub component: ComponentName,
@@ -64,7 +65,7 @@ pub struct ComponentView {
     pub preview_ports: Vec<Port>,
     /// While two versions run: the new one's percentage of new connections.
     pub share: Option<u8>,
-    /// Of all running versions.
+    /// The instances of all running versions.
     pub instances: Vec<InstanceView>,
     /// Why metrics that a rule, `[metrics]` or `[scaling]` asks for are missing, a sentence each.
     #[serde(default)]
@@ -88,15 +89,16 @@ pub enum ComponentState {
     Running,
     /// It should run and does not yet.
     Waiting,
-    /// By an operator.
+    /// An operator has stopped it.
     Stopped,
     /// Healing has left it stopped.
     Failed,
 }
 
+/// One process of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstanceView {
-    /// Under systemd, the unit.
+    /// Its name, which under systemd is that of its unit.
     pub id: String,
     pub version: String,
     pub state: InstanceState,

@@ -9,10 +9,10 @@ pub struct DiffRequest {
     /// A version's name, or a prefix of its tree.
     pub from: String,
     pub to: String,
-    /// Only this file or folder; empty for all.
+    /// The only file or folder to compare, or empty for all.
     #[serde(default)]
     pub path: String,
-    /// No lines.
+    /// Whether to leave the changed lines out.
     #[serde(default)]
     pub stat: bool,
 }
@@ -25,13 +25,14 @@ pub struct VersionDiff {
     pub diff: Diff,
 }
 
+/// How many paths differ, and how.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Diff {
     pub added: usize,
     pub removed: usize,
     pub changed: usize,
     pub unchanged: usize,
-    /// By path.
+    /// The differences, in the order of their paths.
     pub changes: Vec<Change>,
 }
 
@@ -46,6 +47,7 @@ pub struct Change {
     pub omitted: Option<Omitted>,
 }
 
+/// What a path is in one of the two versions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Side {
@@ -54,6 +56,7 @@ pub enum Side {
     Link { target: String },
 }
 
+/// Why a change shows no lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Omitted {

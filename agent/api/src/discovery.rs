@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// The answer to `GET /v1/instances/COMPONENT`. With `?watch` a line of it follows each change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Instances {
-    /// Nearest first.
+    /// The ready instances, the nearest first.
     pub instances: Vec<Instance>,
 }
 
@@ -23,10 +23,11 @@ pub struct Instance {
     pub ring: String,
     pub distance: Distance,
     pub version: String,
-    /// In the order of its definition. A port has up to one address of each IP version.
+    /// Its ports, in the order of its definition. A port has up to one address of each IP version.
     pub ports: Vec<NamedPort>,
 }
 
+/// What an instance shares with the machine that asks, the nearest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Distance {
@@ -53,14 +54,14 @@ pub struct Served {
 pub struct ServedComponent {
     pub component: ComponentName,
     pub version: String,
-    /// As they are bound, so an address may be unspecified.
+    /// Its ports as they are bound, so an address may be unspecified.
     pub ports: Vec<NamedPort>,
     /// It is about to stop, or its connections queue for the next version. It counts only if no other is ready.
     pub is_leaving: bool,
 }
 
 impl Instances {
-    /// Whether there are some, and none has a port of this name.
+    /// Whether there are instances, and none has a port of this name.
     pub fn lack_port(&self, name: &str) -> bool {
         let mut ports = self.instances.iter().flat_map(|instance| &instance.ports);
         !self.instances.is_empty() && !ports.any(|port| port.name.eq_ignore_ascii_case(name))

@@ -12,7 +12,7 @@ pub const LINES_MAX: u32 = 100_000;
 
 const PATTERN_BYTES_MAX: usize = 1_024;
 
-/// It is signed in permits, so its fields never change.
+/// Which lines of a component's output to send. It is signed in permits, so its fields never change.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LogRequest {
@@ -37,12 +37,13 @@ impl LogRequest {
     }
 }
 
-/// A regular expression. As with `journalctl --grep`, case matters only if it has a capital letter.
+/// Compiles a regular expression. As with `journalctl --grep`, case matters only if it has a capital letter.
 pub fn pattern(text: &str) -> Result<Regex, String> {
     if text.len() > PATTERN_BYTES_MAX {
         return Err(format!("a pattern has at most {PATTERN_BYTES_MAX} bytes"));
     }
     RegexBuilder::new(text).case_insensitive(!text.contains(char::is_uppercase)).build().map_err(|error| {
+        // The library draws the pattern over several lines, and gives its reason in the last.
         let why = error.to_string();
         let why = why.lines().last().unwrap_or_default().trim_start_matches("error: ");
         format!(
@@ -62,7 +63,7 @@ pub struct LogLine {
 }
 
 impl LogLine {
-    /// Goes by the text that is shown, which has no colours.
+    /// Whether the pattern matches the line as it is shown, without colours.
     pub fn matches(&self, pattern: &Regex) -> bool {
         static COLOURS: LazyLock<Regex> =
             LazyLock::new(|| Regex::new(r"\x1b\[[0-?]*[ -/]*[@-~]").expect("BUG: it is a pattern"));

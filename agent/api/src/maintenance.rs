@@ -1,4 +1,4 @@
-//! What the control API shows of maintenance jobs, and of what runs out.
+//! What the control API shows of maintenance jobs, and of what runs out: disks, the policy and a guest's token.
 
 use groundswell_protocol::trust::names::ComponentName;
 use serde::{Deserialize, Serialize};
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct MaintenanceView {
     pub jobs: Vec<JobView>,
-    /// Those that hold the agent's data, a component's state, or a path of a job.
+    /// The disks that hold the agent's data, a component's state, or a path of a job.
     pub disks: Vec<DiskView>,
     pub warnings: Vec<Warning>,
 }
@@ -16,7 +16,7 @@ pub struct MaintenanceView {
 #[serde(default)]
 pub struct JobView {
     pub name: String,
-    /// As `job` in agent.toml, or `command`.
+    /// Its kind: the value of `job` in agent.toml, or `command`.
     pub job: String,
     pub components: Vec<ComponentName>,
     /// Its windows and `every`, in words.
@@ -43,6 +43,7 @@ pub struct Slot {
     pub until: u64,
 }
 
+/// One run of a job, which has ended or was missed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
     pub began: u64,
@@ -83,7 +84,7 @@ impl Outcome {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RunRequest {
-    /// As a timer asks: nothing runs outside this machine's slot.
+    /// Whether to run only within this machine's slot. A timer asks in this way.
     pub if_due: bool,
 }
 
@@ -103,7 +104,7 @@ pub struct DiskView {
     /// Both are 0 on file systems without such a limit.
     pub inodes: u64,
     pub free_inodes: u64,
-    /// If it keeps filling as it has.
+    /// In how many seconds it will be full, if it keeps filling as it has.
     pub full_in_s: Option<u64>,
     /// While it is short of space: the largest of the agent's folders on it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -118,6 +119,7 @@ pub struct FolderSize {
     pub bytes: u64,
 }
 
+/// A warning that a resource is about to run out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Warning {
     pub of: Resource,
@@ -130,7 +132,7 @@ pub struct Warning {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Resource {
-    /// And with it the keys that it names.
+    /// The fleet's policy expires, and with it the keys that it names.
     Policy,
     Token,
     Disk,

@@ -106,13 +106,36 @@ pub struct AgentStatus {
 }
 
 impl AgentStatus {
-    /// Sentences about the audit log and the receivers, if they take nothing.
+    /// Returns a sentence for an audit log that cannot be written, and for each receiver that misses messages.
     pub fn output_warnings(&self) -> Vec<String> {
-        self.history
-            .warning()
-            .into_iter()
-            .chain(self.receivers.iter().filter_map(ReceiverView::warning))
-            .collect()
+        let mut warnings = Vec::from_iter(self.history.warning());
+        warnings.extend(self.receivers.iter().filter_map(ReceiverView::warning));
+        warnings
+    }
+}
+
+/// The state of this agent's audit log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AuditView {
+    /// How many entries are on the disk.
+    pub entries: u64,
+    /// Their length in the file.
+    pub bytes: u64,
+    /// The hash of the last entry.
+    pub head: Option<Digest>,
+    /// Entries that wait for the disk.
+    pub waiting: u64,
+    /// Why the last write failed.
+    pub problem: Option<String>,
+}
+
+impl AuditView {
+    /// Returns a sentence for people, while nothing can be written.
+    pub fn warning(&self) -> Option<String> {
+        let problem = self.problem.as_ref()?;
+        let waiting = self.waiting;
+        Some(format!("the history cannot be written ({problem}); entries that wait in memory: {waiting}"))
     }
 }
 
@@ -214,6 +237,7 @@ pub struct MembershipView {
     pub imports: Vec<ImportView>,
 }
 
+/// An exported release in a watched folder, and what its import has said.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportView {
     pub file: String,
@@ -225,7 +249,7 @@ pub struct ImportView {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BusyRequest {
-    /// 0 ends it.
+    /// For how long the machine is busy. 0 ends an earlier request.
     pub seconds: u32,
     #[serde(default)]
     pub reason: String,
@@ -507,30 +531,5 @@ mod tests {
         let missed = StreamLine::Missed { missed: 7 };
         assert_eq!(serde_json::to_string(&missed).unwrap(), r#"{"missed":7}"#);
         assert_eq!(serde_json::from_str::<StreamLine>(r#"{"missed":7}"#).unwrap(), missed);
-    }
-}
-
-/// The state of this agent's log.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct AuditView {
-    /// Those on the disk.
-    pub entries: u64,
-    /// Their length in the file.
-    pub bytes: u64,
-    /// The hash of the last.
-    pub head: Option<Digest>,
-    /// Entries that wait for the disk.
-    pub waiting: u64,
-    /// Why the last write failed.
-    pub problem: Option<String>,
-}
-
-impl AuditView {
-    /// A sentence for people, while nothing can be written.
-    pub fn warning(&self) -> Option<String> {
-        let problem = self.problem.as_ref()?;
-        let waiting = self.waiting;
-        Some(format!("the history cannot be written ({problem}); entries that wait in memory: {waiting}"))
     }
 }

@@ -1,13 +1,14 @@
 //! Links, transfers and joining, as the control API shows them.
 
-use groundswell_protocol::transfer::wire::WireError;
 use std::fmt;
 use std::net::IpAddr;
 
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::transfer::wire::WireError;
 use groundswell_release::signed::Signed;
 use serde::{Deserialize, Serialize};
 
+/// How this node is linked to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
     pub node: NodeId,
@@ -15,7 +16,7 @@ pub struct Route {
     pub kind: RouteKind,
     /// This node opened the connection.
     pub outbound: bool,
-    /// Of the other end, unless the link is relayed.
+    /// The address of the other end, unless the link is relayed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip: Option<IpAddr>,
 }
@@ -88,11 +89,11 @@ pub struct Notice {
 /// Payload rate limits, adjustable at run time. `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caps {
-    /// For all peers together. Holds within 2 % over any second.
+    /// The limit for all peers together. It holds within 2 % over any second.
     pub upload_bytes_per_second: Option<u64>,
-    /// For all peers together. Enforced per complete piece.
+    /// The limit for all peers together. It is enforced per complete piece.
     pub download_bytes_per_second: Option<u64>,
-    /// For each peer.
+    /// The limit for each peer.
     pub link_upload_bytes_per_second: Option<u64>,
 }
 
@@ -109,11 +110,11 @@ impl Caps {
             Some(rate) => format!("{} kB/s", rate / 1000),
             None => "unlimited".to_owned(),
         };
-        let link = self.link_upload_bytes_per_second;
-        let link = link.map(|link| format!(" and {} to each peer", rate(Some(link)))).unwrap_or_default();
-        let up = self.upload_bytes_per_second;
-        let down = self.download_bytes_per_second;
-        format!("{}{link} sent, {} received", rate(up), rate(down))
+        let mut sent = rate(self.upload_bytes_per_second);
+        if self.link_upload_bytes_per_second.is_some() {
+            sent += &format!(" and {} to each peer", rate(self.link_upload_bytes_per_second));
+        }
+        format!("{sent} sent, {} received", rate(self.download_bytes_per_second))
     }
 }
 

@@ -21,16 +21,17 @@ pub const OUTPUT_ELSEWHERE: &str = "; its output is on the machine where it ran"
 /// A failure, and the last that the program printed. It is displayed with the output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WithOutput {
-    /// Safe to share with the fleet.
+    /// The reason, which is safe to share with the fleet.
     pub why: String,
     pub output: Option<String>,
 }
 
 impl WithOutput {
-    /// With at most `most` of the last `lines`.
+    /// Makes a failure whose output is at most `most` of the last `lines`.
     pub fn new(why: String, lines: &[String], most: usize) -> Self {
         let lines = &lines[lines.len().saturating_sub(most)..];
-        Self { why, output: (!lines.is_empty()).then(|| lines.join(" | ")) }
+        let output = if lines.is_empty() { None } else { Some(lines.join(" | ")) };
+        Self { why, output }
     }
 }
 
@@ -43,13 +44,19 @@ impl From<String> for WithOutput {
 impl fmt::Display for WithOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.why)?;
-        self.output.as_ref().map_or(Ok(()), |output| write!(f, "{MARKER}{output}"))
+        if let Some(output) = &self.output {
+            write!(f, "{MARKER}{output}")?;
+        }
+        Ok(())
     }
 }
 
-/// For a text that leaves the machine, or is kept for good.
+/// Takes the output off a text that leaves the machine, or is kept for good.
 pub fn without_output(text: &str) -> String {
-    text.split_once(MARKER).map_or_else(|| text.to_owned(), |(why, _)| format!("{why}; see its logs."))
+    match text.split_once(MARKER) {
+        Some((why, _)) => format!("{why}; see its logs."),
+        None => text.to_owned(),
+    }
 }
 
 /// Rewords the note of a vote for a text that names its machine. A vote is signed, and has no field for
@@ -59,14 +66,20 @@ pub fn pointing_to_logs(note: &str) -> String {
 }
 
 impl AgentStatus {
-    /// For readers of the status who may not read logs.
+    /// Takes all programs' output out of the status, for readers who may not read logs.
     pub fn remove_output(&mut self) {
-        let notes = self.components.iter_mut().filter_map(|one| one.note.as_mut());
-        let waits = self.services.iter_mut().filter_map(|one| one.waits.as_mut());
-        let reports = self.node.components.iter_mut().filter_map(|one| Some(&mut one.health.as_mut()?.note));
-        let errors =
-            self.node.rollouts.iter_mut().filter_map(|one| Some(&mut one.local_error.as_mut()?.what));
-        notes.chain(waits).chain(reports).chain(errors).for_each(|text| *text = without_output(text));
+        for note in self.components.iter_mut().filter_map(|component| component.note.as_mut()) {
+            *note = without_output(note);
+        }
+        for why in self.services.iter_mut().filter_map(|service| service.waits.as_mut()) {
+            *why = without_output(why);
+        }
+        for report in self.node.components.iter_mut().filter_map(|component| component.health.as_mut()) {
+            report.note = without_output(&report.note);
+        }
+        for error in self.node.rollouts.iter_mut().filter_map(|rollout| rollout.local_error.as_mut()) {
+            error.what = without_output(&error.what);
+        }
     }
 }
 

@@ -1,4 +1,8 @@
-//! What `promote` signs: how far it opens, and the waiver that it needs while too few jurors are heard.
+//! Works out what `swell rollout promote` signs: how far it opens a rollout, and whether that needs a waiver.
+//!
+//! Each member of a rollout has a *rank*, and may begin once that is below the number `open`. Usually the *jurors*, the
+//! machines that judge the rollout, raise that number wave by wave. A promotion raises it on an operator's word. While
+//! too few jurors are heard, machines also need a *waiver*, which lets them begin without those that are absent.
 
 use groundswell_protocol::device::waves::DeviceTally;
 use groundswell_protocol::facts::VoteState;
@@ -12,7 +16,8 @@ use groundswell_release::problem::Problem;
 
 use crate::rollouts::next_unapproved;
 
-/// The jurors that this node does not hear, if the others are no quorum. A node outside a drawn jury cannot tell.
+/// Returns the jurors that this node does not hear, if the others are no quorum. A node outside a drawn jury cannot
+/// tell.
 pub fn absent_jurors(rollout: &RolloutStatus) -> Vec<NodeId> {
     let silent = rollout.ballots.iter().filter(|ballot| !ballot.fresh);
     let silent: Vec<NodeId> = silent.map(|ballot| ballot.juror).collect();
@@ -21,91 +26,130 @@ pub fn absent_jurors(rollout: &RolloutStatus) -> Vec<NodeId> {
     if counts_votes && lacks_quorum { silent } else { Vec::new() }
 }
 
-/// The members whose agents are known to be too old for a waiver.
+/// Returns the members whose agents are known to be too old for a waiver.
 pub fn too_old(status: &Status) -> impl Iterator<Item = NodeId> {
-    let old =
-        status.members.iter().filter(|one| one.agent.is_some_and(|agent| agent < AgentVersion::WAIVERS));
-    old.map(|one| one.enrolment.node)
+    status
+        .members
+        .iter()
+        .filter(|member| member.agent.is_some_and(|agent| agent < AgentVersion::WAIVERS))
+        .map(|member| member.enrolment.node)
 }
 
-/// The waiver that a promotion to `open` ranks needs beyond the one in force. `None` too if the agent would refuse it.
+/// Returns the waiver that a promotion to `open` ranks needs beyond the one in force, unless the agent would refuse it.
 pub fn waiver(status: &Status, rollout: &RolloutStatus, open: u32) -> Option<Waiver> {
-    let silent = absent_jurors(rollout);
-    let seats = rollout.ballots.iter().take(u64::BITS as usize).enumerate();
-    let absent = seats.filter(|(_, ballot)| silent.contains(&ballot.juror)).map(|(seat, _)| 1 << seat).sum();
-    let waiver = match rollout.gates.waiver.filter(|held| held.open >= open) {
+    let absent = absent_seats(rollout);
+    let is_agent_too_old = too_old(status).any(|node| node == status.node);
+    if absent == 0 || is_agent_too_old {
+        return None;
+    }
+
+    let in_force = rollout.gates.waiver;
+    let needed = match in_force {
         // With the same ranks, only one that names more jurors replaces it.
-        Some(held) => Waiver { absent: held.absent | absent, ..held },
-        None => Waiver { open, absent },
+        Some(earlier) if earlier.open >= open => Waiver { absent: earlier.absent | absent, ..earlier },
+        _ => Waiver { open, absent },
     };
-    let is_read = too_old(status).all(|node| node != status.node);
-    (absent != 0 && is_read && Some(waiver) != rollout.gates.waiver).then_some(waiver)
+    if Some(needed) == in_force { None } else { Some(needed) }
 }
 
-/// In the order in which to submit them.
+/// Returns the absent jurors as a waiver names them, with a bit for each seat of the jury.
+fn absent_seats(rollout: &RolloutStatus) -> u64 {
+    let absent = absent_jurors(rollout);
+    let mut seats = 0;
+    for (seat, ballot) in (0..u64::BITS).zip(&rollout.ballots) {
+        if absent.contains(&ballot.juror) {
+            seats |= 1 << seat;
+        }
+    }
+    seats
+}
+
+/// Returns the instructions that promote to `open` ranks, in the order in which to submit them.
 pub fn instructions(status: &Status, rollout: &RolloutStatus, open: u32) -> Vec<Instruction> {
-    waiver(status, rollout, open)
-        .map(Instruction::Waive)
-        .into_iter()
-        .chain([Instruction::Promote(open)])
-        .collect()
+    match waiver(status, rollout, open) {
+        Some(waiver) => vec![Instruction::Waive(waiver), Instruction::Promote(open)],
+        None => vec![Instruction::Promote(open)],
+    }
 }
 
-/// The members that have not begun and are not known to be absent, by rank.
+/// Returns the members that have not begun and are not known to be absent, by rank.
 pub fn ready(rollout: &RolloutStatus) -> impl Iterator<Item = &VoteStatus> {
     let absent = absent_jurors(rollout);
     let waiting = rollout.votes.iter().filter(|vote| matches!(vote.state, None | Some(VoteState::Staged)));
     waiting.filter(move |vote| !absent.contains(&vote.node))
 }
 
-/// The devices whose ranks are open, and that still wait for their wave: those of a ring that is held come first.
+/// Returns a ring's devices whose ranks are open, and that still wait for their wave. A ring that is held comes first.
 pub fn waiting_devices(rollout: &RolloutStatus) -> Option<&DeviceTally> {
-    let mut open = rollout
-        .gates
-        .devices
-        .iter()
-        .filter(|one| one.is_open && one.promoted < one.devices && !one.is_through());
-    let is_current = |one: &&DeviceTally| one.first_rank + one.devices == rollout.open && !one.is_last_wave();
-    open.clone().find(|one| one.is_held()).or_else(|| open.find(is_current))
+    let tallies = rollout.gates.devices.iter();
+    let mut waiting =
+        tallies.filter(|tally| tally.is_open && tally.promoted < tally.devices && !tally.is_through());
+    if let Some(held) = waiting.clone().find(|tally| tally.is_held()) {
+        return Some(held);
+    }
+    waiting.find(|tally| {
+        let was_opened_last = tally.first_rank + tally.devices == rollout.open;
+        was_opened_last && !tally.is_last_wave()
+    })
 }
 
-/// The devices that a promotion to `open` ranks lets begin, if it opens nothing else.
+/// Returns how many devices a promotion to `open` ranks lets begin, if it opens nothing else.
 pub fn promoted_devices(rollout: &RolloutStatus, open: u32) -> Option<u32> {
-    let mut all = rollout.gates.devices.iter().filter(|one| one.is_open && open <= rollout.open);
-    let of_rank = all.rfind(|one| one.first_rank < open)?;
-    Some((open - of_rank.first_rank).min(of_rank.devices)).filter(|devices| *devices > of_rank.promoted)
+    if open > rollout.open {
+        return None;
+    }
+    let tally = rollout.gates.devices.iter().rfind(|tally| tally.is_open && tally.first_rank < open)?;
+    let devices = (open - tally.first_rank).min(tally.devices);
+    (devices > tally.promoted).then_some(devices)
 }
 
-/// The next wave. It ends with its ring, and enters no ring that lacks an approval. Without a quorum it is the first
-/// that has a machine to move, which may be open already.
+/// Returns how many ranks a promotion by one wave opens. Fails if that would enter a ring that lacks an approval.
 pub fn next_step(status: &Status, rollout: &RolloutStatus) -> Result<u32, Problem> {
     let open = rollout.open;
-    let rings = &rollout.gates.rings;
-    if waiver(status, rollout, open).is_some() && ready(rollout).any(|vote| vote.rank < open) {
+    let lacks_only_waiver =
+        waiver(status, rollout, open).is_some() && ready(rollout).any(|vote| vote.rank < open);
+    if lacks_only_waiver {
         return Ok(open);
     }
-    if let Some(one) = waiting_devices(rollout) {
-        return Ok(one.first_rank + (2 * one.wave.max(one.begun()).max(one.promoted)).min(one.devices));
+    if let Some(tally) = waiting_devices(rollout) {
+        let so_far = tally.wave.max(tally.begun()).max(tally.promoted);
+        let doubled = (2 * so_far).min(tally.devices);
+        return Ok(tally.first_rank + doubled);
     }
-    let ring_end = rings.iter().map(|ring| ring.end).find(|end| *end > open).unwrap_or(rollout.members);
-    let first = match absent_jurors(rollout).is_empty() {
-        true => open,
-        false => ready(rollout).map(|vote| vote.rank).find(|rank| *rank >= open).unwrap_or(u32::MAX),
-    };
-    let next = match rollout.targets.iter().find(|end| **end > first) {
-        _ if open >= rollout.members => rollout.members.saturating_add(1),
-        end => end.map_or(ring_end, |end| ring_end.min(*end)),
-    };
-    match next_unapproved(rollout).filter(|ring| ring.first < next) {
-        None => Ok(next),
-        Some(ring) => Err(Problem::refused(
+
+    let next = end_of_next_wave(rollout);
+    if let Some(ring) = next_unapproved(rollout)
+        && ring.first < next
+    {
+        let name = name_for_commands(status, rollout);
+        return Err(Problem::refused(
             "cannot promote the rollout",
             format!("its next wave is in ring {}, which is not approved", ring.plan.name),
-            format!(
-                "run `swell rollout approve {}`, or go past the approval with --to {next}",
-                name_for_commands(status, rollout)
-            ),
-        )),
+            format!("run `swell rollout approve {name}`, or go past the approval with --to {next}"),
+        ));
+    }
+    Ok(next)
+}
+
+/// Returns the rank at which the next wave ends, or its ring if that ends first.
+fn end_of_next_wave(rollout: &RolloutStatus) -> u32 {
+    let open = rollout.open;
+    if open >= rollout.members {
+        // One more than all members stands for "done".
+        return rollout.members.saturating_add(1);
+    }
+
+    // Without a quorum, the next wave is the first that has a machine to move.
+    let first_rank = if absent_jurors(rollout).is_empty() {
+        open
+    } else {
+        ready(rollout).map(|vote| vote.rank).find(|rank| *rank >= open).unwrap_or(u32::MAX)
+    };
+    let ring = rollout.gates.rings.iter().find(|ring| ring.end > open);
+    let ring_end = ring.map_or(rollout.members, |ring| ring.end);
+    match rollout.targets.iter().find(|wave_end| **wave_end > first_rank) {
+        Some(wave_end) => ring_end.min(*wave_end),
+        None => ring_end,
     }
 }
 

@@ -1,4 +1,7 @@
 //! The receivers of notifications, and what members tell each other of a message.
+//!
+//! Many machines may notice the same thing, and only one should send it. So each first claims the message from a few
+//! members, the *witnesses*.
 
 use groundswell_protocol::digest::Digest;
 use serde::{Deserialize, Serialize};
@@ -14,13 +17,13 @@ pub struct ReceiverView {
     pub rules: String,
     /// Messages that this machine delivered.
     pub sent: u64,
-    /// Those that another machine delivered.
+    /// Messages that another machine delivered.
     pub sent_by_others: u64,
-    /// Those that were given up: too old, or too many.
+    /// Messages that were given up: too old, or too many.
     pub dropped: u64,
     pub last_sent_unix_ms: Option<u64>,
     pub waiting: u64,
-    /// The oldest of those.
+    /// The oldest of the messages that wait.
     pub messages: Vec<WaitingView>,
     /// Why the last try failed, while messages wait.
     pub problem: Option<String>,
@@ -29,22 +32,20 @@ pub struct ReceiverView {
 }
 
 impl ReceiverView {
-    /// A sentence for people, while messages do not arrive.
+    /// Returns a sentence for people, while messages do not arrive.
     pub fn warning(&self) -> Option<String> {
-        let name = &self.name;
-        let waiting = self.waiting;
-        let Some(problem) = &self.problem else {
-            return self
-                .refused
-                .as_ref()
-                .map(|refused| format!("the receiver {name} reaches only some: {refused}"));
-        };
-        Some(format!(
-            "the receiver {name} cannot be told ({problem}); messages that are tried again: {waiting}"
-        ))
+        let Self { name, waiting, .. } = self;
+        if let Some(problem) = &self.problem {
+            return Some(format!(
+                "the receiver {name} cannot be told ({problem}); messages that are tried again: {waiting}"
+            ));
+        }
+        let refused = self.refused.as_ref()?;
+        Some(format!("the receiver {name} reaches only some: {refused}"))
     }
 }
 
+/// A message that is not delivered yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WaitingView {
@@ -58,7 +59,9 @@ pub struct WaitingView {
 /// A message to one receiver, as witnesses know it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
+    /// Identifies the receiver, and what the message is about.
     pub matter: Digest,
+    /// Changes when there is news of the same matter.
     pub revision: Digest,
 }
 
@@ -69,15 +72,18 @@ impl Item {
     }
 }
 
+/// What a sender tells the witnesses about an [`Item`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
+    /// It wants to send the message.
     Claim,
     /// The try has failed. Another machine may have a better route.
     Release,
     Delivered,
 }
 
+/// What a witness knows about an [`Item`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
     /// How many revisions of the matter were delivered.

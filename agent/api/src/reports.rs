@@ -21,7 +21,7 @@ use crate::network::Route;
 #[serde(default)]
 pub struct FleetHealth {
     pub troubles: Vec<Trouble>,
-    /// Only with `?fleet`, as is `unanswered`. Sorted by node.
+    /// The members' reports, sorted by node. These and `unanswered` are sent only with `?fleet`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reports: Vec<MachineReport>,
     /// Members that were asked for a report in vain, other than those whose agent is too old for one.
@@ -31,11 +31,12 @@ pub struct FleetHealth {
 
 impl FleetHealth {
     pub fn report_of(&self, node: &NodeId) -> Option<&MachineReport> {
-        self.reports.binary_search_by_key(node, |report| report.node).ok().map(|index| &self.reports[index])
+        let index = self.reports.binary_search_by_key(node, |report| report.node).ok()?;
+        Some(&self.reports[index])
     }
 
     pub fn is_unanswered(&self, node: &NodeId) -> bool {
-        self.unanswered.iter().any(|one| one.node == *node)
+        self.unanswered.iter().any(|member| member.node == *node)
     }
 }
 
@@ -55,20 +56,20 @@ pub struct Trouble {
     pub component: Option<ComponentName>,
     pub since_unix_ms: u64,
     pub why: String,
-    /// The last one before it began.
+    /// The last change before it began.
     pub change: Option<Change>,
     /// The last switch since, or else the last other change, such as a try to mend it.
     #[serde(default)]
     pub later_change: Option<Change>,
 }
 
-/// The most urgent first.
+/// The kinds of trouble, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TroubleKind {
     /// A probe fails, it keeps ending, it cannot start, or it breaks a rule that would stop a rollout.
     Unhealthy,
-    /// Seen from other machines, like a missing replica and a held rollout.
+    /// It does not answer. This is seen from other machines, like a missing replica and a held rollout.
     Unanswered,
     /// Its notifications do not arrive.
     Unsent,
@@ -77,11 +78,11 @@ pub enum TroubleKind {
     Disk,
     /// It lacks a done release, and does not get it by itself.
     Behind,
-    /// By an operator.
+    /// An operator has stopped it.
     Stopped,
     /// It breaks a rule that only warns, or has not broken another for long yet.
     Warning,
-    /// From a later agent.
+    /// A kind that a later agent has added.
     #[serde(other)]
     Other,
 }
@@ -113,15 +114,16 @@ pub struct Troubles {
     pub all: Vec<Trouble>,
 }
 
+/// What a machine answers when it is asked how it fares.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineReport {
     pub node: NodeId,
     pub agent: String,
     pub started_unix_ms: u64,
-    /// Against the clock of the agent that asked, which fills it in.
+    /// How far its clock is ahead of that of the agent that asked, which fills this in.
     #[serde(default)]
     pub clock_ahead_ms: i64,
-    /// Those that have a version there.
+    /// The components that have a version there.
     pub components: Vec<ComponentReport>,
     pub resources: MachineResources,
     pub routes: Vec<Route>,
@@ -133,7 +135,7 @@ pub struct MachineReport {
 
 impl MachineReport {
     pub fn component(&self, name: &ComponentName) -> Option<&ComponentReport> {
-        self.components.iter().find(|one| one.component == *name)
+        self.components.iter().find(|report| report.component == *name)
     }
 }
 
@@ -157,14 +159,14 @@ pub struct ComponentReport {
     pub state: ComponentState,
     pub health: Option<Health>,
     pub note: String,
-    /// Those that run.
+    /// How many instances run.
     pub instances: u16,
     pub restarts: u32,
     #[serde(default)]
     pub traits: Traits,
     #[serde(default)]
     pub figures: Figures,
-    /// Over [`Period::QuarterHour`], the oldest first. Empty if it serves no requests.
+    /// Its figures over [`Period::QuarterHour`], the oldest first. Empty if it serves no requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recent: Vec<Figures>,
     /// The rules that have no data, and why.
@@ -188,7 +190,7 @@ impl ComponentReport {
 pub struct Traits {
     /// `None` if it has no process.
     pub downtime: Option<Downtime>,
-    /// The least and the most.
+    /// The least and the most instances that it may have.
     pub instances: (u16, u16),
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tasks: Vec<String>,
@@ -210,65 +212,79 @@ pub enum Downtime {
 }
 
 impl Downtime {
+    /// Returns `None` for a component without a process.
     pub fn of(definition: &Definition) -> Option<Self> {
+        if !definition.has_process() {
+            return None;
+        }
         let ports = &definition.ports;
-        definition.has_process().then(|| match definition.switch_mode() {
+        let agent_holds_ports =
+            !ports.is_empty() && ports.iter().all(|port| port.opened_by == OpenedBy::Agent);
+        Some(match definition.switch_mode() {
             SwitchMode::Overlap => Self::None,
-            _ if !ports.is_empty() && ports.iter().all(|port| port.opened_by == OpenedBy::Agent) => {
-                Self::ConnectionsWait
-            }
+            SwitchMode::InTurn if agent_holds_ports => Self::ConnectionsWait,
             SwitchMode::InTurn => Self::Down,
         })
     }
 }
 
-/// In millionths, like all measured values.
+/// A component's traffic and use of resources. Like all measured values, these count millionths.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Figures {
-    /// Per second.
+    /// Requests per second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requests: Option<Value>,
-    /// As a share of the requests.
+    /// The share of requests that failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub errors: Option<Value>,
     /// The 95th percentile, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub latency: Option<Value>,
-    /// As a share of its limit, or of the machine.
+    /// Processor time, as a share of its limit or of the machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu: Option<Value>,
-    /// In bytes, of the largest instance.
+    /// The bytes that its largest instance uses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<Value>,
 }
 
 impl Figures {
-    /// Of several machines. Percentiles cannot be added up, so latency is that of the slowest, and likewise CPU and memory.
-    pub fn total(all: impl IntoIterator<Item = Self, IntoIter: Clone>) -> Self {
-        let all = all.into_iter();
-        let weighted =
-            all.clone().filter_map(|one| Some((one.errors?, i128::from(one.requests.unwrap_or(0).max(1)))));
-        let (failed, served) = weighted.fold((0_i128, 0), |(failed, served), (share, weight)| {
-            (failed.saturating_add(i128::from(share) * weight), served + weight)
-        });
-        let highest = |of: fn(Self) -> Option<Value>| all.clone().filter_map(of).max();
+    /// Combines the figures of several machines. Percentiles cannot be added up, so latency is that of the slowest, and
+    /// likewise CPU and memory.
+    pub fn total(machines: impl IntoIterator<Item = Self, IntoIter: Clone>) -> Self {
+        let machines = machines.into_iter();
         Self {
-            requests: all.clone().filter_map(|one| one.requests).reduce(Value::saturating_add),
-            errors: failed.checked_div(served).and_then(|share| share.try_into().ok()),
-            latency: highest(|one| one.latency),
-            cpu: highest(|one| one.cpu),
-            memory: highest(|one| one.memory),
+            requests: machines.clone().filter_map(|figures| figures.requests).reduce(Value::saturating_add),
+            errors: Self::total_errors(machines.clone()),
+            latency: machines.clone().filter_map(|figures| figures.latency).max(),
+            cpu: machines.clone().filter_map(|figures| figures.cpu).max(),
+            memory: machines.filter_map(|figures| figures.memory).max(),
         }
     }
 
-    /// Point by point, for series that all end now.
-    pub fn total_series(all: &[&[Self]]) -> Vec<Self> {
-        let length = all.iter().map(|series| series.len()).max().unwrap_or(0);
-        let at_age = |age: usize| {
-            Self::total(all.iter().filter_map(move |series| Some(series[series.len().checked_sub(age + 1)?])))
-        };
-        (0..length).rev().map(at_age).collect()
+    /// Averages the machines' shares of errors, weighted by their requests.
+    fn total_errors(machines: impl Iterator<Item = Self>) -> Option<Value> {
+        let mut failed = 0_i128;
+        let mut served = 0;
+        for figures in machines {
+            let Some(share) = figures.errors else { continue };
+            let weight = i128::from(figures.requests.unwrap_or(0).max(1));
+            failed = failed.saturating_add(i128::from(share) * weight);
+            served += weight;
+        }
+        failed.checked_div(served)?.try_into().ok()
+    }
+
+    /// Combines the series of several machines point by point. They may differ in length, and all end now.
+    pub fn total_series(machines: &[&[Self]]) -> Vec<Self> {
+        let length = machines.iter().map(|series| series.len()).max().unwrap_or(0);
+        let mut totals = Vec::with_capacity(length);
+        for age in (0..length).rev() {
+            let points = machines.iter().filter_map(|series| series.iter().nth_back(age));
+            totals.push(Self::total(points.copied()));
+        }
+        totals
     }
 }
 
@@ -310,9 +326,9 @@ impl fmt::Display for Period {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ComponentPast {
-    /// Evenly over the period, the oldest first.
+    /// Its figures, spread evenly over the period, the oldest first.
     pub points: Vec<Figures>,
-    /// The latest last.
+    /// What has happened to it, the latest last.
     pub history: Vec<HistoryEntry>,
 }
 

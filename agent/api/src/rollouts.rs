@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 /// Votes kept in full, failures first. The rest are only counted.
 const VOTES_MAX: usize = 32;
+
 /// A snapshot of a rollout at its start or end, as seen by this agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutRecord {
@@ -49,7 +50,7 @@ pub struct RolloutRecord {
     /// What this agent's comparisons found worse, a sentence each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub found_worse: Vec<String>,
-    /// As far as this agent knows.
+    /// Who stopped it, as far as this agent knows.
     #[serde(default)]
     pub stopped_by: Vec<Stopper>,
     #[serde(default, skip_serializing_if = "Lane::is_normal")]
@@ -60,10 +61,10 @@ pub struct RolloutRecord {
     /// Each ring of its plan, with its state.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rings: Vec<String>,
-    /// Those that this agent saw arrive.
+    /// The approvals that this agent saw arrive.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub approvals: Vec<RingApproval>,
-    /// The first `PINS_MAX` pins that kept it from machines at its end, a sentence each.
+    /// The first few pins that kept it from machines at its end, a sentence each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pins: Vec<String>,
     /// Number of nodes in each vote state.
@@ -107,7 +108,7 @@ impl RolloutRecord {
         for vote in status.votes.iter().filter_map(|vote| vote.state) {
             *counts.entry(vote_key(vote).to_owned()).or_default() += 1;
         }
-        let jurors = status.ballots.iter().filter(|ballot| ballot.stop.is_some());
+        let stop_ballots = status.ballots.iter().filter(|ballot| ballot.stop.is_some());
         Self {
             number: 0,
             rollout: status.rollout,
@@ -124,7 +125,7 @@ impl RolloutRecord {
             ending: status.ending,
             stopped_why: status.stopped_why.clone(),
             found_worse: found_worse(status),
-            stopped_by: jurors.map(|ballot| Stopper::Juror(ballot.juror)).collect(),
+            stopped_by: stop_ballots.map(|ballot| Stopper::Juror(ballot.juror)).collect(),
             lane: status.gates.lane,
             bundle: status.gates.bundle.iter().map(|part| part.component.clone()).collect(),
             rings: status
@@ -141,15 +142,17 @@ impl RolloutRecord {
     }
 }
 
+/// Describes each rule by which machines with the release fared worse than those without.
 fn found_worse(status: &RolloutStatus) -> Vec<String> {
     let rules = status.measured.iter().flat_map(|summary| &summary.rules);
     let worse =
-        rules.filter(|one| one.comparison.as_ref().is_some_and(|found| found.verdict == Verdict::Worse));
+        rules.filter(|rule| rule.comparison.as_ref().is_some_and(|found| found.verdict == Verdict::Worse));
     worse.map(ToString::to_string).collect()
 }
 
-fn select_votes(all: &[VoteStatus]) -> Vec<VoteStatus> {
-    let mut votes: Vec<&VoteStatus> = all.iter().filter(|vote| vote.state.is_some()).collect();
+/// Chooses the votes to keep in full, failures first, and returns them by rank.
+fn select_votes(votes: &[VoteStatus]) -> Vec<VoteStatus> {
+    let mut votes: Vec<&VoteStatus> = votes.iter().filter(|vote| vote.state.is_some()).collect();
     votes.sort_by_key(|vote| (!matches!(vote.state, Some(VoteState::Failed(_))), vote.rank));
     votes.truncate(VOTES_MAX);
     votes.sort_by_key(|vote| vote.rank);
@@ -157,7 +160,7 @@ fn select_votes(all: &[VoteStatus]) -> Vec<VoteStatus> {
     votes.into_iter().map(|vote| VoteStatus { readings: None, ..vote.clone() }).collect()
 }
 
-/// A stable key for `counts`.
+/// Returns a stable key for `counts`.
 fn vote_key(state: VoteState) -> &'static str {
     match state {
         VoteState::Staged => "staged",
@@ -169,19 +172,56 @@ fn vote_key(state: VoteState) -> &'static str {
     }
 }
 
-/// A ring's state in a word or two.
+/// Where a ring stands. It refines [`RingState`] by the ring's approval, check and soak.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RingPhase {
+    Empty,
+    NeedsApproval,
+    Approved,
+    NotOpen,
+    Open,
+    CheckFailed,
+    Checking,
+    Soaking,
+    Complete,
+    Passed,
+}
+
+impl RingPhase {
+    pub fn of(ring: &RingStatus) -> Self {
+        if ring.first == ring.end {
+            return Self::Empty;
+        }
+        match ring.state {
+            RingState::Waiting if lacks_approval(ring) => Self::NeedsApproval,
+            RingState::Waiting if ring.plan.approve => Self::Approved,
+            RingState::Waiting => Self::NotOpen,
+            RingState::Open => Self::Open,
+            RingState::Complete if ring.check.as_ref().is_some_and(|check| !check.passed) => {
+                Self::CheckFailed
+            }
+            RingState::Complete if ring.checked_by.is_some() && ring.check.is_none() => Self::Checking,
+            RingState::Complete if ring.soak_left_ms.is_some() => Self::Soaking,
+            RingState::Complete => Self::Complete,
+            RingState::Passed => Self::Passed,
+        }
+    }
+}
+
+/// Says in a word or two where a ring stands.
 pub fn describe_ring(ring: &RingStatus) -> &'static str {
-    match ring.state {
-        _ if ring.first == ring.end => "empty",
-        RingState::Waiting if lacks_approval(ring) => "needs approval",
-        RingState::Waiting if ring.plan.approve => "approved",
-        RingState::Waiting => "not open",
-        RingState::Open => "open",
-        RingState::Complete if ring.check.as_ref().is_some_and(|check| !check.passed) => "check failed",
-        RingState::Complete if ring.checked_by.is_some() && ring.check.is_none() => "checking",
-        RingState::Complete if ring.soak_left_ms.is_some() => "soaking",
-        RingState::Complete => "complete",
-        RingState::Passed => "passed",
+    match RingPhase::of(ring) {
+        RingPhase::Empty => "empty",
+        RingPhase::NeedsApproval => "needs approval",
+        RingPhase::Approved => "approved",
+        RingPhase::NotOpen => "not open",
+        RingPhase::Open => "open",
+        RingPhase::CheckFailed => "check failed",
+        RingPhase::Checking => "checking",
+        RingPhase::Soaking => "soaking",
+        RingPhase::Complete => "complete",
+        RingPhase::Passed => "passed",
     }
 }
 
@@ -190,7 +230,10 @@ pub fn lacks_approval(ring: &RingStatus) -> bool {
     ring.plan.approve && !ring.approved && ring.state == RingState::Waiting && ring.first < ring.end
 }
 
-/// The first ring of a live rollout that lacks an approval.
+/// Returns the first ring of a live rollout that lacks an approval.
 pub fn next_unapproved(rollout: &RolloutStatus) -> Option<&RingStatus> {
-    rollout.gates.rings.iter().find(|ring| lacks_approval(ring)).filter(|_| rollout.ending.is_none())
+    if rollout.ending.is_some() {
+        return None;
+    }
+    rollout.gates.rings.iter().find(|ring| lacks_approval(ring))
 }

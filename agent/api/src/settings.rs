@@ -26,10 +26,10 @@ pub struct SettingsFile {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlagList {
-    /// Where this agent answers.
+    /// Where this agent serves flags.
     pub listen: Option<SocketAddr>,
     pub flags: Vec<FlagView>,
-    /// Those in force, also for flags that this machine does not have.
+    /// The kill switches in force, also for flags that this machine does not have.
     pub kills: Vec<Kill>,
 }
 

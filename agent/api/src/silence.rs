@@ -3,24 +3,38 @@
 use groundswell_protocol::bounds::{BEACON_IDLE, JURY_MAX};
 use groundswell_protocol::node::status::{MemberStatus, Status};
 
-/// Two beacons of an idle machine.
+/// A member is silent after the time in which an idle machine sends two beacons, its signs of life.
 pub const SILENT_AFTER_MS: u64 = 2 * BEACON_IDLE.0;
 
-/// False on a device, and with a drawn jury, where a machine may be neither heard nor linked, and yet at work.
+/// Whether this agent would hear every member that runs.
+///
+/// A device does not. Nor does any machine of a fleet so large that its jury is drawn from the electors: there a member
+/// may be neither heard nor linked, and yet at work.
 pub fn hears_all(status: &Status) -> bool {
+    let is_device = status.check_in.is_some();
+    !is_device && !has_drawn_jury(status)
+}
+
+fn has_drawn_jury(status: &Status) -> bool {
+    let is_jury_full = status.quorum.jurors as usize >= JURY_MAX;
     let mut electors = status.members.iter().filter(|member| member.enrolment.elector);
-    status.check_in.is_none()
-        && ((status.quorum.jurors as usize) < JURY_MAX || electors.nth(JURY_MAX).is_none())
+    is_jury_full && electors.nth(JURY_MAX).is_some()
 }
 
-/// For how long a member has been silent: not at all while it is linked, and for the `running_ms` of the agent if it was
-/// never heard. A device may be off, and is never silent. `None` if the agent cannot tell.
+/// Returns for how long a member has been silent, or `None` if the agent cannot tell. One that was never heard has been
+/// silent for the `running_ms` of the agent.
 pub fn silent_for_ms(status: &Status, member: &MemberStatus, running_ms: u64) -> Option<u64> {
-    let is_here = member.linked || member.enrolment.is_device() || member.enrolment.node == status.node;
-    hears_all(status).then(|| if is_here { 0 } else { member.silent_ms.unwrap_or(running_ms) })
+    if !hears_all(status) {
+        return None;
+    }
+    // A device may be off, so it is never silent.
+    if member.linked || member.enrolment.is_device() || member.enrolment.node == status.node {
+        return Some(0);
+    }
+    Some(member.silent_ms.unwrap_or(running_ms))
 }
 
-/// Whether it is known to have been silent for longer than `ms`, or was never heard.
+/// Whether a member is known to have been silent for longer than `ms`, or was never heard.
 pub fn is_silent(status: &Status, member: &MemberStatus, ms: u64) -> bool {
     silent_for_ms(status, member, u64::MAX).is_some_and(|silent| silent > ms)
 }

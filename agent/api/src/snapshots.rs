@@ -3,6 +3,7 @@
 use groundswell_protocol::identity::NodeId;
 use serde::{Deserialize, Serialize};
 
+/// Why a snapshot was made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reason {
@@ -15,6 +16,7 @@ pub enum Reason {
     Fetched,
 }
 
+/// The summary of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
     pub id: u64,
@@ -47,6 +49,7 @@ pub struct SnapshotView {
     pub pinned: bool,
 }
 
+/// The result of verifying a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotVerdict {
     pub id: u64,

@@ -1,14 +1,15 @@
 //! When each vote and wave of a rollout reached this agent. Kept in memory, for charts.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use groundswell_protocol::facts::{RolloutId, VoteState};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Event;
 use serde::{Deserialize, Serialize};
 
-/// Over all rollouts; 24 MB. The largest fleet votes three times within it.
+/// How many steps are kept of all rollouts together, in 24 MB. That is enough for the largest fleet to vote three
+/// times.
 const STEPS_MAX: usize = 500_000;
 const ROLLOUTS_MAX: usize = 512;
 
@@ -22,21 +23,23 @@ pub enum Change {
     Ended,
 }
 
-/// With its time in Unix milliseconds, which never goes back.
+/// A change with its time in Unix milliseconds, which never goes back.
 pub type Step = (u64, Change);
 
-/// Clones share it.
+/// The timelines of the latest rollouts. Clones share them.
 #[derive(Clone, Default)]
-pub struct Timelines(Arc<Mutex<Kept>>);
+pub struct Timelines(Arc<Mutex<Store>>);
 
 #[derive(Default)]
-struct Kept {
-    /// The newest last.
+struct Store {
+    /// Each rollout's steps, the newest rollout last.
     rollouts: VecDeque<(RolloutId, Vec<Step>)>,
+    /// How many steps all rollouts have together.
     steps: usize,
 }
 
 impl Timelines {
+    /// Adds the event to its rollout's timeline, if it is one that charts show.
     pub fn observe(&self, event: &Event, unix_ms: u64) {
         let (rollout, change) = match *event {
             Event::Rollout { rollout, .. } => (rollout, Change::Began),
@@ -45,27 +48,45 @@ impl Timelines {
             Event::Done { rollout } | Event::Stopped { rollout, .. } => (rollout, Change::Ended),
             _ => return,
         };
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_new = kept.rollouts.iter().rev().all(|(id, _)| *id != rollout);
-        if is_new {
-            kept.rollouts.push_back((rollout, Vec::new()));
+        self.lock().push(rollout, change, unix_ms);
+    }
+
+    /// Returns a rollout's steps, without the first `skipped`.
+    pub fn steps(&self, rollout: RolloutId, skipped: usize) -> Vec<Step> {
+        let mut store = self.lock();
+        let Some(steps) = store.steps_of(rollout) else { return Vec::new() };
+        steps.get(skipped..).unwrap_or_default().to_vec()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Store> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Store {
+    fn push(&mut self, rollout: RolloutId, change: Change, unix_ms: u64) {
+        if self.steps_of(rollout).is_none() {
+            self.rollouts.push_back((rollout, Vec::new()));
         }
-        while kept.rollouts.len() > ROLLOUTS_MAX || kept.steps >= STEPS_MAX {
-            let Some(oldest) = kept.rollouts.iter().position(|(id, _)| *id != rollout) else { return };
-            kept.steps -= kept.rollouts.remove(oldest).map_or(0, |(_, steps)| steps.len());
+
+        // Older rollouts make room. If this one fills the store alone, the step is dropped.
+        while self.rollouts.len() > ROLLOUTS_MAX || self.steps >= STEPS_MAX {
+            let Some(oldest) = self.rollouts.iter().position(|(id, _)| *id != rollout) else { return };
+            if let Some((_, evicted)) = self.rollouts.remove(oldest) {
+                self.steps -= evicted.len();
+            }
         }
-        kept.steps += 1;
-        if let Some((_, steps)) = kept.rollouts.iter_mut().rfind(|(id, _)| *id == rollout) {
-            steps.push((unix_ms.max(steps.last().map_or(0, |(at, _)| *at)), change));
+
+        if let Some(steps) = self.steps_of(rollout) {
+            let latest_ms = steps.last().map_or(0, |(at, _)| *at);
+            steps.push((unix_ms.max(latest_ms), change));
+            self.steps += 1;
         }
     }
 
-    /// All but the first `skipped`.
-    pub fn steps(&self, rollout: RolloutId, skipped: usize) -> Vec<Step> {
-        let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let steps =
-            kept.rollouts.iter().find(|(id, _)| *id == rollout).and_then(|(_, steps)| steps.get(skipped..));
-        steps.unwrap_or_default().to_vec()
+    fn steps_of(&mut self, rollout: RolloutId) -> Option<&mut Vec<Step>> {
+        let (_, steps) = self.rollouts.iter_mut().rfind(|(id, _)| *id == rollout)?;
+        Some(steps)
     }
 }
 

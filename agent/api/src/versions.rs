@@ -12,9 +12,9 @@ use crate::components::HistoryEntry;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    /// The latest last.
+    /// The versions that this machine knows, the latest last.
     pub versions: Vec<VersionView>,
-    /// The latest last.
+    /// What has happened to the component, the latest last.
     pub entries: Vec<HistoryEntry>,
 }
 
@@ -39,6 +39,7 @@ impl VersionView {
     }
 }
 
+/// Whether a version is still on the machine, and in which role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Place {
@@ -58,6 +59,7 @@ pub enum Reason {
     Fallback,
     /// A rollout needs it, or builds from its files.
     Rollout,
+    /// The component's `keep` rule covers it.
     WithinRule,
     TooMany,
     TooOld,
@@ -73,7 +75,7 @@ impl Reason {
     }
 }
 
-/// What to clean up. A limit that is given replaces that of the rule, this once.
+/// What to clean up. A limit that is given replaces that of the component's `keep` rule, this once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CleanRequest {
@@ -100,10 +102,10 @@ impl CleanRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CleanReport {
     pub dry_run: bool,
-    /// All that were on disk before.
+    /// All versions that were on disk before.
     pub versions: Vec<CleanedVersion>,
     pub freed_bytes: u64,
-    /// One for each component that was not cleaned up.
+    /// A sentence for each component that was not cleaned up.
     pub errors: Vec<String>,
 }
 

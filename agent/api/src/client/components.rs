@@ -20,7 +20,7 @@ impl Client {
         self.get("/v1/components").await
     }
 
-    /// Waits until it is done, however long that takes.
+    /// Has a component carry out an action, and waits until it is done, however long that takes.
     pub async fn act(
         &self,
         component: &ComponentName,
@@ -33,33 +33,35 @@ impl Client {
         self.get(&format!("/v1/components/{component}/history")).await
     }
 
+    /// Compares two versions that are on the agent's machine.
     pub async fn diff(
         &self,
         component: &ComponentName,
-        which: &DiffRequest,
+        request: &DiffRequest,
     ) -> Result<VersionDiff, ClientError> {
         let query = url::form_urlencoded::Serializer::new(String::new())
-            .extend_pairs([("from", &which.from), ("to", &which.to), ("path", &which.path)])
+            .extend_pairs([("from", &request.from), ("to", &request.to), ("path", &request.path)])
             .finish();
         if query.len() > LINE_MAX / 2 {
             let kind = ClientErrorKind::BadInput;
             let todo = "see `swell component history`";
             return Err(ClientError::new(kind, "cannot compare the versions", "a name is too long", todo));
         }
-        let path = format!("/v1/components/{component}/diff?{query}&stat={}", which.stat);
+        let path = format!("/v1/components/{component}/diff?{query}&stat={}", request.stat);
         self.get(&path).await
     }
 
-    pub async fn clean(&self, what: &CleanRequest) -> Result<CleanReport, ClientError> {
-        self.post_and_wait("/v1/clean", what).await
+    /// Removes old versions from the agent's machine.
+    pub async fn clean(&self, request: &CleanRequest) -> Result<CleanReport, ClientError> {
+        self.post_and_wait("/v1/clean", request).await
     }
 
     pub async fn logs(
         &self,
         component: &ComponentName,
-        which: &LogRequest,
+        request: &LogRequest,
     ) -> Result<LogReader, ClientError> {
-        let LogRequest { lines, follow, since_s, grep } = which;
+        let LogRequest { lines, follow, since_s, grep } = request;
         let since = since_s.map(|seconds| format!("&since_s={seconds}")).unwrap_or_default();
         let grep = utf8_percent_encode(grep, NON_ALPHANUMERIC);
         let path =
@@ -67,6 +69,7 @@ impl Client {
         self.lines(&path).await.map(LogReader)
     }
 
+    /// Posts JSON, and waits for the answer without a time limit.
     pub(super) async fn post_and_wait<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -81,12 +84,12 @@ impl Client {
 pub struct LogReader(Lines);
 
 impl LogReader {
-    /// `None` after the last line, or once the agent stops. Cancel-safe.
+    /// Waits for the next line, and is cancel-safe. Returns `None` after the last, or once the agent stops.
     pub async fn next(&mut self) -> Result<Option<LogLine>, ClientError> {
-        match self.0.next("output").await?.map(decode).transpose()? {
-            None => Ok(None),
-            Some(LogItem::Line(line)) => Ok(Some(line)),
-            Some(LogItem::Error { error }) => {
+        let Some(json) = self.0.next("output").await? else { return Ok(None) };
+        match decode(json)? {
+            LogItem::Line(line) => Ok(Some(line)),
+            LogItem::Error { error } => {
                 let todo = "check that the agent's user may read it";
                 Err(ClientError::new(ClientErrorKind::Disk, "cannot read the output", error, todo))
             }

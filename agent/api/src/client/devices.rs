@@ -9,12 +9,13 @@ use super::{Client, ClientError, IMPORT_TIMEOUT, request};
 use crate::messages::BusyRequest;
 
 impl Client {
-    /// Call once their blobs are uploaded.
+    /// Imports the rollouts of an exported file, which `facts` must prove done. Upload their blobs first.
     pub async fn import(&self, facts: Vec<SignedFact>, rollouts: Vec<RolloutId>) -> Result<(), ClientError> {
         let body = Body::from(codec::encode(&(facts, rollouts)));
         self.send(request(Method::POST, "/v1/imports", body), IMPORT_TIMEOUT).await.map(drop)
     }
 
+    /// Puts switches off on the agent's machine, or allows them again.
     pub async fn set_busy(&self, request: &BusyRequest) -> Result<(), ClientError> {
         self.post_and_wait("/v1/busy", request).await
     }

@@ -36,17 +36,17 @@ impl Client {
         Ok(())
     }
 
-    /// The `last` lines of the audit log.
+    /// Returns the `last` lines of the audit log.
     pub async fn audit_lines(&self, last: u32) -> Result<Bytes, ClientError> {
         self.bytes(request(Method::GET, &format!("/v1/history?last={last}"), Body::empty()), ANSWER_MAX).await
     }
 
-    /// All but the first `skipped` steps of a rollout since the agent started.
+    /// Returns all but the first `skipped` steps of a rollout since the agent started.
     pub async fn timeline(&self, rollout: RolloutId, skipped: usize) -> Result<Vec<Step>, ClientError> {
         self.get(&format!("/v1/rollouts/{rollout}/timeline?skip={skipped}")).await
     }
 
-    /// Waits until a test message is delivered, or has failed.
+    /// Sends a test message, and waits until it is delivered, or has failed.
     pub async fn test_receiver(&self, name: &str) -> Result<(), ClientError> {
         self.post_and_wait(
             &format!("/v1/receivers/{}/test", utf8_percent_encode(name, NON_ALPHANUMERIC)),

@@ -6,7 +6,7 @@ use super::{Client, ClientError};
 use crate::maintenance::{RunAnswer, RunRequest};
 
 impl Client {
-    /// Waits until the run has ended, however long that takes.
+    /// Runs a job, and waits until it has ended, however long that takes.
     pub async fn run_job(&self, job: &str, request: RunRequest) -> Result<RunAnswer, ClientError> {
         let job = utf8_percent_encode(job, NON_ALPHANUMERIC);
         self.post_and_wait(&format!("/v1/maintenance/{job}/run"), &request).await

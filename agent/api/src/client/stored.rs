@@ -16,12 +16,13 @@ use crate::snapshots::{SnapshotVerdict, SnapshotView};
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 
 impl Client {
-    /// The archived releases of a component, not verified. `NotFound` if the agent is too old to keep any.
+    /// Returns the archived releases of a component, unverified. Fails with `NotFound` if the agent is too old to keep
+    /// any.
     pub async fn releases(&self, component: &ComponentName) -> Result<Vec<ArchivedRelease>, ClientError> {
         self.get(&format!("/v1/releases/{component}")).await
     }
 
-    /// The version that is active on the agent's machine.
+    /// Returns the version of the settings that is active on the agent's machine.
     pub async fn settings(&self, component: &ComponentName) -> Result<SettingsView, ClientError> {
         self.get(&format!("/v1/settings/{component}")).await
     }
@@ -30,7 +31,7 @@ impl Client {
         self.get("/v1/flags").await
     }
 
-    /// The oldest first.
+    /// Lists a component's snapshots, the oldest first.
     pub async fn snapshots(&self, component: &ComponentName) -> Result<Vec<SnapshotView>, ClientError> {
         self.get(&format!("/v1/snapshots/{component}")).await
     }
@@ -41,10 +42,11 @@ impl Client {
         id: u64,
     ) -> Result<SnapshotVerdict, ClientError> {
         let asked = request(Method::POST, &format!("/v1/snapshots/{component}/{id}/verify"), Body::empty());
-        decode(&read_body(self.send(asked, SNAPSHOT_TIMEOUT).await?, ERROR_MAX).await?)
+        let answer = self.send(asked, SNAPSHOT_TIMEOUT).await?;
+        decode(&read_body(answer, ERROR_MAX).await?)
     }
 
-    /// `Refused` if it is pinned, unless forced.
+    /// Removes a snapshot. Without `force`, it fails with `Refused` for one that is pinned.
     pub async fn remove_snapshot(
         &self,
         component: &ComponentName,

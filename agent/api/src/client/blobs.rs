@@ -1,0 +1,138 @@
+//! The client's calls that upload a release's files, as blobs, into the agent's store.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use futures::TryStreamExt;
+use groundswell_http::Body;
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::RolloutId;
+use hyper::Method;
+use hyper::header::CONTENT_LENGTH;
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf, Take};
+use tokio_util::io::ReaderStream;
+
+use super::{
+    ANSWER_TIMEOUT, Client, ClientError, ClientErrorKind, IMPORT_TIMEOUT, UPLOAD_CHUNK, json_request, request,
+};
+use crate::batch;
+use crate::messages::{DIGESTS_MAX, DigestList, EgressRequest, MissingAnswer};
+
+impl Client {
+    /// Returns those of `digests` that the agent's store does not have.
+    pub async fn missing(&self, digests: &[Digest]) -> Result<Vec<Digest>, ClientError> {
+        let mut missing = Vec::new();
+        for digests in digests.chunks(DIGESTS_MAX) {
+            let question = DigestList { digests: digests.to_vec() };
+            let request = json_request(Method::POST, "/v1/blobs/missing", &question)?;
+            let answer: MissingAnswer = self.json(request).await?;
+            missing.extend(answer.missing);
+        }
+        Ok(missing)
+    }
+
+    /// Sets the budget of a release: how much the agent may send of it while others can serve it.
+    ///
+    /// # Errors
+    /// `BadInput` if it is out of bounds; nothing changed then. See [`ClientErrorKind`].
+    pub async fn set_egress(
+        &self,
+        release: RolloutId,
+        permille: u32,
+        digests: &[Digest],
+    ) -> Result<(), ClientError> {
+        for digests in digests.chunks(DIGESTS_MAX) {
+            let question = EgressRequest { release, permille, digests: digests.to_vec() };
+            self.send(json_request(Method::PUT, "/v1/egress", &question)?, ANSWER_TIMEOUT).await?;
+        }
+        Ok(())
+    }
+
+    /// Uploads the `bytes` bytes of `reader`, whose digest is `digest`, into the agent's store.
+    ///
+    /// # Errors
+    /// `BadInput` if the length or digest is wrong; `Disk` if there is no space. Nothing is stored on error.
+    pub async fn put_blob(
+        &self,
+        digest: Digest,
+        bytes: u64,
+        reader: impl AsyncRead + Send + Unpin + 'static,
+    ) -> Result<(), ClientError> {
+        let upload = ReaderStream::with_capacity(ExactLengthReader::new(reader, bytes), UPLOAD_CHUNK);
+        // This tells a reader that fails from an agent that does.
+        let (failed, mut why_failed) = tokio::sync::oneshot::channel();
+        let mut failed = Some(failed);
+        let upload = upload.inspect_err(move |error| {
+            if let Some(failed) = failed.take() {
+                let _ = failed.send(error.to_string());
+            }
+        });
+
+        let mut request = request(Method::PUT, &format!("/v1/blobs/{digest}"), Body::from_stream(upload));
+        request.headers_mut().insert(CONTENT_LENGTH, bytes.into());
+        let Err(error) = self.send(request, IMPORT_TIMEOUT).await else { return Ok(()) };
+        let Ok(why) = why_failed.try_recv() else { return Err(error) };
+        Err(ClientError::new(
+            ClientErrorKind::BadInput,
+            "the blob could not be read to its end",
+            why,
+            "build the release again; nothing of this blob was kept",
+        ))
+    }
+
+    /// Uploads many small blobs in one request; one by one to an agent before 0.2.0.
+    ///
+    /// # Errors
+    /// As [`Self::put_blob`].
+    pub async fn put_blobs(&self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), ClientError> {
+        let post = |body| self.send(request(Method::POST, "/v1/blobs", body), IMPORT_TIMEOUT);
+        // An empty batch goes first: an older agent would hang up on a long body before its answer could be read.
+        match post(Body::empty()).await {
+            Ok(_) => post(Body::from(batch::encode(&blobs))).await.map(drop),
+            Err(error) if error.kind == ClientErrorKind::NotFound => {
+                for (digest, content) in blobs {
+                    self.put_blob(digest, content.len() as u64, io::Cursor::new(content)).await?;
+                }
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// A reader that fails unless its source has exactly the expected length.
+struct ExactLengthReader<R> {
+    reader: Take<R>,
+    left: u64,
+}
+
+impl<R: AsyncRead> ExactLengthReader<R> {
+    fn new(reader: R, bytes: u64) -> Self {
+        // Read one extra byte to detect an overlong source.
+        Self { reader: reader.take(bytes.saturating_add(1)), left: bytes }
+    }
+}
+
+impl<R: AsyncRead + Unpin> AsyncRead for ExactLengthReader<R> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut this.reader).poll_read(context, buffer))?;
+        let read = (buffer.filled().len() - before) as u64;
+        let error = if read == 0 && this.left > 0 {
+            format!("it ended {} bytes too early", this.left)
+        } else if read > this.left {
+            "it holds more bytes than it should".to_owned()
+        } else {
+            this.left -= read;
+            return Poll::Ready(Ok(()));
+        };
+        buffer.set_filled(before);
+        Poll::Ready(Err(io::Error::other(error)))
+    }
+}
