@@ -1,12 +1,9 @@
-//! Prometheus metrics of the machines that lack a done release.
-
-use std::sync::Mutex;
+//! Prometheus metrics of the machines that lack a release whose rollout is done.
 
 use groundswell_protocol::node::status::Status;
 use prometheus_client::registry::Registry;
 
-use super::gates::name_of;
-use super::series::{Gauges, Series};
+use super::series::{Gauges, Series, variant_name};
 
 const OWN: &str = "component_behind";
 const MEMBERS: &str = "members_behind";
@@ -18,26 +15,28 @@ const HELP: [(&str, &str); 2] = [
 #[derive(Default)]
 pub(super) struct BehindMetrics {
     gauges: Gauges,
-    exported: Mutex<Series>,
 }
 
 impl BehindMetrics {
     pub(super) fn registered_in(registry: &mut Registry) -> Self {
-        Self { gauges: Gauges::registered_in(registry, &HELP), ..Self::default() }
+        Self { gauges: Gauges::registered_in(registry, &HELP) }
     }
 
-    /// No label names a machine, or a fleet would have a series for each pair of them.
+    /// Counts the machines that are behind. No label names a machine, or a fleet would have a series for each pair of
+    /// them.
     pub(super) fn set(&self, status: &Status) {
-        let mut now = Series::new();
-        for one in &status.behind {
+        let mut series = Series::new();
+        for machine in &status.behind {
             let labels = vec![
-                ("component", one.component.to_string()),
-                ("version", one.version.clone()),
-                ("reason", name_of(&one.reason)),
+                ("component", machine.component.to_string()),
+                ("version", machine.version.clone()),
+                ("reason", variant_name(&machine.reason)),
             ];
-            now.extend((one.node == status.node).then(|| ((OWN, labels.clone()), 1.0)));
-            *now.entry((MEMBERS, labels)).or_default() += 1.0;
+            if machine.node == status.node {
+                series.insert((OWN, labels.clone()), 1.0);
+            }
+            *series.entry((MEMBERS, labels)).or_default() += 1.0;
         }
-        self.gauges.replace(&self.exported, now);
+        self.gauges.replace(series);
     }
 }

@@ -1,21 +1,17 @@
-//! Prometheus metrics of why rollouts and machines wait: holds, rings, pins, clocks. Also notices pins that are lost.
+//! Prometheus metrics of why rollouts and machines wait: holds, rings, wrong clocks, and operators' *pins*, which keep
+//! releases from machines.
 //!
 //! Labels are live rollouts, their rings, and pins, all bounded.
 
-use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
-
-use groundswell_api::rollouts::describe_ring;
+use groundswell_api::rollouts::RingPhase;
 use groundswell_explain::describe::gates::{pins_in_force, pins_of};
 use groundswell_explain::describe::needs_operator;
-use groundswell_protocol::node::status::gates::Wait;
+use groundswell_protocol::node::status::gates::{PinStatus, Wait};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::pin::{Keeps, Machines, Pin};
 use prometheus_client::registry::Registry;
-use serde::Serialize;
 
-use super::behind::BehindMetrics;
-use super::series::{Gauges, Labels, Series};
+use super::series::{Gauges, Labels, Series, rollout_labels, variant_name};
 
 const HOLD: &str = "rollout_hold";
 const NEEDS_OPERATOR: &str = "rollout_needs_operator";
@@ -40,83 +36,64 @@ const HELP: [(&str, &str); 8] = [
 #[derive(Default)]
 pub(super) struct GateMetrics {
     gauges: Gauges,
-    exported: Mutex<Series>,
-    behind: BehindMetrics,
-    /// By register, the pins in force as last seen.
-    pins: Mutex<BTreeMap<u16, Pin>>,
 }
 
 impl GateMetrics {
     pub(super) fn registered_in(registry: &mut Registry) -> Self {
-        let behind = BehindMetrics::registered_in(registry);
-        Self { gauges: Gauges::registered_in(registry, &HELP), behind, ..Self::default() }
+        Self { gauges: Gauges::registered_in(registry, &HELP) }
     }
 
     pub(super) fn set(&self, status: &Status) {
-        self.behind.set(status);
-        let mut now = Series::new();
-        status.rollouts.iter().for_each(|rollout| add_rollout(&mut now, status, rollout));
-        let pins = pins_in_force(status);
-        now.extend(pins.iter().map(|one| ((PIN, pin_labels(&one.pin)), one.pin.until as f64)));
-        let own = status.clock.wrong.iter().find(|(node, _)| *node == status.node);
-        now.extend(own.map(|(node, ahead_s)| ((CLOCK, vec![("node", node.short())]), *ahead_s as f64)));
-        self.gauges.replace(&self.exported, now);
-        *self.pins.lock().unwrap_or_else(PoisonError::into_inner) =
-            pins.into_iter().map(|one| (one.pin.register, one.pin.clone())).collect();
+        let mut series = Series::new();
+        for rollout in &status.rollouts {
+            add_rollout(&mut series, status, rollout);
+        }
+        for PinStatus { pin, .. } in pins_in_force(status) {
+            series.insert((PIN, pin_labels(pin)), pin.until as f64);
+        }
+        if let Some((node, ahead_s)) = status.clock.wrong.iter().find(|(node, _)| *node == status.node) {
+            series.insert((CLOCK, vec![("node", node.short())]), *ahead_s as f64);
+        }
+        self.gauges.replace(series);
     }
-
-    /// The pin in force that `new` replaces although its operator cannot have seen it, as across a split network.
-    pub(super) fn displaced_by(&self, new: &Pin) -> Option<Pin> {
-        let mut pins = self.pins.lock().unwrap_or_else(PoisonError::into_inner);
-        let old =
-            if new.until == 0 { pins.remove(&new.register) } else { pins.insert(new.register, new.clone()) }?;
-        let is_other_scope = (&old.machines, &old.component) != (&new.machines, &new.component);
-        // Lifting a pin and using its register again takes two steps.
-        let is_unseen = old.rank() == new.rank() || is_other_scope && new.rank() == old.rank() + 1;
-        (is_unseen && old != *new).then_some(old)
-    }
-}
-
-/// As in JSON.
-pub(super) fn name_of(variant: &impl Serialize) -> String {
-    serde_json::to_value(variant).ok().and_then(|value| Some(value.as_str()?.to_owned())).unwrap_or_default()
 }
 
 fn add_rollout(series: &mut Series, status: &Status, rollout: &RolloutStatus) {
     let gates = &rollout.gates;
     let mut add = |metric, further: Labels, value: f64| {
-        let of = vec![("component", rollout.component.to_string()), ("version", rollout.version.clone())];
-        series.insert((metric, [of, further].concat()), value);
+        series.insert((metric, [rollout_labels(rollout), further].concat()), value);
     };
     let lane = || ("lane", gates.lane.as_str().to_owned());
+
     let pins = pins_of(status, rollout).len();
     if pins > 0 {
-        add(BLOCKING, vec![lane(), ("kind", name_of(&rollout.kind))], pins as f64);
+        add(BLOCKING, vec![lane(), ("kind", variant_name(&rollout.kind))], pins as f64);
     }
     if let Some(wait) = &gates.my_wait {
-        let reason = match wait {
-            Wait::Window { .. } => "window",
-            Wait::Pin { .. } => "pin",
-            Wait::Part { .. } => "part",
-            Wait::Lane { .. } => "lane",
-            Wait::Lease { .. } => "lease",
-            Wait::Turn => "turn",
-            Wait::Busy { .. } => "busy",
-        };
-        add(OWN_WAIT, vec![("reason", reason.to_owned())], 1.0);
+        add(OWN_WAIT, vec![("reason", wait_label(wait).to_owned())], 1.0);
     }
+
     if rollout.ending.is_some() {
         return;
     }
-    add(HOLD, vec![lane(), ("reason", name_of(&rollout.hold))], 1.0);
-    add(NEEDS_OPERATOR, Vec::new(), f64::from(u8::from(needs_operator(rollout))));
+    add(HOLD, vec![lane(), ("reason", variant_name(&rollout.hold))], 1.0);
+    add(NEEDS_OPERATOR, Vec::new(), f64::from(needs_operator(rollout)));
     add(EXPIRES, Vec::new(), gates.expires as f64);
     for ring in &gates.rings {
-        add(
-            RING,
-            vec![("ring", ring.plan.name.clone()), ("state", describe_ring(ring).replace(' ', "_"))],
-            1.0,
-        );
+        let phase = variant_name(&RingPhase::of(ring));
+        add(RING, vec![("ring", ring.plan.name.clone()), ("state", phase)], 1.0);
+    }
+}
+
+fn wait_label(wait: &Wait) -> &'static str {
+    match wait {
+        Wait::Window { .. } => "window",
+        Wait::Pin { .. } => "pin",
+        Wait::Part { .. } => "part",
+        Wait::Lane { .. } => "lane",
+        Wait::Lease { .. } => "lease",
+        Wait::Turn => "turn",
+        Wait::Busy { .. } => "busy",
     }
 }
 
@@ -145,7 +122,6 @@ fn pin_labels(pin: &Pin) -> Labels {
 mod tests {
     use groundswell_protocol::node::event::{Event, Hold};
     use groundswell_protocol::node::record::Ending;
-    use groundswell_protocol::node::status::gates::PinStatus;
     use groundswell_release::sample;
     use groundswell_release::sample::ring;
 

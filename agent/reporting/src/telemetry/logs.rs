@@ -16,13 +16,15 @@ use super::traces::trace_id;
 
 /// Writes an event to the log.
 pub fn log_event(event: &Event, signed_by: &[SignedBy]) {
-    let signed_by = (!signed_by.is_empty()).then(|| describe_signers(signed_by));
+    let signed_by = if signed_by.is_empty() { None } else { Some(describe_signers(signed_by)) };
     let signed_by = signed_by.as_deref();
     let message = describe_event(event);
     let rollout = rollout_of(event).map(|rollout| rollout.0.short());
-    let trace_id = rollout_of(event).filter(|_| logging::is_json()).map(trace_id);
+    let trace_id = if logging::is_json() { rollout_of(event).map(trace_id) } else { None };
     let rollout = rollout.as_deref();
     let trace_id = trace_id.as_deref();
+
+    // The macros need their level as a constant.
     match level_of(event) {
         Level::WARN => tracing::warn!(target: "groundswell", rollout, trace_id, signed_by, "{message}"),
         Level::INFO => tracing::info!(target: "groundswell", rollout, trace_id, signed_by, "{message}"),

@@ -1,93 +1,85 @@
 //! Prometheus metrics of maintenance jobs, and of what runs out. Labels are configured jobs and folders.
 
-use std::sync::atomic::AtomicU64;
-use std::sync::{Mutex, PoisonError};
-
-use groundswell_api::maintenance::{MaintenanceView, Outcome, Resource};
+use groundswell_api::maintenance::{JobView, MaintenanceView, Outcome, Resource};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-const OK: usize = 0;
-const SUCCEEDED: usize = 1;
-const DURATION: usize = 2;
-const NEXT: usize = 3;
-const FREE: usize = 4;
-const FULL_IN: usize = 5;
-const TOKEN: usize = 6;
-const RUNNING_OUT: usize = 7;
+use super::series::{Gauges, Labels, Series};
 
-const GAUGES: [(&str, &str); 8] = [
-    ("maintenance_last_run_ok", "1 if a job's last run succeeded, 0 if it failed or was missed"),
-    ("maintenance_last_success_timestamp_seconds", "When a job last succeeded"),
-    ("maintenance_last_run_duration_seconds", "How long a job's last run took"),
-    ("maintenance_next_run_timestamp_seconds", "When a job is next due"),
-    ("disk_free_bytes", "Free space on a disk that the agent, a component or a job uses"),
-    ("disk_full_in_seconds", "When a disk will be full at its pace; absent if not soon"),
-    ("token_expires_timestamp_seconds", "When this guest's token expires"),
-    ("running_out", "How many warnings there are about the policy, the token, or disks"),
+const OK: &str = "maintenance_last_run_ok";
+const SUCCEEDED: &str = "maintenance_last_success_timestamp_seconds";
+const DURATION: &str = "maintenance_last_run_duration_seconds";
+const NEXT: &str = "maintenance_next_run_timestamp_seconds";
+const FREE: &str = "disk_free_bytes";
+const FULL_IN: &str = "disk_full_in_seconds";
+const TOKEN: &str = "token_expires_timestamp_seconds";
+const RUNNING_OUT: &str = "running_out";
+
+const HELP: [(&str, &str); 8] = [
+    (OK, "1 if a job's last run succeeded, 0 if it failed or was missed"),
+    (SUCCEEDED, "When a job last succeeded"),
+    (DURATION, "How long a job's last run took"),
+    (NEXT, "When a job is next due"),
+    (FREE, "Free space on a disk that the agent, a component or a job uses"),
+    (FULL_IN, "When a disk will be full at its pace; absent if not soon"),
+    (TOKEN, "When this guest's token expires"),
+    (RUNNING_OUT, "How many warnings there are about the policy, the token, or disks"),
 ];
-
-type Labels = Vec<(&'static str, String)>;
 
 #[derive(Default)]
 pub struct MaintenanceMetrics {
     runs: Family<Labels, Counter>,
-    gauges: [Family<Labels, Gauge<f64, AtomicU64>>; GAUGES.len()],
-    exported: Mutex<Vec<(usize, Labels)>>,
+    gauges: Gauges,
 }
 
 impl MaintenanceMetrics {
     pub(super) fn registered_in(registry: &mut Registry) -> Self {
-        let metrics = Self::default();
-        registry.register("maintenance_runs", "Runs of maintenance jobs, by outcome", metrics.runs.clone());
-        for ((name, help), family) in GAUGES.into_iter().zip(&metrics.gauges) {
-            registry.register(name, help, family.clone());
-        }
-        metrics
+        let runs = Family::<Labels, Counter>::default();
+        registry.register("maintenance_runs", "Runs of maintenance jobs, by outcome", runs.clone());
+        Self { runs, gauges: Gauges::registered_in(registry, &HELP) }
     }
 
-    /// Prometheus keeps the label `job` for itself.
     pub fn count_run(&self, job: &str, outcome: Outcome) {
-        self.runs
-            .get_or_create(&vec![("name", job.to_owned()), ("outcome", outcome.as_str().to_owned())])
-            .inc();
+        // Prometheus keeps the label `job` for itself.
+        let labels = vec![("name", job.to_owned()), ("outcome", outcome.as_str().to_owned())];
+        self.runs.get_or_create(&labels).inc();
     }
 
+    /// Sets all gauges. `token_expires` is in Unix seconds.
     pub fn set(&self, view: &MaintenanceView, token_expires: Option<u64>) {
-        let mut now: Vec<(usize, Labels, f64)> = Vec::new();
-        let mut add = |gauge, labels: &Labels, value: Option<f64>| {
-            now.extend(value.map(|value| (gauge, labels.clone(), value)));
-        };
-        let whole = |number: Option<u64>| number.map(|number| number as f64);
+        let mut series = Series::new();
         for job in &view.jobs {
-            let of = vec![("name", job.name.clone())];
-            let last = job.runs.first();
-            add(OK, &of, last.map(|run| f64::from(run.outcome == Outcome::Ok)));
-            add(SUCCEEDED, &of, whole(job.succeeded));
-            add(DURATION, &of, last.map(|run| run.took_ms as f64 / 1_000.0));
-            add(NEXT, &of, whole(job.next.map(|slot| slot.at)));
+            add_job(&mut series, job);
         }
         for disk in &view.disks {
-            let of = vec![("path", disk.path.clone())];
-            add(FREE, &of, whole(Some(disk.free_bytes)));
-            add(FULL_IN, &of, whole(disk.full_in_s));
-        }
-        add(TOKEN, &Vec::new(), whole(token_expires));
-        for resource in Resource::ALL {
-            let warnings = view.warnings.iter().filter(|warning| warning.of == resource).count();
-            add(RUNNING_OUT, &vec![("what", resource.as_str().to_owned())], Some(warnings as f64));
-        }
-        let mut exported = self.exported.lock().unwrap_or_else(PoisonError::into_inner);
-        for (gauge, labels) in exported.drain(..) {
-            if !now.iter().any(|(other, of, _)| *other == gauge && *of == labels) {
-                self.gauges[gauge].remove(&labels);
+            let labels = vec![("path", disk.path.clone())];
+            series.insert((FREE, labels.clone()), disk.free_bytes as f64);
+            if let Some(seconds) = disk.full_in_s {
+                series.insert((FULL_IN, labels), seconds as f64);
             }
         }
-        for (gauge, labels, value) in now {
-            self.gauges[gauge].get_or_create(&labels).set(value);
-            exported.push((gauge, labels));
+        if let Some(expires) = token_expires {
+            series.insert((TOKEN, Vec::new()), expires as f64);
         }
+        for resource in Resource::ALL {
+            let warnings = view.warnings.iter().filter(|warning| warning.of == resource).count();
+            series.insert((RUNNING_OUT, vec![("what", resource.as_str().to_owned())]), warnings as f64);
+        }
+        self.gauges.replace(series);
+    }
+}
+
+fn add_job(series: &mut Series, job: &JobView) {
+    let labels = vec![("name", job.name.clone())];
+    if let Some(last_run) = job.runs.first() {
+        series.insert((OK, labels.clone()), f64::from(last_run.outcome == Outcome::Ok));
+        series.insert((DURATION, labels.clone()), last_run.took_ms as f64 / 1_000.0);
+    }
+    if let Some(succeeded) = job.succeeded {
+        series.insert((SUCCEEDED, labels.clone()), succeeded as f64);
+    }
+    if let Some(slot) = job.next {
+        series.insert((NEXT, labels), slot.at as f64);
     }
 }

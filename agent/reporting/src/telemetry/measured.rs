@@ -1,8 +1,7 @@
 //! Prometheus metrics of what is measured: scores, rules, values, error budgets and comparisons.
 //!
+//! A *rule* is a plan's limit on a metric, or its demand to compare machines with and without the release.
 //! Labels are components and their plans' rules, both bounded. A series exists only while it has a value.
-
-use std::sync::Mutex;
 
 use groundswell_protocol::measure::compare::Verdict;
 use groundswell_protocol::measure::condition::{AlertLevel, Condition, Trend};
@@ -12,7 +11,7 @@ use groundswell_protocol::node::status::Status;
 use groundswell_protocol::trust::names::ComponentName;
 use prometheus_client::registry::Registry;
 
-use super::series::{Gauges, Labels, Series};
+use super::series::{Gauges, Labels, Series, rollout_labels};
 
 const SCORE: &str = "component_score";
 const TREND: &str = "component_trend";
@@ -24,13 +23,15 @@ const FLEET_BUDGET: &str = "rollout_error_budget_left_ratio";
 const ODDS: &str = "rollout_comparison_odds";
 const CHANGE: &str = "rollout_comparison_change_ratio";
 
-const HELP: [(&str, &str); 9] = [
+const COMPONENT_HELP: [(&str, &str); 6] = [
     (SCORE, "A component's health from 0 to 100, by the rule that is nearest to its limit"),
     (TREND, "Where the score is heading: -1 worsening, 0 steady, 1 improving"),
     (LEVEL, "0 ok, 1 not known, 2 warning, 3 critical"),
     (VALUE, "What is measured of a component, as a ratio or in seconds, bytes or the metric's own unit"),
     (BUDGET, "The share of the error budget that is left on this machine; negative if overdrawn"),
     (RULE, "1 for the state that a rule with a limit is in"),
+];
+const ROLLOUT_HELP: [(&str, &str); 3] = [
     (FLEET_BUDGET, "The share of the error budget that is left on the machines that wait for a release"),
     (ODDS, "The odds against chance that machines with a release are worse than those without"),
     (CHANGE, "The share by which a metric is higher on machines with a release; negative if lower"),
@@ -38,52 +39,56 @@ const HELP: [(&str, &str); 9] = [
 
 #[derive(Default)]
 pub(super) struct MeasuredMetrics {
-    gauges: Gauges,
-    /// What is exported now.
-    of_components: Mutex<Series>,
-    of_rollouts: Mutex<Series>,
+    components: Gauges,
+    rollouts: Gauges,
 }
 
 impl MeasuredMetrics {
     pub(super) fn registered_in(registry: &mut Registry) -> Self {
-        Self { gauges: Gauges::registered_in(registry, &HELP), ..Self::default() }
+        Self {
+            components: Gauges::registered_in(registry, &COMPONENT_HELP),
+            rollouts: Gauges::registered_in(registry, &ROLLOUT_HELP),
+        }
     }
 
+    /// Sets the gauges of this machine's components, and those of live rollouts.
     pub(super) fn set(&self, status: &Status) {
-        let components = status.components.iter();
-        self.set_conditions(components.filter_map(|one| Some((&one.component, one.condition.clone()?))));
-        let mut now = Series::new();
+        let conditions =
+            status.components.iter().filter_map(|local| Some((&local.component, local.condition.clone()?)));
+        self.set_conditions(conditions);
+
+        let mut series = Series::new();
         for rollout in status.rollouts.iter().filter(|rollout| rollout.ending.is_none()) {
             if let Some(summary) = &rollout.measured {
-                let of =
-                    vec![("component", rollout.component.to_string()), ("version", rollout.version.clone())];
-                add_summary(&mut now, &of, summary);
+                add_summary(&mut series, &rollout_labels(rollout), summary);
             }
         }
-        self.gauges.replace(&self.of_rollouts, now);
+        self.rollouts.replace(series);
     }
 
+    /// Sets only the gauges of this machine's components.
     pub(super) fn set_conditions<'a>(
         &self,
         conditions: impl Iterator<Item = (&'a ComponentName, Condition)>,
     ) {
-        let mut now = Series::new();
+        let mut series = Series::new();
         for (name, condition) in conditions {
-            add_condition(&mut now, &vec![("component", name.to_string())], &condition);
+            add_condition(&mut series, &vec![("component", name.to_string())], &condition);
         }
-        self.gauges.replace(&self.of_components, now);
+        self.components.replace(series);
     }
 }
 
+/// Converts a measured value, which counts millionths.
 fn whole_units(value: Value) -> f64 {
     value as f64 / ONE as f64
 }
 
-fn with_rule(of: &Labels, rule: &Rule) -> Labels {
-    [of.clone(), vec![("rule", rule.to_string()), ("then", rule.then.to_string())]].concat()
+fn with_rule(labels: &Labels, rule: &Rule) -> Labels {
+    [labels.clone(), vec![("rule", rule.to_string()), ("then", rule.then.to_string())]].concat()
 }
 
-fn add_condition(series: &mut Series, of: &Labels, condition: &Condition) {
+fn add_condition(series: &mut Series, labels: &Labels, condition: &Condition) {
     let trend = match condition.trend {
         Trend::Worsening => -1,
         Trend::Steady => 0,
@@ -96,34 +101,41 @@ fn add_condition(series: &mut Series, of: &Labels, condition: &Condition) {
         AlertLevel::Critical => 3,
     };
     for (name, value) in [(SCORE, i32::from(condition.score)), (TREND, trend), (LEVEL, level)] {
-        series.insert((name, of.clone()), f64::from(value));
+        series.insert((name, labels.clone()), f64::from(value));
     }
-    series.extend(condition.budget.map(|budget| ((BUDGET, of.clone()), whole_units(budget.left))));
-    for one in &condition.values {
-        series.insert(
-            (VALUE, [of.clone(), vec![("metric", one.metric.clone())]].concat()),
-            whole_units(one.value),
-        );
+    if let Some(budget) = condition.budget {
+        series.insert((BUDGET, labels.clone()), whole_units(budget.left));
     }
-    for one in &condition.rules {
-        let state = match one.state {
+
+    for reading in &condition.values {
+        let mut labels = labels.clone();
+        labels.push(("metric", reading.metric.clone()));
+        series.insert((VALUE, labels), whole_units(reading.value));
+    }
+    for status in &condition.rules {
+        let state = match status.state {
             RuleState::Ok => "ok",
             RuleState::Pending => "pending",
             RuleState::Firing => "firing",
             RuleState::NotKnown(_) => "not_known",
             RuleState::Unused(_) => "unused",
         };
-        series.insert((RULE, [with_rule(of, &one.rule), vec![("state", state.to_owned())]].concat()), 1.0);
+        let mut labels = with_rule(labels, &status.rule);
+        labels.push(("state", state.to_owned()));
+        series.insert((RULE, labels), 1.0);
     }
 }
 
-fn add_summary(series: &mut Series, of: &Labels, summary: &Summary) {
-    series.extend(summary.budget.map(|budget| ((FLEET_BUDGET, of.clone()), whole_units(budget.left))));
-    for one in &summary.rules {
-        let Some(comparison) = &one.comparison else { continue };
+fn add_summary(series: &mut Series, labels: &Labels, summary: &Summary) {
+    if let Some(budget) = summary.budget {
+        series.insert((FLEET_BUDGET, labels.clone()), whole_units(budget.left));
+    }
+
+    for status in &summary.rules {
+        let Some(comparison) = &status.comparison else { continue };
         if !matches!(comparison.verdict, Verdict::NotKnown | Verdict::NoControls) {
-            series.insert((ODDS, with_rule(of, &one.rule)), comparison.odds as f64);
-            series.insert((CHANGE, with_rule(of, &one.rule)), whole_units(comparison.change));
+            series.insert((ODDS, with_rule(labels, &status.rule)), comparison.odds as f64);
+            series.insert((CHANGE, with_rule(labels, &status.rule)), whole_units(comparison.change));
         }
     }
 }

@@ -2,13 +2,19 @@
 //!
 //! [`logs`] writes a line per event, [`metrics`] counts events, and [`traces`] sends spans. Nothing here affects the
 //! agent's behaviour.
+//!
+//! `otlp` has the format of traces. The other modules serve [`metrics`], each on one topic, and share `series`.
 
 mod behind;
+mod components;
+mod events;
 mod gates;
 pub mod logs;
+mod lost_pins;
 mod maintenance;
 mod measured;
 pub mod metrics;
+mod otlp;
 mod outputs;
 mod series;
 pub mod traces;

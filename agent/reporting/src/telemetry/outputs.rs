@@ -1,7 +1,5 @@
 //! Metrics of what the agent must get out: messages to receivers, and entries of the audit log.
 
-use std::sync::Mutex;
-
 use groundswell_api::messages::AuditView;
 use groundswell_api::receivers::ReceiverView;
 use prometheus_client::registry::Registry;
@@ -23,24 +21,22 @@ const HELP: [(&str, &str); 4] = [
 #[derive(Default)]
 pub struct OutputMetrics {
     gauges: Gauges,
-    exported: Mutex<Series>,
 }
 
 impl OutputMetrics {
     pub(super) fn registered_in(registry: &mut Registry) -> Self {
-        Self { gauges: Gauges::registered_in(registry, &HELP), ..Self::default() }
+        Self { gauges: Gauges::registered_in(registry, &HELP) }
     }
 
     pub fn set(&self, history: &AuditView, receivers: &[ReceiverView]) {
-        let flag = |problem: &Option<String>| f64::from(u8::from(problem.is_some()));
-        let mut now = Series::new();
-        now.insert((UNWRITTEN, Vec::new()), history.waiting as f64);
-        now.insert((HISTORY_FAILING, Vec::new()), flag(&history.problem));
+        let mut series = Series::new();
+        series.insert((UNWRITTEN, Vec::new()), history.waiting as f64);
+        series.insert((HISTORY_FAILING, Vec::new()), f64::from(history.problem.is_some()));
         for receiver in receivers {
             let labels = vec![("receiver", receiver.name.clone())];
-            now.insert((WAITING, labels.clone()), receiver.waiting as f64);
-            now.insert((FAILING, labels), flag(&receiver.warning()));
+            series.insert((WAITING, labels.clone()), receiver.waiting as f64);
+            series.insert((FAILING, labels), f64::from(receiver.warning().is_some()));
         }
-        self.gauges.replace(&self.exported, now);
+        self.gauges.replace(series);
     }
 }

@@ -83,7 +83,7 @@ impl UsageMetrics {
     }
 }
 
-/// Totals are kept elsewhere and copied; a late copy never lowers one.
+/// Copies a total that is counted elsewhere. A late copy never lowers it.
 fn raise_to(counter: &Counter, total: u64) {
     counter.inner().fetch_max(total, Ordering::Relaxed);
 }
