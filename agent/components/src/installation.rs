@@ -24,11 +24,12 @@ use crate::error::{WorkError, blocking};
 use crate::jobs::{Release, Report};
 use crate::keep::retained;
 use crate::links::{Reader, cannot_link};
-use crate::offer::Reading;
+use crate::offer::ReaderState;
 use crate::outbox::Outbox;
 use crate::permission::{Commands, Permitted, Verdict, check_version};
 use crate::record::{
-    ComponentRecord, Direction, DriverRecords, Replacement, StoppedBy, SwitchRecord, parse_definition,
+    ComponentRecord, Direction, DriverRecords, Purpose, Replacement, StoppedBy, SwitchRecord,
+    parse_definition,
 };
 use crate::status::Statuses;
 use crate::summary::{latest_history, traits};
@@ -234,7 +235,7 @@ impl Installation {
     }
 
     /// Records the release's name and definition.
-    pub(crate) fn learn(&mut self, release: &Release) {
+    pub(crate) fn record_release(&mut self, release: &Release) {
         // Releases with the same files share a record, so one that is refused must leave no trace in it.
         if release.is_trial && self.permit(release).is_err() {
             return;
@@ -370,11 +371,11 @@ impl Installation {
     /// Turns the failure of a step into a warning if it is part of a revert, since the old version must serve again.
     pub(crate) async fn tolerate(
         &mut self,
-        is_revert: bool,
+        purpose: Purpose,
         outcome: Result<(), WorkError>,
     ) -> Result<(), WorkError> {
         match outcome {
-            Err(error) if is_revert => {
+            Err(error) if purpose == Purpose::Revert => {
                 self.warn(format!("it went back, although {error}")).await;
                 Ok(())
             }
@@ -418,10 +419,10 @@ impl Installation {
         self.record.keep = self.config.keep.unwrap_or(default_keep);
 
         let mut objection = None;
-        let mut reading = Reading::default();
+        let mut reader_state = ReaderState::default();
         if let Some(tree) = current {
             objection = self.describe_replacement().or_else(|| self.refusal(released.as_ref()));
-            reading = Reading {
+            reader_state = ReaderState {
                 trials: self.record.trials_of(tree),
                 has_shared_links: self.as_reader().links(tree, &definition).are_shared(),
                 linked: self.linked_trees(),
@@ -430,7 +431,7 @@ impl Installation {
 
         self.outbox.update(|status| {
             status.is_open = true;
-            status.reading = reading;
+            status.reader_state = reader_state;
             status.has_process = definition.has_process();
             status.is_removed = definition.is_removal();
             status.version = current.map(|tree| (tree, self.record.version_name(tree)));

@@ -13,7 +13,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_settings::flags::FlagSet;
 use groundswell_settings::secrets::About;
 
-use crate::record::KeptSettings;
+use crate::record::{KeptSettings, Purpose};
 
 /// A version of settings as this machine has it.
 pub(crate) struct Offer {
@@ -79,7 +79,7 @@ pub(crate) type KeptOffers = Vec<(KeptSettings, Arc<Offer>)>;
 
 /// What settings must know of a reader.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Reading {
+pub(crate) struct ReaderState {
     /// How many trials its current version has had.
     pub(crate) trials: u32,
     pub(crate) has_shared_links: bool,
@@ -102,6 +102,6 @@ pub(crate) enum HandoverStep {
     Take {
         /// The settings before these. A reader that an earlier agent started is taken to have them.
         before: Option<Arc<Offer>>,
-        is_revert: bool,
+        purpose: Purpose,
     },
 }

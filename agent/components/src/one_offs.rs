@@ -187,7 +187,7 @@ async fn migration_command(
 ) -> Result<Command, WorkError> {
     let installed = component.installed_mut();
     installed.permit(release).map_err(WorkError::Blocked)?;
-    installed.learn(release);
+    installed.record_release(release);
     // That gives it links of its own, which lead to the settings of its bundle.
     installed.count_trial(release.tree);
 

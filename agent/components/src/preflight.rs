@@ -20,7 +20,7 @@ pub(crate) async fn check<'a>(
     release: &'a Release,
 ) -> Result<(Version, Permitted<'a>), WorkError> {
     let permitted = installed.permit(release).map_err(WorkError::Blocked)?;
-    installed.learn(release);
+    installed.record_release(release);
     installed.count_trial(release.tree);
     let version = installed.load(release.tree).await?;
 
@@ -44,7 +44,7 @@ pub(crate) async fn check<'a>(
         processes.check_ports(&service).await?;
     }
     processes.wait_for_needs(installed, &version).await?;
-    for driver in drivers.of(&version.definition) {
+    for driver in drivers.handling(&version.definition) {
         driver.check(&mut processes.site(installed), &version, permitted).await?;
     }
     if !is_current {

@@ -213,7 +213,7 @@ impl Probes {
     pub(crate) async fn start(&mut self, site: &Site<'_>, drivers: &mut Drivers) {
         self.end_round();
         self.follow_service(site);
-        for driver in drivers.all() {
+        for driver in drivers.iter_mut() {
             driver.begin_watching(site);
         }
 
@@ -225,7 +225,7 @@ impl Probes {
 
         let Some(version) = site.running().filter(|version| version.tree == tree) else { return };
         let mut target = aim(site, version, &mut probes);
-        for driver in drivers.of(&version.definition) {
+        for driver in drivers.handling(&version.definition) {
             driver.aim(site, version, &mut probes, &mut target);
         }
         self.round.planned = ProbeRun::start(site, probes, target, self.measuring.probe_log());

@@ -117,6 +117,21 @@ pub struct SwitchRecord {
     pub next: SwitchStep,
 }
 
+impl SwitchRecord {
+    pub(crate) fn purpose(&self) -> Purpose {
+        if self.is_revert { Purpose::Revert } else { Purpose::Attempt }
+    }
+}
+
+/// Why a switch is made.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// It tries a version, and ends at the first step that fails.
+    Attempt,
+    /// It undoes another switch, so a step that fails does not stop it.
+    Revert,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Direction {

@@ -23,7 +23,7 @@ use crate::error::WorkError;
 use crate::lifecycle::Lifecycle;
 use crate::offer::{Handover, HandoverStep, Offer};
 use crate::probes::ProbeRun;
-use crate::record::StoppedBy;
+use crate::record::{Purpose, StoppedBy};
 use crate::version::Version;
 
 const WATCH_PERIOD_MS: u32 = 100;
@@ -59,11 +59,11 @@ async fn run_step(
     let version = installed.load(tree).await?;
     match step {
         HandoverStep::Check => check(&mut component.site(), &version, offer).await,
-        HandoverStep::Take { before, is_revert } => {
+        HandoverStep::Take { before, purpose } => {
             installed.as_reader().keep_links_of(&installed.trees_in_use(), &offer.component);
             // Its version may have changed while this waited in the queue.
             let due = installed.as_reader().offer_for(tree, &offer.component);
-            take(component, &version, due.as_ref().unwrap_or(offer), before, is_revert).await
+            take(component, &version, due.as_ref().unwrap_or(offer), before, purpose).await
         }
     }
 }
@@ -96,7 +96,7 @@ async fn take(
     version: &Version,
     offer: &Arc<Offer>,
     before: Option<Arc<Offer>>,
-    is_revert: bool,
+    purpose: Purpose,
 ) -> Result<(), WorkError> {
     // Even a reload that fails may have changed something, so going back repeats it.
     let previous = component.record_settings(version.tree, offer).or(before);
@@ -114,7 +114,10 @@ async fn take(
         component.restart_for_settings(version).await?;
     }
 
-    let watched = if is_revert { Ok(()) } else { watch(&component.site(), version).await };
+    let watched = match purpose {
+        Purpose::Attempt => watch(&component.site(), version).await,
+        Purpose::Revert => Ok(()),
+    };
     // What failed with the settings before says nothing about these.
     component.judge_afresh();
     watched?;

@@ -15,7 +15,7 @@ use rustix::fs::statvfs;
 use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
 use crate::processes::Processes;
-use crate::record::Direction;
+use crate::record::{Direction, Purpose};
 use crate::version::Version;
 
 /// How long the state may be compared with a snapshot. The machine's vote waits for that.
@@ -38,7 +38,7 @@ impl<'a> State<'a> {
         &self,
         target: &Version,
         direction: Direction,
-        is_revert: bool,
+        purpose: Purpose,
     ) -> Result<Option<u64>, WorkError> {
         let record = self.installed.record();
         let restores = match direction {
@@ -47,7 +47,9 @@ impl<'a> State<'a> {
                 leaving.is_some_and(|leaving| leaving.restores_state())
             }
             // This undoes a rollback that had replaced the state.
-            Direction::Forward => is_revert && record.switch.is_some_and(|last| last.restore.is_some()),
+            Direction::Forward => {
+                purpose == Purpose::Revert && record.switch.is_some_and(|last| last.restore.is_some())
+            }
         };
         if !restores {
             return Ok(None);
@@ -58,7 +60,7 @@ impl<'a> State<'a> {
         };
         let id = record.version(target.tree).and_then(|version| version.snapshot);
         let id = id.ok_or_else(|| missing("this machine has no snapshot of it".to_owned()))?;
-        if !is_revert {
+        if purpose == Purpose::Attempt {
             // Find any damage now, while the service still runs.
             self.verify(id).await?.map_err(|error| missing(error.to_string()))?;
         }

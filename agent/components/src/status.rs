@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::jobs::Job;
 use crate::listing::{Interest, Listing};
-use crate::offer::{KeptOffers, Offer, Reading};
+use crate::offer::{KeptOffers, Offer, ReaderState};
 use crate::record::StoppedBy;
 
 /// The statuses of all components of this machine. More may come while the agent runs.
@@ -106,7 +106,7 @@ pub struct ComponentStatus {
     pub(crate) offer: Option<Arc<Offer>>,
     /// What some readers have in place of `offer`.
     pub(crate) kept: KeptOffers,
-    pub(crate) reading: Reading,
+    pub(crate) reader_state: ReaderState,
     /// What is measured of it. The settings that it reads are judged by this field and the next two.
     pub(crate) subject: Option<Arc<Subject>>,
     pub(crate) service_status: Option<watch::Receiver<ServiceStatus>>,

@@ -19,19 +19,10 @@ use crate::installation::Installation;
 use crate::jobs::Release;
 use crate::probes::Probes;
 use crate::processes::{Existing, Processes};
-use crate::record::{Direction, SwitchRecord, SwitchStep};
+use crate::record::{Direction, Purpose, SwitchRecord, SwitchStep};
 use crate::shares::Shares;
 use crate::state::State;
 use crate::version::Version;
-
-/// Why a switch is made.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
-    /// It tries a version, and ends at the first step that fails.
-    Attempt,
-    /// It undoes another switch, so a step that fails does not stop it.
-    Revert,
-}
 
 /// One switch while it is made. What must outlast it is in the [`SwitchRecord`].
 pub(crate) struct Switch<'a> {
@@ -148,7 +139,7 @@ impl<'a> Switch<'a> {
         self.processes.begin_leaving();
         self.processes.set_shares(None);
         self.trial = None;
-        for driver in self.drivers.all() {
+        for driver in self.drivers.iter_mut() {
             driver.end_steps();
         }
 
@@ -193,7 +184,7 @@ impl<'a> Switch<'a> {
         self.processes.stop_and_forget().await;
         self.installed.set_switch(None);
         self.installed.on_slots(Component::deactivate).await?;
-        for driver in self.drivers.all() {
+        for driver in self.drivers.iter_mut() {
             driver.stop(&mut self.processes.site(self.installed)).await?;
         }
         Ok(())
@@ -240,7 +231,7 @@ impl<'a> Switch<'a> {
         let from = self.installed.current();
         self.catch_up_on_revert().await?;
 
-        let restore = self.state().snapshot_to_restore(version, direction, is_revert).await;
+        let restore = self.state().snapshot_to_restore(version, direction, purpose).await;
         let restore = self.tolerate_without_snapshot(purpose, restore).await?;
         if restore.is_some() || !self.processes.can_overlap(self.drivers, version).await {
             self.processes.pause_for_switch(self.installed).await;
@@ -285,7 +276,7 @@ impl<'a> Switch<'a> {
         let switch = self.run_steps_before_start(version).await?;
         self.activate_slot(switch).await?;
 
-        for driver in self.drivers.of(&version.definition) {
+        for driver in self.drivers.handling(&version.definition) {
             driver.start(&mut self.processes.site(self.installed), version, switch).await?;
         }
         self.start_processes(version).await?;
@@ -330,7 +321,7 @@ impl<'a> Switch<'a> {
                 SwitchStep::Start | SwitchStep::Done => break,
             };
             let outcome = self.run_due_step(version, switch).await;
-            self.installed.tolerate(switch.is_revert, outcome).await?;
+            self.installed.tolerate(switch.purpose(), outcome).await?;
             switch.next = next;
             self.installed.set_switch(Some(switch));
         }
@@ -354,7 +345,7 @@ impl<'a> Switch<'a> {
     }
 
     async fn install(&mut self, version: &Version, switch: SwitchRecord) -> Result<(), WorkError> {
-        for driver in self.drivers.of(&version.definition) {
+        for driver in self.drivers.handling(&version.definition) {
             driver.install(&mut self.processes.site(self.installed), version, switch).await?;
         }
         Ok(())
@@ -393,13 +384,13 @@ impl<'a> Switch<'a> {
         if switch.direction == Some(Direction::Forward)
             && let Some(stopped) = &self.trial
         {
-            for driver in self.drivers.of(&version.definition) {
+            for driver in self.drivers.handling(&version.definition) {
                 driver.ready(&mut self.processes.site(self.installed), version, stopped).await?;
             }
         }
 
         let outcome = self.run_after_hooks(version, switch).await;
-        self.installed.tolerate(switch.is_revert, outcome).await?;
+        self.installed.tolerate(switch.purpose(), outcome).await?;
 
         self.installed.set_switch(Some(SwitchRecord { next: SwitchStep::Done, ..switch }));
         self.note_done(version, switch).await;
@@ -464,7 +455,7 @@ impl<'a> Switch<'a> {
         snapshot: Result<Option<u64>, WorkError>,
     ) -> Result<Option<u64>, WorkError> {
         let Err(error) = snapshot else { return snapshot };
-        self.installed.tolerate(purpose == Purpose::Revert, Err(error)).await?;
+        self.installed.tolerate(purpose, Err(error)).await?;
         Ok(None)
     }
 }

@@ -139,7 +139,7 @@ impl Task {
             status.overview = Some(supervisor.overview());
             status.service_status = Some(supervisor.status());
         });
-        let drivers = Drivers::new(&drivers::Supplies {
+        let drivers = Drivers::new(&drivers::DriverContext {
             name: &config.name,
             data: &host.data,
             shutdown: &shutdown,

@@ -45,7 +45,7 @@ use crate::status::Remarks;
 use crate::version::Version;
 
 /// What drivers are built from. Each keeps only what it needs.
-pub(crate) struct Supplies<'a> {
+pub(crate) struct DriverContext<'a> {
     pub(crate) name: &'a ComponentName,
     pub(crate) data: &'a Path,
     pub(crate) shutdown: &'a CancellationToken,
@@ -59,25 +59,25 @@ pub(crate) struct Supplies<'a> {
 pub(crate) struct Drivers(Vec<Box<dyn Driver>>);
 
 impl Drivers {
-    pub(crate) fn new(supplies: &Supplies<'_>) -> Self {
-        let exports = || Exports::new(Arc::clone(supplies.flags));
+    pub(crate) fn new(context: &DriverContext<'_>) -> Self {
+        let exports = || Exports::new(Arc::clone(context.flags));
         Self(vec![
             // What is installed.
             Box::new(files::Files::new(exports())),
-            Box::new(packages::Packages::new(supplies.demand.clone())),
-            Box::new(settings::Settings::new(exports(), supplies.demand.clone(), supplies.shutdown.clone())),
-            Box::new(boot::Boot::new(Arc::clone(supplies.machine), supplies.shutdown.clone())),
-            Box::new(agent::Agent::new(supplies.launched.cloned(), supplies.shutdown.clone())),
+            Box::new(packages::Packages::new(context.demand.clone())),
+            Box::new(settings::Settings::new(exports(), context.demand.clone(), context.shutdown.clone())),
+            Box::new(boot::Boot::new(Arc::clone(context.machine), context.shutdown.clone())),
+            Box::new(agent::Agent::new(context.launched.cloned(), context.shutdown.clone())),
             Box::new(removal::Removal),
             // What is run.
             Box::new(program::PlainProgram),
-            Box::new(folder::FolderServer { data: supplies.data.to_owned() }),
+            Box::new(folder::FolderServer { data: context.data.to_owned() }),
             Box::new(unit::Unit),
-            Box::new(container::Container::new(supplies.name.clone(), supplies.data.to_owned())),
-            Box::new(model::ModelServer::new(supplies.shutdown.clone())),
+            Box::new(container::Container::new(context.name.clone(), context.data.to_owned())),
+            Box::new(model::ModelServer::new(context.shutdown.clone())),
             // What wraps the command that is run.
-            Box::new(proxy::Proxy::new(supplies.data.to_owned(), supplies.demand.clone())),
-            Box::new(exclusive::Exclusive { name: supplies.name.clone(), data: supplies.data.to_owned() }),
+            Box::new(proxy::Proxy::new(context.data.to_owned(), context.demand.clone())),
+            Box::new(exclusive::Exclusive { name: context.name.clone(), data: context.data.to_owned() }),
         ])
     }
 
@@ -87,11 +87,11 @@ impl Drivers {
     }
 
     /// Returns the drivers that handle a version.
-    pub(crate) fn of(&mut self, definition: &Definition) -> Vec<&mut Box<dyn Driver>> {
+    pub(crate) fn handling(&mut self, definition: &Definition) -> Vec<&mut Box<dyn Driver>> {
         self.0.iter_mut().filter(|driver| driver.handles(definition)).collect()
     }
 
-    pub(crate) fn all(&mut self) -> std::slice::IterMut<'_, Box<dyn Driver>> {
+    pub(crate) fn iter_mut(&mut self) -> std::slice::IterMut<'_, Box<dyn Driver>> {
         self.0.iter_mut()
     }
 
@@ -129,7 +129,7 @@ impl Drivers {
     }
 
     /// Whether the new version's shares of traffic must wait for a step of its trial.
-    pub(crate) fn hold_traffic(&self, site: &Site<'_>) -> bool {
+    pub(crate) fn holds_traffic(&self, site: &Site<'_>) -> bool {
         self.steps(site).is_some_and(|steps| steps.under_way.is_some())
     }
 

@@ -14,7 +14,7 @@ use groundswell_running::service::runner::Program;
 use super::condition::Condition;
 use crate::error::WorkError;
 use crate::installation::Installation;
-use crate::record::DriverRecords;
+use crate::record::{DriverRecords, Purpose};
 use crate::version::Version;
 
 /// One component on this machine, as it is lent to a driver for one call.
@@ -98,10 +98,10 @@ impl<'a> Site<'a> {
     /// Turns a failure into a warning if it happens in a revert: see [`Installation::tolerate`].
     pub(crate) async fn tolerate(
         &mut self,
-        is_revert: bool,
+        purpose: Purpose,
         outcome: Result<(), WorkError>,
     ) -> Result<(), WorkError> {
-        self.installed.tolerate(is_revert, outcome).await
+        self.installed.tolerate(purpose, outcome).await
     }
 
     /// Runs a hook of `version` for the switch between `from` and `to`. A hook that is not defined succeeds.

@@ -117,7 +117,7 @@ impl Lifecycle {
         release: &Release,
         may_wait: &(dyn Fn() -> bool + Sync),
     ) -> Result<(), WorkError> {
-        self.installed.learn(release);
+        self.installed.record_release(release);
         let (version, permitted) = match self.preflight(release, may_wait).await {
             Ok(checked) => checked,
             Err(error) => return self.fail_before_switch(release, error).await,
@@ -162,11 +162,11 @@ impl Lifecycle {
 
     /// Lets the version's drivers prepare the switch. One of them may deal with the whole job.
     async fn prepare(&mut self, version: &Version, release: Permitted<'_>) -> Result<Flow, WorkError> {
-        for driver in self.drivers.all() {
+        for driver in self.drivers.iter_mut() {
             driver.end_steps();
         }
         let site = &mut self.processes.site(&mut self.installed);
-        for driver in self.drivers.of(&version.definition) {
+        for driver in self.drivers.handling(&version.definition) {
             if let Flow::Done(outcome) = driver.prepare(site, version, release).await? {
                 return Ok(Flow::Done(outcome));
             }
@@ -176,8 +176,8 @@ impl Lifecycle {
 
     /// Runs a release that has passed its trial, as after a start of the agent.
     pub(crate) async fn resume(&mut self, release: &Release) -> Result<(), WorkError> {
-        self.installed.learn(release);
-        for driver in self.drivers.of(&self.installed.definition_of(release.tree)) {
+        self.installed.record_release(release);
+        for driver in self.drivers.handling(&self.installed.definition_of(release.tree)) {
             let site = &mut self.processes.site(&mut self.installed);
             if let Flow::Done(outcome) = driver.resume(site, release).await {
                 return outcome;
@@ -189,11 +189,11 @@ impl Lifecycle {
     /// Goes back to an older release. `None` undoes the first release.
     pub(crate) async fn revert(&mut self, to: Option<&Release>) -> Result<(), WorkError> {
         if let Some(release) = to {
-            self.installed.learn(release);
+            self.installed.record_release(release);
         }
         let why = self.probes.last_failure();
         self.probes.stop();
-        for driver in self.drivers.all() {
+        for driver in self.drivers.iter_mut() {
             let site = &mut self.processes.site(&mut self.installed);
             if let Flow::Done(outcome) = driver.go_back(site, to, why.as_deref()).await {
                 return outcome;
@@ -211,7 +211,7 @@ impl Lifecycle {
     pub(crate) async fn end_replica(&mut self) -> Result<(), WorkError> {
         self.probes.stop();
         self.processes.begin_leaving();
-        for driver in self.drivers.all() {
+        for driver in self.drivers.iter_mut() {
             driver.end_steps();
         }
         let outcome = self.switch().deactivate().await;
@@ -229,14 +229,14 @@ impl Lifecycle {
         keep: Vec<Digest>,
         listed_at: std::time::Instant,
     ) -> Result<(), WorkError> {
-        for driver in self.drivers.of(&self.installed.definition_of(tree)) {
+        for driver in self.drivers.handling(&self.installed.definition_of(tree)) {
             let site = &mut self.processes.site(&mut self.installed);
             if let Flow::Done(outcome) = driver.confirm(site, tree).await {
                 return outcome;
             }
         }
         self.installed.confirm(tree, keep, listed_at).await?;
-        for driver in self.drivers.all() {
+        for driver in self.drivers.iter_mut() {
             driver.clean_up(&self.processes.site(&mut self.installed)).await;
         }
         Ok(())
@@ -277,7 +277,7 @@ impl Lifecycle {
     pub(crate) async fn restart_for_operator(&mut self, version: &Version) -> Result<(), WorkError> {
         self.processes.wait_for_needs(&self.installed, version).await?;
         let site = &mut self.processes.site(&mut self.installed);
-        for driver in self.drivers.all() {
+        for driver in self.drivers.iter_mut() {
             driver.accept_findings(site);
         }
         self.start_afresh();
@@ -461,7 +461,7 @@ impl Lifecycle {
     /// Returns when the new version's share of traffic rises. It does so only while that is known to be healthy.
     pub(crate) fn next_share_at(&mut self) -> Option<Instant> {
         let at = self.processes.next_share_at()?;
-        let is_held = self.drivers.hold_traffic(&self.processes.site(&mut self.installed));
+        let is_held = self.drivers.holds_traffic(&self.processes.site(&mut self.installed));
         let may_rise = self.probes.is_healthy() && self.processes.is_running() && !is_held;
         may_rise.then_some(at)
     }
@@ -479,7 +479,7 @@ impl Lifecycle {
     /// Lets each driver look after its kind, and does what they ask for.
     pub(crate) async fn let_drivers_look(&mut self) {
         let mut requests = Vec::new();
-        for driver in self.drivers.all() {
+        for driver in self.drivers.iter_mut() {
             let site = &mut self.processes.site(&mut self.installed);
             requests.extend(driver.look(site, self.probes.is_healthy()).await);
         }

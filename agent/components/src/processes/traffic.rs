@@ -41,7 +41,7 @@ impl Processes {
     /// Sets the first share, or goes on from the one that an earlier agent had set. Without shares, the old version
     /// retires now.
     pub(crate) async fn begin_shares(&mut self, installed: &mut Installation, drivers: &Drivers) {
-        if drivers.hold_traffic(&self.site(installed)) {
+        if drivers.holds_traffic(&self.site(installed)) {
             return;
         }
         match self.supervisor.share() {

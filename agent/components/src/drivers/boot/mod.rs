@@ -43,7 +43,7 @@ use super::{Driver, Flow, Judgement, Observer, Request, Site};
 use crate::error::WorkError;
 use crate::jobs::Release;
 use crate::permission::Permitted;
-use crate::record::{BootRecord, BootStep};
+use crate::record::{BootRecord, BootStep, Purpose};
 use crate::version::Version;
 
 /// How long a reboot waits, so that a vote or a stop can reach the other machines.
@@ -153,9 +153,9 @@ impl Boot {
         step: BootStep,
         what: String,
     ) -> Result<(), WorkError> {
-        let is_revert = step != BootStep::Trying;
+        let purpose = if step == BootStep::Trying { Purpose::Attempt } else { Purpose::Revert };
         let drained = drain::drain(site, version).await;
-        site.tolerate(is_revert, drained).await?;
+        site.tolerate(purpose, drained).await?;
 
         site.note(ServiceStep::Switch, what).await;
         tokio::time::sleep(REBOOT_DELAY).await;

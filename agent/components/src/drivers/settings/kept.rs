@@ -82,7 +82,7 @@ fn kept_by(
         records.push(KeptSettings {
             reader: reader.name.clone(),
             version,
-            trials: reader.status.reading.trials,
+            trials: reader.status.reader_state.trials,
             settings: kept_already.map_or(current, |kept| kept.settings),
             under: current,
         });
@@ -170,7 +170,7 @@ fn is_changing(installed: &Installation, reader: &ComponentName) -> bool {
 /// Whether the reader runs the version that `kept` is about, or can go back to it.
 fn may_still_run(installed: &Installation, kept: &KeptSettings) -> bool {
     let Some(reader) = readers::named(installed, &kept.reader) else { return false };
-    reader.status.reading.linked.contains(&kept.version)
+    reader.status.reader_state.linked.contains(&kept.version)
 }
 
 /// Says for the status who keeps which settings, if anybody does.
@@ -188,7 +188,7 @@ pub(super) fn describe(installed: &Installation) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::offer::Reading;
+    use crate::offer::ReaderState;
     use crate::status::ComponentStatus;
 
     const OLD: Digest = Digest([1; 32]);
@@ -196,10 +196,10 @@ mod tests {
 
     fn reader(name: &str, has_shared_links: bool) -> Reader {
         let version = Some((Digest([9; 32]), "1".to_owned()));
-        let reading = Reading { has_shared_links, ..Reading::default() };
+        let reader_state = ReaderState { has_shared_links, ..ReaderState::default() };
         Reader {
             name: ComponentName::new(name).unwrap(),
-            status: ComponentStatus { version, reading, ..Default::default() },
+            status: ComponentStatus { version, reader_state, ..Default::default() },
         }
     }
 

@@ -135,10 +135,10 @@ impl Driver for Settings {
         let handover = |reader: &Reader| {
             let before = reader.kept_offer(&kept_before).or_else(|| before.clone());
             let offer = reader.kept_offer(&kept).unwrap_or_else(|| Arc::clone(&offer));
-            Some(Handover { offer, step: HandoverStep::Take { before, is_revert: switch.is_revert } })
+            Some(Handover { offer, step: HandoverStep::Take { before, purpose: switch.purpose() } })
         };
         let taken = hand_over(installed, &self.shutdown, &handover).await;
-        site.tolerate(switch.is_revert, taken).await
+        site.tolerate(switch.purpose(), taken).await
     }
 
     async fn stop(&mut self, site: &mut Site<'_>) -> Result<(), WorkError> {

@@ -12,7 +12,7 @@ use crate::error::WorkError;
 use crate::installation::Installation;
 use crate::jobs::Job;
 use crate::offer::{Handover, HandoverStep, KeptOffers, Offer};
-use crate::record::{KeptSettings, StoppedBy};
+use crate::record::{KeptSettings, Purpose, StoppedBy};
 use crate::status::ComponentStatus;
 
 /// A service, as it was when it was looked up.
@@ -28,14 +28,14 @@ impl Reader {
     }
 
     pub(super) fn has_shared_links(&self) -> bool {
-        self.status.reading.has_shared_links
+        self.status.reader_state.has_shared_links
     }
 
     /// Whether `kept` is about the reader's current version.
     pub(super) fn has(&self, kept: &KeptSettings) -> bool {
         kept.reader == self.name
             && Some(kept.version) == self.tree()
-            && kept.trials == self.status.reading.trials
+            && kept.trials == self.status.reader_state.trials
     }
 
     /// Returns the older settings that the reader keeps, if it does.
@@ -106,7 +106,7 @@ pub(super) async fn hand_over(
             continue;
         }
         let Some(handover) = handover_for(&reader) else { continue };
-        let is_revert = matches!(handover.step, HandoverStep::Take { is_revert: true, .. });
+        let is_revert = matches!(handover.step, HandoverStep::Take { purpose: Purpose::Revert, .. });
 
         let Some(Some(answer)) = shutdown.run_until_cancelled(reader.ask(handover)).await else {
             return Err(ServiceError::Closed.into());
