@@ -34,6 +34,7 @@ use crate::record::{
 use crate::status::Statuses;
 use crate::summary::{latest_history, traits};
 use crate::version::{Copies, Version, snapshot_interval};
+use crate::warning::Warning;
 
 /// Which old versions stay, for releases with a definition. Others keep none unless `agent.toml` says so.
 const DEFAULT_KEEP: Keep =
@@ -319,7 +320,7 @@ impl Installation {
         self.record.scaled_to = count;
     }
 
-    pub(crate) fn set_warning(&mut self, warning: Option<String>) {
+    pub(crate) fn set_warning(&mut self, warning: Option<Warning>) {
         self.record.warning = warning;
     }
 
@@ -363,8 +364,10 @@ impl Installation {
     }
 
     /// Notes a failure, and keeps it in the status.
-    pub(crate) async fn warn(&mut self, what: String) {
-        self.record.warning = Some(what.clone());
+    pub(crate) async fn warn(&mut self, warning: impl Into<Warning>) {
+        let warning: Warning = warning.into();
+        let what = warning.text().to_owned();
+        self.record.warning = Some(warning);
         self.note(ServiceStep::Failure, what).await;
     }
 
@@ -445,7 +448,7 @@ impl Installation {
             status.reservation = if reserves { definition.reservation() } else { Default::default() };
             status.has_schedule = snapshot_interval(&definition, Copies::Possible).is_some();
             status.stopped.clone_from(&self.record.stopped);
-            status.warning.clone_from(&self.record.warning);
+            status.warning = self.record.warning.as_ref().map(|warning| warning.text().to_owned());
             status.activity = None;
             status.objection = objection;
         });

@@ -76,7 +76,7 @@
 //! | what is there | [`installation`], [`decryption`], `links` | slots and record; decrypted files; links to settings |
 //! | | `version`, `permission` | a version's programs, and what they may do |
 //! | data | [`jobs`], [`outbox`], `error` | what is asked and answered |
-//! | | [`status`], `summary`, [`listing`] | what is shown |
+//! | | [`status`], `summary`, `warning`, [`listing`] | what is shown |
 //! | | [`record`], `offer`, `shares` | what is remembered; what readers get; the schedule of traffic |
 //!
 //! [`versions`], [`keep`], [`diff`], [`logs`] and [`flags`] answer questions without the task.
@@ -126,3 +126,4 @@ mod switch;
 pub mod task;
 mod version;
 pub mod versions;
+mod warning;

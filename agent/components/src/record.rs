@@ -15,6 +15,7 @@ use groundswell_release::disk::write_atomic;
 use serde::{Deserialize, Serialize};
 
 use crate::error::WorkError;
+use crate::warning::Warning;
 
 const HISTORY_MAX: usize = 200;
 /// How many of the latest entries of a full history stay, even if they are routine.
@@ -42,7 +43,7 @@ pub struct ComponentRecord {
     pub scaled_to: Option<u16>,
     pub healed: Option<Replacement>,
     /// What went wrong in the latest switch. It is shown until the next release, restart or restore.
-    pub warning: Option<String>,
+    pub(crate) warning: Option<Warning>,
     #[serde(flatten)]
     pub drivers: DriverRecords,
 }

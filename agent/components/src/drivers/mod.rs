@@ -5,7 +5,6 @@
 
 mod agent;
 mod boot;
-mod condition;
 mod container;
 mod exclusive;
 mod exports;

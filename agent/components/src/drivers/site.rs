@@ -11,11 +11,11 @@ use groundswell_release::definition::Hook;
 use groundswell_running::service::Supervisor;
 use groundswell_running::service::runner::Program;
 
-use super::condition::Condition;
 use crate::error::WorkError;
 use crate::installation::Installation;
 use crate::record::{DriverRecords, Purpose};
 use crate::version::Version;
+use crate::warning::{Condition, Warning};
 
 /// One component on this machine, as it is lent to a driver for one call.
 pub(crate) struct Site<'a> {
@@ -80,18 +80,17 @@ impl<'a> Site<'a> {
     }
 
     /// Adds a failure to the history, and shows it as the component's warning.
-    pub(crate) async fn warn(&mut self, what: String) {
-        self.installed.warn(what).await;
+    pub(crate) async fn warn(&mut self, warning: impl Into<Warning>) {
+        self.installed.warn(warning).await;
     }
 
     /// Whether the component's present warning is about `condition`.
     pub(super) fn is_warning_of(&self, condition: Condition) -> bool {
-        let stored = self.installed.record().warning.as_deref();
-        stored.and_then(Condition::decode) == Some(condition)
+        self.installed.record().warning.as_ref().is_some_and(|warning| warning.is_about(condition))
     }
 
     /// Replaces or clears the warning, and adds nothing to the history.
-    pub(crate) fn set_warning(&mut self, warning: Option<String>) {
+    pub(crate) fn set_warning(&mut self, warning: Option<Warning>) {
         self.installed.set_warning(warning);
     }
 

@@ -21,6 +21,7 @@ use crate::installation::Host;
 use crate::measuring_task::MeasuringTask;
 use crate::outbox::Outbox;
 use crate::record::{ComponentRecord, SwitchRecord, SwitchStep};
+use crate::warning::Warning;
 
 #[derive(Default)]
 struct Script {
@@ -213,7 +214,10 @@ async fn a_switch_takes_its_steps_in_order_and_a_revert_only_those_that_cannot_r
         (bench.driver.calls().as_str(), bench.active()),
         ("go_back v1, install v1, start v1", Some(0))
     );
-    assert_eq!(component.installed().record().warning.as_deref(), Some("it went back, although install v1"));
+    assert_eq!(
+        component.installed().record().warning.as_ref().map(Warning::text),
+        Some("it went back, although install v1")
+    );
 }
 
 #[tokio::test]

@@ -11,12 +11,12 @@ use tokio::time::timeout;
 
 use super::loader::Loader;
 use crate::drivers::Site;
-use crate::drivers::condition::Condition;
 use crate::error::WorkError;
 use crate::jobs::Job;
 use crate::record::{Drained, StoppedBy};
 use crate::status::{ComponentStatus, Statuses};
 use crate::version::Version;
+use crate::warning::{Condition, Warning};
 
 const UNDRAIN_RETRY_PAUSE: Duration = Duration::from_secs(5);
 
@@ -75,7 +75,7 @@ impl Undrain {
             Err(error) => {
                 self.failed_at = Some(Instant::now());
                 if !has_warned {
-                    site.warn(format!("{}: {error}", Condition::StillDrained.headline())).await;
+                    site.warn(Warning::about(Condition::StillDrained, &format!(": {error}"))).await;
                 }
             }
         }

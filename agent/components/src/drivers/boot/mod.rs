@@ -38,13 +38,13 @@ use tokio_util::sync::CancellationToken;
 use self::drain::Undrain;
 pub(super) use self::loader::admit;
 use self::loader::{Loader, host_of};
-use super::condition::Condition;
 use super::{Driver, Flow, Judgement, Observer, Request, Site};
 use crate::error::WorkError;
 use crate::jobs::Release;
 use crate::permission::Permitted;
 use crate::record::{BootRecord, BootStep, Purpose};
 use crate::version::Version;
+use crate::warning::Condition;
 
 /// How long a reboot waits, so that a vote or a stop can reach the other machines.
 const REBOOT_DELAY: Duration = Duration::from_secs(2);
@@ -122,7 +122,7 @@ impl Boot {
 
         if self.failed_revert.is_some() || site.installed().record().warning.is_none() {
             let why = why.map(|why| format!(": {why}")).unwrap_or_default();
-            site.set_warning(Some(format!("version {name} was taken back{why}")));
+            site.set_warning(Some(format!("version {name} was taken back{why}").into()));
         }
         site.records_mut().boot = None;
         self.not_booted = None;

@@ -10,21 +10,21 @@ use groundswell_proxy::distribution::Distribution;
 use groundswell_release::definition::DriftRule;
 
 use super::drift::{BASELINE_ANSWERS_MIN, DriftWatch};
-use crate::drivers::condition::Condition;
 use crate::drivers::{Request, Site};
 use crate::record::{ComponentRecord, Direction, Replacement};
 use crate::version::Version;
+use crate::warning::{Condition, Warning};
 
 fn in_words(drift: Value) -> String {
     format!("{:.2}", drift as f64 / ONE as f64)
 }
 
-fn describe_excess(drift: Value, rule: DriftRule) -> String {
+fn drift_warning(drift: Value, rule: DriftRule) -> Warning {
     // A `Value` counts millionths.
     let seconds = Value::try_from(rule.lasts.as_micros()).unwrap_or(Value::MAX);
     let time = words::amount(seconds, Unit::Seconds);
     let limit = in_words(rule.above);
-    format!("{} by {}, above {limit} for {time}", Condition::Drifted.headline(), in_words(drift))
+    Warning::about(Condition::Drifted, &format!(" by {}, above {limit} for {time}", in_words(drift)))
 }
 
 #[derive(Default)]
@@ -104,15 +104,15 @@ impl Baseline {
             return None;
         }
 
-        let what = describe_excess(drift, rule);
+        let warning = drift_warning(drift, rule);
         if rule.goes_back
             && let Some(instead) = site.installed().substitute_for(tree)
         {
             let replacement = Replacement { failed: tree, instead, has_drifted: true };
-            let why = format!("version {}: {what}", version.name);
+            let why = format!("version {}: {}", version.name, warning.text());
             return Some(Request::RunInstead { replacement, why });
         }
-        site.warn(what).await;
+        site.warn(warning).await;
         None
     }
 
