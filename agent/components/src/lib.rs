@@ -26,15 +26,15 @@
 //!                            start_processes
 //! processes/mod.rs             Processes::start
 //!                                service                 Driver::program builds the command line
-//!                                launch                  STARTS THE PROCESS, by Supervisor::start
+//!                                launch                  hands it to Supervisor::start: see below
 //!                                await_readiness         waits for [ready]
 //! switch.rs                  run_steps_after_start       Driver::ready, the after_switch hook
 //! processes/traffic.rs       Processes::begin_shares     sets the first share of traffic, or retires the old version
 //! task.rs              Task::report_activation           answers with Report::Activated
 //! ```
 //!
-//! `Supervisor::start` is in `agent/running/src/service/supervisor/mod.rs`. It opens the ports and calls
-//! `Runner::start` for each instance, which makes a unit of systemd or a child of a keeper.
+//! **The front page of [`groundswell_running`] (`agent/running/src/lib.rs`) goes on from `Supervisor::start`** to the
+//! process itself, which is a unit of systemd or a child of a keeper.
 //!
 //! If a step of the switch fails, `Switch::make_or_undo` calls `Switch::go_back` at once. Otherwise the trial has
 //! begun: `Job::Probe` starts the probes, and `Probes::report` in `probes.rs` sends each verdict to the core. The

@@ -4,16 +4,41 @@
 //! and hands each effect to a *part*: a type with its own state, in a module of its own. Start at [`event_loop::run`].
 //!
 //! # One release, from upload to running
-//! 1. **Upload.** `swell deploy` talks to [`control`], which calls `backend`. `blobs` stores the files, and the signed
-//!    manifest goes through the `mailbox` to the loop.
-//! 2. **Accept.** The loop gives the manifest to the core (`node`), and performs the effects in `event_loop/effects.rs`.
-//!    `links` spread the manifest, and the publisher is answered once `journal` has it on disk.
-//! 3. **Stage.** On each member `staging` fetches deltas or chunks, and builds the version in a spare slot.
-//! 4. **Migrate.** If the release has a migration, `migrations` lets one machine of the ring run it.
-//! 5. **Switch.** When the machine's wave opens, `components` gives the component's task a `Job::Activate`. That task,
-//!    in the crate `groundswell_components`, starts the process.
-//! 6. **Judge.** The task's probes and samples come back through `event_loop/inputs.rs`. The core votes, or goes back.
-//! 7. **Finish.** `reporting` records the outcome and tells people, and `retention` removes what nobody needs any more.
+//!
+//! `swell deploy` sends one agent the release's files, and then its signed manifest. Below, each function leads to
+//! those that are indented under it, in that order.
+//!
+//! ```text
+//! control/routes/blobs.rs  import, import_many             take the files
+//! blobs.rs                   Blobs::upload, upload_many    put them in the store
+//! control/routes/facts.rs  submit                          takes the manifest, at POST /v1/facts
+//! agent_backend.rs           AgentBackend::submit
+//! mailbox.rs                   Mailbox::submit             queues Request::Submit for the loop
+//! event_loop/mod.rs        Agent::run_loop                 takes it from the queue
+//! event_loop/requests.rs     handle_request, submit
+//! node/mod.rs                  LocalNode::handle           gives the core Input::Submitted, and returns its effects
+//! journal.rs                   JournalQueue::answer_after  has the publisher answered once it is on disk
+//! event_loop/effects.rs        perform, dispatch_one       hands each effect to a part; the link spreads the manifest
+//! ```
+//!
+//! Other members get the manifest in `handle_link_event`, in `event_loop/inputs.rs`. From then on each machine's core
+//! returns these effects in turn. `dispatch_one` begins the work, and its result goes back to the core as an input:
+//!
+//! | effect | performed by | its result arrives in `event_loop/` |
+//! |---|---|---|
+//! | `Fetch` deltas or chunks | `fetch` in `staging/fetcher.rs` | `inputs.rs`, `report_fetches` |
+//! | `Stage` the version in a spare slot | `Staging::stage` in `staging/mod.rs` | `inputs.rs`, `handle_staged` |
+//! | `Migrate`, if the release has a migration | `Migrations::begin` in `migrations.rs` | `requests.rs`, `handle_request` |
+//! | **`Activate`** it | `Components::activate` in `components.rs` | `inputs.rs`, `handle_report` |
+//! | `Probe` it during its trial | `Components::probe` | the same |
+//! | `Confirm` it, or `Revert` | `Components::confirm`, `revert` | the same, for a revert |
+//!
+//! The core decides the activation in `protocol/src/node/install/trial.rs`. When the machine's wave is open and enough
+//! jurors know of its trial, `Installer::switch` records the trial. Once that is on disk, `Installer::activate` emits
+//! the effect. `Components::activate` then queues `Job::Activate` for the component's task, and **the front page of
+//! [`groundswell_components`] goes on from there** to the started process.
+//!
+//! At the end `reporting` records the outcome and tells people, and `retention` removes what nobody needs any more.
 //!
 //! # One call, from member to member
 //! A part asks through `peers`, with a typed request from `groundswell_api::calls`. On the other machine `calls` reads
@@ -23,7 +48,8 @@
 //! | wiring | job |
 //! |---|---|
 //! | [`event_loop`] | starts the parts, and connects them to the core |
-//! | [`control`], `backend` | serve the control API, and pass its requests to the parts |
+//! | [`control`] | serves the control API, on top of the trait [`control::Backend`] |
+//! | `agent_backend` | implements that trait, by passing each request to a part |
 //! | `calls` | passes other members' requests to the parts |
 //! | `mailbox`, `peers` | how a part reaches the loop, and other machines |
 //!
@@ -60,7 +86,7 @@
 
 #![cfg(target_os = "linux")]
 
-mod backend;
+mod agent_backend;
 mod blobs;
 mod busy;
 mod calls;

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::{Agent, BackgroundTasks, Inboxes, SharedParts};
-use crate::backend::AgentBackend;
+use crate::agent_backend::AgentBackend;
 use crate::blobs::Blobs;
 use crate::busy::Busy;
 use crate::calls::CallServer;
@@ -35,7 +35,7 @@ use crate::imports::Imports;
 use crate::journal::JournalQueue;
 use crate::links::Links;
 use crate::mailbox::Mailbox;
-use crate::maintenance::{self, Maintenance, Surroundings};
+use crate::maintenance::{self, JobContext, Maintenance};
 use crate::membership::Membership;
 use crate::migrations::{MigrationRunner, Migrations};
 use crate::node::{Clock, LocalNode, Recorder};
@@ -178,7 +178,7 @@ fn start_maintenance(
     statuses: &Statuses,
 ) -> (Maintenance, mpsc::Receiver<maintenance::Request>) {
     let (requests, receiver) = mpsc::channel(MAINTENANCE_REQUESTS_MAX);
-    let surroundings = Surroundings {
+    let context = JobContext {
         node: membership.identity.public(),
         data: config.data.clone(),
         socket: config.socket.clone(),
@@ -187,7 +187,7 @@ fn start_maintenance(
         requests,
     };
     let jobs: &[_] = if options.drill { &[] } else { &config.maintenance };
-    (Maintenance::start(surroundings, jobs), receiver)
+    (Maintenance::start(context, jobs), receiver)
 }
 
 fn backend(agent: &Agent, config_path: &Path, mailbox: Mailbox) -> AgentBackend {

@@ -173,6 +173,9 @@ async fn run_import_command(file: &Path, socket: &Path) -> Result<String, String
 }
 
 /// Puts the command's output on one line, without what only a terminal needs. This is shown, and decides nothing.
+///
+/// The command's `--json` would not do: it has the outcomes, but neither their sentences nor the escaping of names that
+/// come from the file.
 fn quote(printed: &[u8]) -> String {
     let text = String::from_utf8_lossy(printed);
     let mut lines: Vec<&str> = text.lines().map(|line| line.trim().trim_start_matches("error: ")).collect();

@@ -17,7 +17,7 @@ use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, roughly};
 use tokio::sync::watch;
 
-use super::jobs::Surroundings;
+use super::jobs::JobContext;
 use super::record::summary;
 use super::trend::Samples;
 
@@ -34,14 +34,14 @@ const LOW_BYTES: u64 = 5_000_000_000;
 const LOW_INODES_PERCENT: u64 = 5;
 
 /// Returns the folders that the agent and these components write to, the data folder first.
-pub(super) fn folders(surroundings: &Surroundings, components: &[ComponentName]) -> Vec<PathBuf> {
-    let data = &surroundings.data;
+pub(super) fn folders(context: &JobContext, components: &[ComponentName]) -> Vec<PathBuf> {
+    let data = &context.data;
     let mut folders = vec![data.clone()];
     folders.extend(["blobs", "components", "snapshots", "copies"].map(|name| data.join(name)));
     for component in components {
         let Folders { state, cache, logs } = Folders::of(data, component.as_str());
         folders.extend([state.clone(), cache, logs]);
-        if let Some(status) = surroundings.statuses.get(component) {
+        if let Some(status) = context.statuses.get(component) {
             folders.extend(status.borrow().state_folders.iter().map(|folder| state.join(folder)));
         }
     }
@@ -180,28 +180,28 @@ pub(super) fn check(
 
 /// Starts a task that measures the agent's disks and those of `paths`, until the sender of `paths` is dropped.
 pub(super) fn watch(
-    surroundings: Arc<Surroundings>,
+    context: Arc<JobContext>,
     paths: watch::Receiver<Vec<PathBuf>>,
 ) -> watch::Receiver<Vec<DiskView>> {
     let (measured, disks) = watch::channel(Vec::new());
-    tokio::spawn(measure_regularly(surroundings, paths, measured));
+    tokio::spawn(measure_regularly(context, paths, measured));
     disks
 }
 
 async fn measure_regularly(
-    surroundings: Arc<Surroundings>,
+    context: Arc<JobContext>,
     mut paths: watch::Receiver<Vec<PathBuf>>,
     measured: watch::Sender<Vec<DiskView>>,
 ) {
     let mut samples = None;
     let mut searched_at: Option<Instant> = None;
     loop {
-        let mut folders = folders(&surroundings, &surroundings.statuses.names());
+        let mut folders = folders(&context, &context.statuses.names());
         folders.extend(paths.borrow_and_update().iter().cloned());
         let is_search_due = searched_at.is_none_or(|at| at.elapsed() > SEARCH_EVERY);
         let round = Round {
             folders,
-            file: surroundings.data.join(FILE),
+            file: context.data.join(FILE),
             samples: samples.take(),
             cache: if is_search_due { Vec::new() } else { measured.borrow().clone() },
         };

@@ -39,7 +39,7 @@ pub(crate) enum Request {
 pub(crate) type RunResult = Result<RunAnswer, ActionError>;
 
 /// What jobs get from the agent.
-pub(crate) struct Surroundings {
+pub(crate) struct JobContext {
     pub(crate) node: NodeId,
     pub(crate) data: PathBuf,
     pub(crate) socket: PathBuf,
@@ -48,7 +48,7 @@ pub(crate) struct Surroundings {
     pub(crate) requests: mpsc::Sender<Request>,
 }
 
-impl Surroundings {
+impl JobContext {
     /// Returns the components that a job names, or all if it names none.
     pub(super) fn components_of(&self, job: &JobConfig) -> Vec<ComponentName> {
         match &job.components {
@@ -87,7 +87,7 @@ struct JobHandle {
 }
 
 pub(crate) struct Maintenance {
-    surroundings: Arc<Surroundings>,
+    context: Arc<JobContext>,
     jobs: BTreeMap<String, JobHandle>,
     /// Tasks that remove what is left of a job. A new one of that name waits for them.
     removals: BTreeMap<String, JoinHandle<()>>,
@@ -101,12 +101,12 @@ pub(crate) struct Maintenance {
 
 impl Maintenance {
     /// Starts the configured jobs, and removes what is left of others.
-    pub(crate) fn start(surroundings: Surroundings, configured: &[JobConfig]) -> Self {
-        let surroundings = Arc::new(surroundings);
+    pub(crate) fn start(context: JobContext, configured: &[JobConfig]) -> Self {
+        let context = Arc::new(context);
         let paths = watch::Sender::default();
         let mut maintenance = Self {
-            disks: disks::watch(Arc::clone(&surroundings), paths.subscribe()),
-            surroundings,
+            disks: disks::watch(Arc::clone(&context), paths.subscribe()),
+            context,
             jobs: BTreeMap::new(),
             removals: BTreeMap::new(),
             paths,
@@ -125,7 +125,7 @@ impl Maintenance {
 
     /// Returns the jobs of which an earlier agent has left a folder or a timer.
     fn earlier_jobs(&self) -> BTreeSet<String> {
-        let data = &self.surroundings.data;
+        let data = &self.context.data;
         let mut names = BTreeSet::from_iter(timers::jobs_with_timers(data));
         if let Ok(entries) = std::fs::read_dir(record::root(data)) {
             let folders = entries.filter_map(Result::ok);
@@ -137,13 +137,13 @@ impl Maintenance {
 
     /// Removes what is left of a job, in the background and once its `task` has ended.
     fn remove(&mut self, name: String, task: Option<JoinHandle<()>>) {
-        let surroundings = Arc::clone(&self.surroundings);
+        let context = Arc::clone(&self.context);
         let job = name.clone();
         let removal = tokio::spawn(async move {
             if let Some(task) = task {
                 let _ = task.await;
             }
-            scheduler::remove(&job, &surroundings).await;
+            scheduler::remove(&job, &context).await;
         });
         self.removals.retain(|_, removal| !removal.is_finished());
         self.removals.insert(name, removal);
@@ -188,7 +188,7 @@ impl Maintenance {
         let config = watch::Sender::new(job.clone());
         let stop = CancellationToken::new();
         let (calls, call_receiver) = mpsc::channel(CALLS_MAX);
-        let (view_sender, view) = watch::channel(scheduler::describe(job, &self.surroundings));
+        let (view_sender, view) = watch::channel(scheduler::describe(job, &self.context));
         let channels = Channels {
             config: config.subscribe(),
             calls: call_receiver,
@@ -197,13 +197,13 @@ impl Maintenance {
         };
 
         let removal = self.removals.remove(&job.name);
-        let surroundings = Arc::clone(&self.surroundings);
+        let context = Arc::clone(&self.context);
         let disks = self.disks.clone();
         let task = tokio::spawn(async move {
             if let Some(removal) = removal {
                 let _ = removal.await;
             }
-            scheduler::run(surroundings, disks, channels).await;
+            scheduler::run(context, disks, channels).await;
         });
         self.jobs.insert(job.name.clone(), JobHandle { config, calls, view, stop, task });
     }
@@ -230,7 +230,7 @@ impl Maintenance {
     pub(crate) fn view(&self) -> MaintenanceView {
         let disks = self.disks.borrow().clone();
         let policy_expires =
-            self.surroundings.documents.borrow().as_ref().map(|bundle| bundle.newest_policy().expires);
+            self.context.documents.borrow().as_ref().map(|bundle| bundle.newest_policy().expires);
         MaintenanceView {
             jobs: self.jobs.values().map(|handle| handle.view.borrow().clone()).collect(),
             warnings: warnings::find(policy_expires, self.token_expires, &disks, unix_seconds()),

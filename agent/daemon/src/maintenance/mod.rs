@@ -20,5 +20,5 @@ mod trend;
 mod warnings;
 mod work;
 
-pub(crate) use jobs::{Maintenance, Request, RunResult, Surroundings};
+pub(crate) use jobs::{JobContext, Maintenance, Request, RunResult};
 pub use requirements::check_job;

@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::jobs::{Request, RunResult, Surroundings};
+use super::jobs::{JobContext, Request, RunResult};
 use super::record::{self, JobRecord};
 use super::work::{self, Attempt, TRIAL_POLL};
 
@@ -70,7 +70,7 @@ pub(super) struct Channels {
 }
 
 struct Scheduler {
-    surroundings: Arc<Surroundings>,
+    context: Arc<JobContext>,
     disks: watch::Receiver<Vec<DiskView>>,
     channels: Channels,
     job: JobConfig,
@@ -86,40 +86,36 @@ struct Scheduler {
 }
 
 /// Returns what the configuration alone says of a job.
-pub(super) fn describe(job: &JobConfig, surroundings: &Surroundings) -> JobView {
+pub(super) fn describe(job: &JobConfig, context: &JobContext) -> JobView {
     JobView {
         name: job.name.clone(),
         job: job.kind.name().to_owned(),
-        components: surroundings.components_of(job),
+        components: context.components_of(job),
         schedule: job.timetable.to_string(),
         ..JobView::default()
     }
 }
 
 /// Removes what is left of a job, except for its snapshots.
-pub(super) async fn remove(name: &str, surroundings: &Surroundings) {
-    let folder = record::root(&surroundings.data).join(name);
-    Timer::new(name, &surroundings.data).remove().await;
-    work::stop_orphans(name, &surroundings.data).await;
+pub(super) async fn remove(name: &str, context: &JobContext) {
+    let folder = record::root(&context.data).join(name);
+    Timer::new(name, &context.data).remove().await;
+    work::stop_orphans(name, &context.data).await;
     // The next agent tries again.
     let _ = tokio::task::spawn_blocking(move || std::fs::remove_dir_all(folder)).await;
 }
 
 /// Runs the job's task until it is stopped.
-pub(super) async fn run(
-    surroundings: Arc<Surroundings>,
-    disks: watch::Receiver<Vec<DiskView>>,
-    channels: Channels,
-) {
+pub(super) async fn run(context: Arc<JobContext>, disks: watch::Receiver<Vec<DiskView>>, channels: Channels) {
     let job = channels.config.borrow().clone();
-    let folder = record::root(&surroundings.data).join(&job.name);
+    let folder = record::root(&context.data).join(&job.name);
     let record = JobRecord::read(&folder);
-    let mut documents = surroundings.documents.clone();
+    let mut documents = context.documents.clone();
     let mut scheduler = Scheduler {
-        timer: Timer::new(&job.name, &surroundings.data),
-        place: surroundings.place(),
+        timer: Timer::new(&job.name, &context.data),
+        place: context.place(),
         saved: record.clone(),
-        surroundings,
+        context,
         disks,
         channels,
         job,
@@ -138,7 +134,7 @@ pub(super) async fn run(
                 scheduler.job = scheduler.channels.config.borrow_and_update().clone();
                 scheduler.trigger = Trigger::Undecided;
             }
-            Ok(()) = documents.changed() => scheduler.place = scheduler.surroundings.place(),
+            Ok(()) = documents.changed() => scheduler.place = scheduler.context.place(),
             Some(call) = scheduler.channels.calls.recv() => {
                 let result = scheduler.answer(&call.request).await;
                 call.reply(result);
@@ -154,7 +150,7 @@ impl Scheduler {
     async fn recover(&mut self) {
         self.timer.remove().await;
         if let Some((began, started_by)) = self.record.running {
-            work::stop_orphans(&self.job.name, &self.surroundings.data).await;
+            work::stop_orphans(&self.job.name, &self.context.data).await;
             let what = "the agent ended during the run".to_owned();
             self.report(Run { began, took_ms: 0, started_by, outcome: Outcome::Failed, what }).await;
         }
@@ -181,7 +177,7 @@ impl Scheduler {
 
         let left = Duration::from_millis((begin_at * 1_000).saturating_sub(unix_ms()));
         let is_due = left.is_zero();
-        self.waits = if is_due { work::obstacle(&self.job, &self.surroundings) } else { None };
+        self.waits = if is_due { work::obstacle(&self.job, &self.context) } else { None };
         self.publish();
         if self.waits.is_some() {
             return TRIAL_POLL;
@@ -234,7 +230,7 @@ impl Scheduler {
         if !work::uses_systemd(&self.job) {
             self.timer.remove().await;
         } else if slot.at > unix_seconds() + 1 {
-            match self.timer.set(slot.at, &self.surroundings.socket).await {
+            match self.timer.set(slot.at, &self.context.socket).await {
                 Ok(()) => self.trigger = Trigger::Timer(slot),
                 Err(error) => tracing::warn!(job = self.job.name, "The agent starts a job itself: {error}."),
             }
@@ -246,7 +242,7 @@ impl Scheduler {
     }
 
     async fn answer_operator(&mut self) -> RunResult {
-        if let Some(why) = work::obstacle(&self.job, &self.surroundings) {
+        if let Some(why) = work::obstacle(&self.job, &self.context) {
             return Err(ActionError::Refused(why));
         }
         let run = self.perform(StartedBy::Operator, None).await;
@@ -258,7 +254,7 @@ impl Scheduler {
         let Some(slot) = self.next_slot(now).filter(|slot| slot.at <= now) else {
             return RunAnswer { run: None, what: "it is not due".to_owned() };
         };
-        if let Some(why) = work::obstacle(&self.job, &self.surroundings) {
+        if let Some(why) = work::obstacle(&self.job, &self.context) {
             // The timer will not call again.
             self.trigger = Trigger::Agent(slot);
             return RunAnswer { run: None, what: format!("it waits: {why}") };
@@ -303,7 +299,7 @@ impl Scheduler {
     async fn work(&mut self, slot: Option<Slot>, began: Instant) -> (Outcome, String) {
         let attempt = Attempt {
             job: &self.job,
-            surroundings: &self.surroundings,
+            context: &self.context,
             disks: self.disks.borrow().clone(),
             until: slot.map_or(0, |slot| slot.until),
             stop: &self.channels.stop,
@@ -322,7 +318,7 @@ impl Scheduler {
         self.save().await;
         self.publish();
         // This fails only when the agent is shutting down.
-        let _ = self.surroundings.requests.send(Request::Report { job: self.job.name.clone(), run }).await;
+        let _ = self.context.requests.send(Request::Report { job: self.job.name.clone(), run }).await;
     }
 
     /// Writes the record if it has changed. A failure is only logged: a full disk must not keep a job from running,
@@ -351,7 +347,7 @@ impl Scheduler {
             running_since: self.record.running.map(|(began, _)| began),
             runs: self.record.runs.clone(),
             succeeded: self.record.succeeded,
-            ..describe(&self.job, &self.surroundings)
+            ..describe(&self.job, &self.context)
         });
     }
 }

@@ -17,7 +17,7 @@ use groundswell_units::clock::unix_ms;
 use groundswell_units::formatting::{bytes, count};
 use tokio_util::sync::CancellationToken;
 
-use super::jobs::{Request, Surroundings};
+use super::jobs::{JobContext, Request};
 use super::record::summary;
 use super::{disks, record, rotation};
 
@@ -36,10 +36,9 @@ pub(super) fn uses_systemd(job: &JobConfig) -> bool {
 }
 
 /// Returns why a job cannot begin now. One that takes its components in turn can begin with any that is not on trial.
-pub(super) fn obstacle(job: &JobConfig, surroundings: &Surroundings) -> Option<String> {
-    let components = surroundings.components_of(job);
-    let on_trial: Vec<_> =
-        components.iter().filter(|component| surroundings.is_on_trial(component)).collect();
+pub(super) fn obstacle(job: &JobConfig, context: &JobContext) -> Option<String> {
+    let components = context.components_of(job);
+    let on_trial: Vec<_> = components.iter().filter(|component| context.is_on_trial(component)).collect();
     let first = on_trial.first()?;
 
     let is_blocked = match job.kind {
@@ -76,7 +75,7 @@ enum Step {
 /// One run of a job.
 pub(super) struct Attempt<'a> {
     pub(super) job: &'a JobConfig,
-    pub(super) surroundings: &'a Surroundings,
+    pub(super) context: &'a JobContext,
     /// The disks as they were last measured, for their trends.
     pub(super) disks: Vec<DiskView>,
     /// Until when it waits for components on trial, in Unix seconds.
@@ -100,7 +99,7 @@ impl Attempt<'_> {
 
     /// Takes the components in turn. Those on trial are tried again until the slot ends.
     async fn for_each_component(&self) -> (Outcome, String) {
-        let mut pending = self.surroundings.components_of(self.job);
+        let mut pending = self.context.components_of(self.job);
         let mut done = Vec::new();
         let mut failed = Vec::new();
         loop {
@@ -146,13 +145,13 @@ impl Attempt<'_> {
     }
 
     async fn step(&self, component: &ComponentName) -> Step {
-        if self.surroundings.statuses.get(component).is_none() {
+        if self.context.statuses.get(component).is_none() {
             return Step::Failed(
                 "this machine does not have it: release it, or if it is new in agent.toml, restart the agent"
                     .to_owned(),
             );
         }
-        if self.surroundings.is_on_trial(component) {
+        if self.context.is_on_trial(component) {
             return Step::OnTrial;
         }
 
@@ -168,8 +167,7 @@ impl Attempt<'_> {
     async fn back_up(&self, component: &ComponentName, keep: u16) -> Option<Step> {
         let request =
             BackupRequest { job: self.job.name.clone(), keep, is_named: self.job.components.is_some() };
-        let outcome =
-            self.surroundings.ask(|answer| Request::BackUp(component.clone(), request, answer)).await?;
+        let outcome = self.context.ask(|answer| Request::BackUp(component.clone(), request, answer)).await?;
         Some(match outcome {
             BackupOutcome::Saved(snapshot) => {
                 Step::Done(format!("snapshot {}, {}", snapshot.id, bytes(snapshot.bytes)))
@@ -189,7 +187,7 @@ impl Attempt<'_> {
         let age_ms = age.map(|age| age.as_millis().try_into().unwrap_or(u64::MAX));
         let request =
             CleanRequest { component: Some(component.clone()), versions, age_ms, ..CleanRequest::default() };
-        let report = self.surroundings.ask(|answer| Request::Clean(request, answer)).await?;
+        let report = self.context.ask(|answer| Request::Clean(request, answer)).await?;
         if !report.errors.is_empty() {
             return Some(Step::Failed(summary(&report.errors)));
         }
@@ -202,7 +200,7 @@ impl Attempt<'_> {
     }
 
     async fn rotate_logs(&self, component: &ComponentName, keep: u16) -> Option<Step> {
-        let data = self.surroundings.data.clone();
+        let data = self.context.data.clone();
         let component = component.clone();
         let rotating = tokio::task::spawn_blocking(move || rotation::rotate(&data, component.as_str(), keep));
         let rotated = rotating.await.ok()?;
@@ -217,7 +215,7 @@ impl Attempt<'_> {
     }
 
     async fn check_disks(&self, paths: &[PathBuf], free: Option<FreeSpace>) -> Result<String, String> {
-        let own = disks::folders(self.surroundings, &self.surroundings.components_of(self.job));
+        let own = disks::folders(self.context, &self.context.components_of(self.job));
         let paths = paths.to_vec();
         let known = self.disks.clone();
         let checked = tokio::task::spawn_blocking(move || disks::check(&own, &paths, free, &known));
@@ -229,7 +227,7 @@ impl Attempt<'_> {
 
     async fn run_command(&self, command: &JobCommand) -> Result<String, String> {
         let name = &self.job.name;
-        let data = &self.surroundings.data;
+        let data = &self.context.data;
         let mut program = Program {
             version: "(maintenance)".to_owned(),
             slot: "/".into(),
