@@ -171,7 +171,7 @@ struct Archives<'a> {
 
 impl Archives<'_> {
     /// Adds an archive of what `copy` writes, with the owner and mode of `like`. `empty` is called only once the archive is
-    /// complete. Returns how many bytes were copied.
+    /// in place. Returns how many bytes were copied.
     fn add(
         &self,
         like: &Metadata,
@@ -190,10 +190,10 @@ impl Archives<'_> {
             }
         };
 
-        // The archive is put in place even if emptying fails.
-        let emptied = empty();
+        // Lines that are written from here until `empty` are lost, so deleting and syncing come afterwards.
         self.shift()?;
         renameat(self.folder, &unfinished, self.folder, self.numbered(1))?;
+        let emptied = empty();
         self.remove_surplus();
         let synced = file.sync_all();
 
@@ -202,9 +202,9 @@ impl Archives<'_> {
         Ok(bytes)
     }
 
-    /// Raises each archive's number by one, which overwrites the oldest.
+    /// Raises each archive's number by one. The oldest becomes surplus.
     fn shift(&self) -> io::Result<()> {
-        for number in (1..u32::from(self.keep)).rev() {
+        for number in (1..=u32::from(self.keep)).rev() {
             match renameat(self.folder, self.numbered(number), self.folder, self.numbered(number + 1)) {
                 Ok(()) | Err(Errno::NOENT) => {}
                 Err(error) => return Err(error.into()),
@@ -274,6 +274,19 @@ mod tests {
         );
         assert_eq!([1, 2].map(|number| unpack(&logs.join(format!("access.log.{number}.gz")))), ["d", "c"]);
         assert_eq!(rotate(data.path(), "absent", 1).errors, Vec::<String>::new());
+    }
+
+    #[test]
+    fn a_log_stays_whole_if_its_archive_cannot_be_put_in_place() {
+        let data = tempfile::tempdir().unwrap();
+        let logs = data.path().join("logs/web");
+        // This folder can neither be replaced by a file, nor replace one.
+        fs::create_dir_all(logs.join("access.log.1.gz")).unwrap();
+        fs::write(logs.join("access.log.2.gz"), "").unwrap();
+        fs::write(logs.join("access.log"), "text").unwrap();
+
+        assert_eq!(rotate(data.path(), "web", 1).errors.len(), 1);
+        assert_eq!(fs::read_to_string(logs.join("access.log")).unwrap(), "text");
     }
 
     #[test]
