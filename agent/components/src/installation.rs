@@ -483,3 +483,19 @@ impl Installation {
         Ok(())
     }
 }
+
+#[cfg(test)]
+impl Host {
+    /// Returns a machine that is in no fleet.
+    pub(crate) fn for_test(data: &Path, slots: Arc<Slots>) -> Self {
+        let identity = groundswell_protocol::identity::KeyPair::from_seed(&[1; 32]);
+        let keyring = Keyring::new(identity, watch::channel(None).1, None, data);
+        Self {
+            data: data.to_owned(),
+            slots,
+            statuses: Statuses::default(),
+            keyring: Arc::new(keyring),
+            limits: watch::Sender::default().subscribe(),
+        }
+    }
+}

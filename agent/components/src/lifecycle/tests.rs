@@ -7,10 +7,8 @@ use std::sync::Mutex;
 use async_trait::async_trait;
 use groundswell_delta::{Entry, EntryKind, Tree, TreePath};
 use groundswell_measuring::Machine;
-use groundswell_protocol::identity::KeyPair;
 use groundswell_release::definition::Definition;
 use groundswell_running::service::{OWN_BINARY, Supervisor};
-use groundswell_secrets::keyring::Keyring;
 use groundswell_storage::slots::{Slots, StagingSource};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -161,14 +159,7 @@ impl Bench {
         let config: groundswell_config::ComponentConfig =
             toml::from_str(&format!("name = 'web'\n{more_config}")).unwrap();
         let outbox = Outbox::new(config.name.clone(), watch::Sender::default(), mpsc::channel(1).0);
-        let keyring = Keyring::new(KeyPair::from_seed(&[1; 32]), watch::channel(None).1, None, &self.data);
-        let host = Host {
-            data: self.data.clone(),
-            slots: Arc::clone(&self.slots),
-            statuses: crate::status::Statuses::default(),
-            keyring: Arc::new(keyring),
-            limits: watch::Sender::default().subscribe(),
-        };
+        let host = Host::for_test(&self.data, Arc::clone(&self.slots));
         let installed = Installation::open(config, host, outbox.clone()).await.unwrap();
         let supervisor = Supervisor::open("web", &self.data, Path::new(OWN_BINARY)).await.unwrap();
         let machine = Arc::new(Machine::new(String::new(), None));

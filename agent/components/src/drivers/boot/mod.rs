@@ -332,11 +332,12 @@ fn has_rebooted_since(site: &Site<'_>, boot_id: &str) -> bool {
 /// Saves that `step` begins in this boot, with the services that were healthy before the version's first step.
 async fn record_step(site: &mut Site<'_>, tree: Digest, step: BootStep) -> Result<(), WorkError> {
     let is_leaving = matches!(step, BootStep::Leaving { .. });
+    // This may fail, so it comes before the earlier record is taken.
+    let boot_id = host_of(site.installed().config()).boot_id().map_err(WorkError::Blocked)?;
     let services = match site.records_mut().boot.take() {
         Some(earlier) if earlier.tree == tree => earlier.services,
         _ => drain::healthy_services(site.installed().statuses()),
     };
-    let boot_id = host_of(site.installed().config()).boot_id().map_err(WorkError::Blocked)?;
     site.records_mut().boot = Some(BootRecord { tree, step, boot_id, services });
 
     match site.save().await {

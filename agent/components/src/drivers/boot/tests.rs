@@ -2,15 +2,23 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 
+use groundswell_config::ComponentConfig;
 use groundswell_protocol::digest::Digest;
 use groundswell_release::definition::BootEntry;
+use groundswell_running::service::{OWN_BINARY, Supervisor};
+use groundswell_storage::slots::Slots;
 use tempfile::TempDir;
+use tokio::sync::{mpsc, watch};
 
 use super::disk::names_in;
 use super::entries::{Image, Partition};
 use super::host::Host;
 use super::signature::{X509, certificates};
+use super::{BootStep, Site, record_step};
+use crate::installation::{self, Installation};
+use crate::outbox::Outbox;
 
 struct Machine(TempDir);
 
@@ -167,4 +175,27 @@ fn certificates_are_taken_from_signature_lists_and_damage_ends_them() {
     assert_eq!(certificates(&all), [b"one", b"two"]);
     assert!((0..all.len()).all(|length| certificates(&all[..length]).len() < 2));
     assert!(certificates(&[0; 64]).is_empty());
+}
+
+#[tokio::test]
+async fn the_recorded_step_stays_if_the_boot_id_cannot_be_read() {
+    let machine = Machine::new();
+    let root = machine.0.path();
+    let mut config: ComponentConfig = toml::from_str("name = 'os'").unwrap();
+    config.boot.root = Some(root.to_owned());
+    let outbox = Outbox::new(config.name.clone(), watch::Sender::default(), mpsc::channel(1).0);
+    let slots = Arc::new(Slots::open(&root.join("components")).unwrap());
+    let host = installation::Host::for_test(root, slots);
+    let mut installed = Installation::open(config, host, outbox).await.unwrap();
+    let supervisor = Supervisor::open("os", root, Path::new(OWN_BINARY)).await.unwrap();
+    let mut site = Site::new(&mut installed, &supervisor, None);
+
+    let tree = Digest([1; 32]);
+    let boot_id = "proc/sys/kernel/random/boot_id";
+    machine.write(boot_id, "first");
+    record_step(&mut site, tree, BootStep::Installing).await.unwrap();
+
+    fs::remove_file(root.join(boot_id)).unwrap();
+    record_step(&mut site, tree, BootStep::Trying).await.unwrap_err();
+    assert_eq!(site.records().boot.as_ref().map(|boot| &boot.step), Some(&BootStep::Installing));
 }
