@@ -296,3 +296,17 @@ fn a_trouble_that_was_queued_before_a_restart_is_sent_only_if_it_is_seen_again()
         assert_eq!(due(&restarted).len(), messages);
     }
 }
+
+#[test]
+fn a_notice_names_the_audience_and_not_the_machine_that_sends() {
+    let mut web = sample::rollout("web", 1);
+    web.hold = Hold::Failures;
+    let mut status = sample::status(vec![web]);
+    let explained = groundswell_explain::explain(&status, &status.rollouts[0]);
+    let own_line = explained.lines().nth(1).unwrap();
+    assert!(!found(&status)[0].text.contains(own_line));
+
+    status.rollouts[0].select.rings = vec!["staging".to_owned()];
+    let text = &found(&status)[0].text;
+    assert!(text.contains("\nIt is for ") && !text.contains(own_line), "{text}");
+}
