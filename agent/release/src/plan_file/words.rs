@@ -2,12 +2,15 @@
 
 use groundswell_protocol::bounds::NAME_MAX;
 use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::plan::written::write_time;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 
 use super::{gates, rules};
 use crate::definition::Definition;
 
+/// Describes the manifest's plan. `members` is how many machines take part, if that is known, and `targets` how many
+/// are open after each wave.
 pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: &[u32]) -> Vec<String> {
     let plan = &manifest.plan;
     let mut lines = Vec::new();
@@ -20,6 +23,33 @@ pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: 
         ));
     }
     lines.extend(gates::describe(plan));
+    lines.extend(describe_trial(plan));
+    if plan.whole_waves {
+        lines.push("a wave may put all jurors on trial together".to_owned());
+    }
+    if manifest.migrates {
+        lines.push("one node of each ring runs its migration before any switches".to_owned());
+    }
+    lines.extend(describe_limits(plan));
+    if !plan.traffic.is_empty() {
+        let shares = &plan.traffic;
+        let kept = plan.keep_old_time().0 / 1_000;
+        lines.push(format!("over its trial it gets {shares:?} % of a node's new connections; the old version runs {kept} s longer"));
+    }
+    lines.extend(describe_health(manifest));
+
+    let rules = rules::describe(plan);
+    let probes_alone_decide = manifest.is_urgent_rollback() && targets.len() == 1;
+    if probes_alone_decide && !rules.is_empty() {
+        lines.push("the probes alone decide this rollback, and these rules only report:".to_owned());
+    }
+    lines.extend(rules);
+    lines
+}
+
+/// Says how long a node tries the release.
+fn describe_trial(plan: &Plan) -> Vec<String> {
+    let mut lines = Vec::new();
     lines.push(format!(
         "a node tries it for {}, then must stay healthy for {} before it counts",
         write_time(plan.trial_s),
@@ -32,10 +62,12 @@ pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: 
             "its trial may end after {after}, once it has served {requests} requests within the rules"
         ));
     }
-    lines.extend(plan.whole_waves.then(|| "a wave may put all jurors on trial together".to_owned()));
-    lines.extend(
-        manifest.migrates.then(|| "one node of each ring runs its migration before any switches".to_owned()),
-    );
+    lines
+}
+
+/// Says how many failures and how much delay the rollout tolerates.
+fn describe_limits(plan: &Plan) -> Vec<String> {
+    let mut lines = Vec::new();
     lines.push(format!(
         "failures of {} ‰ of the open nodes hold it, of {} ‰ stop it (with four or more nodes, a stop needs two failures)",
         plan.hold_permille, plan.stop_permille
@@ -45,16 +77,16 @@ pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: 
         write_time(plan.hold_s),
         write_time(plan.stage_s)
     ));
-    lines.extend(
-        plan.busy_s.map(|most| {
-            format!("a machine that is busy puts its switch off for at most {}", write_time(most))
-        }),
-    );
-    if !plan.traffic.is_empty() {
-        let shares = &plan.traffic;
-        let kept = plan.keep_old_time().0 / 1_000;
-        lines.push(format!("over its trial it gets {shares:?} % of a node's new connections; the old version runs {kept} s longer"));
+    if let Some(busy_s) = plan.busy_s {
+        lines.push(format!("a machine that is busy puts its switch off for at most {}", write_time(busy_s)));
     }
+    lines
+}
+
+/// Says what makes a node count as healthy.
+fn describe_health(manifest: &Manifest) -> Vec<String> {
+    let mut lines = Vec::new();
+    let plan = &manifest.plan;
     let definition = manifest.definition.as_deref().and_then(|text| Definition::parse(text).ok());
     if definition.as_ref().is_some_and(|definition| definition.own_probe().is_some()) {
         lines.push("a node is healthy only while the probes of its definition pass".to_owned());
@@ -64,11 +96,6 @@ pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: 
         lines.push("no probe: a node is healthy as long as its process stays up".to_owned());
     }
     lines.extend(plan.probes.iter().map(describe_probe));
-    let rules = rules::describe(plan);
-    if !rules.is_empty() && manifest.is_urgent_rollback() && targets.len() == 1 {
-        lines.push("the probes alone decide this rollback, and these rules only report:".to_owned());
-    }
-    lines.extend(rules);
     lines
 }
 
@@ -87,7 +114,7 @@ fn describe_probe(probe: &Probe) -> String {
     )
 }
 
-/// The publisher controls this text, so it must not send control characters to the signer's terminal.
+/// Makes a publisher's text safe to show: it must not send control characters to the signer's terminal.
 fn escape_and_truncate(text: &str) -> String {
     let clean: String = text.chars().flat_map(char::escape_debug).take(2 * NAME_MAX).collect();
     if clean.chars().count() < text.chars().count() { format!("{clean}…") } else { clean }
@@ -95,7 +122,51 @@ fn escape_and_truncate(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use groundswell_protocol::facts::{Fact, Statement};
+    use groundswell_protocol::trust::manifest::ComponentKind;
+
     use super::*;
+    use crate::plan_file::measured_plan;
+    use crate::testing::{released, small_fleet};
+
+    /// Returns a rollback with the usual rules and no bake.
+    fn urgent_rollback() -> Manifest {
+        let (keys, bundle) = small_fleet();
+        let (_, signed) = released(&bundle, "web", &keys.release);
+        let Ok((_, Statement::Manifest(release))) = Fact::read_body(&signed.body, None) else {
+            panic!("a manifest")
+        };
+        Manifest { rolls_back: true, plan: Plan { bake_s: 0, ..measured_plan() }, ..(*release).clone() }
+    }
+
+    /// Returns the lines after the one that says that the probes alone decide, if there is one.
+    fn rules_that_only_report(manifest: &Manifest, targets: &[u32]) -> Option<Vec<String>> {
+        let heading = "the probes alone decide this rollback, and these rules only report:";
+        let lines = describe_plan(manifest, targets.last().copied(), targets);
+        let position = lines.iter().position(|line| line == heading)?;
+        Some(lines[position + 1..].to_vec())
+    }
+
+    #[test]
+    fn probes_alone_decide_only_an_urgent_rollback_in_one_wave() {
+        let urgent = urgent_rollback();
+        assert_eq!(rules_that_only_report(&urgent, &[3]), Some(rules::describe(&urgent.plan)));
+        assert_eq!(rules_that_only_report(&urgent, &[1, 3]), None, "two waves");
+        assert_eq!(rules_that_only_report(&urgent, &[]), None, "unknown waves");
+
+        let forward = Manifest { rolls_back: false, ..urgent.clone() };
+        assert_eq!(rules_that_only_report(&forward, &[3]), None);
+
+        let baking = Manifest { plan: Plan { bake_s: 1, ..measured_plan() }, ..urgent.clone() };
+        assert_eq!(rules_that_only_report(&baking, &[3]), None);
+
+        let definition = Some("boot.kernel = 'vmlinuz'".to_owned());
+        let rebooting = Manifest { kind: ComponentKind::Kernel, definition, ..urgent.clone() };
+        assert_eq!(rules_that_only_report(&rebooting, &[3]), None);
+
+        let without_rules = Manifest { plan: Plan { bake_s: 0, judge: 1, ..Plan::default() }, ..urgent };
+        assert_eq!(rules_that_only_report(&without_rules, &[3]), None);
+    }
 
     #[test]
     fn probe_commands_are_escaped_and_truncated() {
