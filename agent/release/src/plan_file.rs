@@ -1,117 +1,47 @@
 //! Reads plan files, and names the line of each mistake. What their fields mean is defined in the protocol.
+//!
+//! `field_names` and [`rules`] check the text, and `checks` checks the plan against a [`Fleet`], with the help of an
+//! [`estimate()`]. A release without a plan gets one from `defaults`. `words` and [`gates`] describe a plan to
+//! people.
 
 mod checks;
+mod defaults;
 pub mod estimate;
+mod field_names;
 mod fleet;
 #[cfg(test)]
 mod fleet_tests;
 pub mod gates;
+mod place;
 pub mod rules;
+mod slow_starts;
 pub mod template;
 pub mod time_zones;
 pub(crate) mod words;
 
 use std::path::{Path, PathBuf};
 
+use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::plan::written::WrittenPlan;
-use groundswell_protocol::trust::plan::{JUDGE_BY_OLD, Plan};
 use groundswell_protocol::trust::schedule::written::read_fixed_zone;
-use toml::de::DeTable;
-use toml::{Table, Value};
+use toml::Table;
 
+use self::place::{Mistake, Place};
 use crate::diagnostics::describe_type_mismatch;
 use crate::disk::read_bounded;
-use crate::fields::{check_fields, unknown_field};
-use crate::nearest::nearest;
 use crate::problem::Problem;
 use crate::text;
 
-pub use estimate::{estimate, fitting_expiry};
-pub use fleet::{
-    Fleet, boot_warnings, default_boot_plan, default_deploy_plan, default_plan, default_removal_plan,
-    default_settings_plan, lengthen_trial_for_probe,
+pub use defaults::{
+    default_boot_plan, default_deploy_plan, default_plan, default_removal_plan, default_settings_plan,
+    measured_plan,
 };
+pub use estimate::{estimate, fitting_expiry};
+pub(crate) use field_names::check_ladder_fields;
+pub use fleet::Fleet;
+pub use slow_starts::{boot_warnings, lengthen_trial_for_probe};
 
 const PLAN_FILE_BYTES_MAX: usize = 64 << 10;
-
-const PLAN_FIELDS: [&str; 33] = [
-    "preset",
-    "waves",
-    "trial",
-    "enough",
-    "whole_waves",
-    "bake",
-    "stage",
-    "hold",
-    "busy",
-    "revert_spread",
-    "window",
-    "start",
-    "blackout",
-    "time_zone",
-    "zone_times",
-    "rings",
-    "approve",
-    "soak",
-    "ring",
-    "unavailable",
-    "lane",
-    "hold_permille",
-    "stop_permille",
-    "beacon_ms",
-    "probes",
-    "judge",
-    "allow_refusals",
-    "traffic",
-    "traffic_by",
-    "keep_old",
-    "rules",
-    "without",
-    "objective",
-];
-/// As a plan is serialised. They are read too, and only suggested for a near miss.
-const SERIALISED_FIELDS: [&str; 10] = [
-    "ladder",
-    "trial_s",
-    "bake_s",
-    "stage_s",
-    "hold_s",
-    "busy_s",
-    "revert_spread_s",
-    "keep_old_s",
-    "order",
-    "schedule",
-];
-const RING_FIELDS: [&str; 5] = ["soak", "check", "check_timeout", "approve", "window"];
-const RUNG_FIELDS: [&str; 2] = ["nodes", "permille"];
-const ACTION_FIELDS: [&str; 4] = ["http", "tcp", "exec", "process"];
-const PROBE_FIELDS: [&str; 9] = [
-    "http",
-    "tcp",
-    "exec",
-    "process",
-    "initial_delay_ms",
-    "period_ms",
-    "timeout_ms",
-    "success_threshold",
-    "failure_threshold",
-];
-
-/// Fields, and what other tools call them.
-const FIELD_SYNONYMS: [(&str, &[&str]); 7] = [
-    ("preset", &["strategy"]),
-    ("waves", &["steps", "batches"]),
-    ("time_zone", &["tz"]),
-    ("blackout", &["freeze", "holidays"]),
-    ("approve", &["approvals", "manual"]),
-    ("unavailable", &["max_unavailable", "maxUnavailable", "budget"]),
-    ("lane", &["priority"]),
-];
-
-/// The default plan of a large fleet, with the usual rules.
-pub fn measured_plan() -> Plan {
-    Plan { judge: JUDGE_BY_OLD, ..Plan::default() }
-}
 
 /// A valid plan, and the text that later checks name lines of.
 #[derive(Clone, Debug)]
@@ -122,7 +52,7 @@ pub struct PlanFile {
 }
 
 impl PlanFile {
-    /// Unknown fields are errors.
+    /// Reads and validates a plan file. Unknown fields are errors.
     pub fn read(path: &Path) -> Result<Self, Problem> {
         let what = || format!("cannot use the plan {}", path.display());
         let todo = "see every field and its default with `swell release plan`";
@@ -141,8 +71,9 @@ impl PlanFile {
 /// Parses and validates a plan, and looks up its time zones.
 pub fn parse(text: &str) -> Result<Plan, String> {
     let table: Table = toml::from_str(text).map_err(|error| describe_syntax_error(&error, text))?;
-    check_names(&table).map_err(|mistake| mistake.located_in(text))?;
+    field_names::check(&table).map_err(|mistake| mistake.located_in(text))?;
     rules::check(&table).map_err(|mistake| mistake.located_in(text))?;
+
     let written: WrittenPlan = toml::from_str(text).map_err(|error| describe_wrong_type(&error, text))?;
     let mut plan = written.into_plan(&time_zones::find).map_err(|mistake| {
         let key = |index| mistake.path.get(index).map(String::as_str);
@@ -150,6 +81,7 @@ pub fn parse(text: &str) -> Result<Plan, String> {
             Place { field: key(0).unwrap_or_default(), entry: mistake.entry, key: key(1), inner: key(2) };
         Mistake(place, mistake.to_string()).located_in(text)
     })?;
+
     if table.contains_key("schedule") {
         // Signers see only the names of time zones, so a serialised plan's own tables do not count.
         for zone in &mut plan.schedule.time_zones {
@@ -160,6 +92,7 @@ pub fn parse(text: &str) -> Result<Plan, String> {
     Ok(plan)
 }
 
+/// Returns the line of `text` at which the error points.
 fn line_of<'a>(error: &toml::de::Error, text: &'a str) -> &'a str {
     let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
     text.lines().nth(before.matches('\n').count()).unwrap_or_default().trim_start()
@@ -172,70 +105,31 @@ fn describe_wrong_type(error: &toml::de::Error, text: &str) -> String {
     }
     let (field, value) = line_of(error, text).split_once('=').unwrap_or_default();
     let in_words = if field.trim() == "ladder" { Some("waves") } else { field.trim().strip_suffix("_s") };
-    match in_words.filter(|_| value.contains(['"', '\''])) {
-        Some(field) => format!("{why}; for a value in words, call the field `{field}`"),
-        None => why,
+    let is_quoted = value.contains(['"', '\'']);
+    match in_words {
+        Some(field) if is_quoted => format!("{why}; for a value in words, call the field `{field}`"),
+        _ => why,
     }
 }
 
 fn describe_syntax_error(error: &toml::de::Error, text: &str) -> String {
     let line = line_of(error, text);
     let is_unquoted = line.split_once('=').is_some_and(|(_, value)| !value.contains(['"', '\'']));
-    let hint = match line {
-        _ if line.starts_with("[rings.") => "; a ring's heading is [ring.NAME], without the s",
-        _ if line.contains(['“', '”', '„', '‘', '’']) => "; write straight quotes (\")",
-        _ if line.contains(|letter: char| letter.is_whitespace() && !letter.is_ascii()) => {
-            "; the line has a space that is not ASCII: type it anew"
-        }
-        _ if is_unquoted => "; times, shares and names stand in quotes, like trial = \"5 min\"",
-        _ => "",
+    let hint = if line.starts_with("[rings.") {
+        "; a ring's heading is [ring.NAME], without the s"
+    } else if line.contains(['“', '”', '„', '‘', '’']) {
+        "; write straight quotes (\")"
+    } else if line.contains(|letter: char| letter.is_whitespace() && !letter.is_ascii()) {
+        "; the line has a space that is not ASCII: type it anew"
+    } else if is_unquoted {
+        "; times, shares and names stand in quotes, like trial = \"5 min\""
+    } else {
+        ""
     };
     format!("{}{hint}", one_line(&error.to_string()))
 }
 
-/// Where something is written: a field of the plan, an entry of its list, a key in that, and a key below that.
-#[derive(Clone, Copy, Default)]
-struct Place<'a> {
-    field: &'a str,
-    entry: Option<usize>,
-    key: Option<&'a str>,
-    inner: Option<&'a str>,
-}
-
-struct Mistake<'a>(Place<'a>, String);
-
-impl Mistake<'_> {
-    fn located_in(self, text: &str) -> String {
-        match self.0.offset_in(text).and_then(|offset| text.get(..offset)) {
-            Some(before) => format!("line {}: {}", before.matches('\n').count() + 1, self.1),
-            None => self.1,
-        }
-    }
-}
-
-impl<'a> Place<'a> {
-    fn of(field: &'a str) -> Self {
-        Self { field, ..Self::default() }
-    }
-
-    /// Of as much of it as is written.
-    fn offset_in(self, text: &str) -> Option<usize> {
-        let root = DeTable::parse(text).ok()?;
-        let (name, value) = root.get_ref().get_key_value(self.field)?;
-        let entry = self.entry.and_then(|index| value.get_ref().as_array()?.get(index));
-        let key = self.key.and_then(|key| entry.unwrap_or(value).get_ref().as_table()?.get_key_value(key));
-        let inner = self.inner.and_then(|inner| key?.1.get_ref().as_table()?.get_key_value(inner));
-        let span = inner.or(key).map(|(key, _)| key.span()).or(entry.map(toml::Spanned::span));
-        Some(span.unwrap_or_else(|| name.span()).start)
-    }
-
-    /// [`check_fields`] for the table that is written here.
-    fn check_fields(self, table: &'a Table, of: &str, known: &[&str]) -> Result<(), Mistake<'a>> {
-        let key = unknown_field(table, known);
-        check_fields(table, of, known).map_err(|why| Mistake(Self { key, ..self }, why))
-    }
-}
-
+/// Puts a message of the TOML parser on one line, without the carets that underline its excerpt.
 pub(super) fn one_line(text: &str) -> String {
     let lines: Vec<&str> =
         text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.contains('^')).collect();
@@ -243,96 +137,9 @@ pub(super) fn one_line(text: &str) -> String {
     lines.join(" ").replace("invalid type: map, expected a sequence", brackets)
 }
 
-/// Checks field names at every level, because serde accepts unknown fields inside probes.
-fn check_names(table: &Table) -> Result<(), Mistake<'_>> {
-    if let Some(name) = table.keys().find(|name| !is_plan_field(name)) {
-        return Err(Mistake(Place::of(name), format!("a plan has no field {name:?}; {}", field_hint(name))));
-    }
-    for (name, ring) in table.get("ring").and_then(Value::as_table).into_iter().flatten() {
-        let Some(ring) = ring.as_table() else { continue };
-        let place = Place { key: Some(name), inner: unknown_field(ring, &RING_FIELDS), ..Place::of("ring") };
-        check_not_misplaced(place, ring, &RING_FIELDS).map_err(|mistake| Mistake(place, mistake.1))?;
-        check_fields(ring, "a ring", &RING_FIELDS).map_err(|why| Mistake(place, why))?;
-    }
-    if let Some(budgets) = table.get("unavailable").and_then(Value::as_table) {
-        check_not_misplaced(Place::of("unavailable"), budgets, &["zone", "fleet"])?;
-        Place::of("unavailable").check_fields(budgets, "`unavailable`", &["zone", "fleet"])?;
-    }
-    check_ladder_fields(table).map_err(|why| Mistake(Place::of("ladder"), why))?;
-    for (place, probe) in tables(table, "probes") {
-        check_not_misplaced(place, probe, &PROBE_FIELDS)?;
-        place.check_fields(probe, "a probe", &PROBE_FIELDS)?;
-        let actions: Vec<&str> =
-            ACTION_FIELDS.into_iter().filter(|action| probe.contains_key(*action)).collect();
-        match actions.as_slice() {
-            [action] => check_action(probe, action),
-            [] => Err("a probe has none of http, tcp, exec and process".to_owned()),
-            several => Err(format!("a probe has {} at once: write one block each", several.join(" and "))),
-        }
-        .map_err(|why| Mistake(Place { key: actions.first().copied(), ..place }, why))?;
-    }
-    Ok(())
-}
-
-fn is_plan_field(name: &str) -> bool {
-    PLAN_FIELDS.contains(&name) || SERIALISED_FIELDS.contains(&name)
-}
-
-fn field_hint(name: &str) -> String {
-    let synonym = FIELD_SYNONYMS.iter().find(|(_, others)| others.contains(&name)).map(|(field, _)| *field);
-    match synonym.or_else(|| nearest(name, &[&PLAN_FIELDS[..], &SERIALISED_FIELDS].concat())) {
-        _ if RING_FIELDS.contains(&name) => {
-            "it belongs under a ring's heading, like [ring.staging]".to_owned()
-        }
-        _ if matches!(name, "scaling" | "metrics" | "instances") => {
-            "it belongs at the top level of component.toml".to_owned()
-        }
-        _ if matches!(name, "shadow" | "ab" | "drift" | "validation") => {
-            "it belongs under [model] in component.toml".to_owned()
-        }
-        Some(near) => format!("did you mean `{near}`?"),
-        None => format!("its fields are {}", PLAN_FIELDS.join(", ")),
-    }
-}
-
-/// In TOML, a line that is appended to a file belongs to its last block.
-fn check_not_misplaced<'a>(place: Place<'a>, block: &'a Table, own: &[&str]) -> Result<(), Mistake<'a>> {
-    match unknown_field(block, own).filter(|name| is_plan_field(name)) {
-        None => Ok(()),
-        Some(name) => Err(Mistake(
-            Place { key: Some(name), ..place },
-            format!("`{name}` is a field of the plan: move it above the first heading in brackets"),
-        )),
-    }
-}
-
-pub(super) fn check_ladder_fields(table: &Table) -> Result<(), String> {
-    let mut rungs = tables(table, "ladder");
-    rungs.try_for_each(|(_, rung)| check_fields(rung, "a rung of the ladder", &RUNG_FIELDS))
-}
-
-fn check_action(probe: &Table, action: &str) -> Result<(), String> {
-    let fields: &[&str] = match action {
-        "http" => &["port", "path"],
-        "tcp" => &["port"],
-        "exec" => &["command"],
-        _ => &[],
-    };
-    match probe.get(action) {
-        Some(Value::Table(inner)) => check_fields(inner, &format!("the probe action {action}"), fields),
-        _ => Err(format!("the probe action {action} is written as `{action} = {{ … }}`")),
-    }
-}
-
-fn tables<'a>(table: &'a Table, field: &'a str) -> impl Iterator<Item = (Place<'a>, &'a Table)> {
-    let entries = table.get(field).and_then(Value::as_array).into_iter().flatten().enumerate();
-    entries.filter_map(move |(index, entry)| {
-        Some((Place { entry: Some(index), ..Place::of(field) }, entry.as_table()?))
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use super::field_names::{PLAN_FIELDS, PROBE_FIELDS, SERIALISED_FIELDS};
     use super::*;
     use groundswell_protocol::trust::plan::Rung;
     use groundswell_protocol::trust::plan::preset::Preset;

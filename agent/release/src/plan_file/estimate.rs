@@ -1,17 +1,23 @@
 //! When a good release will be done: its machines go through waves, windows and budgets in virtual time.
 //!
 //! This is arithmetic on the plan, quick enough for any fleet. The simulator plays the real protocol.
+//!
+//! In each ring, a machine is *closed* until a wave opens it, and *ready* until its window and the budgets of
+//! unavailable machines let it begin. It is then on trial, bakes, and at last counts as *good*.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use groundswell_protocol::time::UnixSeconds;
 use groundswell_protocol::trust::plan::{Plan, Rung};
+use groundswell_protocol::trust::rings::Ring;
 use groundswell_protocol::trust::schedule::{DAY, Schedule};
 use groundswell_protocol::trust::{rings, unavailable};
 use serde::Serialize;
 
 use super::fleet::Fleet;
 
+const WEEK_S: u64 = 7 * DAY as u64;
+const YEAR_S: u64 = 365 * DAY as u64;
 const USUAL_EXPIRY_S: u64 = 30 * DAY as u64;
 /// No release expires later.
 const HORIZON_S: u64 = 3650 * DAY as u64;
@@ -21,12 +27,12 @@ const ORDERS: u64 = 5;
 /// What takes time besides the plan's own waits.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Delays {
-    /// Until the first machine has the release. Later ones fetch while they wait.
+    /// How long the first machine takes to get the release. Later ones fetch while they wait.
     pub fetch_s: u32,
     /// Trials last their whole time, although enough requests could end them sooner.
     #[serde(skip)]
     pub is_idle: bool,
-    /// For each trial: votes, leases and the switch itself.
+    /// What votes, leases and the switch itself add to each trial.
     pub switch_s: u32,
     pub check_s: u32,
     pub approval_s: u32,
@@ -50,23 +56,27 @@ pub struct Estimate {
     pub rings: Vec<RingWaves>,
     /// When the first trial may begin.
     pub begins: UnixSeconds,
-    /// Without any delay, and with the zones taking turns.
+    /// When it ends without any delay, and with the zones taking turns.
     pub earliest_end: UnixSeconds,
-    /// With the [`LIKELY`] delays, and the machines in random order.
+    /// When it ends with the [`LIKELY`] delays, and the machines in random order.
     pub likeliest_end: UnixSeconds,
 }
 
-/// For a release that is published `now`. `None` if it would not end within ten years.
+/// Estimates the rollout of a release that is published `now`. Returns `None` if it would not end within ten years.
 pub fn estimate(plan: &Plan, fleet: &Fleet, now: UnixSeconds) -> Option<Estimate> {
     let schedule = fleet.schedule(plan);
     let rollout = Rollout { plan, fleet, schedule: &schedule, horizon: now.saturating_add(HORIZON_S) };
-    let in_turn = |_, index: u32, of: u32| (u64::from(index) << 32) / u64::from(of);
+
+    // Sorting by the fraction `index / zone_size` interleaves the zones evenly.
+    let in_turn = |_, index: u32, zone_size: u32| (u64::from(index) << 32) / u64::from(zone_size);
     let (begins, earliest_end) = rollout.play(now, Delays::default(), &in_turn)?;
+
     let zones_matter = plan.unavailable.zone.is_some() || !schedule.zone_times.is_empty();
     let mut ends = Vec::new();
-    for order in 0..if zones_matter { ORDERS } else { 1 } {
+    let orders = if zones_matter { ORDERS } else { 1 };
+    for order in 0..orders {
         let at_random =
-            |zone: usize, index: u32, _| mix(order << 56 | (zone as u64) << 32 | u64::from(index));
+            |zone: usize, index: u32, _| hash(order << 56 | (zone as u64) << 32 | u64::from(index));
         ends.push(rollout.play(now, LIKELY, &at_random).map_or(rollout.horizon, |(_, end)| end));
     }
     ends.sort_unstable();
@@ -79,35 +89,41 @@ pub fn estimate(plan: &Plan, fleet: &Fleet, now: UnixSeconds) -> Option<Estimate
     })
 }
 
-/// 30 days after its start. Later if it needs that to take twice as long as is likely, or a week longer.
+/// Chooses when a release expires: 30 days after its start, or later if the rollout needs that to take twice as long
+/// as is likely, or a week longer.
 pub fn fitting_expiry(plan: &Plan, fleet: &Fleet, now: UnixSeconds) -> UnixSeconds {
     let Some(Estimate { begins, likeliest_end, .. }) = estimate(plan, fleet, now) else {
         return now + USUAL_EXPIRY_S;
     };
     let start = plan.schedule.start.unwrap_or(now).max(now);
-    let with_margin = likeliest_end + likeliest_end.saturating_sub(begins).max(7 * u64::from(DAY));
+    let with_margin = likeliest_end + likeliest_end.saturating_sub(begins).max(WEEK_S);
     with_margin.max(start + USUAL_EXPIRY_S).min(now + HORIZON_S)
 }
 
 fn waves(plan: &Plan, fleet: &Fleet) -> Vec<RingWaves> {
     let of_ring = |(index, zones): (usize, BTreeMap<&str, u32>)| {
         let machines = zones.values().sum();
-        let ring = plan.rings.get(index).filter(|_| fleet.rings.is_some()).map(|ring| ring.name.clone());
+        let ring = ring_at(plan, fleet, index).map(|ring| ring.name.clone());
         RingWaves { ring, machines, targets: plan.targets(machines), steps: fleet.steps(plan, machines) }
     };
     by_ring(plan, fleet).into_iter().enumerate().map(of_ring).filter(|ring| ring.machines > 0).collect()
 }
 
-/// For each of the plan's rings, its machines by zone.
-fn by_ring<'a>(plan: &Plan, fleet: &'a Fleet) -> Vec<BTreeMap<&'a str, u32>> {
-    let mut all = vec![BTreeMap::new(); plan.rings.len().max(1)];
-    for ((ring, zone), machines) in &fleet.chosen {
-        *all[rings::position(&plan.rings, ring)].entry(zone.as_str()).or_default() += machines;
-    }
-    all
+/// Returns one of the plan's rings. Without a census no machine is known to be in it, so it does not apply.
+fn ring_at<'a>(plan: &'a Plan, fleet: &Fleet, index: usize) -> Option<&'a Ring> {
+    if fleet.has_census() { plan.rings.get(index) } else { None }
 }
 
-fn mix(number: u64) -> u64 {
+/// Counts the machines of each of the plan's rings, by zone.
+fn by_ring<'a>(plan: &Plan, fleet: &'a Fleet) -> Vec<BTreeMap<&'a str, u32>> {
+    let mut counts = vec![BTreeMap::new(); plan.rings.len().max(1)];
+    for ((ring, zone), machines) in &fleet.chosen {
+        *counts[rings::position(&plan.rings, ring)].entry(zone.as_str()).or_default() += machines;
+    }
+    counts
+}
+
+fn hash(number: u64) -> u64 {
     let hash = blake3::hash(&number.to_le_bytes());
     hash.as_bytes().first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
@@ -134,9 +150,9 @@ struct Zone {
 /// Zones with the same local time, and so with the same windows.
 #[derive(Default)]
 struct Region<'a> {
-    /// One of them.
+    /// Any one of its zones, by which the schedule is asked.
     zone: &'a str,
-    is_open: bool,
+    is_in_window: bool,
     changes_at: UnixSeconds,
     /// Machines that are not open yet: sort key and zone, the first last.
     closed: Vec<(u64, usize)>,
@@ -144,43 +160,45 @@ struct Region<'a> {
     startable: VecDeque<usize>,
 }
 
-fn places(budget: Option<Rung>, of: u32) -> u32 {
-    budget.map_or(u32::MAX, |budget| unavailable::machines(budget, of as usize).max(1))
+/// Returns how many of `machines` a budget lets be on trial at once.
+fn places(budget: Option<Rung>, machines: u32) -> u32 {
+    budget.map_or(u32::MAX, |budget| unavailable::machines(budget, machines as usize).max(1))
 }
 
 impl Rollout<'_> {
-    /// When the first trial begins, and when the last machine is good.
+    /// Plays the rings in turn. Returns when the first trial begins, and when the last machine is good.
     fn play(&self, now: UnixSeconds, delays: Delays, order: Order<'_>) -> Option<(UnixSeconds, UnixSeconds)> {
         let mut at = now + u64::from(delays.fetch_s);
         let mut begins = None;
-        let mut between = 0;
+        let mut pause_s = 0;
         for (index, zones) in by_ring(self.plan, self.fleet).iter().enumerate() {
             if zones.is_empty() {
                 continue;
             }
-            let ring = self.plan.rings.get(index).filter(|_| self.fleet.rings.is_some());
+            let ring = ring_at(self.plan, self.fleet, index);
             let approval_s = if ring.is_some_and(|ring| ring.approve) { delays.approval_s } else { 0 };
             let only_start = ring.filter(|ring| ring.any_time).map(|_| self.schedule.only_start());
             let in_ring = Rollout { schedule: only_start.as_ref().unwrap_or(self.schedule), ..*self };
             let (first, end) =
-                in_ring.play_ring(zones, at + u64::from(between + approval_s), delays, order)?;
+                in_ring.play_ring(zones, at + u64::from(pause_s + approval_s), delays, order)?;
             at = end;
             begins = begins.or(Some(first));
             let check_s =
                 ring.and_then(|ring| ring.check.as_ref()).map(|check| check.timeout_s.min(delays.check_s));
             // The check runs during the soak.
-            between = ring.map_or(0, |ring| ring.soak_s).max(check_s.unwrap_or(0));
+            pause_s = ring.map_or(0, |ring| ring.soak_s).max(check_s.unwrap_or(0));
         }
         Some((begins?, at))
     }
 
+    /// Groups a ring's zones into regions, and queues each region's machines in `order`.
     fn arrange<'a>(
         &self,
         machines: &BTreeMap<&'a str, u32>,
         order: Order<'_>,
     ) -> (Vec<Zone>, Vec<Region<'a>>) {
         // If only the fleet's size is known, so are none of its zones.
-        let budget = self.plan.unavailable.zone.filter(|_| self.fleet.rings.is_some());
+        let budget = if self.fleet.has_census() { self.plan.unavailable.zone } else { None };
         let mut zones = Vec::new();
         let mut regions = Vec::new();
         let mut by_time = BTreeMap::new();
@@ -193,10 +211,13 @@ impl Rollout<'_> {
             regions[region].closed.extend((0..*count).map(|index| (order(number, index, *count), number)));
             zones.push(Zone { region, ready: 0, free: places(budget, self.fleet.zones[*zone]) });
         }
-        regions.iter_mut().for_each(|region| region.closed.sort_unstable_by(|one, other| other.cmp(one)));
+        for region in &mut regions {
+            region.closed.sort_unstable_by(|left, right| right.cmp(left));
+        }
         (zones, regions)
     }
 
+    /// Plays one ring from event to event. Returns the same times as [`Self::play`].
     fn play_ring(
         &self,
         machines: &BTreeMap<&str, u32>,
@@ -204,70 +225,111 @@ impl Rollout<'_> {
         delays: Delays,
         order: Order<'_>,
     ) -> Option<(UnixSeconds, UnixSeconds)> {
-        let (mut zones, mut regions) = self.arrange(machines, order);
-        let count: u32 = machines.values().sum();
-        let targets = self.plan.targets(count);
-        let mut free = places(self.plan.unavailable.fleet, self.fleet.census_size());
-        // Both are in the order of their ends.
-        let mut trials = VecDeque::<(UnixSeconds, usize)>::new();
-        let mut bakes = VecDeque::new();
-        let mut open = 0_u32;
-        let mut good = 0_u32;
-        let mut first = None;
+        let (zones, regions) = self.arrange(machines, order);
+        let free = places(self.plan.unavailable.fleet, self.fleet.census_size());
+        let mut ring = RingProgress { zones, regions, free, ..RingProgress::default() };
+        let targets = self.plan.targets(machines.values().sum());
+        let unproven_max = self.fleet.unproven_max(self.plan);
+        let trial_s = if delays.is_idle { self.plan.trial_s } else { self.plan.shortest_trial_s() };
+
         while now <= self.horizon {
-            while let Some((end, number)) = trials.pop_front_if(|(end, _)| *end <= now) {
-                let zone = &mut zones[number];
-                if zone.free == 0 && zone.ready > 0 {
-                    regions[zone.region].startable.push_back(number);
-                }
-                zone.free += 1;
-                free += 1;
-                bakes.push_back(end + u64::from(self.plan.bake_s));
-            }
-            while bakes.pop_front_if(|end| *end <= now).is_some() {
-                good += 1;
-            }
-            let Some(target) = targets.iter().find(|target| **target > good) else {
-                return Some((first?, now));
+            ring.end_trials_and_bakes(now, self.plan.bake_s);
+            let Some(target) = targets.iter().find(|target| **target > ring.good) else {
+                return Some((ring.first_trial?, now));
             };
-            for region in regions.iter_mut().filter(|region| region.changes_at <= now) {
-                region.is_open = self.schedule.is_open(now, region.zone);
-                let change = self.schedule.next_change(now, region.zone);
-                let unchanged = if region.is_open { now + 365 * u64::from(DAY) } else { u64::MAX };
-                region.changes_at = change.unwrap_or(unchanged);
-            }
-            // Jurors open others in the place of machines that wait for their window.
-            while open < good.saturating_add(self.fleet.spare(self.plan)).min(*target) {
-                let in_window =
-                    regions.iter_mut().filter(|region| region.is_open && !region.closed.is_empty());
-                let Some(region) = in_window.min_by_key(|region| region.closed.last().copied()) else {
-                    break;
-                };
-                let (_, number) = region.closed.pop()?;
-                if zones[number].ready == 0 && zones[number].free > 0 {
-                    region.startable.push_back(number);
-                }
-                zones[number].ready += 1;
-                open += 1;
-            }
-            for region in regions.iter_mut().filter(|region| region.is_open) {
-                while let Some(number) = region.startable.pop_front_if(|_| free > 0) {
-                    let zone = &mut zones[number];
-                    zone.ready -= 1;
-                    zone.free -= 1;
-                    free -= 1;
-                    if zone.ready > 0 && zone.free > 0 {
-                        region.startable.push_back(number);
-                    }
-                    let trial_s =
-                        if delays.is_idle { self.plan.trial_s } else { self.plan.shortest_trial_s() };
-                    trials.push_back((now + u64::from(trial_s + delays.switch_s), number));
-                    first = first.or(Some(now));
-                }
-            }
-            let waiting = regions.iter().filter(|region| !region.is_open).map(|region| region.changes_at);
-            now = waiting.chain(trials.front().map(|(end, _)| *end)).chain(bakes.front().copied()).min()?;
+            ring.update_windows(now, self.schedule);
+            ring.open_up_to(ring.good.saturating_add(unproven_max).min(*target));
+            ring.begin_trials(now, trial_s + delays.switch_s);
+            now = ring.next_event()?;
         }
         None
+    }
+}
+
+/// Where the machines of one ring stand.
+#[derive(Default)]
+struct RingProgress<'a> {
+    zones: Vec<Zone>,
+    regions: Vec<Region<'a>>,
+    /// How many more machines the fleet's budget lets begin.
+    free: u32,
+    /// When each running trial ends, and in which zone, the earliest first.
+    trials: VecDeque<(UnixSeconds, usize)>,
+    /// When each running bake ends, the earliest first.
+    bakes: VecDeque<UnixSeconds>,
+    /// How many machines have been opened, the good ones included.
+    open: u32,
+    good: u32,
+    first_trial: Option<UnixSeconds>,
+}
+
+impl RingProgress<'_> {
+    /// Moves machines on whose time is up. The end of a trial frees a place in both budgets.
+    fn end_trials_and_bakes(&mut self, now: UnixSeconds, bake_s: u32) {
+        while let Some((end, number)) = self.trials.pop_front_if(|(end, _)| *end <= now) {
+            let zone = &mut self.zones[number];
+            if zone.free == 0 && zone.ready > 0 {
+                self.regions[zone.region].startable.push_back(number);
+            }
+            zone.free += 1;
+            self.free += 1;
+            self.bakes.push_back(end + u64::from(bake_s));
+        }
+        while self.bakes.pop_front_if(|end| *end <= now).is_some() {
+            self.good += 1;
+        }
+    }
+
+    fn update_windows(&mut self, now: UnixSeconds, schedule: &Schedule) {
+        for region in self.regions.iter_mut().filter(|region| region.changes_at <= now) {
+            region.is_in_window = schedule.is_open(now, region.zone);
+            let unchanged_until = if region.is_in_window { now + YEAR_S } else { u64::MAX };
+            region.changes_at = schedule.next_change(now, region.zone).unwrap_or(unchanged_until);
+        }
+    }
+
+    /// Opens machines in their order until `target` are open. As jurors do, it skips those that wait for their window.
+    fn open_up_to(&mut self, target: u32) {
+        while self.open < target {
+            let candidates =
+                self.regions.iter_mut().filter(|region| region.is_in_window && !region.closed.is_empty());
+            let Some(region) = candidates.min_by_key(|region| region.closed.last().copied()) else { return };
+            let Some((_, number)) = region.closed.pop() else { return };
+
+            let zone = &mut self.zones[number];
+            if zone.ready == 0 && zone.free > 0 {
+                region.startable.push_back(number);
+            }
+            zone.ready += 1;
+            self.open += 1;
+        }
+    }
+
+    /// Begins as many trials as windows and budgets allow.
+    fn begin_trials(&mut self, now: UnixSeconds, length_s: u32) {
+        for region in self.regions.iter_mut().filter(|region| region.is_in_window) {
+            while self.free > 0
+                && let Some(number) = region.startable.pop_front()
+            {
+                let zone = &mut self.zones[number];
+                zone.ready -= 1;
+                zone.free -= 1;
+                self.free -= 1;
+                if zone.ready > 0 && zone.free > 0 {
+                    region.startable.push_back(number);
+                }
+                self.trials.push_back((now + u64::from(length_s), number));
+                self.first_trial.get_or_insert(now);
+            }
+        }
+    }
+
+    /// Returns when the next window opens, or the next trial or bake ends.
+    fn next_event(&self) -> Option<UnixSeconds> {
+        let openings =
+            self.regions.iter().filter(|region| !region.is_in_window).map(|region| region.changes_at);
+        let trial_end = self.trials.front().map(|(end, _)| *end);
+        let bake_end = self.bakes.front().copied();
+        openings.chain(trial_end).chain(bake_end).min()
     }
 }

@@ -188,7 +188,7 @@ fn expiry_grows_with_the_plan() {
 #[test]
 fn small_fleets_are_done_in_ten_minutes_and_large_ones_keep_their_plan() {
     let wave_s = |plan: &Plan| plan.trial_s + plan.bake_s;
-    for machines in 1..=fleet::SMALL_FLEET {
+    for machines in 1..=defaults::SMALL_FLEET {
         let plan = default_plan(&fleet(machines), true);
         plan.check().unwrap();
         assert!(estimate(&plan, &fleet(machines), NOW).unwrap().likeliest_end - NOW <= 600, "{machines}");

@@ -1,4 +1,4 @@
-//! A plan's lane, schedule, rings and budgets in words, and what can hold its rollout.
+//! Describes a plan's gates in words: the lane, schedule, rings and budgets that can make its rollout wait.
 
 use groundswell_protocol::measure::Action;
 use groundswell_protocol::trust::plan::written::write_time;
@@ -13,7 +13,7 @@ fn joined<T: ToString>(items: impl IntoIterator<Item = T>, separator: &str) -> S
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(separator)
 }
 
-/// For signers; empty for a plan that uses none of this. Commands are never shortened.
+/// Describes the plan's gates to its signers, a line each. Commands are never shortened.
 pub fn describe(plan: &Plan) -> Vec<String> {
     let mut lines = Vec::new();
     if !plan.lane.is_normal() {
@@ -28,7 +28,7 @@ pub fn describe(plan: &Plan) -> Vec<String> {
     lines
 }
 
-/// What a good release may have to wait for, and what stops it.
+/// Lists what a good release may have to wait for, and what stops it.
 pub fn holds(plan: &Plan, fleet: Option<&Fleet>) -> Vec<String> {
     let mut lines =
         describe_schedule(&fleet.map_or_else(|| plan.schedule.clone(), |fleet| fleet.schedule(plan)));
@@ -63,15 +63,22 @@ fn describe_schedule(schedule: &Schedule) -> Vec<String> {
         lines.push(format!("blackout: no trial begins on {}", joined(&schedule.blackout, ", ")));
     }
     if !schedule.blackout.is_empty() || schedule.windows.iter().any(|window| window.time_zone.is_none()) {
-        let own = schedule.zone_times.iter().map(|(zone, time)| format!("{time} in {zone}"));
-        let elsewhere = if schedule.zone_times.is_empty() { "" } else { " elsewhere" };
-        let usual = schedule.time_zone.as_deref().or(elsewhere.is_empty().then_some("UTC"));
-        lines.push(format!(
-            "local time: {}",
-            joined(own.chain(usual.map(|name| format!("{name}{elsewhere}"))), ", ")
-        ));
+        lines.push(format!("local time: {}", describe_local_times(schedule)));
     }
     lines
+}
+
+/// Lists the time zones by which the fleet's zones read windows and blackout days.
+fn describe_local_times(schedule: &Schedule) -> String {
+    if schedule.zone_times.is_empty() {
+        return schedule.time_zone.as_deref().unwrap_or("UTC").to_owned();
+    }
+    let mut times: Vec<String> =
+        schedule.zone_times.iter().map(|(zone, time)| format!("{time} in {zone}")).collect();
+    if let Some(default) = &schedule.time_zone {
+        times.push(format!("{default} elsewhere"));
+    }
+    times.join(", ")
 }
 
 fn describe_rings(plan: &Plan) -> Vec<String> {
@@ -101,15 +108,22 @@ fn describe_rings(plan: &Plan) -> Vec<String> {
     lines
 }
 
+/// Says how many machines may be unavailable at once, if the plan limits that.
 fn describe_budgets(plan: &Plan, fleet: Option<&Fleet>) -> Option<String> {
-    let of_fleet = plan.unavailable.fleet.map(|budget| match (budget, fleet) {
-        (Rung::Permille(_), Some(fleet)) => {
-            format!("{budget} of the fleet ({})", machines(budget, fleet.census_size() as usize))
-        }
-        _ => format!("{budget} of the fleet"),
-    });
-    let budgets =
-        plan.unavailable.zone.map(|budget| format!("{budget} of each zone")).into_iter().chain(of_fleet);
-    let budgets = Some(joined(budgets, " and ")).filter(|text| !text.is_empty())?;
-    Some(format!("budget: at most {budgets} down or on trial, over all rollouts"))
+    let mut budgets = Vec::new();
+    if let Some(budget) = plan.unavailable.zone {
+        budgets.push(format!("{budget} of each zone"));
+    }
+    if let Some(budget) = plan.unavailable.fleet {
+        budgets.push(match (budget, fleet) {
+            (Rung::Permille(_), Some(fleet)) => {
+                format!("{budget} of the fleet ({})", machines(budget, fleet.census_size() as usize))
+            }
+            _ => format!("{budget} of the fleet"),
+        });
+    }
+    if budgets.is_empty() {
+        return None;
+    }
+    Some(format!("budget: at most {} down or on trial, over all rollouts", budgets.join(" and ")))
 }

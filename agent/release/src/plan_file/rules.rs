@@ -1,4 +1,7 @@
 //! A plan's rules and objective: mistakes with their lines, warnings, and the rules in words.
+//!
+//! A rule limits a metric, or compares it with machines that lack the release. The *usual* rules apply without being
+//! written, unless `without` names them. The objective is the share of requests that must succeed.
 
 use std::path::Path;
 
@@ -9,10 +12,12 @@ use groundswell_protocol::trust::plan::written::write_time;
 use groundswell_protocol::trust::probe::ProbeAction;
 use toml::{Table, Value};
 
+use super::field_names::check_not_misplaced;
 use super::fleet::Fleet;
-use super::{Mistake, Place, check_not_misplaced, tables, unknown_field};
+use super::place::{Mistake, Place, tables};
 use crate::definition::Definition;
 use crate::diagnostics::describe_type_mismatch;
+use crate::fields::unknown_field;
 use crate::nearest::nearest;
 use crate::problem::Problem;
 
@@ -60,7 +65,7 @@ const METRIC_SYNONYMS: [(Metric, &[&str]); 12] = [
     (Metric::FailedProbes, &["probe_failures"]),
 ];
 
-/// Checks each part alone, so that an error can name its line.
+/// Checks `rules`, `objective` and `without`. Each part is checked alone, so that an error can name its line.
 pub(super) fn check(table: &Table) -> Result<(), Mistake<'_>> {
     if table.get("rules").is_some_and(Value::is_table) {
         let why = "this is a list of tables: write its heading with two brackets, like [[rules]]";
@@ -80,7 +85,13 @@ pub(super) fn check(table: &Table) -> Result<(), Mistake<'_>> {
     table.get("without").map_or(Ok(()), check_without)
 }
 
-fn check_block<'a>(place: Place<'a>, block: &'a Table, of: &str, known: &[&str]) -> Result<(), Mistake<'a>> {
+/// Checks that `block` has only `known` fields. `subject` is what messages call it.
+fn check_block<'a>(
+    place: Place<'a>,
+    block: &'a Table,
+    subject: &str,
+    known: &[&str],
+) -> Result<(), Mistake<'a>> {
     // A plan has a `window` too, but that is no length of time.
     if block.get("window").and_then(Value::as_str).and_then(read_seconds).is_none() {
         check_not_misplaced(place, block, known)?;
@@ -89,10 +100,10 @@ fn check_block<'a>(place: Place<'a>, block: &'a Table, of: &str, known: &[&str])
         && let Some((meant, _)) =
             FIELD_SYNONYMS.iter().find(|(field, others)| known.contains(field) && others.contains(&name))
     {
-        let why = format!("{of} has no field {name:?}; did you mean `{meant}`?");
+        let why = format!("{subject} has no field {name:?}; did you mean `{meant}`?");
         return Err(Mistake(Place { key: Some(name), ..place }, why));
     }
-    place.check_fields(block, of, known)
+    place.check_fields(block, subject, known)
 }
 
 /// Reads a plan that has nothing but `value` in this field.
@@ -103,6 +114,7 @@ fn check_alone(place: Place<'_>, value: Value) -> Result<(), Mistake<'_>> {
     plan.check().map_err(|bad| Mistake(place, bad.to_string()))
 }
 
+/// Checks that `without` names only usual rules, and suggests the nearest otherwise.
 fn check_without(without: &Value) -> Result<(), Mistake<'static>> {
     let place = Place::of("without");
     check_alone(place, without.clone()).map_err(|Mistake(_, why)| {
@@ -116,11 +128,10 @@ fn check_without(without: &Value) -> Result<(), Mistake<'static>> {
     })
 }
 
-/// The built-in metric that `name` was probably meant to be.
+/// Returns the built-in metric that `name` was probably meant to be.
 fn built_in_near(name: &str) -> Option<String> {
     let name = name.to_lowercase().replace(['-', ' '], "_");
-    let percentile =
-        ["latency", "response_time"].iter().fold(name.clone(), |rest, word| rest.replace(word, ""));
+    let percentile = name.replace("latency", "").replace("response_time", "");
     let percentile = percentile.trim_matches(['_', 'p']);
     if percentile.parse::<f32>().is_ok_and(|number| (1.0..100.0).contains(&number)) {
         return Some(format!("latency_p{percentile}"));
@@ -132,7 +143,7 @@ fn built_in_near(name: &str) -> Option<String> {
     nearest(&name, &names.each_ref().map(String::as_str)).map(str::to_owned)
 }
 
-/// What is allowed, but probably not meant.
+/// Warns of rules that are allowed, but probably not meant.
 pub fn warnings(plan: &Plan) -> Vec<String> {
     let mut warnings = Vec::new();
     for rule in &plan.rules {
@@ -143,8 +154,9 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
                 "`{selector}` is not built in, so it is read from the component's own metrics; did you mean `{near}`?"
             ));
         }
-        warnings.extend(reversed(rule));
+        warnings.extend(warn_if_reversed(rule));
     }
+
     let wave_s = plan.trial_s.saturating_add(plan.bake_s);
     let slow = plan.rules.iter().filter(|rule| rule.judges_machines() && rule.for_s > wave_s);
     let slow: Vec<String> =
@@ -160,29 +172,32 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
     warnings
 }
 
-/// Rules that this tree will probably give no value.
+/// Warns of rules whose metric the release in `tree` will probably not supply.
 pub fn unmeasurable(plan: &Plan, tree: &Path, definition: Option<&Definition>) -> Vec<String> {
     let is_probed = plan.probes.iter().any(|probe| matches!(probe.action, ProbeAction::Http { .. }));
     let has_no_endpoint = !is_probed && definition.is_some_and(|definition| definition.ports.is_empty());
     let is_absent = |program: &&String| {
         program.contains('/') && !program.starts_with(['/', '$']) && !tree.join(program).exists()
     };
-    let warning = |rule: &Rule| match &rule.metric {
-        Metric::Command { name, command } => command
-            .first()
-            .filter(is_absent)
-            .map(|program| format!("{name} is measured by {program}, which is not in the tree")),
-        metric => (metric.is_from_endpoint() && has_no_endpoint && !rule.optional).then(|| {
-            format!(
+
+    let mut warnings = Vec::new();
+    for rule in &plan.rules {
+        let metric = &rule.metric;
+        if let Metric::Command { name, command } = metric {
+            if let Some(program) = command.first().filter(is_absent) {
+                warnings.push(format!("{name} is measured by {program}, which is not in the tree"));
+            }
+        } else if metric.is_from_endpoint() && has_no_endpoint && !rule.optional {
+            warnings.push(format!(
                 "{metric} comes from a metrics endpoint, and the definition has no port: add one to [ports]"
-            )
-        }),
-    };
-    plan.rules.iter().filter_map(warning).collect()
+            ));
+        }
+    }
+    warnings
 }
 
-/// `below` is easily read as "must stay below".
-fn reversed(rule: &Rule) -> Option<String> {
+/// Warns of a rule that fires when things go well: `below` is easily read as "must stay below".
+fn warn_if_reversed(rule: &Rule) -> Option<String> {
     let metric = &rule.metric;
     let less_is_better = !matches!(
         metric,
@@ -206,11 +221,12 @@ fn reversed(rule: &Rule) -> Option<String> {
 /// Refuses a comparison that could never have machines to compare with.
 pub fn check_controls(plan: &Plan, fleet: &Fleet, what: &str) -> Result<(), Problem> {
     let members = fleet.machines() - fleet.chosen_devices;
-    let comparison = plan.rules.iter().find(|rule| rule.is_comparison());
-    let Some(rule) = comparison.filter(|_| !plan.can_compare(members, fleet.chosen_electors == members))
-    else {
+    let Some(rule) = plan.rules.iter().find(|rule| rule.is_comparison()) else { return Ok(()) };
+    let all_are_electors = fleet.chosen_electors == members;
+    if plan.can_compare(members, all_are_electors) {
         return Ok(());
-    };
+    }
+
     let devices = if fleet.chosen_devices > 0 { "; devices are not compared" } else { "" };
     let why = format!(
         "comparing {} needs 2 machines without the release, and the first wave leaves fewer ({members} in all{devices})",
@@ -224,7 +240,8 @@ pub fn check_controls(plan: &Plan, fleet: &Fleet, what: &str) -> Result<(), Prob
     Err(Problem::refused(what, why, todo))
 }
 
-/// A line for each rule, the usual ones included, and for the objective. Commands and queries are never shortened.
+/// Writes a line for each rule, the usual ones included, and for the objective. Commands and queries are never
+/// shortened.
 pub fn describe(plan: &Plan) -> Vec<String> {
     let mut lines = Vec::new();
     for (index, rule) in plan.all_rules().iter().enumerate() {

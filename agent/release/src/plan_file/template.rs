@@ -12,7 +12,7 @@ pub fn of_default(plan: &Plan, note: &str) -> String {
     template(&head, plan, "")
 }
 
-/// The preset's values stand in comments, so that another preset changes them.
+/// Writes a plan that names `preset`. Its values stand in comments, so that another preset changes them.
 pub fn of_preset(preset: Preset) -> String {
     let head = format!(
         "\n# The values in the comments of the next two paragraphs are the preset's. A field that you write overrides it.\n\
@@ -22,6 +22,8 @@ pub fn of_preset(preset: Preset) -> String {
     template(&head, &preset.plan(), "# ")
 }
 
+/// Writes the whole file. `mark` goes before `waves`, `trial`, `bake` and `judge`: nothing, or `# ` to comment them
+/// out.
 fn template(head: &str, plan: &Plan, mark: &str) -> String {
     let time = |field: &str, seconds| format!("{field} = \"{}\"", write_time(seconds));
     let lines = |mark: &str, lines: &[(String, &str)]| -> String {

@@ -7,8 +7,11 @@ use jiff::tz::{self, TimeZoneDatabase};
 
 use crate::nearest::nearest;
 
-/// Whole years after this one. No release expires later.
+/// How many whole years after this one the table covers. No release expires later.
 const YEARS_AHEAD: i16 = 10;
+
+/// These files lie among the zones and name no place. The first two differ from machine to machine.
+const NOT_PLACES: [&str; 4] = ["localtime", "posixrules", "factory", "etc/unknown"];
 
 /// Abbreviations, and the place that is usually meant. The database has `EST` and `MST`, but without summer time.
 const ABBREVIATIONS: [(&[&str], &str); 7] = [
@@ -21,7 +24,8 @@ const ABBREVIATIONS: [(&[&str], &str); 7] = [
     (&["ist"], "Asia/Kolkata"),
 ];
 
-/// From the system's zone files, which may be newer than the copy in this program; else from that copy.
+/// Looks a time zone up in the system's zone files, which may be newer than the copy in this program, and then in
+/// that copy.
 pub fn find(written: &str) -> Result<TimeZone, String> {
     find_in(&[tz::db(), &TimeZoneDatabase::bundled()], written, Timestamp::now())
 }
@@ -34,16 +38,24 @@ fn find_in(databases: &[&TimeZoneDatabase], written: &str, now: Timestamp) -> Re
              offset from UTC"
         ));
     }
-    // `localtime` and `posixrules` are files among the zones that differ from machine to machine.
-    let is_place = !["localtime", "posixrules", "factory", "etc/unknown"].contains(&name.as_str());
-    let zone = databases.iter().filter(|_| is_place).find_map(|database| database.get(&name).ok());
-    let zone = zone.ok_or_else(|| unknown(written, &name))?;
+    if NOT_PLACES.contains(&name.as_str()) {
+        return Err(describe_unknown(written, &name));
+    }
+
+    let zone = databases.iter().find_map(|database| database.get(&name).ok());
+    let zone = zone.ok_or_else(|| describe_unknown(written, &name))?;
+    let offsets = offsets_around(&zone, now).map_err(|error| error.to_string())?;
+    Ok(TimeZone { name: zone.iana_name().unwrap_or(written).to_owned(), offsets })
+}
+
+/// Lists the zone's offsets from UTC in seconds, each after the Unix time from which it applies.
+fn offsets_around(zone: &tz::TimeZone, now: Timestamp) -> Result<Vec<(u64, i32)>, jiff::Error> {
     // Whole years, so that a plan has the same bytes all year.
     let year = now.to_zoned(tz::TimeZone::UTC).year();
-    let new_year =
-        |year| jiff::civil::date(year, 1, 1).to_zoned(tz::TimeZone::UTC).map(|day| day.timestamp());
-    let years = new_year(year - 1).and_then(|from| Ok((from, new_year(year + 1 + YEARS_AHEAD)?)));
-    let (from, until) = years.map_err(|error| error.to_string())?;
+    let new_year = |year| jiff::civil::date(year, 1, 1).to_zoned(tz::TimeZone::UTC);
+    let from = new_year(year - 1)?.timestamp();
+    let until = new_year(year + 1 + YEARS_AHEAD)?.timestamp();
+
     let changes = zone.following(from).take_while(|change| change.timestamp() < until);
     let mut offsets = vec![(0, zone.to_offset(from).seconds())];
     offsets.extend(
@@ -51,15 +63,16 @@ fn find_in(databases: &[&TimeZoneDatabase], written: &str, now: Timestamp) -> Re
     );
     offsets.dedup_by_key(|(_, offset)| *offset);
     offsets.truncate(OFFSETS_MAX);
-    Ok(TimeZone { name: zone.iana_name().unwrap_or(written).to_owned(), offsets })
+    Ok(offsets)
 }
 
-fn unknown(written: &str, name: &str) -> String {
-    let all: Vec<String> = TimeZoneDatabase::bundled().available().map(|name| name.to_string()).collect();
+/// Says that there is no such time zone, and suggests the one whose city is spelled most alike.
+fn describe_unknown(written: &str, name: &str) -> String {
+    let known: Vec<String> = TimeZoneDatabase::bundled().available().map(|name| name.to_string()).collect();
     let city = |name: &str| name.rsplit('/').next().unwrap_or_default().to_owned();
-    let cities: Vec<String> = all.iter().filter(|name| name.contains('/')).map(|name| city(name)).collect();
+    let cities: Vec<String> = known.iter().filter(|name| name.contains('/')).map(|name| city(name)).collect();
     let near = nearest(&city(name), &cities.iter().map(String::as_str).collect::<Vec<_>>())
-        .and_then(|near| all.iter().find(|name| name.ends_with(&format!("/{near}"))));
+        .and_then(|near| known.iter().find(|name| name.ends_with(&format!("/{near}"))));
     let usage = "write a place like \"Europe/Paris\", \"UTC\", or an offset like \"UTC+02:00\"";
     match near {
         Some(near) if name != "local" => format!("{written:?} is no time zone: did you mean \"{near}\"?"),
