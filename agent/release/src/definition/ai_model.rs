@@ -1,4 +1,7 @@
 //! `[model]` in `component.toml`: how a model's answers are read and judged. Shares and scores are in millionths.
+//!
+//! The checked types come first, and then the code that reads them from TOML. A new version can be judged in four
+//! ways: [`Validation`], [`Shadow`], [`Ab`] and [`DriftRule`].
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
-use super::mistakes::{Mistake, bad_times, broken, is_outside, missing_file};
+use super::mistakes::{Mistake, bad_times, is_outside, missing_file, mistakes_if};
 use super::types::{Definition, OpenedBy, Ready, SwitchMode};
 use super::validation::read_cases;
 use super::values::{Texts, Time, command_line, text_of};
@@ -40,22 +43,26 @@ impl Model {
         }
     }
 
-    pub(super) fn contradictions(&self, all: &Definition) -> Vec<Mistake> {
-        let is_ready_by_command = matches!(&all.ready, Ready::Probe { probe, .. } if matches!(probe.action, ProbeAction::Exec { .. }));
-        broken(&[
-            (all.ports.is_empty(), "model", NEEDS_SERVER),
+    pub(super) fn contradictions(&self, definition: &Definition) -> Vec<Mistake> {
+        let is_ready_by_command = match &definition.ready {
+            Ready::Probe { probe, .. } => matches!(probe.action, ProbeAction::Exec { .. }),
+            _ => false,
+        };
+        mistakes_if(&[
+            (definition.ports.is_empty(), "model", NEEDS_SERVER),
             (
-                all.ready_path().is_none() && !is_ready_by_command,
+                definition.ready_path().is_none() && !is_ready_by_command,
                 "model",
                 "[model] needs [ready] with an `http` path on the first port, or with `exec`, which passes once the weights are loaded",
             ),
             (
-                self.proxy && all.ports.iter().any(|port| port.opened_by == OpenedBy::Program),
+                self.proxy && definition.ports.iter().any(|port| port.opened_by == OpenedBy::Program),
                 "ports",
                 "a model's proxy opens its ports: take `opened_by` out, and let the server listen on ${SWELL_PORT_…}",
             ),
             (
-                all.switch_mode() != SwitchMode::Overlap && (self.shadow.is_some() || self.ab.is_some()),
+                definition.switch_mode() != SwitchMode::Overlap
+                    && (self.shadow.is_some() || self.ab.is_some()),
                 "model",
                 "`shadow` and `ab` need two versions side by side: write switch = \"overlap\"",
             ),
@@ -68,8 +75,11 @@ impl Model {
             ("model.validation", self.validation.as_ref().map(|validation| validation.timeout)),
             ("model.drift", self.drift.map(|drift| drift.lasts)),
         ];
-        [broken(&[(is_elsewhere, "model.validation", "the file must be inside the tree")]), bad_times(&times)]
-            .concat()
+        [
+            mistakes_if(&[(is_elsewhere, "model.validation", "the file must be inside the tree")]),
+            bad_times(&times),
+        ]
+        .concat()
     }
 
     pub(super) fn missing_files(&self, tree: &Path) -> Vec<Mistake> {
@@ -78,7 +88,7 @@ impl Model {
         if let Some(missing) = missing_file(KEY, tree, file) {
             return vec![missing];
         }
-        let has_limit = self.validation.as_ref().is_some_and(|one| one.at_least.is_some());
+        let has_limit = self.validation.as_ref().is_some_and(|validation| validation.at_least.is_some());
         let faults = match read_cases(&tree.join(file), &self.answers) {
             Ok(cases) if has_limit && cases.iter().all(|case| case.expect.is_none()) => {
                 vec!["no line has `expect`, so there is no score for `at_least`".to_owned()]
@@ -88,20 +98,19 @@ impl Model {
         faults.into_iter().map(|why| (KEY.to_owned(), format!("{}: {why}", file.display()))).collect()
     }
 
-    pub(super) fn warnings(&self, server: &[String], all: &Definition) -> Vec<&'static str> {
+    pub(super) fn warnings(&self, server: &[String], definition: &Definition) -> Vec<&'static str> {
         let names_port = |word: &String| word.contains("SWELL_PORT_") || word.contains("SWELL_ADDRESS_");
-        let warnings = [
-            (
-                self.proxy && !server.iter().chain(all.environment.values()).any(names_port),
+        let mut warnings = Vec::new();
+        if self.proxy && !server.iter().chain(definition.environment.values()).any(names_port) {
+            warnings.push(
                 "`run` does not name $SWELL_PORT_HTTP (for a port `http`), so the server must read it itself",
-            ),
-            (
-                self.validation.as_ref().is_some_and(|one| one.at_least.is_none())
-                    && !all.can_split_traffic(),
-                "no old version runs beside it to compare with, so any score passes: set `at_least` in [model.validation]",
-            ),
-        ];
-        warnings.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect()
+            );
+        }
+        let only_compares = self.validation.as_ref().is_some_and(|validation| validation.at_least.is_none());
+        if only_compares && !definition.can_split_traffic() {
+            warnings.push("no old version runs beside it to compare with, so any score passes: set `at_least` in [model.validation]");
+        }
+        warnings
     }
 }
 
@@ -109,20 +118,21 @@ impl Model {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Answers {
-    /// At least one.
+    /// The paths of its requests. There is at least one.
     pub paths: Vec<String>,
-    /// JSON pointers.
+    /// This and `score` are JSON pointers into an answer.
     pub label: Option<String>,
     pub score: Option<String>,
     pub tolerance: i64,
 }
 
+/// A test that a new version must pass before it gets clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Validation {
     pub by: ValidationBy,
     pub worse_by: i64,
     pub at_least: Option<i64>,
-    /// For each version.
+    /// How long it may take for each version.
     pub timeout: Duration,
 }
 
@@ -132,12 +142,14 @@ pub enum ValidationBy {
     Command(Vec<String>),
 }
 
+/// Copies a share of real requests to the new version, whose answers are only compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shadow {
     pub share: i64,
     pub agreement: Option<i64>,
 }
 
+/// Lets the new version answer a share of the clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ab {
     pub share: i64,
@@ -145,6 +157,7 @@ pub struct Ab {
     pub by: Option<String>,
 }
 
+/// Limits how far the answers may move from a baseline over time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DriftRule {
     pub above: i64,
@@ -189,28 +202,27 @@ impl TryFrom<ModelFile> for Model {
     fn try_from(file: ModelFile) -> Result<Self, Self::Error> {
         let ModelFile { path, label, score, tolerance, validation, shadow, ab, drift, proxy } = file;
         let proxy = proxy.unwrap_or(true);
-        let is_read = label.is_some() || score.is_some();
+        let can_read_answers = label.is_some() || score.is_some();
         let path = path.map(|paths| paths.0).unwrap_or_default();
         let tolerance = tolerance.map_or(PER_CENT, |number| number.0);
-        let mistakes = [
-            (path.is_empty(), "[model] needs the `path` of its requests, like path = \"/predict\""),
-            (
-                !path.iter().all(|path| is_path(path) && !path.contains('?')),
-                "`path` is the part of a URL between the port and any `?`, like \"/predict\"",
-            ),
-            (tolerance < 0, "`tolerance` is 0 or more"),
-            (
-                !proxy && (shadow.is_some() || ab.is_some() || drift.is_some()),
-                "`shadow`, `ab` and `drift` need the proxy",
-            ),
-            (
-                !is_read && (drift.is_some() || shadow.is_some_and(|shadow| shadow.agreement.is_some())),
-                "`drift` and `agreement` need a `label` or a `score` in [model]",
-            ),
-        ];
-        if let Some((_, why)) = mistakes.into_iter().find(|(is_made, _)| *is_made) {
-            return Err(why);
+
+        if path.is_empty() {
+            return Err("[model] needs the `path` of its requests, like path = \"/predict\"");
         }
+        if !path.iter().all(|path| is_path(path) && !path.contains('?')) {
+            return Err("`path` is the part of a URL between the port and any `?`, like \"/predict\"");
+        }
+        if tolerance < 0 {
+            return Err("`tolerance` is 0 or more");
+        }
+        if !proxy && (shadow.is_some() || ab.is_some() || drift.is_some()) {
+            return Err("`shadow`, `ab` and `drift` need the proxy");
+        }
+        let compares_answers = drift.is_some() || shadow.is_some_and(|shadow| shadow.agreement.is_some());
+        if compares_answers && !can_read_answers {
+            return Err("`drift` and `agreement` need a `label` or a `score` in [model]");
+        }
+
         let [label, score] = [label, score].map(|pointer| pointer.map(|pointer| pointer.0));
         let answers = Answers { paths: path, label, score, tolerance };
         Ok(Self { answers, validation, shadow, ab: ab.map(|ab| ab.0), drift, proxy })
@@ -239,7 +251,7 @@ impl TryFrom<String> for Pointer {
     }
 }
 
-/// With or without `%`.
+/// A number in millionths, written with or without `%`.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(try_from = "Value")]
 struct Number(i64);
@@ -257,8 +269,10 @@ impl TryFrom<Value> for Number {
 
 impl Number {
     fn share(self, key: &str) -> Result<i64, String> {
-        let why = || format!("`{key}` is a share from 0 to 1: write it like 0.05 or \"5%\"");
-        Some(self.0).filter(|share| (0..=ONE).contains(share)).ok_or_else(why)
+        if !(0..=ONE).contains(&self.0) {
+            return Err(format!("`{key}` is a share from 0 to 1: write it like 0.05 or \"5%\""));
+        }
+        Ok(self.0)
     }
 }
 
@@ -390,20 +404,25 @@ impl TryFrom<Value> for DriftRule {
             baseline: Option<String>,
         }
         let File { above, lasts, then, baseline } = table_or("above", value)?;
-        let is_second = |key: &str, word: Option<String>, [first, second]: [&str; 2]| match word
-            .map(|word| word.to_lowercase().replace(['-', ' '], "_"))
-        {
-            Some(word) if word != first && word != second => {
-                Err(format!("`{key}` is \"{first}\" or \"{second}\""))
-            }
-            word => Ok(word.is_some_and(|word| word == second)),
-        };
         let usual = Self::default();
         Ok(Self {
             above: above.map_or(Ok(usual.above), |number| number.share("above"))?,
             lasts: lasts.map_or(usual.lasts, |time| time.0),
-            goes_back: is_second("then", then, ["warn", "go_back"])?,
-            has_own_baseline: is_second("baseline", baseline, ["previous", "own"])?,
+            goes_back: read_choice("then", then, "warn", "go_back")? == "go_back",
+            has_own_baseline: read_choice("baseline", baseline, "previous", "own")? == "own",
         })
     }
+}
+
+/// Reads the value of `key`, which is one of two words.
+fn read_choice<'a>(
+    key: &str,
+    written: Option<String>,
+    default: &'a str,
+    other: &'a str,
+) -> Result<&'a str, String> {
+    let Some(written) = written else { return Ok(default) };
+    let word = written.to_lowercase().replace(['-', ' '], "_");
+    let choice = [default, other].into_iter().find(|choice| *choice == word);
+    choice.ok_or_else(|| format!("`{key}` is \"{default}\" or \"{other}\""))
 }

@@ -7,20 +7,21 @@ use std::time::Duration;
 use groundswell_protocol::trust::manifest::ComponentKind;
 use serde::Deserialize;
 
-use super::mistakes::{Mistake, bad_times, broken, is_outside, missing_file};
+use super::mistakes::{Mistake, bad_times, is_outside, missing_file, mistakes_if};
 use super::types::Definition;
 use super::values::{Texts, Time, command_line};
 
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(900);
 pub(super) const STANDS_ALONE: &str =
     "[boot] has its own hooks, and no `run`, `unit`, `image`, `packages` or `user`";
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "BootFile")]
 pub struct Boot {
-    /// For systemd-boot. Without it, hooks do the work.
+    /// What systemd-boot is to boot. Without it, hooks do the work.
     pub entry: Option<BootEntry>,
     pub hooks: BTreeMap<BootHook, Vec<String>>,
-    /// For each hook.
+    /// How long each hook may take.
     pub timeout: Duration,
 }
 
@@ -32,7 +33,7 @@ impl Boot {
     pub(super) fn bad_values(&self) -> Vec<Mistake> {
         let mut paths = self.entry.iter().flat_map(|entry| entry.files().chain(entry.modules.as_deref()));
         let rule = (paths.any(is_outside), "boot", "kernel, initrd and modules must be inside the tree");
-        [broken(&[rule]), bad_times(&[("boot.timeout", Some(self.timeout))])].concat()
+        [mistakes_if(&[rule]), bad_times(&[("boot.timeout", Some(self.timeout))])].concat()
     }
 
     pub(super) fn missing_files(&self, tree: &Path) -> Vec<Mistake> {
@@ -48,24 +49,28 @@ impl Boot {
     }
 }
 
-/// Of a definition that has `[boot]`.
-pub(super) fn contradictions(all: &Definition) -> Vec<Mistake> {
-    broken(&[
+/// Returns what else in the definition does not go with `[boot]`.
+pub(super) fn contradictions(definition: &Definition) -> Vec<Mistake> {
+    mistakes_if(&[
         (
-            all.kind != Some(ComponentKind::Kernel),
+            definition.kind != Some(ComponentKind::Kernel),
             "kind",
             "with [boot], the kind is \"kernel\" or \"system\"",
         ),
-        (all.has_process() || all.user.is_some() || !all.hooks.commands.is_empty(), "boot", STANDS_ALONE),
+        (
+            definition.has_process() || definition.user.is_some() || !definition.hooks.commands.is_empty(),
+            "boot",
+            STANDS_ALONE,
+        ),
     ])
 }
 
-/// Paths are inside the tree.
+/// An entry for systemd-boot. Its paths are inside the release's tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BootEntry {
     pub kernel: PathBuf,
     pub initrd: Vec<PathBuf>,
-    /// Added to the machine's own.
+    /// These are added to the machine's own kernel command line.
     pub options: String,
     /// A folder that is named after the kernel's release.
     pub modules: Option<PathBuf>,
@@ -95,7 +100,8 @@ pub enum BootHook {
 }
 
 impl BootHook {
-    const OF_A_DRIVER: [Self; 4] = [Self::Install, Self::Verify, Self::Confirm, Self::Revert];
+    /// These hooks do the work of systemd-boot. A definition has either `kernel`, or all of them.
+    const INSTEAD_OF_SYSTEMD_BOOT: [Self; 4] = [Self::Install, Self::Verify, Self::Confirm, Self::Revert];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -150,7 +156,7 @@ impl TryFrom<BootFile> for Boot {
     type Error = String;
 
     fn try_from(file: BootFile) -> Result<Self, String> {
-        let all = [
+        let written = [
             (BootHook::Check, file.check),
             (BootHook::Install, file.install),
             (BootHook::Drain, file.drain),
@@ -161,18 +167,20 @@ impl TryFrom<BootFile> for Boot {
             (BootHook::Undrain, file.undrain),
         ];
         let hooks: BTreeMap<_, _> =
-            all.into_iter().filter_map(|(hook, words)| Some((hook, words?.0))).collect();
-        let first =
-            |is_there| BootHook::OF_A_DRIVER.into_iter().find(|hook| hooks.contains_key(hook) == is_there);
-        let has_more = file.initrd.is_some() || file.options.is_some() || file.modules.is_some();
-        match (&file.kernel, first(true), first(false)) {
+            written.into_iter().filter_map(|(hook, words)| Some((hook, words?.0))).collect();
+
+        let essential = BootHook::INSTEAD_OF_SYSTEMD_BOOT;
+        let first_present = essential.into_iter().find(|hook| hooks.contains_key(hook));
+        let first_missing = essential.into_iter().find(|hook| !hooks.contains_key(hook));
+        let has_kernel_keys = file.initrd.is_some() || file.options.is_some() || file.modules.is_some();
+        match (&file.kernel, first_present, first_missing) {
             (Some(_), Some(hook), _) => {
                 return Err(format!(
                     "with `kernel`, systemd-boot does the work of `{}`: take one out",
                     hook.name()
                 ));
             }
-            (None, ..) if has_more => {
+            (None, ..) if has_kernel_keys => {
                 return Err("`initrd`, `options` and `modules` need `kernel`".to_owned());
             }
             (None, _, Some(hook)) => {
@@ -183,6 +191,7 @@ impl TryFrom<BootFile> for Boot {
             }
             _ => {}
         }
+
         let options = file.options.map(|words| words.0.join(" ")).unwrap_or_default();
         let entry = file.kernel.map(|kernel| BootEntry {
             kernel,
@@ -190,6 +199,6 @@ impl TryFrom<BootFile> for Boot {
             options: options.split_whitespace().collect::<Vec<_>>().join(" "),
             modules: file.modules,
         });
-        Ok(Self { entry, hooks, timeout: file.timeout.map_or(Duration::from_secs(900), |time| time.0) })
+        Ok(Self { entry, hooks, timeout: file.timeout.map_or(DEFAULT_TIMEOUT, |time| time.0) })
     }
 }

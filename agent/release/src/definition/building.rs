@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use super::mistakes::{Mistake, broken, is_outside};
+use super::mistakes::{Mistake, is_outside, mistakes_if};
 
 /// In a release: Python's packages, a folder for each kind of machine.
 pub const PYTHON_PACKAGES: &str = ".packages";
@@ -39,7 +39,7 @@ pub enum Dependencies {
 impl Build {
     pub(super) fn bad_values(&self) -> Vec<Mistake> {
         let unknown = self.platforms.iter().filter_map(|name| crate::platforms::parse(name).err());
-        let mut found = broken(&[
+        let mut found = mistakes_if(&[
             (
                 self.files.iter().flatten().any(|path| is_outside(path)),
                 "build.files",

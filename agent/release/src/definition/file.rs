@@ -1,12 +1,14 @@
 //! The syntax of `component.toml`, and its defaults.
+//!
+//! Each `…File` struct is a table as it is written. The doc comments of their fields become the reference in the
+//! manual.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
-use serde::{Deserialize, de};
-use toml::Value;
+use serde::Deserialize;
 
 use super::ai_model::Model;
 use super::boot::Boot;
@@ -15,14 +17,17 @@ use super::container::{Completes, Container, ImageSource};
 use super::kinds::{KindKeys, Removed, Settings, default_opener};
 use super::measuring::{MetricsEndpoint, Scaling};
 use super::mistakes::Mistake;
-use super::needs::{HOW_TO_WRITE, least_version};
+use super::needs::NeedsFile;
 use super::ports::PortsFile;
-use super::probes::{ProbeFile, ReadyFile, Usual, find_port};
+use super::probes::{DefaultReady, LIVE_PERIOD_MS, ProbeFile, ReadyFile, find_port};
 use super::reload::Reload;
 use super::replicas::{PlacementRules, ReplicaCount};
 use super::types::*;
 use super::values::{Capability, Count, ResourcesFile, Time, command_line, name_or_number, unit_name};
-use crate::fields::check_fields;
+
+const DEFAULT_SNAPSHOTS: u16 = 3;
+const DEFAULT_COPIES: u8 = 2;
+const DEFAULT_RESTARTS: u16 = 10;
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -132,83 +137,6 @@ pub(super) struct DefinitionFile {
     boot: Option<Boot>,
 }
 
-#[derive(Deserialize)]
-#[serde(try_from = "Value")]
-struct NeedFile {
-    /// The least version, or `"*"` for any. Default: any.
-    min_version: Option<String>,
-    /// The other component may be absent. If it is there, `min_version` applies and it starts first. Default: `false`.
-    optional: bool,
-}
-
-impl TryFrom<Value> for NeedFile {
-    type Error = String;
-
-    fn try_from(value: Value) -> Result<Self, String> {
-        value
-            .as_table()
-            .map_or(Ok(()), |table| check_fields(table, "a need", &["min_version", "optional"]))?;
-        let optional = value
-            .get("optional")
-            .map_or(Some(false), Value::as_bool)
-            .ok_or("`optional` is true or false, without quotes")?;
-        let written = if value.is_table() { value.get("min_version") } else { Some(&value) };
-        let min_version = match written {
-            None => None,
-            Some(Value::String(text)) => least_version(text)?,
-            // Not a float: 1.10 would become 1.1.
-            Some(Value::Integer(number)) => least_version(&number.to_string())?,
-            Some(_) => return Err(HOW_TO_WRITE.to_owned()),
-        };
-        Ok(Self { min_version, optional })
-    }
-}
-
-/// A table, or lines like `"schema >= 12"`.
-#[derive(Default)]
-struct NeedsFile(BTreeMap<ComponentName, NeedFile>);
-
-impl NeedsFile {
-    fn add<E: de::Error>(&mut self, line: &str) -> Result<(), E> {
-        for text in line.split([',', ';']).filter(|text| !text.trim().is_empty()) {
-            let Need { component, min_version, optional } = text.parse().map_err(E::custom)?;
-            if self.0.insert(component.clone(), NeedFile { min_version, optional }).is_some() {
-                return Err(E::custom(format!("{component} is needed twice: keep the higher version")));
-            }
-        }
-        Ok(())
-    }
-}
-
-impl<'de> Deserialize<'de> for NeedsFile {
-    fn deserialize<D: de::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(Self::default())
-    }
-}
-
-impl<'de> de::Visitor<'de> for NeedsFile {
-    type Value = Self;
-
-    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("a table, or a list like [\"db >= 1.4\"]")
-    }
-
-    fn visit_str<E: de::Error>(mut self, line: &str) -> Result<Self, E> {
-        self.add(line).map(|()| self)
-    }
-
-    fn visit_seq<A: de::SeqAccess<'de>>(mut self, mut lines: A) -> Result<Self, A::Error> {
-        while let Some(line) = lines.next_element::<String>()? {
-            self.add::<A::Error>(&line)?;
-        }
-        Ok(self)
-    }
-
-    fn visit_map<A: de::MapAccess<'de>>(self, table: A) -> Result<Self, A::Error> {
-        Deserialize::deserialize(de::value::MapAccessDeserializer::new(table)).map(Self)
-    }
-}
-
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct StateFile {
@@ -255,10 +183,10 @@ struct HealFile {
 }
 
 impl DefinitionFile {
-    /// See [`ImageSource::of`] for `folder`.
+    /// Fills in the defaults, and adds what cannot be used to `mistakes`. See [`ImageSource::of`] for `folder`.
     pub(super) fn into_definition(self, folder: Option<&Path>, mistakes: &mut Vec<Mistake>) -> Definition {
         let image = self.image.map(|written| ImageSource::of(&written, folder));
-        let is_own = image
+        let implies_container = image
             .as_ref()
             .is_some_and(|image| matches!(image, ImageSource::Named(_)) || self.ports.ask_for_own_network());
         let keys = KindKeys {
@@ -266,7 +194,7 @@ impl DefinitionFile {
             run: self.run,
             unit: self.unit.as_deref().map(unit_name),
             image,
-            container: self.container.or_else(|| is_own.then(Container::default)),
+            container: self.container.or_else(|| implies_container.then(Container::default)),
             serve: self.serve,
             removed: self.removed,
             model: self.model,
@@ -275,6 +203,7 @@ impl DefinitionFile {
             boot: self.boot,
         };
         let (kind, installs, mut runs) = keys.choose(mistakes);
+
         let opener = default_opener(&installs, &runs);
         let (ports, proxied) = self.ports.into_ports(opener, runs.container_mut(), mistakes);
         let has_proxy = !proxied.is_empty();
@@ -282,22 +211,20 @@ impl DefinitionFile {
         let state =
             self.state.or_else(|| container.is_some_and(Container::has_own_volume).then(StateFile::default));
         let ready = self.ready.or_else(|| (has_proxy || container.is_some()).then(ReadyFile::default));
-        let usual = match container {
-            _ if has_proxy => Usual::Proxy,
-            Some(Container { completes: Completes::Must, .. }) => {
-                Usual::Container(Hooks::default().migrate_timeout)
-            }
-            Some(_) => Usual::Container(Ready::WITHIN),
-            None => Usual::Nothing,
-        };
-        let mut note = |key: &str, why| mistakes.push((key.to_owned(), why));
+        let default_ready =
+            if has_proxy { DefaultReady::Proxy } else { default_ready_without_proxy(container) };
+
         if self.scaling.as_ref().is_some_and(|scaling| scaling.targets().is_empty()) {
-            note(
-                "scaling",
-                "`scaling` needs a target for each instance: cpu, memory, requests or queue".to_owned(),
-            );
+            let why = "`scaling` needs a target for each instance: cpu, memory, requests or queue";
+            mistakes.push(("scaling".to_owned(), why.to_owned()));
         }
-        let hooks = self.hooks.into_hooks();
+        let ready =
+            ready.and_then(|ready| ok_or_note(ready.into_ready(&ports, default_ready), "ready", mistakes));
+        let live =
+            self.live.and_then(|live| ok_or_note(live.into_probe(&ports, LIVE_PERIOD_MS), "live", mistakes));
+        let metrics =
+            self.metrics.and_then(|metrics| ok_or_note(name_port(metrics, &ports), "metrics", mistakes));
+
         Definition {
             name: self.name,
             build: self.build,
@@ -316,15 +243,9 @@ impl DefinitionFile {
                 read_only_root: self.read_only_root,
                 writable: self.writable,
             },
-            ready: ready
-                .and_then(|ready| ready.into_ready(&ports, usual).map_err(|why| note("ready", why)).ok())
-                .unwrap_or_default(),
-            live: self
-                .live
-                .and_then(|live| live.into_probe(&ports, 10_000).map_err(|why| note("live", why)).ok()),
-            metrics: self
-                .metrics
-                .and_then(|metrics| name_port(metrics, &ports).map_err(|why| note("metrics", why)).ok()),
+            ready: ready.unwrap_or_default(),
+            live,
+            metrics,
             scaling: self.scaling,
             replicas: self.replicas.or_else(|| self.exclusive.then(ReplicaCount::default)),
             placement: self.placement,
@@ -335,39 +256,63 @@ impl DefinitionFile {
             grace: self.grace.map(|time| time.0),
             switch: self.switch,
             retries_on_old: self.retry_on_old_version,
-            needs: self
-                .needs
-                .0
-                .into_iter()
-                .map(|(component, NeedFile { min_version, optional })| Need {
-                    component,
-                    min_version,
-                    optional,
-                })
-                .collect(),
+            needs: self.needs.into_needs(),
             config: self.config,
             secrets: self.secrets,
             reload: self.reload,
-            state: state.map(|StateFile { folders, restore_on_rollback, snapshots, every, copies }| State {
-                folders,
-                restore_on_rollback,
-                snapshots: snapshots.unwrap_or(3),
-                every: every.map(|time| time.0),
-                copies: copies.unwrap_or(2),
-            }),
-            hooks,
-            heal: Some(Heal {
-                restarts: self.heal.restarts.unwrap_or(10).into(),
-                // What fails a version that has passed its trial is seldom the version, and may be back any moment.
-                then: self.heal.then.unwrap_or_else(|| vec![HealStep::Repair]),
-            }),
+            state: state.map(StateFile::into_state),
+            hooks: self.hooks.into_hooks(),
+            heal: Some(self.heal.into_heal()),
+        }
+    }
+}
+
+/// Returns the value, or adds the error to `mistakes` under `key`.
+fn ok_or_note<T>(result: Result<T, String>, key: &str, mistakes: &mut Vec<Mistake>) -> Option<T> {
+    match result {
+        Ok(value) => Some(value),
+        Err(why) => {
+            mistakes.push((key.to_owned(), why));
+            None
+        }
+    }
+}
+
+fn default_ready_without_proxy(container: Option<&Container>) -> DefaultReady {
+    match container {
+        Some(Container { completes: Completes::Must, .. }) => {
+            DefaultReady::Container(Hooks::default().migrate_timeout)
+        }
+        Some(_) => DefaultReady::Container(Ready::WITHIN),
+        None => DefaultReady::Nothing,
+    }
+}
+
+impl StateFile {
+    fn into_state(self) -> State {
+        State {
+            folders: self.folders,
+            restore_on_rollback: self.restore_on_rollback,
+            snapshots: self.snapshots.unwrap_or(DEFAULT_SNAPSHOTS),
+            every: self.every.map(|time| time.0),
+            copies: self.copies.unwrap_or(DEFAULT_COPIES),
+        }
+    }
+}
+
+impl HealFile {
+    fn into_heal(self) -> Heal {
+        Heal {
+            restarts: self.restarts.unwrap_or(DEFAULT_RESTARTS).into(),
+            // What fails a version that has passed its trial is seldom the version, and may be back any moment.
+            then: self.then.unwrap_or_else(|| vec![HealStep::Repair]),
         }
     }
 }
 
 impl HooksFile {
     fn into_hooks(self) -> Hooks {
-        let all = [
+        let hooks = [
             (Hook::Migrate, self.migrate),
             (Hook::Backup, self.backup),
             (Hook::BeforeSwitch, self.before_switch),
@@ -375,7 +320,7 @@ impl HooksFile {
             (Hook::BeforeRollback, self.before_rollback),
             (Hook::AfterRollback, self.after_rollback),
         ];
-        let commands = all.into_iter().filter_map(|(hook, command)| Some((hook, command?))).collect();
+        let commands = hooks.into_iter().filter_map(|(hook, command)| Some((hook, command?))).collect();
         let usual = Hooks::default();
         let written = self.timeout.map(|time| time.0);
         Hooks {
@@ -386,7 +331,8 @@ impl HooksFile {
     }
 }
 
-/// A release may name only a port of its own. By its name, it follows a machine's overrides.
+/// Replaces the endpoint's port by its name in `[ports]`, so that it follows a machine's overrides. A release may
+/// name only a port of its own.
 fn name_port(mut metrics: MetricsEndpoint, ports: &[Port]) -> Result<MetricsEndpoint, String> {
     let advice =
         |port: &str| format!("add metrics = {{ address = {port}, opened_by = \"program\" }} to [ports]");
@@ -400,67 +346,4 @@ fn name_port(mut metrics: MetricsEndpoint, ports: &[Port]) -> Result<MetricsEndp
         },
     }
     Ok(metrics)
-}
-
-/// For keys that are below the wrong heading, or come from systemd, Compose or Kubernetes.
-pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Option<String> {
-    if known.contains(&"up_after") && (unknown.starts_with("min") || unknown.starts_with("max")) {
-        return Some("write instances = { min = 1, max = 4 } above the first heading in brackets".to_owned());
-    }
-    if !known.contains(&"run") {
-        return is_top_level_key(unknown)
-            .then(|| "it belongs above the first heading in brackets".to_owned());
-    }
-    let hint = match unknown.to_lowercase().replace(['_', '-'], "").as_str() {
-        "version" => "the version comes from git, or from --release-version",
-        "component" | "app" | "service" => "use `name`",
-        "static" | "statics" | "root" => "write serve = \"public\"",
-        "command" | "cmd" | "exec" | "execstart" | "entrypoint" | "program" | "args" | "arguments" => {
-            "write run = [\"./server\", \"--quiet\"]"
-        }
-        "execreload" | "reloadsignal" | "onchange" | "sighup" => "write reload = { signal = \"HUP\" }",
-        "env" => "use [environment]",
-        "port" | "listen" | "expose" | "listenstream" => "use [ports], as in http = 8080",
-        "count" | "scale" | "replica" => "use `replicas` for machines, or `instances` for processes on each",
-        "constraints" | "affinity" | "nodeselector" | "tolerations" | "spread" | "require" | "prefer" => {
-            "use [placement], with require, prefer, beside, apart, tolerate and spread"
-        }
-        "singleton" => "write exclusive = true",
-        "memory" | "memorymax" | "memlimit" | "cpu" | "cpus" | "cpumax" | "cpuquota" | "limits" => {
-            "use [resources], with cpu, cpu_max, memory and memory_max"
-        }
-        "health" | "healthcheck" | "probes" | "readiness" | "readinessprobe" | "liveness"
-        | "livenessprobe" => "use [ready] and [live]",
-        "dependson" | "requires" | "after" | "wants" | "dependencies" => "use [needs], as in db = \"1.4\"",
-        "volumes" | "statedirectory" | "data" => {
-            "use $STATE_DIRECTORY, and [state] for snapshots; an image has `volumes` in [container]"
-        }
-        "dockerfile" | "containerfile" => "write image = \"Dockerfile\"",
-        "restart" | "restartpolicy" => "use [heal]",
-        "execstartpre" => "use `before_switch` in [hooks]",
-        "migrate" | "migrations" | "release" | "releasecommand" => "use `migrate` in [hooks]",
-        "autoscale" | "autoscaling" | "hpa" => {
-            "use [replicas] for machines or [scaling] for instances, as in cpu = 0.5"
-        }
-        "prometheus" | "scrape" => "use [metrics], with port and path",
-        "traffic" | "rules" | "objective" | "without" | "judge" => "it belongs in the plan",
-        "shadow" | "ab" | "drift" | "validation" => "it belongs under [model]",
-        "kernel" | "initrd" => "it belongs under [boot]",
-        "allow" | "keep" | "runner" => "it belongs in a machine's agent.toml",
-        _ => return None,
-    };
-    Some(hint.to_owned())
-}
-
-/// Whether the first definitions had it. The later keys are words that variables and other tools' files have too.
-pub(super) fn is_first_key(key: &str) -> bool {
-    is_top_level_key(key)
-        && !["name", "build", "serve", "removed", "tasks", "container", "replicas", "placement", "exclusive"]
-            .contains(&key)
-}
-
-/// An empty string is no valid value for most keys, so only the error's kind counts.
-fn is_top_level_key(key: &str) -> bool {
-    let read = toml::Table::from_iter([(key.to_owned(), Value::from(""))]).try_into::<DefinitionFile>();
-    !read.is_err_and(|error| error.message().starts_with("unknown field"))
 }

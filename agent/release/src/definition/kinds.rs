@@ -12,7 +12,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use super::ai_model::{self, Model};
 use super::boot::{self, Boot};
 use super::container::{Container, ImageSource};
-use super::mistakes::{Mistake, broken, is_name, is_outside, missing_file};
+use super::mistakes::{Mistake, is_name, is_outside, missing_file, mistakes_if};
 use super::reload::ReloadBy;
 use super::types::{Definition, OpenedBy, Resources, Sandbox};
 
@@ -62,7 +62,8 @@ pub enum Runs {
     Program(Vec<String>),
     /// An existing systemd unit.
     Unit(String),
-    /// Without `own`, it has the machine's network and users, and its other commands run on the machine.
+    /// A container. `own` is its `[container]` table. Without that it has the machine's network and users, and its
+    /// other commands run on the machine.
     Container { image: ImageSource, arguments: Vec<String>, own: Option<Box<Container>> },
     /// A web server for this folder of the tree.
     Folder(PathBuf),
@@ -77,7 +78,7 @@ pub enum Privilege<'a> {
     Packages,
     Images,
     Boot,
-    /// These are for a container.
+    /// This and the following are for containers.
     Privileged,
     EngineSocket,
     HostNamespace(&'a str),
@@ -104,16 +105,18 @@ pub(super) struct KindKeys {
 }
 
 impl KindKeys {
-    /// The signed kind, and the two enums. Keys that exclude each other are added to `mistakes`.
+    /// Returns the kind that is signed, what is installed and what is run. Keys that exclude each other are added to
+    /// `mistakes`.
     pub(super) fn choose(self, mistakes: &mut Vec<Mistake>) -> (Option<ComponentKind>, Installs, Runs) {
         let Self { kind, run, unit, image, container, serve, removed, model, packages, settings, boot } =
             self;
         let implied = boot.as_ref().map(|_| ComponentKind::Kernel);
         let kind = kind.or(implied).or(model.as_ref().map(|_| ComponentKind::AiModel));
+
         let has_other_process = !run.is_empty() || unit.is_some() || image.is_some();
         let has_process = has_other_process || serve.is_some();
         let is_settings = kind == Some(ComponentKind::Config) && !has_process && packages.is_empty();
-        mistakes.extend(broken(&[
+        mistakes.extend(mistakes_if(&[
             (
                 unit.is_some() && (!run.is_empty() || image.is_some()),
                 "unit",
@@ -135,6 +138,7 @@ impl KindKeys {
             (model.is_some() && (run.is_empty() || image.is_some()), "model", ai_model::NEEDS_SERVER),
             (boot.is_some() && !packages.is_empty(), "boot", boot::STANDS_ALONE),
         ]));
+
         let installs = match boot {
             Some(boot) => Installs::Boot(boot),
             None if !packages.is_empty() => Installs::Packages(packages),
@@ -220,26 +224,26 @@ impl Installs {
         if let Self::Boot(boot) = self { boot.commands() } else { Vec::new() }
     }
 
-    pub(super) fn contradictions(&self, all: &Definition) -> Vec<Mistake> {
+    pub(super) fn contradictions(&self, definition: &Definition) -> Vec<Mistake> {
         match self {
             // A machine's `run` can bring this about.
-            Self::Settings(Settings { flags, judged_by }) if all.has_process() => broken(&[
+            Self::Settings(Settings { flags, judged_by }) if definition.has_process() => mistakes_if(&[
                 (flags.is_some(), "flags", FLAGS_NEED_CONFIG),
                 (judged_by.is_some(), "judged_by", JUDGE_NEEDS_CONFIG),
             ]),
-            Self::Boot(_) => boot::contradictions(all),
+            Self::Boot(_) => boot::contradictions(definition),
             _ => Vec::new(),
         }
     }
 
     pub(super) fn bad_values(&self) -> Vec<Mistake> {
         match self {
-            Self::Packages(files) => broken(&[(
+            Self::Packages(files) => mistakes_if(&[(
                 files.iter().any(|file| is_outside(file)),
                 "packages",
                 "a package must be inside the tree",
             )]),
-            Self::Settings(Settings { flags, .. }) => broken(&[(
+            Self::Settings(Settings { flags, .. }) => mistakes_if(&[(
                 flags.as_deref().is_some_and(is_outside),
                 "flags",
                 "the file must be inside the tree",
@@ -297,7 +301,7 @@ impl Runs {
         matches!(self, Self::Unit(_) | Self::Container { own: None, .. })
     }
 
-    /// There is time to save state, and for a unit's own limit.
+    /// Returns the default time from SIGTERM to SIGKILL. It leaves time to save state, and for a unit's own limit.
     pub(super) fn default_grace(&self, has_state: bool) -> Duration {
         Duration::from_secs(match self {
             Self::Unit(_) => 900,
@@ -328,55 +332,53 @@ impl Runs {
         }
     }
 
-    /// Besides [`Self::command`].
+    /// Returns its commands besides [`Self::command`], each with its key.
     pub(super) fn commands(&self) -> Vec<(String, &[String])> {
         if let Self::Model { model, .. } = self { model.commands() } else { Vec::new() }
     }
 
-    pub(super) fn contradictions(&self, all: &Definition) -> Vec<Mistake> {
+    pub(super) fn contradictions(&self, definition: &Definition) -> Vec<Mistake> {
         match self {
-            Self::Unit(_) => broken(&[(
-                all.resources != Resources::default()
-                    || all.sandbox != Sandbox::default()
-                    || all.watchdog.is_some(),
+            Self::Unit(_) => mistakes_if(&[(
+                definition.resources != Resources::default()
+                    || definition.sandbox != Sandbox::default()
+                    || definition.watchdog.is_some(),
                 "unit",
                 "limits, sandbox and watchdog of an existing unit belong in that unit",
             )]),
             Self::Container { own, .. } => {
-                let reload = (
-                    all.reload.by != ReloadBy::Restart,
-                    "reload",
-                    "a container sees new settings only after a restart",
-                );
-                broken(&[reload])
-                    .into_iter()
-                    .chain(own.iter().flat_map(|own| own.contradictions(all)))
-                    .collect()
+                let reloads = definition.reload.by != ReloadBy::Restart;
+                let mut mistakes =
+                    mistakes_if(&[(reloads, "reload", "a container sees new settings only after a restart")]);
+                if let Some(container) = own {
+                    mistakes.extend(container.contradictions(definition));
+                }
+                mistakes
             }
-            Self::Folder(_) => broken(&[(
-                all.ports.len() != 1 || !all.is_counted(),
+            Self::Folder(_) => mistakes_if(&[(
+                definition.ports.len() != 1 || !definition.is_counted(),
                 "serve",
                 "`serve` needs one port: add http = { address = 8080, opened_by = \"proxy\" } to [ports]",
             )]),
-            Self::Model { model, .. } => model.contradictions(all),
+            Self::Model { model, .. } => model.contradictions(definition),
             _ => Vec::new(),
         }
     }
 
     pub(super) fn bad_values(&self) -> Vec<Mistake> {
         match self {
-            Self::Unit(unit) => broken(&[(
+            Self::Unit(unit) => mistakes_if(&[(
                 !is_name(unit, "_-.@:\\"),
                 "unit",
                 "this is not a unit's name, like \"nginx.service\"",
             )]),
             Self::Container { image, own, .. } => {
                 let outside =
-                    broken(&[(is_outside(image.path()), "image", "an image must be inside the tree")]);
+                    mistakes_if(&[(is_outside(image.path()), "image", "an image must be inside the tree")]);
                 outside.into_iter().chain(own.iter().flat_map(|own| own.bad_values())).collect()
             }
             Self::Folder(folder) => {
-                broken(&[(is_outside(folder), "serve", "the folder must be inside the tree")])
+                mistakes_if(&[(is_outside(folder), "serve", "the folder must be inside the tree")])
             }
             Self::Model { model, .. } => model.bad_values(),
             _ => Vec::new(),
@@ -393,7 +395,7 @@ impl Runs {
                 };
                 archive.into_iter().chain(own.iter().flat_map(|own| own.missing_files(tree))).collect()
             }
-            Self::Folder(folder) => broken(&[(
+            Self::Folder(folder) => mistakes_if(&[(
                 !tree.join(folder).is_dir(),
                 "serve",
                 &format!("the tree has no folder {}", folder.display()),
@@ -403,8 +405,8 @@ impl Runs {
         }
     }
 
-    pub(super) fn warnings(&self, all: &Definition) -> Vec<&'static str> {
-        if let Self::Model { server, model } = self { model.warnings(server, all) } else { Vec::new() }
+    pub(super) fn warnings(&self, definition: &Definition) -> Vec<&'static str> {
+        if let Self::Model { server, model } = self { model.warnings(server, definition) } else { Vec::new() }
     }
 }
 
@@ -419,7 +421,7 @@ impl Definition {
         self.runs != Runs::Nothing
     }
 
-    /// For the commands that work on a folder of settings.
+    /// Returns whether the release is a folder of settings.
     pub fn is_settings(&self) -> bool {
         matches!(self.installs, Installs::Settings(_))
     }
@@ -444,12 +446,12 @@ impl Definition {
 
     /// The words of all that runs in a container of its own. They may name secrets.
     pub(super) fn container_words(&self) -> impl Iterator<Item = &String> {
-        let mut all = Vec::new();
+        let mut found = Vec::new();
         if let Runs::Container { arguments, own: Some(own), .. } = &self.runs {
-            all.extend(arguments.iter().chain(own.entrypoint.iter().flatten()).chain(&own.options));
-            all.extend(self.commands().into_iter().flat_map(|(_, words)| words));
+            found.extend(arguments.iter().chain(own.entrypoint.iter().flatten()).chain(&own.options));
+            found.extend(self.commands().into_iter().flat_map(|(_, words)| words));
         }
-        all.into_iter()
+        found.into_iter()
     }
 
     pub(crate) fn effects(&self) -> impl Iterator<Item = Effect> {

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use toml::Value;
 
 use super::Definition;
-use super::values::{Cpu, Size, Time, quantity, text_of};
+use super::values::{Cpu, MEMORY_BYTES_MIN, Size, Time, quantity, text_of};
 use crate::fields::check_fields;
 
 const PATH_MAX: usize = 1_024;
@@ -31,6 +31,7 @@ impl MetricsEndpoint {
         self.path.as_deref().unwrap_or("/metrics")
     }
 
+    /// Overrides `base` key by key.
     #[must_use]
     pub fn over(&self, base: Self) -> Self {
         Self { port: self.port.clone().or(base.port), path: self.path.clone().or(base.path) }
@@ -46,6 +47,7 @@ impl TryFrom<Value> for MetricsEndpoint {
              agent's own belongs above the first heading of agent.toml",
         )?;
         check_fields(table, "`metrics`", &["port", "path"])?;
+
         let port = table.get("port").map(text_of);
         let is_name = |port: &str| {
             port.contains(char::is_alphabetic)
@@ -55,6 +57,7 @@ impl TryFrom<Value> for MetricsEndpoint {
         {
             return Err("`port` of `metrics` is a port's name, or a number from 1 to 65535".to_owned());
         }
+
         let path = table.get("path").map(text_of);
         let is_path = |path: &str| {
             path.len() <= PATH_MAX
@@ -107,16 +110,16 @@ pub enum LoadKind {
 }
 
 impl Scaling {
-    /// In millionths of each kind's unit.
+    /// Returns the targets that are set, in millionths of each kind's unit.
     pub fn targets(&self) -> Vec<(LoadKind, i64)> {
         let bytes = |size: Size| i64::try_from(size.0).unwrap_or(i64::MAX).saturating_mul(ONE);
-        let all = [
+        let targets = [
             (LoadKind::Cpu, self.cpu.map(|cpu| i64::from(cpu.0) * 1_000)),
             (LoadKind::Memory, self.memory.map(bytes)),
             (LoadKind::Requests, self.requests.map(|requests| requests.0)),
             (LoadKind::Queue, self.queue.as_ref().map(|queue| queue.target)),
         ];
-        all.into_iter().filter_map(|(kind, target)| Some((kind, target?))).collect()
+        targets.into_iter().filter_map(|(kind, target)| Some((kind, target?))).collect()
     }
 
     /// What tells the length of the queue.
@@ -132,7 +135,7 @@ impl Scaling {
         self.down_after.map_or(Duration::from_secs(300), |time| time.0)
     }
 
-    /// CPU is no load while an instance is younger: starting takes some too.
+    /// Returns the age below which an instance's CPU use is no load: starting takes some too.
     pub fn warm_up(&self) -> Duration {
         self.warm_up.map_or(Duration::from_secs(60), |time| time.0)
     }
@@ -146,7 +149,7 @@ impl Scaling {
         self.act != Some(false)
     }
 
-    /// Key by key, except that either side may forbid acting.
+    /// Overrides `base` key by key, except that either side may forbid acting.
     #[must_use]
     pub fn over(&self, base: Self) -> Self {
         Self {
@@ -163,39 +166,39 @@ impl Scaling {
     }
 
     pub(super) fn has_tiny_memory(&self) -> bool {
-        self.memory.is_some_and(|size| size.0 < 1_000_000)
+        self.memory.is_some_and(|size| size.0 < MEMORY_BYTES_MIN)
     }
 }
 
 impl Definition {
     /// What is valid, and probably not meant. A machine's settings may still make up for it.
     pub fn warnings(&self) -> Vec<&'static str> {
-        let mut of_kind = self.runs.warnings(self);
+        let mut general = self.runs.warnings(self);
         // With [state] the data is evidently each machine's own.
         if self.hooks.commands.contains_key(&super::Hook::BeforeRollback) && self.state.is_none() {
-            of_kind.push(
+            general.push(
                 "`before_rollback` runs on each machine that goes back, also on one alone, and would migrate a shared \
                  database down under the others: for that, use `migrate` in [hooks]",
             );
         }
-        let Some(scaling) = &self.scaling else { return of_kind };
+
+        let Some(scaling) = &self.scaling else { return general };
         let reads_endpoint =
             scaling.requests.is_some() || scaling.queue().is_some_and(Metric::is_from_endpoint);
-        let all = [
-            (
-                self.instances.min == self.instances.max && scaling.may_act(),
-                "[scaling] can only recommend: give `instances` a range, like { min = 1, max = 4 }",
-            ),
-            (
-                scaling.cpu.is_some_and(|cpu| cpu.0 >= CPU_UNLIKELY),
-                "`cpu` in [scaling] counts cores for each instance: write a share of one like \"70%\"",
-            ),
-            (
-                reads_endpoint && self.ports.is_empty(),
-                "[scaling] needs the metrics endpoint, and there is no port: add one to [ports]",
-            ),
-        ];
-        all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning)).chain(of_kind).collect()
+        let mut warnings = Vec::new();
+        if self.instances.min == self.instances.max && scaling.may_act() {
+            warnings
+                .push("[scaling] can only recommend: give `instances` a range, like { min = 1, max = 4 }");
+        }
+        if scaling.cpu.is_some_and(|cpu| cpu.0 >= CPU_UNLIKELY) {
+            warnings
+                .push("`cpu` in [scaling] counts cores for each instance: write a share of one like \"70%\"");
+        }
+        if reads_endpoint && self.ports.is_empty() {
+            warnings.push("[scaling] needs the metrics endpoint, and there is no port: add one to [ports]");
+        }
+        warnings.extend(general);
+        warnings
     }
 }
 
@@ -216,7 +219,7 @@ impl TryFrom<Value> for Amount {
     }
 }
 
-/// In millionths.
+/// A share from 0 to 1, in millionths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "Value")]
 struct Percentage(i64);

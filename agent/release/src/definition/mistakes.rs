@@ -9,34 +9,41 @@ use crate::ignoring::{IGNORE_FILE, Ignoring};
 use crate::nearest::nearest;
 use crate::tree_files::is_executable;
 
+const NAME_BYTES_MAX: usize = 128;
+/// How much of a program is read to find its `#!` line.
+const SHEBANG_BYTES_MAX: u64 = 256;
 const TIME_MAX: Duration = Duration::from_secs(86_400);
 
 /// A dotted key, and what is wrong with it.
 pub type Mistake = (String, String);
 
-/// Each rule is whether it is broken, its key, and its message.
-pub(super) fn broken(rules: &[(bool, &str, &str)]) -> Vec<Mistake> {
-    rules
+/// Turns a table of checks into mistakes. Each row has a condition that is true if something is wrong, the key at
+/// fault, and the message.
+pub(super) fn mistakes_if(checks: &[(bool, &str, &str)]) -> Vec<Mistake> {
+    checks
         .iter()
-        .filter(|(is_broken, ..)| *is_broken)
+        .filter(|(is_wrong, ..)| *is_wrong)
         .map(|(_, key, why)| ((*key).to_owned(), (*why).to_owned()))
         .collect()
 }
 
-pub(super) fn is_name(name: &str, more: &str) -> bool {
-    (1..=128).contains(&name.len())
+/// Returns whether `name` has only letters, digits and the given `punctuation`, and begins with no dot or dash.
+pub(super) fn is_name(name: &str, punctuation: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len())
         && !name.starts_with(['.', '-'])
-        && name.chars().all(|letter| letter.is_ascii_alphanumeric() || more.contains(letter))
+        && name.chars().all(|letter| letter.is_ascii_alphanumeric() || punctuation.contains(letter))
 }
 
 pub(super) fn goes_up(path: &Path) -> bool {
     path.components().any(|part| part == Component::ParentDir)
 }
 
+/// Returns whether the path, as it is written, could lead out of the release's tree.
 pub(super) fn is_outside(file: &Path) -> bool {
     file.is_absolute() || goes_up(file)
 }
 
+/// Returns a mistake for each key whose time is zero or longer than a day.
 pub(super) fn bad_times(times: &[(&str, Option<Duration>)]) -> Vec<Mistake> {
     let bad = times.iter().filter(|(_, time)| time.is_some_and(|time| time.is_zero() || time > TIME_MAX));
     bad.map(|(key, _)| ((*key).to_owned(), "the time must be from 1 ms to a day".to_owned())).collect()
@@ -46,6 +53,7 @@ pub(super) fn missing_file(key: &str, tree: &Path, file: &Path) -> Option<Mistak
     Some((key.to_owned(), check_file(tree, file).err()?))
 }
 
+/// Checks that a program in `tree` could be started. Programs of the machine are not checked.
 pub(super) fn check_program(tree: &Path, program: &str) -> Result<(), String> {
     let name = program.trim_start_matches("${SWELL_SLOT}/");
     let file = |name| tree.join(name);
@@ -55,13 +63,15 @@ pub(super) fn check_program(tree: &Path, program: &str) -> Result<(), String> {
     if !program.contains('/') || name.starts_with(['/', '$']) {
         return Ok(());
     }
+
     check_file(tree, Path::new(name))?;
     if !file(name).metadata().is_ok_and(|found| is_executable(found.permissions().mode())) {
         return Err(format!("{name} is not executable: run `chmod +x` on it"));
     }
+
     let mut head = Vec::new();
     std::fs::File::open(file(name))
-        .and_then(|file| file.take(256).read_to_end(&mut head))
+        .and_then(|file| file.take(SHEBANG_BYTES_MAX).read_to_end(&mut head))
         .map_err(|error| format!("{name}: {error}"))?;
     match head.split(|byte| *byte == b'\n').next() {
         Some([b'#', b'!', .., b'\r']) => {
@@ -71,39 +81,40 @@ pub(super) fn check_program(tree: &Path, program: &str) -> Result<(), String> {
     }
 }
 
+/// Checks that `file` exists, and that a release of `tree` would carry it.
 fn check_file(tree: &Path, file: &Path) -> Result<(), String> {
     let shown = file.display();
     let path = tree.join(file);
-    match (path.canonicalize(), tree.canonicalize()) {
-        (Ok(real), Ok(root))
-            if !real.starts_with(&root) || path.read_link().is_ok_and(|target| target.is_absolute()) =>
-        {
-            Err(format!(
+    let Ok(real) = path.canonicalize() else { return Err(describe_missing(tree, file)) };
+
+    if let Ok(root) = tree.canonicalize() {
+        let is_absolute_link = path.read_link().is_ok_and(|target| target.is_absolute());
+        if !real.starts_with(&root) || is_absolute_link {
+            return Err(format!(
                 "{shown} leads out of the tree, to {}: put the file there, or name it by its whole path",
                 real.display()
-            ))
+            ));
         }
-        (Ok(real), Ok(root))
-            if [file, real.strip_prefix(&root).unwrap_or(file)]
-                .iter()
-                .any(|one| Ignoring::new(tree).hides(one)) =>
-        {
-            Err(format!("{shown} would be left out of the release: take it out of {IGNORE_FILE}"))
-        }
-        (Ok(real), _) if real.is_file() => Ok(()),
-        _ => {
-            let beside =
-                path.parent().and_then(|folder| folder.read_dir().ok()).into_iter().flatten().flatten();
-            let names: Vec<String> = beside
-                .filter(|entry| entry.path().is_file())
-                .filter_map(|entry| entry.file_name().into_string().ok())
-                .collect();
-            let names: Vec<&str> = names.iter().map(String::as_str).collect();
-            let near = nearest(&file.file_name().unwrap_or_default().to_string_lossy(), &names);
-            Err(format!(
-                "the tree has no file {shown}{}",
-                near.map(|near| format!(": did you mean {near}?")).unwrap_or_default()
-            ))
+        let link_target = real.strip_prefix(&root).unwrap_or(file);
+        let is_ignored = |path: &Path| Ignoring::new(tree).hides(path);
+        if is_ignored(file) || is_ignored(link_target) {
+            return Err(format!("{shown} would be left out of the release: take it out of {IGNORE_FILE}"));
         }
     }
+    if real.is_file() { Ok(()) } else { Err(describe_missing(tree, file)) }
+}
+
+/// Says that the tree lacks `file`, and suggests a similar name from the same folder.
+fn describe_missing(tree: &Path, file: &Path) -> String {
+    let names = tree.join(file).parent().map(file_names_in).unwrap_or_default();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let near = nearest(&file.file_name().unwrap_or_default().to_string_lossy(), &names);
+    let hint = near.map(|near| format!(": did you mean {near}?")).unwrap_or_default();
+    format!("the tree has no file {}{hint}", file.display())
+}
+
+fn file_names_in(folder: &Path) -> Vec<String> {
+    let Ok(entries) = folder.read_dir() else { return Vec::new() };
+    let files = entries.filter_map(Result::ok).filter(|entry| entry.path().is_file());
+    files.filter_map(|entry| entry.file_name().into_string().ok()).collect()
 }

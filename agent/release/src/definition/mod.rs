@@ -2,12 +2,17 @@
 //!
 //! `file` reads the syntax, `kinds` decides what is installed and what is run, `types` holds the rest, and `rules`
 //! checks that it all fits together.
+//!
+//! Each part of a definition is checked by methods of the same names: `contradictions` finds keys that exclude each
+//! other, `bad_values` values that are wrong by themselves, and `missing_files` what the release's files (its *tree*)
+//! lack.
 
 mod ai_model;
 mod boot;
 mod building;
 mod container;
 mod file;
+mod key_hints;
 mod kinds;
 mod measuring;
 mod mistakes;
@@ -51,25 +56,28 @@ use crate::text;
 const BYTES_MAX: usize = 32 << 10;
 
 impl Definition {
+    /// Parses and checks a definition, without looking at any file.
     pub fn parse(text: &str) -> Result<Self, Vec<Diagnostic>> {
         Self::parse_for(text, None)
     }
 
-    /// Also checks that the files that it names are in `tree`.
+    /// Parses a definition, and checks that the files that it names are in `tree`.
     pub fn parse_for(text: &str, tree: Option<&Path>) -> Result<Self, Vec<Diagnostic>> {
         Self::read(text, tree, tree)
     }
 
-    /// For a project, whose files may still have to be built.
+    /// Parses the definition of a project, whose files may still have to be built.
     pub fn parse_in(text: &str, project: &Path) -> Result<Self, Vec<Diagnostic>> {
         Self::read(text, Some(project), None)
     }
 
+    /// Parses and checks. `folder` tells an image's name from a file, and `tree` must hold the files that are named.
     fn read(text: &str, folder: Option<&Path>, tree: Option<&Path>) -> Result<Self, Vec<Diagnostic>> {
-        let mut diagnostics = Diagnostics::new(text, file::key_hint);
+        let mut diagnostics = Diagnostics::new(text, key_hints::key_hint);
         let Some(file) = diagnostics.read::<file::DefinitionFile>(&[]) else {
             return Err(diagnostics.into_errors());
         };
+
         let mut mistakes = Vec::new();
         let definition = file.into_definition(folder, &mut mistakes);
         mistakes.extend(definition.contradictions());
@@ -78,9 +86,15 @@ impl Definition {
             mistakes.clear();
         }
         mistakes.extend(definition.bad_values());
-        // A `label` that was left out would be blamed on every line of the validation set.
-        let of_files = tree.into_iter().flat_map(|tree| definition.missing_files(tree));
-        mistakes.extend(of_files.filter(|(key, _)| !diagnostics.has_errors() || key != "model.validation"));
+        if let Some(tree) = tree {
+            let mut missing = definition.missing_files(tree);
+            if diagnostics.has_errors() {
+                // A `label` that was left out would be blamed on every line of the validation set.
+                missing.retain(|(key, _)| key != "model.validation");
+            }
+            mistakes.extend(missing);
+        }
+
         for (key, why) in mistakes {
             diagnostics.add_error(diagnostics.span_of(&key), why);
         }
@@ -124,8 +138,12 @@ pub fn read_text(path: &Path) -> Result<String, Problem> {
 pub fn is_foreign(path: &Path) -> bool {
     let Ok(text) = read_text(path) else { return false };
     // The later keys are common words, so they count only in a valid definition that does something.
-    let acts = Definition::parse_for(&text, None).is_ok_and(|one| one.is_removal() || one.has_process());
-    !acts && text.parse::<toml::Table>().is_ok_and(|table| !table.keys().any(|key| file::is_first_key(key)))
+    let acts = Definition::parse_for(&text, None)
+        .is_ok_and(|definition| definition.is_removal() || definition.has_process());
+    !acts
+        && text
+            .parse::<toml::Table>()
+            .is_ok_and(|table| !table.keys().any(|key| key_hints::is_original_key(key)))
 }
 
 fn unusable(path: &Path, why: String) -> Problem {

@@ -13,6 +13,7 @@ use super::types::{OpenedBy, Port};
 use super::values::address;
 use crate::fields::check_fields;
 
+/// What `opened_by` says. [`OpenedBy`] has no proxy, since the agent opens a proxy's ports.
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Opener {
@@ -78,40 +79,49 @@ impl PortsFile {
             .any(|port| port.opened_by == Some(Opener::Proxy) || port.inside.is_some())
     }
 
-    /// In the order of the file, and those behind the proxy. Tells the `container` where it listens.
+    /// Returns the ports in the order of the file, and by name how the proxy passes on those behind it. Records in
+    /// `container` where its program listens. `usual` opens a port that does not say, unless there is a container.
     pub(super) fn into_ports(
         self,
         usual: OpenedBy,
         mut container: Option<&mut Container>,
         mistakes: &mut Vec<Mistake>,
     ) -> (Vec<Port>, BTreeMap<String, Passing>) {
-        let usual = match (container.as_deref().map(Container::has_host_network), usual) {
-            (Some(false), _) => Opener::Proxy,
-            (Some(true), _) | (None, OpenedBy::Program) => Opener::Program,
-            (None, OpenedBy::Agent) => Opener::Agent,
+        let default_opener = match &container {
+            Some(container) if container.has_host_network() => Opener::Program,
+            Some(_) => Opener::Proxy,
+            None if usual == OpenedBy::Program => Opener::Program,
+            None => Opener::Agent,
         };
         let mut written: Vec<_> = self.0.into_iter().collect();
         written.sort_by_key(|(_, port)| port.span().start);
+
         let mut ports = Vec::new();
         let mut proxied = BTreeMap::new();
         for (name, port) in written {
             let PortFile { address, opened_by, protocol, proxy_protocol, inside } = port.into_inner();
-            let opener = opened_by.unwrap_or(usual);
+            let opener = opened_by.unwrap_or(default_opener);
             let inside_number = inside.unwrap_or(address.port());
             let mut note = |why: &str| mistakes.push((format!("ports.{name}"), why.to_owned()));
+
             if opener == Opener::Proxy {
-                let usual = container.as_ref().map_or(Protocol::Http, |_| Protocol::usual_on(inside_number));
+                let usual =
+                    if container.is_some() { Protocol::usual_on(inside_number) } else { Protocol::Http };
                 let proxy_protocol = proxy_protocol.unwrap_or_default();
                 proxied.insert(name.clone(), Passing { protocol: protocol.unwrap_or(usual), proxy_protocol });
             } else if protocol.is_some() || proxy_protocol.is_some() {
                 note("`protocol` and `proxy_protocol` need opened_by = \"proxy\"");
             }
+
             match container.as_mut().filter(|container| !container.has_host_network()) {
-                // Also if they are equal, since a machine may move the address.
-                Some(container) => drop(container.inside.insert(name.clone(), inside_number)),
+                // It is recorded even if it equals the outer port, since a machine may move the address.
+                Some(container) => {
+                    container.inside.insert(name.clone(), inside_number);
+                }
                 None if inside.is_some() => note("`inside` is for a container with a network of its own"),
                 None => {}
             }
+
             let opened_by = if opener == Opener::Program { OpenedBy::Program } else { OpenedBy::Agent };
             ports.push(Port { name, address, opened_by });
         }

@@ -1,4 +1,4 @@
-//! `[ready]` and `[live]` as they are written.
+//! Reads `[ready]`, which says when a new process may take clients, and `[live]`, which it must keep passing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,6 +9,9 @@ use serde::Deserialize;
 use super::types::*;
 use super::values::Time;
 use crate::nearest::nearest;
+
+const READY_PERIOD_MS: u32 = 100;
+pub(super) const LIVE_PERIOD_MS: u32 = 10_000;
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -64,25 +67,27 @@ pub(super) struct ReadyFile {
 
 /// What shows that it is ready, if `[ready]` names nothing.
 #[derive(Clone, Copy)]
-pub(super) enum Usual {
+pub(super) enum DefaultReady {
     Nothing,
     Proxy,
-    /// With the time that it may take.
+    /// Its container runs or completes within this time.
     Container(Duration),
 }
 
 impl ReadyFile {
-    pub(super) fn into_ready(self, ports: &[Port], usual: Usual) -> Result<Ready, String> {
+    /// Chooses the one sign of readiness that the table names, or else the `default`.
+    pub(super) fn into_ready(self, ports: &[Port], default: DefaultReady) -> Result<Ready, String> {
         let Self { settle, notify, http, headers, tcp, exec, port, within, period, timeout, failures } = self;
         check_headers(&headers, http.is_some())?;
-        if let (Usual::Container(usual), None, false) =
-            (usual, settle, notify || http.is_some() || tcp || exec.is_some())
-        {
-            return Ok(Ready::Container { within: within.map_or(usual, |time| time.0) });
+        let has_probe = http.is_some() || tcp || exec.is_some();
+        let names_nothing = settle.is_none() && !notify && !has_probe;
+        if names_nothing && let DefaultReady::Container(default_within) = default {
+            return Ok(Ready::Container { within: within.map_or(default_within, |time| time.0) });
         }
-        let has_proxy = matches!(usual, Usual::Proxy);
+
+        let has_proxy = matches!(default, DefaultReady::Proxy);
         let within = within.map_or(Ready::WITHIN, |time| time.0);
-        match (settle, notify, http.is_some() || tcp || exec.is_some()) {
+        match (settle, notify, has_probe) {
             (Some(time), false, false) => Ok(Ready::Settle(time.0)),
             (None, true, false) => Ok(Ready::Notify { within }),
             (None, false, _) if has_proxy && http.is_none() && exec.is_none() => {
@@ -91,7 +96,7 @@ impl ReadyFile {
             (None, false, true) => {
                 let probe =
                     ProbeFile { http, headers, tcp, exec, port, period, timeout, delay: None, failures };
-                Ok(Ready::Probe { probe: probe.into_probe(ports, 100)?, within })
+                Ok(Ready::Probe { probe: probe.into_probe(ports, READY_PERIOD_MS)?, within })
             }
             _ => Err("`ready` needs exactly one of settle, notify, http, tcp and exec".to_owned()),
         }
@@ -99,7 +104,7 @@ impl ReadyFile {
 }
 
 impl ProbeFile {
-    pub(super) fn into_probe(self, ports: &[Port], period_ms: u32) -> Result<Probe, String> {
+    pub(super) fn into_probe(self, ports: &[Port], default_period_ms: u32) -> Result<Probe, String> {
         check_headers(&self.headers, self.http.is_some())?;
         let port = || find_port(self.port.as_deref(), ports);
         let action = match (self.http, self.tcp, self.exec) {
@@ -111,17 +116,19 @@ impl ProbeFile {
             (None, false, Some(command)) => ProbeAction::Exec { command },
             _ => return Err("a probe needs exactly one of http, tcp and exec".to_owned()),
         };
+
         let milliseconds = |time: Time| u32::try_from(time.0.as_millis()).unwrap_or(u32::MAX);
         let defaults = Probe::new(action);
         let probe = Probe {
             initial_delay_ms: self.delay.map_or(0, milliseconds),
-            period_ms: self.period.map_or(period_ms, milliseconds),
+            period_ms: self.period.map_or(default_period_ms, milliseconds),
             timeout_ms: self.timeout.map_or(defaults.timeout_ms, milliseconds),
             failure_threshold: self.failures.unwrap_or(defaults.failure_threshold),
             headers: self.headers.into_iter().collect(),
             ..defaults
         };
-        probe.check().map(|()| probe).map_err(|fault| fault.to_string())
+        probe.check().map_err(|fault| fault.to_string())?;
+        Ok(probe)
     }
 }
 
@@ -129,13 +136,13 @@ fn check_headers(headers: &BTreeMap<String, String>, is_http: bool) -> Result<()
     for (name, value) in headers {
         let is_name = !name.is_empty()
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-        let is_own =
+        let is_reserved =
             ["connection", "content-length", "transfer-encoding", "upgrade"].contains(&&*name.to_lowercase());
         let why = if !is_http {
             "only a probe with `http` has headers"
         } else if !is_name {
             "a header's name has only letters, digits, - and _"
-        } else if is_own {
+        } else if is_reserved {
             "the probe sets this header itself"
         } else if !value.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ') {
             "a header's value is one line of ASCII"
@@ -149,6 +156,7 @@ fn check_headers(headers: &BTreeMap<String, String>, is_http: bool) -> Result<()
     Ok(())
 }
 
+/// Finds a port by its name or number. Without either, it is the first.
 pub(super) fn find_port<'a>(name: Option<&str>, ports: &'a [Port]) -> Result<&'a Port, String> {
     let Some(name) = name else {
         return ports.first().ok_or_else(|| "the probe needs a port: add one to [ports]".to_owned());

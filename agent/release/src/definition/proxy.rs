@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::mistakes::{Mistake, broken};
+use super::mistakes::{Mistake, mistakes_if};
 use super::types::{Definition, OpenedBy};
 
-/// Names the port on which the program must listen for the first of them.
+/// This variable tells the program where to listen for the first port behind the proxy.
 pub const PORT_VARIABLE: &str = "PORT";
-/// Time for requests and connections to end.
+/// How long requests and connections get to end, by default.
 pub(super) const GRACE: Duration = Duration::from_secs(30);
 
 /// How a proxy passes a port's connections on.
@@ -35,7 +35,8 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// For a container's port. Programs that are known to speak no HTTP are spared the look at each connection.
+    /// Guesses the protocol from a container's port number. Programs that are known to speak no HTTP are spared the
+    /// look at each connection.
     pub fn usual_on(port: u16) -> Self {
         match port {
             80 | 3000 | 5000 | 8000 | 8080 => Self::Http,
@@ -63,8 +64,9 @@ impl Definition {
         }
         let mut inherited = self.ports.iter().filter(|port| port.opened_by == OpenedBy::Agent);
         let words = self.runs.command().unwrap_or_default();
+        // Such as `sh -c` or `bash -ec`.
         let has_shell = words.iter().take(3).any(|word| word.starts_with('-') && word.ends_with('c'));
-        broken(&[
+        mistakes_if(&[
             (
                 !self.runs.has_proxy() && inherited.any(|port| !self.proxied.contains_key(&port.name)),
                 "ports",

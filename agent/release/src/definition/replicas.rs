@@ -8,12 +8,12 @@ use groundswell_protocol::trust::placement::{Autoscaling, LabelChoice, Replicas,
 use serde::Deserialize;
 use toml::Value;
 
-use super::mistakes::{Mistake, broken};
+use super::mistakes::{Mistake, mistakes_if};
 use super::values::text_of;
 use super::{Container, Definition, Scaling, SwitchMode};
 use crate::fields::check_fields;
 
-const STEP: u16 = 4;
+const DEFAULT_STEP: u16 = 4;
 const OWN_KEYS: [&str; 5] = ["count", "min", "max", "step", "ahead"];
 const TARGET_KEYS: [&str; 7] = ["cpu", "memory", "requests", "queue", "up_after", "down_after", "warm_up"];
 
@@ -23,7 +23,7 @@ const TARGET_KEYS: [&str; 7] = ["cpu", "memory", "requests", "queue", "up_after"
 pub struct ReplicaCount {
     min: u16,
     max: u16,
-    /// For each replica.
+    /// The load that each replica should have, if their number follows the load.
     targets: Option<Scaling>,
     step: u16,
     is_ahead: bool,
@@ -31,7 +31,7 @@ pub struct ReplicaCount {
 
 impl Default for ReplicaCount {
     fn default() -> Self {
-        Self { min: 1, max: 1, targets: None, step: STEP, is_ahead: false }
+        Self { min: 1, max: 1, targets: None, step: DEFAULT_STEP, is_ahead: false }
     }
 }
 
@@ -45,6 +45,7 @@ impl TryFrom<Value> for ReplicaCount {
         };
         check_fields(&table, "`replicas`", &[&OWN_KEYS[..], &TARGET_KEYS].concat())?;
         let [count, min, max, step, ahead] = OWN_KEYS.map(|key| table.remove(key));
+        // What is no number, or no valid mix of keys, becomes 0, which is refused below.
         let number = |value: &Option<Value>| value.as_ref().map(|value| text_of(value).parse().unwrap_or(0));
         let (min, max) = match (number(&count), number(&min), number(&max)) {
             (Some(count), None, None) => (count, count),
@@ -57,25 +58,25 @@ impl TryFrom<Value> for ReplicaCount {
                 "`replicas` is a number from 1 to {REPLICAS_MAX}, or a rising range like {{ min = 2, max = 8 }}"
             ));
         }
-        let has_more = !table.is_empty() || step.is_some() || ahead.is_some();
+
+        let follows_load = !table.is_empty() || step.is_some() || ahead.is_some();
         let targets: Scaling =
             table.try_into().map_err(|error: toml::de::Error| error.message().to_owned())?;
-        if has_more && (targets.targets().is_empty() || min == max) {
+        if follows_load && (targets.targets().is_empty() || min == max) {
             return Err("to follow the load, `replicas` needs `min`, a higher `max`, and a target for each \
                         replica: cpu, memory, requests or queue"
                 .to_owned());
         }
-        Ok(Self {
-            min,
-            max,
-            targets: has_more.then_some(targets),
-            step: Some(number(&step).unwrap_or(STEP))
-                .filter(|step| *step > 0)
-                .ok_or("`step` is a number from 1 on")?,
-            is_ahead: ahead
-                .map_or(Some(false), |ahead| ahead.as_bool())
-                .ok_or("`ahead` is true or false, without quotes")?,
-        })
+
+        let step = number(&step).unwrap_or(DEFAULT_STEP);
+        if step == 0 {
+            return Err("`step` is a number from 1 on".to_owned());
+        }
+        let is_ahead = match ahead {
+            Some(ahead) => ahead.as_bool().ok_or("`ahead` is true or false, without quotes")?,
+            None => false,
+        };
+        Ok(Self { min, max, targets: follows_load.then_some(targets), step, is_ahead })
     }
 }
 
@@ -88,17 +89,12 @@ impl TryFrom<Value> for Words {
     type Error = String;
 
     fn try_from(value: Value) -> Result<Self, String> {
-        let all: Vec<String> = value
-            .as_array()
-            .map_or(std::slice::from_ref(&value), Vec::as_slice)
-            .iter()
-            .map(text_of)
-            .collect();
-        let is_valid =
-            all.len() <= MANIFEST_LIST_MAX && all.iter().all(|one| is_label(one)) && !value.is_table();
-        is_valid
-            .then_some(Self(all))
-            .ok_or_else(|| format!("{value} is not a word, or a list of up to {MANIFEST_LIST_MAX}"))
+        let items = value.as_array().map_or(std::slice::from_ref(&value), Vec::as_slice);
+        let words: Vec<String> = items.iter().map(text_of).collect();
+        if value.is_table() || words.len() > MANIFEST_LIST_MAX || !words.iter().all(|word| is_label(word)) {
+            return Err(format!("{value} is not a word, or a list of up to {MANIFEST_LIST_MAX}"));
+        }
+        Ok(Self(words))
     }
 }
 
@@ -112,28 +108,32 @@ impl TryFrom<Value> for Labels {
 
     fn try_from(value: Value) -> Result<Self, String> {
         const FORM: &str = "write labels like { disk = \"ssd\", zone = [\"a\", \"b\"] }";
-        let mut all = BTreeMap::<String, Vec<String>>::new();
+        let mut labels = BTreeMap::<String, Vec<String>>::new();
         let mut add = |key: &str, values: Vec<String>| {
             let key = key.trim().to_lowercase();
-            all.entry(if key == "environment" { "ring".to_owned() } else { key }).or_default().extend(values);
+            labels
+                .entry(if key == "environment" { "ring".to_owned() } else { key })
+                .or_default()
+                .extend(values);
         };
         match value {
             Value::Table(table) => {
-                table
-                    .into_iter()
-                    .try_for_each(|(key, values)| Words::try_from(values).map(|all| add(&key, all.0)))?;
+                for (key, values) in table {
+                    add(&key, Words::try_from(values)?.0);
+                }
             }
             words => {
                 for word in Words::try_from(words).map_err(|_| FORM)?.0 {
-                    word.split_once('=').map(|(key, value)| add(key, vec![value.to_owned()])).ok_or(FORM)?;
+                    let (key, value) = word.split_once('=').ok_or(FORM)?;
+                    add(key, vec![value.to_owned()]);
                 }
             }
         }
         let is_whole = |(key, values): (&String, &Vec<String>)| {
             is_label(key) && !values.is_empty() && values.iter().all(|value| is_label(value))
         };
-        let is_valid = all.len() <= MANIFEST_LIST_MAX && all.iter().all(is_whole);
-        is_valid.then(|| Self(all.into_iter().collect())).ok_or_else(|| FORM.to_owned())
+        let is_valid = labels.len() <= MANIFEST_LIST_MAX && labels.iter().all(is_whole);
+        if is_valid { Ok(Self(labels.into_iter().collect())) } else { Err(FORM.to_owned()) }
     }
 }
 
@@ -194,8 +194,9 @@ impl Definition {
 
     /// What it takes of a machine with its least number of instances.
     pub fn reservation(&self) -> Resources {
-        let each = |amount: Option<u64>| amount.unwrap_or(0).saturating_mul(self.instances.min.into());
-        let published = self.container().into_iter().flat_map(|own| own.option_values("--publish"));
+        let total = |amount: Option<u64>| amount.unwrap_or(0).saturating_mul(self.instances.min.into());
+        let published =
+            self.container().into_iter().flat_map(|container| container.option_values("--publish"));
         let published = published.filter_map(|ports| ports.rsplit(':').nth(1)?.parse().ok());
         let mut ports: Vec<u16> =
             self.ports.iter().map(|port| port.address.port()).chain(published).collect();
@@ -203,15 +204,15 @@ impl Definition {
         ports.sort_unstable();
         ports.dedup();
         Resources {
-            cpu_milli: each(self.resources.cpu.map(u64::from)),
-            memory_bytes: each(self.resources.memory),
-            gpus: each(self.container().map(gpus_of)),
-            gpu_memory_bytes: each(self.resources.gpu_memory),
+            cpu_milli: total(self.resources.cpu.map(u64::from)),
+            memory_bytes: total(self.resources.memory),
+            gpus: total(self.container().map(gpus_of)),
+            gpu_memory_bytes: total(self.resources.gpu_memory),
             ports,
         }
     }
 
-    /// As a release signs it. What it needs on its machine, it must be beside.
+    /// Returns the rules for placing replicas, as a release signs them. A required need counts as `beside`.
     pub fn replica_rules(&self) -> Option<Replicas> {
         let ReplicaCount { min, max, targets, step, is_ahead } = self.replicas.clone()?;
         let PlacementRules { require, prefer, beside, apart, tolerate, spread } =
@@ -242,14 +243,15 @@ impl Definition {
 
     pub(super) fn replica_contradictions(&self) -> Vec<Mistake> {
         let Some(rules) = self.replica_rules() else {
-            return broken(&[(
+            return mistakes_if(&[(
                 self.placement.is_some(),
                 "placement",
                 "[placement] needs `replicas`, as in replicas = 3",
             )]);
         };
-        let names_itself = |all: &[ComponentName]| self.name.as_ref().is_some_and(|name| all.contains(name));
-        broken(&[
+        let names_itself =
+            |names: &[ComponentName]| self.name.as_ref().is_some_and(|name| names.contains(name));
+        mistakes_if(&[
             (
                 !self.has_process() || self.installs.is_machine_wide(),
                 "replicas",
@@ -294,7 +296,7 @@ impl Definition {
     }
 }
 
-/// "all" counts as one, so that it needs a machine that has any.
+/// Counts the GPUs that `--gpus` asks for. "all" counts as one, so that it needs a machine that has any.
 fn gpus_of(container: &Container) -> u64 {
     let count = |gpus: &str| match gpus.trim_matches('"').strip_prefix("device=") {
         Some(ids) => ids.split(',').count() as u64,
@@ -332,7 +334,7 @@ mod tests {
             rules("replicas = { min = 2, max = 9, cpu = 0.5, up_after = '3s' }").unwrap().autoscaling;
         assert_eq!(
             scaling,
-            Some(Autoscaling { up_after_s: 3, down_after_s: 300, step: STEP, is_ahead: false })
+            Some(Autoscaling { up_after_s: 3, down_after_s: 300, step: DEFAULT_STEP, is_ahead: false })
         );
     }
 

@@ -6,15 +6,25 @@ use groundswell_protocol::measure::Metric;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::probe::ProbeAction;
 
+use super::key_hints::is_original_key;
 use super::measuring::Scaling;
-use super::mistakes::{Mistake, bad_times, broken, check_program, goes_up, is_name};
+use super::mistakes::{Mistake, bad_times, check_program, goes_up, is_name, mistakes_if};
 use super::types::*;
+use super::values::MEMORY_BYTES_MIN;
 use super::{Build, Reload, ReloadBy};
 use crate::nearest::nearest;
 use crate::placeholders::secret_names;
 use crate::problem::Problem;
 
 const PORTS_MAX: usize = 16;
+const RELEASE_VARIABLES: [&str; 6] = [
+    "SWELL_COMPONENT",
+    "SWELL_SLOT",
+    "SWELL_VERSION",
+    "SWELL_FROM_VERSION",
+    "SWELL_TO_VERSION",
+    "SWELL_MODEL_URL",
+];
 const FOLDER_VARIABLES: [&str; 3] = ["STATE_DIRECTORY", "CACHE_DIRECTORY", "LOGS_DIRECTORY"];
 const RUNNER_VARIABLES: [&str; 7] = [
     "LISTEN_FDS",
@@ -26,7 +36,7 @@ const RUNNER_VARIABLES: [&str; 7] = [
     "CREDENTIALS_DIRECTORY",
 ];
 
-/// Such as `SWELL_PORT_HTTP`.
+/// Joins a prefix and a name into a variable's name, such as `SWELL_PORT_HTTP`.
 pub fn variable_name(prefix: &str, name: &str) -> String {
     format!(
         "{prefix}_{}",
@@ -39,7 +49,7 @@ pub fn is_secret_name(name: &str) -> bool {
 }
 
 impl Definition {
-    /// Checked again after a machine's overrides.
+    /// Finds keys that do not go together. A machine checks this again after its overrides.
     pub fn contradictions(&self) -> Vec<Mistake> {
         let agent_opens = self.ports.iter().any(|port| port.opened_by == OpenedBy::Agent);
         let overlaps = self.switch_mode() == SwitchMode::Overlap;
@@ -48,7 +58,7 @@ impl Definition {
         let clashes = |(index, port): (usize, &Port)| {
             self.ports[..index].iter().any(|other| other.address == port.address && port.address.port() > 0)
         };
-        let mut found = broken(&[
+        let mut found = mistakes_if(&[
             (
                 self.runs.opens_own_ports() && agent_opens,
                 "ports",
@@ -77,7 +87,7 @@ impl Definition {
                 "`memory` is above `memory_max`",
             ),
             (
-                memory.iter().chain(&memory_max).chain(&gpu_memory).any(|bytes| *bytes < 1_000_000),
+                memory.iter().chain(&memory_max).chain(&gpu_memory).any(|bytes| *bytes < MEMORY_BYTES_MIN),
                 "resources",
                 "memory below 1 MB is too little: add a unit, like \"256 MiB\"",
             ),
@@ -109,10 +119,11 @@ impl Definition {
             .then_some(path)
     }
 
+    /// Finds values that are wrong by themselves.
     pub(super) fn bad_values(&self) -> Vec<Mistake> {
         let ready = if let Ready::Settle(time) = self.ready { time } else { self.ready.within() };
         let mut folders = self.state.iter().flat_map(|state| &state.folders);
-        let mut found = broken(&[
+        let mut found = mistakes_if(&[
             (
                 !self.ports.iter().all(|port| is_name(&port.name, "_-")),
                 "ports",
@@ -134,7 +145,7 @@ impl Definition {
                 "write a folder inside $STATE_DIRECTORY, like \"db\", or a whole path",
             ),
             (
-                self.heal.as_ref().is_some_and(|heal| !heal.then.is_sorted_by(|one, next| one < next)),
+                self.heal.as_ref().is_some_and(|heal| !heal.then.is_sorted_by(|step, next| step < next)),
                 "heal.then",
                 "the order is repair, previous, stop, each at most once",
             ),
@@ -154,45 +165,51 @@ impl Definition {
             ("hooks.timeout", Some(self.hooks.timeout)),
         ]));
         for (name, value) in &self.environment {
-            let is_reserved = name.starts_with("SWELL_")
-                || FOLDER_VARIABLES.iter().chain(&RUNNER_VARIABLES).any(|own| own == name);
-            let why = match () {
-                () if is_reserved => Some(format!("{name} is set by the agent")),
-                // Elasticsearch's image reads `discovery.type`.
-                () if self.container().is_some() && is_name(name.trim_start_matches('.'), "_-.:/") => {
-                    self.bad_word(value)
-                }
-                () if !is_name(name, "_") || name.starts_with(char::is_numeric) => {
-                    Some(format!("{name:?} is not a variable's name"))
-                }
-                // Releases that are older than these headings may have such variables.
-                () if super::file::is_first_key(name)
-                    && !["metrics", "scaling", "model", "boot"].contains(&name.as_str()) =>
-                {
-                    Some(format!("`{name}` belongs above the first heading in brackets"))
-                }
-                () => self.bad_word(value),
-            };
-            found.extend(why.map(|why| (format!("environment.{name}"), why)));
+            if let Some(why) = self.bad_variable(name, value) {
+                found.push((format!("environment.{name}"), why));
+            }
         }
         for (key, words) in self.commands() {
-            let of_machine = bad_command(words).filter(|_| self.container().is_none() || words.is_empty());
-            let why = of_machine.or_else(|| words.iter().find_map(|word| self.bad_word(word)));
-            found.extend(why.map(|why| (key, why)));
+            if let Some(why) = self.bad_command(words) {
+                found.push((key, why));
+            }
         }
         found
     }
 
+    /// Says what is wrong with an entry of `[environment]`, if anything.
+    fn bad_variable(&self, name: &str, value: &str) -> Option<String> {
+        if name.starts_with("SWELL_") || FOLDER_VARIABLES.contains(&name) || RUNNER_VARIABLES.contains(&name)
+        {
+            return Some(format!("{name} is set by the agent"));
+        }
+        // Containers take more names: Elasticsearch's image reads `discovery.type`.
+        if self.container().is_some() && is_name(name.trim_start_matches('.'), "_-.:/") {
+            return self.bad_word(value);
+        }
+        if !is_name(name, "_") || name.starts_with(char::is_numeric) {
+            return Some(format!("{name:?} is not a variable's name"));
+        }
+        // Releases that are older than these headings may have such variables.
+        if is_original_key(name) && !["metrics", "scaling", "model", "boot"].contains(&name) {
+            return Some(format!("`{name}` belongs above the first heading in brackets"));
+        }
+        self.bad_word(value)
+    }
+
+    /// Says what is wrong with a command, if anything.
+    fn bad_command(&self, words: &[String]) -> Option<String> {
+        let runs_on_machine = self.container().is_none();
+        if (runs_on_machine || words.is_empty())
+            && let Some(why) = bad_command_line(words)
+        {
+            return Some(why);
+        }
+        words.iter().find_map(|word| self.bad_word(word))
+    }
+
     /// Finds variables that look like the agent's and would reach the program unexpanded.
     fn bad_word(&self, word: &str) -> Option<String> {
-        let fixed = [
-            "SWELL_COMPONENT",
-            "SWELL_SLOT",
-            "SWELL_VERSION",
-            "SWELL_FROM_VERSION",
-            "SWELL_TO_VERSION",
-            "SWELL_MODEL_URL",
-        ];
         let ports = self
             .ports
             .iter()
@@ -201,10 +218,11 @@ impl Definition {
             .chain(self.config.iter().map(|name| variable_name("SWELL_CONFIG", name.as_str())))
             .collect();
         let mut known: Vec<&str> =
-            named.iter().map(String::as_str).chain(fixed).chain(FOLDER_VARIABLES).collect();
+            named.iter().map(String::as_str).chain(RELEASE_VARIABLES).chain(FOLDER_VARIABLES).collect();
         if self.container().is_some() {
             known.retain(|name| !FOLDER_VARIABLES.contains(name) && *name != "SWELL_SLOT");
         }
+
         if let Some(name) = word.strip_prefix('$').filter(|name| known.contains(name)) {
             return Some(format!("no shell reads this: write ${{{name}}}"));
         }
@@ -221,63 +239,78 @@ impl Definition {
         }
     }
 
-    /// All but a container's own command, by key.
+    /// Returns every command with its key, except the one that starts a container.
     pub(crate) fn commands(&self) -> Vec<(String, &[String])> {
-        let mut all: Vec<_> = self
+        let mut commands: Vec<_> = self
             .hooks
             .commands
             .iter()
             .map(|(hook, words)| (format!("hooks.{}", hook.name()), &words[..]))
             .collect();
-        all.extend(self.tasks.iter().map(|(name, words)| (format!("tasks.{name}"), &words[..])));
-        all.extend(self.runs.command().map(|words| ("run".to_owned(), words)));
-        all.extend(self.reload.check.iter().map(|words| ("reload.check".to_owned(), &words[..])));
+        commands.extend(self.tasks.iter().map(|(name, words)| (format!("tasks.{name}"), &words[..])));
+        commands.extend(self.runs.command().map(|words| ("run".to_owned(), words)));
+        commands.extend(self.reload.check.iter().map(|words| ("reload.check".to_owned(), &words[..])));
         if let ReloadBy::Command(words) = &self.reload.by {
-            all.push(("reload.command".to_owned(), words));
+            commands.push(("reload.command".to_owned(), words));
         }
         let ready = if let Ready::Probe { probe, .. } = &self.ready { Some(probe) } else { None };
         for (key, probe) in [("ready.exec", ready), ("live.exec", self.live.as_ref())] {
             if let Some(ProbeAction::Exec { command }) = probe.map(|probe| &probe.action) {
-                all.push((key.to_owned(), command));
+                commands.push((key.to_owned(), command));
             }
         }
         if let Some(Metric::Command { command, .. }) = self.scaling.as_ref().and_then(Scaling::queue) {
-            all.push(("scaling.queue".to_owned(), command));
+            commands.push(("scaling.queue".to_owned(), command));
         }
-        all.extend(self.runs.commands());
-        all.extend(self.installs.commands());
-        all
+        commands.extend(self.runs.commands());
+        commands.extend(self.installs.commands());
+        commands
     }
 
+    /// Finds files and programs that it names, and that `tree` does not supply.
     pub(super) fn missing_files(&self, tree: &Path) -> Vec<Mistake> {
-        let commands = self.commands().into_iter().filter(|_| self.container().is_none());
-        let programs =
-            commands.filter_map(|(key, words)| Some((key, check_program(tree, words.first()?).err()?)));
-        [self.installs.missing_files(tree), programs.collect(), self.runs.missing_files(tree)].concat()
-    }
-}
-
-fn bad_command(words: &[String]) -> Option<String> {
-    let program = words.first().map_or("", |program| program.trim());
-    let needs_shell = words.iter().any(|word| ["&&", "||", "|", ">", ">>", "2>&1"].contains(&word.as_str()));
-    match () {
-        () if words.iter().any(|word| secret_names(word).next().is_some()) => Some(
-            "every user can read a command line: put the secret into [environment], or read it from $CREDENTIALS_DIRECTORY"
-                .to_owned(),
-        ),
-        () if program.is_empty() => Some("it must name a program".to_owned()),
-        () if needs_shell => Some(format!("no shell reads this: write {:?}", ["sh", "-c", &words.join(" ")])),
-        () if program.contains(" -") || program.contains(' ') && !program.starts_with(['.', '/']) => {
-            Some(format!(
-                "write each word by itself, as in {:?}",
-                words.join(" ").split_whitespace().collect::<Vec<_>>()
-            ))
+        let mut found = self.installs.missing_files(tree);
+        // A container's programs are in its image.
+        if self.container().is_none() {
+            for (key, words) in self.commands() {
+                if let Some(program) = words.first()
+                    && let Err(why) = check_program(tree, program)
+                {
+                    found.push((key, why));
+                }
+            }
         }
-        () => None,
+        found.extend(self.runs.missing_files(tree));
+        found
     }
 }
 
-/// Otherwise the mistake would show only after the whole ring has the release.
+/// Finds a secret in a command, a missing program, or syntax that only a shell would understand.
+fn bad_command_line(words: &[String]) -> Option<String> {
+    if words.iter().any(|word| secret_names(word).next().is_some()) {
+        let why = "every user can read a command line: put the secret into [environment], or read it from $CREDENTIALS_DIRECTORY";
+        return Some(why.to_owned());
+    }
+    let program = words.first().map_or("", |program| program.trim());
+    if program.is_empty() {
+        return Some("it must name a program".to_owned());
+    }
+
+    let line = words.join(" ");
+    let needs_shell = words.iter().any(|word| ["&&", "||", "|", ">", ">>", "2>&1"].contains(&word.as_str()));
+    if needs_shell {
+        return Some(format!("no shell reads this: write {:?}", ["sh", "-c", &line]));
+    }
+    let holds_arguments = program.contains(" -") || program.contains(' ') && !program.starts_with(['.', '/']);
+    if holds_arguments {
+        let split: Vec<&str> = line.split_whitespace().collect();
+        return Some(format!("write each word by itself, as in {split:?}"));
+    }
+    None
+}
+
+/// Checks that each ring's `check` can run. Otherwise the mistake would show only after the whole ring has the
+/// release.
 pub(crate) fn check_ring_programs(plan: &Plan, tree: &Path) -> Result<(), Problem> {
     for ring in &plan.rings {
         let Some(program) = ring.check.as_ref().and_then(|check| check.command.first()) else { continue };

@@ -42,14 +42,16 @@ const OPTIONS: &str = r#"
 
 # [hooks]
 "#;
+const ALTERNATIVES_MAX: usize = 5;
 const MAIN_NAMES: [&str; 6] = ["server", "start", "run", "main", "app", "index"];
 const INTERPRETERS: [(&str, &str); 4] = [("py", "python3"), ("js", "node"), ("mjs", "node"), ("rb", "ruby")];
 
-/// The text of a commented `component.toml`.
+/// Returns the text of a commented `component.toml` for the files in `tree`.
 pub fn for_tree(tree: &Path) -> io::Result<String> {
     let mut files = Vec::new();
     let mut programs = Vec::new();
     let mut listed = Directory::open_source(tree)?.list()?;
+    // The likeliest program comes first: one with a usual name, near the top of the tree.
     listed.sort_by_key(|entry| {
         (!is_main(entry.path.as_str()), entry.path.as_str().matches('/').count(), entry.path.clone())
     });
@@ -58,23 +60,28 @@ pub fn for_tree(tree: &Path) -> io::Result<String> {
         let is_foreign = path
             .split('/')
             .any(|part| part.starts_with('.') || ["node_modules", "site-packages", "vendor"].contains(&part));
-        if let (ListedKind::File { executable }, false) = (&entry.kind, is_foreign) {
-            files.push(path);
-            programs.extend(
-                (*executable && !path.contains(".so") && is_program(&tree.join(path)))
-                    .then(|| format!("./{path}")),
-            );
+        if is_foreign {
+            continue;
+        }
+        let ListedKind::File { executable } = entry.kind else { continue };
+        files.push(path);
+        if executable && !path.contains(".so") && is_program(&tree.join(path)) {
+            programs.push(format!("./{path}"));
         }
     }
+
     let migration = programs.extract_if(.., |program| program.contains("migrat")).next();
     let mut text = format!(
         "# How this component runs. It is signed with each release; `swell component check` checks it.\n\n{}\n",
         what_to_run(&files, &programs)
     );
-    text.extend(programs.iter().skip(1).take(5).map(|other| format!("# or: run = [{other:?}]\n")));
+    text.extend(
+        programs.iter().skip(1).take(ALTERNATIVES_MAX).map(|other| format!("# or: run = [{other:?}]\n")),
+    );
     Ok(format!("{text}{OPTIONS}# before_switch = [{:?}]\n", migration.as_deref().unwrap_or("./migrate")))
 }
 
+/// Guesses what the tree installs or runs, and returns the lines that say so.
 fn what_to_run(files: &[&str], programs: &[String]) -> String {
     let ending =
         |suffix: &str| files.iter().copied().filter(|file| file.ends_with(suffix)).collect::<Vec<_>>();
@@ -82,6 +89,7 @@ fn what_to_run(files: &[&str], programs: &[String]) -> String {
     let script = |(extension, interpreter): &(&str, &str)| {
         Some(run(&[interpreter, ending(&format!(".{extension}")).into_iter().find(|file| is_main(file))?]))
     };
+
     let packages = ending(".deb");
     if !packages.is_empty() {
         return format!(
@@ -89,21 +97,32 @@ fn what_to_run(files: &[&str], programs: &[String]) -> String {
             Value::from(packages)
         );
     }
-    let found = programs
-        .first()
-        .map(|program| run(&[program]))
-        .or_else(|| ending(".tar").first().map(|image| format!("image = {}", Value::from(*image))))
-        .or_else(|| ending(".jar").first().map(|jar| run(&["java", "-jar", jar])))
-        .or_else(|| INTERPRETERS.iter().find_map(script).filter(|_| !files.contains(&"index.html")))
-        .or_else(|| files.contains(&"package.json").then(|| run(&["npm", "start"])));
-    found.unwrap_or_else(|| "kind = \"application\"           # no program was found, so these are only files\n# run = [\"./server\"]".to_owned())
+    if let Some(program) = programs.first() {
+        return run(&[program]);
+    }
+    if let Some(image) = ending(".tar").first() {
+        return format!("image = {}", Value::from(*image));
+    }
+    if let Some(jar) = ending(".jar").first() {
+        return run(&["java", "-jar", jar]);
+    }
+    if !files.contains(&"index.html")
+        && let Some(line) = INTERPRETERS.iter().find_map(script)
+    {
+        return line;
+    }
+    if files.contains(&"package.json") {
+        return run(&["npm", "start"]);
+    }
+    "kind = \"application\"           # no program was found, so these are only files\n# run = [\"./server\"]"
+        .to_owned()
 }
 
 fn is_main(file: &str) -> bool {
     Path::new(file).file_stem().is_some_and(|stem| MAIN_NAMES.iter().any(|name| stem == *name))
 }
 
-/// Some file systems mark every file as executable.
+/// Returns whether the file begins like a binary or a script. Some file systems mark every file as executable.
 fn is_program(file: &Path) -> bool {
     let mut head = [0; 4];
     std::fs::File::open(file).and_then(|mut file| file.read_exact(&mut head)).is_ok()

@@ -16,6 +16,7 @@ use super::{
 };
 use crate::placeholders::secret_names;
 
+/// How a component is installed and run: its `component.toml`, with the defaults filled in.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Definition {
     /// The component that `swell deploy` releases it as. Machines go by the manifest.
@@ -76,12 +77,12 @@ pub struct Definition {
 pub const OWN_USER_PREFIX: &str = "swell-";
 
 impl Definition {
-    /// Tells whether it serves: that of `[ready]`, else that of `[live]`.
+    /// Returns the probe that tells whether it serves: that of `[ready]`, else that of `[live]`.
     pub fn own_probe(&self) -> Option<&Probe> {
         if let Ready::Probe { probe, .. } = &self.ready { Some(probe) } else { self.live.as_ref() }
     }
 
-    /// Includes those that its variables name, and the commands of a container.
+    /// Returns the secrets that it uses: in `secrets`, in its variables, and in the commands of a container.
     pub fn all_secrets(&self) -> BTreeSet<&str> {
         let in_variables = self.environment.values().flat_map(|value| secret_names(value));
         let of_container = self.container_words().flat_map(|word| secret_names(word));
@@ -117,6 +118,7 @@ impl Definition {
         self.hooks.commands.contains_key(&Hook::Migrate)
     }
 
+    /// Returns what may change the component's data when this version arrives.
     pub fn changes(&self) -> Changes {
         let mut hooks = self.hooks.commands.keys();
         if hooks.any(|hook| matches!(hook, Hook::Migrate | Hook::BeforeSwitch | Hook::AfterSwitch)) {
@@ -125,11 +127,12 @@ impl Definition {
         if self.state.is_some() { Changes::ByItself } else { Changes::Nothing }
     }
 
+    /// Returns whether it runs as a user that the machine makes for it.
     pub fn has_own_user(&self) -> bool {
         self.container().is_none() && self.user.as_ref().is_some_and(|user| user.starts_with(OWN_USER_PREFIX))
     }
 
-    /// Includes the components whose files it reads.
+    /// Returns `needs`, and the components whose files it reads.
     pub fn all_needs(&self) -> Vec<Need> {
         let config = self.config.iter().map(|name| Need {
             component: name.clone(),
@@ -139,7 +142,8 @@ impl Definition {
         self.needs.iter().cloned().chain(config).collect()
     }
 
-    /// Several could not share a unit, or a port that the program opens.
+    /// Returns whether only one process can run at a time. Several could not share a unit, or a port that the program
+    /// opens.
     pub fn is_single(&self) -> bool {
         self.runs.existing_unit().is_some()
             || self.container().is_some_and(Container::is_single)
@@ -155,8 +159,8 @@ impl Definition {
             && self.ports.iter().any(|port| port.opened_by == OpenedBy::Agent)
     }
 
-    /// By default versions overlap if the agent opens all ports, and the state can be saved while one runs. A restore
-    /// would drop what the old version wrote after the snapshot.
+    /// Returns how one version replaces another. By default they overlap if the agent opens all ports, and the state
+    /// can be saved while one runs. A restore would drop what the old version wrote after the snapshot.
     pub fn switch_mode(&self) -> SwitchMode {
         let can_overlap = !self.ports.is_empty()
             && self.ports.iter().all(|port| port.opened_by == OpenedBy::Agent)
@@ -199,7 +203,7 @@ impl Default for Instances {
     }
 }
 
-/// For each instance. CPU in thousandths of a core, memory in bytes.
+/// What each instance wants and may use. CPU is in thousandths of a core, memory in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
     pub cpu: Option<u32>,
@@ -282,6 +286,7 @@ pub struct Need {
     pub optional: bool,
 }
 
+/// The data of which the agent takes snapshots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
     /// Absolute, or relative to `$STATE_DIRECTORY`. Empty: all of that.
@@ -299,7 +304,7 @@ pub struct State {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hooks {
     pub commands: BTreeMap<Hook, Vec<String>>,
-    /// For each command.
+    /// How long each command but `migrate` may take.
     pub timeout: Duration,
     pub migrate_timeout: Duration,
 }
@@ -316,17 +321,17 @@ impl Default for Hooks {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Hook {
-    /// Of the arriving version, on one machine of each ring, before any switches.
+    /// The arriving version runs it on one machine of each ring, before any switches.
     Migrate,
-    /// Of the running version, before a snapshot.
+    /// The running version runs it before a snapshot.
     Backup,
-    /// Of the arriving version, before it starts.
+    /// The arriving version runs it before it starts.
     BeforeSwitch,
-    /// Of the arriving version, once it is ready.
+    /// The arriving version runs it once it is ready.
     AfterSwitch,
-    /// Of the leaving version, before the earlier one starts.
+    /// The leaving version runs it before the earlier one starts.
     BeforeRollback,
-    /// Of the leaving version, once the earlier one is ready.
+    /// The leaving version runs it once the earlier one is ready.
     AfterRollback,
 }
 
@@ -343,6 +348,7 @@ impl Hook {
     }
 }
 
+/// What the agent does when the service keeps failing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heal {
     /// Restarts in a row before the next step.
@@ -352,7 +358,7 @@ pub struct Heal {
 }
 
 impl Heal {
-    /// `None` if no step waits for the restarts to be used up.
+    /// Returns how often it is restarted in a row, or `None` if no step waits for the restarts to be used up.
     pub fn restarts_max(&self) -> Option<u32> {
         self.then.iter().any(|step| *step != HealStep::Repair).then_some(self.restarts)
     }

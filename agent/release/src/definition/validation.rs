@@ -1,4 +1,4 @@
-//! A model's validation set, and what an answer says.
+//! Reads an AI model's validation set, a file of requests with their expected answers, and judges answers by it.
 
 use std::path::Path;
 
@@ -12,6 +12,7 @@ use crate::text;
 
 const BYTES_MAX: usize = 32 << 20;
 const LINES_MAX: usize = 10_000;
+const NAN_WORDS: [&[u8]; 4] = [b"NaN", b"nan", b"Infinity", b"inf"];
 const MISTAKES_SHOWN: usize = 10;
 
 /// One line of a validation set.
@@ -26,7 +27,7 @@ pub struct Case {
     pub path: Option<String>,
 }
 
-/// The errors name their lines.
+/// Reads a validation set. The errors name their lines.
 pub fn read_cases(file: &Path, answers: &Answers) -> Result<Vec<Case>, Vec<String>> {
     let bytes = read_bounded(file, BYTES_MAX).map_err(|problem| vec![problem.why])?;
     parse_cases(&text::decode(bytes).map_err(|error| vec![error.to_string()])?, answers)
@@ -50,29 +51,38 @@ fn parse_cases(text: &str, answers: &Answers) -> Result<Vec<Case>, Vec<String>> 
             break;
         }
     }
-    match (cases.is_empty(), mistakes.is_empty()) {
-        (_, false) => Err(mistakes),
-        (true, true) => Err(vec!["it has no lines".to_owned()]),
-        (false, true) => Ok(cases),
+
+    if !mistakes.is_empty() {
+        return Err(mistakes);
     }
+    if cases.is_empty() {
+        return Err(vec!["it has no lines".to_owned()]);
+    }
+    Ok(cases)
 }
 
 fn parse_case(text: &str, answers: &Answers) -> Result<Case, String> {
-    let case: Case = serde_json::from_str(text).map_err(|error| match error.is_eof() {
-        true => "it is cut off: an object must stand on one line".to_owned(),
-        false => error.to_string().replace("at line 1 column", "at column"),
-    })?;
-    let why = match &case.expect {
-        _ if case.path.as_deref().is_some_and(|path| !is_path(path)) => "`path` is like \"/predict\"",
-        _ if case.tolerance.is_some_and(|tolerance| tolerance < 0.0) => "`tolerance` is 0 or more",
-        Some(expect @ (Value::String(_) | Value::Number(_) | Value::Bool(_)))
-            if answers.pointer_for(expect).is_none() =>
-        {
-            "`expect` is a single value, so [model] needs a `label` that says where an answer has it"
+    let case: Case = serde_json::from_str(text).map_err(|error| {
+        if error.is_eof() {
+            "it is cut off: an object must stand on one line".to_owned()
+        } else {
+            error.to_string().replace("at line 1 column", "at column")
         }
-        _ => return Ok(case),
-    };
-    Err(why.to_owned())
+    })?;
+
+    if case.path.as_deref().is_some_and(|path| !is_path(path)) {
+        return Err("`path` is like \"/predict\"".to_owned());
+    }
+    if case.tolerance.is_some_and(|tolerance| tolerance < 0.0) {
+        return Err("`tolerance` is 0 or more".to_owned());
+    }
+    if let Some(expect @ (Value::String(_) | Value::Number(_) | Value::Bool(_))) = &case.expect
+        && answers.pointer_for(expect).is_none()
+    {
+        let why = "`expect` is a single value, so [model] needs a `label` that says where an answer has it";
+        return Err(why.to_owned());
+    }
+    Ok(case)
 }
 
 /// A model's answer.
@@ -85,15 +95,13 @@ pub enum Answer {
 }
 
 impl Answers {
-    /// Servers write NaN as a bare word, as a string, or as `null`.
+    /// Parses an answer's body. Servers write NaN as a bare word, as a string, or as `null`.
     pub fn read(&self, body: &[u8]) -> Answer {
         let Ok(json) = serde_json::from_slice::<Value>(body) else {
             return if has_bare_nan(body) { Answer::NotANumber } else { Answer::Other };
         };
-        match self.score.as_ref().and_then(|pointer| json.pointer(pointer)).is_some_and(is_nan) {
-            true => Answer::NotANumber,
-            false => Answer::Json(json),
-        }
+        let score = self.score.as_ref().and_then(|pointer| json.pointer(pointer));
+        if score.is_some_and(is_nan) { Answer::NotANumber } else { Answer::Json(json) }
     }
 
     pub fn label_of(&self, answer: &Value) -> Option<String> {
@@ -105,7 +113,7 @@ impl Answers {
         answer.pointer(self.score.as_ref()?)?.as_f64()
     }
 
-    /// By label, or else by score. `None` if the first has neither.
+    /// Returns whether two answers agree by label, or else by score. Returns `None` if the first has neither.
     pub fn agree(&self, first: &Value, second: &Value) -> Option<bool> {
         if let Some(label) = self.label_of(first) {
             return Some(self.label_of(second) == Some(label));
@@ -135,21 +143,27 @@ fn is_nan(value: &Value) -> bool {
         || value.as_str().and_then(|text| text.parse::<f64>().ok()).is_some_and(|n| !n.is_finite())
 }
 
+/// Returns whether `body` looks like JSON, and has NaN or infinity outside any string.
 fn has_bare_nan(body: &[u8]) -> bool {
     let body = body.trim_ascii_start();
+    if !matches!(body.first(), Some(b'{' | b'[')) {
+        return false;
+    }
+
     let mut is_quoted = false;
     let mut is_escaped = false;
-    let begins_nan = |at: usize| {
+    for (at, byte) in body.iter().enumerate() {
         let was_escaped = std::mem::replace(&mut is_escaped, false);
-        match body[at] {
+        match byte {
             b'\\' if is_quoted => is_escaped = !was_escaped,
             b'"' if !was_escaped => is_quoted = !is_quoted,
             _ => {}
         }
-        !is_quoted
-            && [&b"NaN"[..], b"nan", b"Infinity", b"inf"].iter().any(|word| body[at..].starts_with(word))
-    };
-    matches!(body.first(), Some(b'{' | b'[')) && (0..body.len()).any(begins_nan)
+        if !is_quoted && NAN_WORDS.iter().any(|word| body[at..].starts_with(word)) {
+            return true;
+        }
+    }
+    false
 }
 
 /// How an answer compares with what a line expects; the worst last.
@@ -163,7 +177,8 @@ pub enum Outcome {
 }
 
 impl Case {
-    /// `None` for a line that expects nothing, unless the answer is NaN.
+    /// Compares an answer with what this case expects. Returns `None` if it expects nothing, unless the answer is
+    /// NaN.
     pub fn judge(&self, answer: &Answer, answers: &Answers) -> Option<Outcome> {
         let tolerance = self.tolerance.unwrap_or(answers.usual_tolerance());
         let (expect, json) = match (&self.expect, answer) {
@@ -180,16 +195,20 @@ impl Case {
     }
 }
 
+/// Returns the worst outcome among the values in `expect`. Whatever else `found` has is ignored.
 fn compare(expect: &Value, found: Option<&Value>, tolerance: f64) -> Outcome {
     let Some(found) = found else { return Outcome::Absent };
     let is_right = match (expect, found) {
         (Value::Object(keys), _) => {
-            let each = keys.iter().map(|(key, one)| compare(one, found.get(key), tolerance));
-            return each.max().unwrap_or(Outcome::Right);
+            let outcomes = keys.iter().map(|(key, expected)| compare(expected, found.get(key), tolerance));
+            return outcomes.max().unwrap_or(Outcome::Right);
         }
-        (Value::Array(all), _) => {
-            let each = all.iter().enumerate().map(|(index, one)| compare(one, found.get(index), tolerance));
-            return each.max().unwrap_or(Outcome::Right);
+        (Value::Array(items), _) => {
+            let outcomes = items
+                .iter()
+                .enumerate()
+                .map(|(index, expected)| compare(expected, found.get(index), tolerance));
+            return outcomes.max().unwrap_or(Outcome::Right);
         }
         (Value::Number(_), found) if is_nan(found) => return Outcome::NotANumber,
         (Value::Number(number), found) => {
@@ -197,7 +216,7 @@ fn compare(expect: &Value, found: Option<&Value>, tolerance: f64) -> Outcome {
             number
                 .as_f64()
                 .zip(found.as_f64())
-                .is_some_and(|(one, other)| (one - other).abs() <= tolerance + 1e-12)
+                .is_some_and(|(expected, other)| (expected - other).abs() <= tolerance + 1e-12)
         }
         (Value::String(text), Value::String(other)) => text.trim() == other.trim(),
         _ => expect == found,

@@ -12,6 +12,8 @@ use super::{Instances, Resources};
 use crate::fields::check_fields;
 use crate::nearest::nearest;
 
+/// An amount of memory below this was probably written without its unit.
+pub(super) const MEMORY_BYTES_MIN: u64 = 1_000_000;
 const INSTANCES_MAX: u16 = 64;
 
 /// Defines a type that is read from any TOML value by `$read`.
@@ -41,8 +43,8 @@ value! { Capability(String), capability }
 value! { Texts(Vec<String>), texts }
 
 impl Capability {
-    pub fn names(all: Vec<Self>) -> Vec<String> {
-        all.into_iter().map(|one| one.0).collect()
+    pub fn names(capabilities: Vec<Self>) -> Vec<String> {
+        capabilities.into_iter().map(|capability| capability.0).collect()
     }
 }
 
@@ -64,6 +66,7 @@ pub struct ResourcesFile {
 }
 
 impl ResourcesFile {
+    /// Returns `base` with the values that are written here in the place of its own.
     pub fn over(self, base: Resources) -> Resources {
         Resources {
             cpu: self.cpu.map(|cpu| cpu.0).or(base.cpu),
@@ -75,11 +78,12 @@ impl ResourcesFile {
     }
 }
 
+/// Returns a string's trimmed content, or any other value as TOML writes it.
 pub(super) fn text_of(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), |text| text.trim().to_owned())
 }
 
-/// A decimal number times the factor of its unit, which is looked up in lower case.
+/// Reads a decimal number, and multiplies it by the factor of its unit, which is looked up in lower case.
 pub(super) fn quantity(value: &Value, factor: impl Fn(&str) -> Option<u64>) -> Option<u64> {
     u64::try_from(read_scaled(&text_of(value), |unit| factor(unit).map(i128::from))?).ok()
 }
@@ -88,11 +92,13 @@ pub(super) fn quantity(value: &Value, factor: impl Fn(&str) -> Option<u64>) -> O
 /// configuration after a rollback, so the other spellings of [`parse`] stay out.
 fn known_to_all_agents(value: &Value) -> Option<String> {
     const NEWER: [&str; 8] = ["us", "µs", "μs", "secs", "mins", "hr", "hrs", "bytes"];
-    quantity(value, |unit| (!NEWER.contains(&unit) && unit.chars().all(char::is_alphabetic)).then_some(0))?;
+    let is_known = |unit: &str| !NEWER.contains(&unit) && unit.chars().all(char::is_alphabetic);
+    // Only the spelling is checked here, so the factor does not matter.
+    quantity(value, |unit| is_known(unit).then_some(0))?;
     Some(text_of(value))
 }
 
-/// In whole milliseconds.
+/// Reads a length of time, in whole milliseconds.
 fn time(value: &Value) -> Result<Duration, String> {
     let time = known_to_all_agents(value).filter(|text| text != "0").and_then(|text| parse::duration(&text));
     let milliseconds = time.and_then(|time| time.as_millis().try_into().ok());
@@ -104,13 +110,14 @@ fn size(value: &Value) -> Result<u64, String> {
     bytes.ok_or_else(|| format!("{value} is not a size: write it like \"256 MiB\" or \"1.5 GB\""))
 }
 
-/// One string, or a list of them.
+/// Reads one string, or a list of them.
 fn texts(value: &Value) -> Result<Vec<String>, String> {
-    let all = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-    let texts: Option<_> = all.iter().map(|one| one.as_str().map(str::to_owned)).collect();
+    let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+    let texts: Option<_> = items.iter().map(|item| item.as_str().map(str::to_owned)).collect();
     texts.ok_or_else(|| format!("{value} is not text in quotes, or a list of that"))
 }
 
+/// Reads an amount of CPU, in thousandths of a core.
 fn cpu(value: &Value) -> Result<u32, String> {
     let thousandths = quantity(value, |unit| match unit {
         "" | "core" | "cores" => Some(1_000),
@@ -125,6 +132,7 @@ fn cpu(value: &Value) -> Result<u32, String> {
     })
 }
 
+/// Reads an address, or a port alone, which stands for all IPv4 addresses.
 pub(super) fn address(value: &Value) -> Result<SocketAddr, String> {
     let text = text_of(value).to_lowercase().replace("localhost", "127.0.0.1");
     let address =
@@ -142,11 +150,12 @@ fn instances(value: &Value) -> Result<Instances, String> {
         }
         _ => (number(value), number(value)),
     };
-    (1 <= min && min <= max && max <= INSTANCES_MAX).then_some(Instances { min, max }).ok_or_else(|| {
-        format!(
+    if min == 0 || min > max || max > INSTANCES_MAX {
+        return Err(format!(
             "`instances` is a number from 1 to {INSTANCES_MAX}, or a rising range like {{ min = 1, max = 4 }}"
-        )
-    })
+        ));
+    }
+    Ok(Instances { min, max })
 }
 
 fn capability(value: &Value) -> Result<String, String> {
@@ -190,7 +199,7 @@ pub fn command_line<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D
     }
 }
 
-/// The name or number of a user or group.
+/// Reads the name or number of a user or group.
 pub fn name_or_number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "a name or a number is needed, as in \"www-data\" or 33")]

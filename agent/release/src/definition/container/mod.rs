@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 pub use self::options::is_known_option;
 pub use self::volumes::{Source, Volume};
 use super::kinds::Privilege;
-use super::mistakes::{Mistake, broken, is_name};
+use super::mistakes::{Mistake, is_name, mistakes_if};
 use super::types::{Definition, OpenedBy, Port};
 
 /// In the `image` of a release, between the name and its digest.
@@ -31,19 +31,21 @@ pub enum ImageSource {
 }
 
 impl ImageSource {
-    /// A project's `folder` tells names from files. In a release only a digest does, so old ones keep their meaning.
+    /// Decides whether `image` is a name or a file. A project's `folder` tells them apart. In a release only a digest
+    /// does, so old ones keep their meaning.
     pub(super) fn of(written: &str, folder: Option<&Path>) -> Self {
         let written = written.trim();
         let looks_like_file = written.starts_with(['.', '/']) || written.contains(".tar");
         let is_name =
             |folder: &Path| is_dockerfile(written) || !looks_like_file && !folder.join(written).is_file();
-        match written.contains(PINNED) || folder.is_some_and(is_name) {
-            true => Self::Named(written.to_owned()),
-            false => Self::Archive(written.into()),
+        if written.contains(PINNED) || folder.is_some_and(is_name) {
+            Self::Named(written.to_owned())
+        } else {
+            Self::Archive(written.into())
         }
     }
 
-    /// In a release's tree.
+    /// Returns where the image lies in a release's tree.
     pub fn path(&self) -> &Path {
         match self {
             Self::Archive(path) => path,
@@ -52,7 +54,7 @@ impl ImageSource {
     }
 }
 
-/// Such as `Dockerfile`, `docker/Dockerfile.web` or `web.Containerfile`.
+/// Recognises names such as `Dockerfile`, `docker/Dockerfile.web` or `web.Containerfile`.
 pub fn is_dockerfile(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path).to_lowercase();
     !path.contains(':')
@@ -98,6 +100,7 @@ pub enum Completes {
 }
 
 impl Container {
+    /// Returns the number on which the program listens for `port` inside the container.
     pub fn inside_of(&self, port: &Port) -> u16 {
         self.inside.get(&port.name).copied().unwrap_or(port.address.port())
     }
@@ -106,7 +109,7 @@ impl Container {
         self.volumes.iter().any(|volume| matches!(volume.source, Source::Own(_)))
     }
 
-    /// Those that need `allow.paths`.
+    /// Returns the mounted paths of the machine that need `allow.paths`.
     pub fn machine_paths(&self) -> impl Iterator<Item = &PathBuf> {
         self.volumes.iter().filter_map(Volume::guarded_path)
     }
@@ -123,26 +126,29 @@ impl Container {
 
     /// Whether two at once could get in each other's way, by a device or by files that they both write.
     pub fn shares_with_itself(&self) -> bool {
-        let is_device = |one: Privilege<'_>| matches!(one, Privilege::Device(_) | Privilege::Gpus);
+        let is_device =
+            |privilege: Privilege<'_>| matches!(privilege, Privilege::Device(_) | Privilege::Gpus);
         self.is_single()
             || self.privileges().any(is_device)
             || self.volumes.iter().any(|volume| !volume.is_read_only && !volume.is_engine_socket())
     }
 
-    pub(super) fn contradictions(&self, all: &Definition) -> Vec<Mistake> {
+    pub(super) fn contradictions(&self, definition: &Definition) -> Vec<Mistake> {
         let network = self.option_values("--network").next();
         let is_inherited = |port: &Port| port.opened_by == OpenedBy::Agent;
-        let is_unlisted =
-            |volume: &Volume| matches!(&volume.source, Source::Secret(name) if !all.secrets.contains(name));
+        let is_unlisted = |volume: &Volume| match &volume.source {
+            Source::Secret(name) => !definition.secrets.contains(name),
+            _ => false,
+        };
         let targets: Vec<&Path> = self.volumes.iter().map(|volume| Path::new(&volume.target)).collect();
-        broken(&[
+        mistakes_if(&[
             (
-                all.proxied.is_empty() && all.ports.iter().any(is_inherited),
+                definition.proxied.is_empty() && definition.ports.iter().any(is_inherited),
                 "ports",
                 "a container inherits no socket: leave `opened_by` out",
             ),
             (
-                network.is_some() && (all.ports.iter().any(is_inherited) || !self.networks.is_empty()),
+                network.is_some() && (definition.ports.iter().any(is_inherited) || !self.networks.is_empty()),
                 "container.options",
                 "with --network it has neither `networks` nor ports behind the proxy",
             ),
@@ -157,7 +163,7 @@ impl Container {
                 "`links` need exactly one of `networks`",
             ),
             (
-                self.completes != Completes::Never && all.has_proxy(),
+                self.completes != Completes::Never && definition.has_proxy(),
                 "container.completes",
                 "one that completes has no ports",
             ),
@@ -167,13 +173,17 @@ impl Container {
                 "a secret that it mounts must be in `secrets`",
             ),
             (
-                targets.iter().enumerate().any(|(index, one)| targets[..index].contains(one)),
+                targets.iter().enumerate().any(|(index, target)| targets[..index].contains(target)),
                 "container.volumes",
                 "two of them have the same path in the container",
             ),
-            (all.installs.is_machine_wide(), "packages", "a container of its own installs no packages"),
             (
-                all.build.as_ref().is_some_and(|build| build.dependencies.is_some()),
+                definition.installs.is_machine_wide(),
+                "packages",
+                "a container of its own installs no packages",
+            ),
+            (
+                definition.build.as_ref().is_some_and(|build| build.dependencies.is_some()),
                 "build.dependencies",
                 "an image brings its dependencies itself",
             ),
@@ -182,7 +192,7 @@ impl Container {
 
     pub(super) fn bad_values(&self) -> Vec<Mistake> {
         let lists = [("networks", &self.networks), ("names", &self.names), ("links", &self.links)];
-        let names = lists.into_iter().filter(|(_, all)| !all.iter().all(|name| is_name(name, "_-.")));
+        let names = lists.into_iter().filter(|(_, names)| !names.iter().all(|name| is_name(name, "_-.")));
         let names = names.map(|(key, _)| {
             (format!("container.{key}"), "a name has only letters, digits, _, - and .".to_owned())
         });

@@ -80,36 +80,41 @@ pub fn is_known_option(option: &str) -> bool {
     check(option).is_ok()
 }
 
+/// Checks that a release may give this option, and that its value is well formed.
 pub(super) fn check(option: &str) -> Result<(), String> {
+    if FLAGS.contains(&option) {
+        return Ok(());
+    }
     let (name, value) = split(option);
-    let namespace = NAMESPACES.iter().find(|(own, ..)| *own == name);
-    let why = match () {
-        () if FLAGS.contains(&option) => return Ok(()),
-        () if !WITH_VALUE.contains(&name) => {
-            match nearest(name.split(' ').next().unwrap_or(name), &[&FLAGS[..], &WITH_VALUE].concat()) {
-                Some(near) if FLAGS.contains(&near) => format!("did you mean {near}?"),
-                Some(near) => format!("did you mean {near}=VALUE?"),
-                None => "docs/containers.md lists those that a release may give".to_owned(),
-            }
-        }
-        () if value.is_empty() || value.contains('\0') => format!("write {name}=VALUE"),
-        () if secret_names(value).next().is_some() && !WITH_ANY_TEXT.contains(&name) => {
-            "a machine must be able to read it before it agrees, so it holds no secret".to_owned()
-        }
-        () if namespace.is_some_and(|(.., others)| value != "host" && !others.contains(&value)) => {
-            "it can have a namespace of its own, or that of the `host`".to_owned()
-        }
-        () if name == "--device" && goes_up(Path::new(value.split(':').next().unwrap_or(value))) => {
-            "its path has `..`".to_owned()
-        }
-        () if name == "--publish" && machine_ports(value).is_none() => {
-            "write it like --publish=53:53/udp".to_owned()
-        }
-        () => return Ok(()),
+    let namespace = NAMESPACES.iter().find(|(option, ..)| *option == name);
+    let why = if !WITH_VALUE.contains(&name) {
+        hint_for_unknown(name)
+    } else if value.is_empty() || value.contains('\0') {
+        format!("write {name}=VALUE")
+    } else if secret_names(value).next().is_some() && !WITH_ANY_TEXT.contains(&name) {
+        "a machine must be able to read it before it agrees, so it holds no secret".to_owned()
+    } else if namespace.is_some_and(|(.., others)| value != "host" && !others.contains(&value)) {
+        "it can have a namespace of its own, or that of the `host`".to_owned()
+    } else if name == "--device" && goes_up(Path::new(value.split(':').next().unwrap_or(value))) {
+        "its path has `..`".to_owned()
+    } else if name == "--publish" && machine_ports(value).is_none() {
+        "write it like --publish=53:53/udp".to_owned()
+    } else {
+        return Ok(());
     };
     Err(format!("{option:?} is no option here: {why}"))
 }
 
+fn hint_for_unknown(name: &str) -> String {
+    let first_word = name.split(' ').next().unwrap_or(name);
+    match nearest(first_word, &[&FLAGS[..], &WITH_VALUE].concat()) {
+        Some(near) if FLAGS.contains(&near) => format!("did you mean {near}?"),
+        Some(near) => format!("did you mean {near}=VALUE?"),
+        None => "docs/containers.md lists those that a release may give".to_owned(),
+    }
+}
+
+/// Returns what a machine must allow for this option, if anything.
 pub(super) fn privilege(option: &str) -> Option<Privilege<'_>> {
     match split(option) {
         ("--privileged" | "--device-cgroup-rule", _) => Some(Privilege::Privileged),
@@ -119,13 +124,14 @@ pub(super) fn privilege(option: &str) -> Option<Privilege<'_>> {
         ("--gpus", _) => Some(Privilege::Gpus),
         (name, "host") => NAMESPACES
             .iter()
-            .find(|(own, ..)| *own == name)
+            .find(|(option, ..)| *option == name)
             .map(|(_, name, _)| Privilege::HostNamespace(name)),
         _ => None,
     }
 }
 
-/// Of `[ADDRESS:][PORTS:]INSIDE[/PROTOCOL]`. The inner `None` is a port that the engine chooses.
+/// Reads `PORTS` from `[ADDRESS:][PORTS:]INSIDE[/PROTOCOL]`. Returns `None` if the value is malformed, and
+/// `Some(None)` if the engine chooses the port.
 fn machine_ports(value: &str) -> Option<Option<RangeInclusive<u16>>> {
     let range = |text: &str| {
         let (first, last) = text.split_once('-').unwrap_or((text, text));
@@ -141,7 +147,7 @@ impl Container {
         self.options
             .iter()
             .map(|option| split(option))
-            .filter(move |(own, _)| *own == name)
+            .filter(move |(option, _)| *option == name)
             .map(|(_, value)| value)
     }
 
@@ -149,12 +155,13 @@ impl Container {
         self.option_values("--network").any(|network| network == "host")
     }
 
-    /// Those that the engine opens for `--publish`.
+    /// Returns the machine's ports that the engine opens for `--publish`.
     pub fn published_ports(&self) -> Vec<RangeInclusive<u16>> {
         self.option_values("--publish").filter_map(machine_ports).flatten().collect()
     }
 
-    /// Of `exact` and `--cap-add`, those that a container does not have anyway. They are spelled like `CAP_NET_ADMIN`.
+    /// Returns the capabilities in `exact` and `--cap-add` that a container does not have anyway, spelled like
+    /// `CAP_NET_ADMIN`.
     pub fn unusual_capabilities(&self, exact: &[String]) -> Vec<String> {
         let names =
             self.option_values("--cap-add").chain(exact.iter().map(String::as_str)).map(str::to_uppercase);

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::definition::mistakes::{goes_up, is_name};
 
 const FORMS: &str = "write \"data:/var/lib/app\" for state, \"./conf:/etc/app\" for files of the project, or \"/srv:/srv:ro\" for the machine's";
+/// A name that is made from a path keeps this many of its last characters.
+const DERIVED_NAME_MAX: usize = 100;
 const ENGINE_SOCKETS: [&str; 3] =
     ["/run/docker.sock", "/run/podman/podman.sock", "/run/containerd/containerd.sock"];
 /// Every user of a machine may read these.
@@ -37,8 +39,26 @@ pub enum Source {
     Secret(String),
 }
 
+impl Source {
+    /// Reads what stands before a volume's first colon: `/machine`, `./files`, `owner/name` or `name`.
+    fn parse(text: &str) -> Option<Self> {
+        let path = || Path::new(text).components().filter(|part| *part != Component::CurDir).collect();
+        Some(match text.split_once('/') {
+            Some(("", _)) => Self::Machine(path()),
+            Some((".", _)) => Self::Files(path()),
+            None if text == "." => Self::Files(path()),
+            Some((owner, name)) => Self::Shared(ComponentName::new(owner).ok()?, valid_name(name)?),
+            None => Self::Own(valid_name(text)?),
+        })
+    }
+}
+
+fn valid_name(name: &str) -> Option<String> {
+    is_name(name, "_-.").then(|| name.to_owned())
+}
+
 impl Volume {
-    /// Files and secrets are always read-only.
+    /// Makes a volume. Files and secrets are always read-only.
     pub fn new(source: Source, target: &str, is_read_only: bool) -> Self {
         let is_read_only = is_read_only || matches!(source, Source::Files(_) | Source::Secret(_));
         Self { source, target: format!("/{}", target.trim_matches('/')), is_read_only, relabels: false }
@@ -52,10 +72,10 @@ impl Volume {
     /// A name that stands for a path.
     pub fn name_for(path: &str) -> String {
         let name = path.trim_matches('/').replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
-        name[name.len().saturating_sub(100)..].trim_start_matches('-').to_owned()
+        name[name.len().saturating_sub(DERIVED_NAME_MAX)..].trim_start_matches('-').to_owned()
     }
 
-    /// `/var/run` is a link to `/run`.
+    /// Returns the machine's path that is mounted, with the link `/var/run` resolved to `/run`.
     fn machine_path(&self) -> Option<PathBuf> {
         let Source::Machine(path) = &self.source else { return None };
         Some(
@@ -68,11 +88,13 @@ impl Volume {
         self.machine_path().is_some_and(|path| ENGINE_SOCKETS.iter().any(|socket| path == Path::new(socket)))
     }
 
+    /// Returns whether it mounts a container engine's socket, or a folder above one.
     pub(super) fn reaches_engine(&self) -> bool {
         self.machine_path()
             .is_some_and(|path| ENGINE_SOCKETS.iter().any(|socket| Path::new(socket).starts_with(&path)))
     }
 
+    /// Returns the machine's path, if the machine must allow it in `allow.paths`.
     pub(super) fn guarded_path(&self) -> Option<&PathBuf> {
         let Source::Machine(path) = &self.source else { return None };
         let is_time_zone =
@@ -86,26 +108,18 @@ impl TryFrom<String> for Volume {
 
     fn try_from(text: String) -> Result<Self, String> {
         let bad = || format!("{text:?} is no volume: {FORMS}");
-        let named = |name: &str| is_name(name, "_-.").then(|| name.to_owned()).ok_or_else(bad);
         let (source, target, modes) = match text.trim().split(':').collect::<Vec<_>>()[..] {
             [target] if target.starts_with('/') => (Self::unnamed(target).source, target, ""),
-            ["secret", name, target] if !name.starts_with('/') => (Source::Secret(named(name)?), target, ""),
+            ["secret", name, target] if !name.starts_with('/') => {
+                (Source::Secret(valid_name(name).ok_or_else(bad)?), target, "")
+            }
             [source, target, ref modes @ ..] if modes.len() < 2 && !goes_up(Path::new(source)) => {
-                let plain =
-                    || Path::new(source).components().filter(|part| *part != Component::CurDir).collect();
-                let source = match source.split_once('/') {
-                    Some(("", _)) => Source::Machine(plain()),
-                    Some((".", _)) => Source::Files(plain()),
-                    None if source == "." => Source::Files(plain()),
-                    Some((owner, name)) => {
-                        Source::Shared(ComponentName::new(owner).map_err(|_| bad())?, named(name)?)
-                    }
-                    None => Source::Own(named(source)?),
-                };
+                let source = Source::parse(source).ok_or_else(bad)?;
                 (source, target, modes.first().copied().unwrap_or_default())
             }
             _ => return Err(bad()),
         };
+
         let modes: Vec<&str> = modes.split(',').filter(|mode| !mode.is_empty()).collect();
         let is_path =
             target.starts_with('/') && !target.trim_matches('/').is_empty() && !goes_up(Path::new(target));
@@ -127,8 +141,12 @@ impl fmt::Display for Volume {
             Source::Files(path) => write!(f, "./{}", path.display()),
             Source::Machine(path) => write!(f, "{}", path.display()),
         }?;
-        let modes =
-            [["", ":z"], [":ro", ":ro,z"]][usize::from(self.is_read_only)][usize::from(self.relabels)];
+        let modes = match (self.is_read_only, self.relabels) {
+            (false, false) => "",
+            (false, true) => ":z",
+            (true, false) => ":ro",
+            (true, true) => ":ro,z",
+        };
         write!(f, ":{}{modes}", self.target)
     }
 }
