@@ -20,7 +20,7 @@ pub(super) fn is_literal(text: &str, quote: Option<char>) -> bool {
     }
 }
 
-/// `${NAME}` or `${NAME:-default}`.
+/// Returns whether `text` has `${NAME}` or `${NAME:-default}`.
 fn has_variable(text: &str) -> bool {
     text.split("${").skip(1).any(|rest| {
         let after_name = rest.trim_start_matches(|letter| !matches!(letter, '}' | ':'));
@@ -28,7 +28,8 @@ fn has_variable(text: &str) -> bool {
     })
 }
 
-/// Says so of a value that has no spelling for all. It quotes nothing, since the value may be a secret.
+/// Explains that no spelling of this key's value suits all readers. It quotes nothing, since the value may be a
+/// secret.
 pub(crate) fn describe_dispute(key: &str) -> String {
     format!(
         "no quoting of {key} is read alike by all programs, so it is written for a shell and systemd, and Node or \

@@ -1,4 +1,4 @@
-//! JSON.
+//! Reads JSON, and changes values in its text while all the rest stays as it was written.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -24,10 +24,18 @@ impl<'a> Visitor<'a> for Entries {
     }
 }
 
+/// Returns an object's entries, or `None` if `text` is no object.
 fn entries(text: &str) -> Option<Vec<(String, &RawValue)>> {
     serde_json::Deserializer::from_str(text).deserialize_map(Entries).ok()
 }
 
+/// Returns a list's items with their indexes as keys, or `None` if `text` is no list.
+fn items(text: &str) -> Option<Vec<(String, &RawValue)>> {
+    let items: Vec<&RawValue> = serde_json::from_str(text).ok()?;
+    Some(items.into_iter().enumerate().map(|(index, item)| (index.to_string(), item)).collect())
+}
+
+/// Finds a key that stands twice in an object, or in the objects inside it.
 fn repeated_key(text: &str) -> Option<String> {
     let mut seen = BTreeSet::new();
     entries(text)?
@@ -45,6 +53,7 @@ pub(super) fn parse(text: &str) -> Result<Value, String> {
     repeated_key(text).map_or(Ok(value), |key| Err(format!("the key {key:?} stands twice: remove one")))
 }
 
+/// Returns the document as a patch, with each value as it is written.
 pub(super) fn read_patch(text: &str) -> Patch {
     let entries = entries(text).into_iter().flatten().map(|(key, value)| (key, read_patch(value.get())));
     Patch { entries: entries.collect(), ..Patch::of_text(text.trim()) }
@@ -57,7 +66,7 @@ pub(super) fn apply(text: &str, patch: &Patch) -> String {
     }
 }
 
-/// `indent` is that of the line on which the value begins.
+/// Writes the patch as a new value. `indent` is that of the line on which the value begins.
 fn write(patch: &Patch, indent: &str) -> String {
     let inner = format!("{indent}  ");
     let entry = |(key, value): &(String, Patch)| {
@@ -70,32 +79,38 @@ fn write(patch: &Patch, indent: &str) -> String {
     }
 }
 
+/// Returns the text of one value with the patch applied: its entries are changed in place, and new ones follow them.
 fn apply_to_value(text: &str, patch: &Patch, indent: &str) -> String {
-    let items = || {
-        serde_json::from_str::<Vec<&RawValue>>(text)
-            .ok()
-            .map(|items| (0..).map(|index: usize| index.to_string()).zip(items).collect())
-    };
-    let found = (patch.mode != Mode::Replace).then(|| entries(text).or_else(items)).flatten();
-    let Some(found) = found.filter(|found| !found.is_empty()) else { return write(patch, indent) };
+    if patch.mode == Mode::Replace {
+        return write(patch, indent);
+    }
+    let found = entries(text).or_else(|| items(text)).unwrap_or_default();
+    if found.is_empty() {
+        return write(patch, indent);
+    }
+
+    // New entries get the same white space as follows the opening bracket.
     let gap = &text[1..text.len() - text[1..].trim_start().len()];
-    let inner = gap.rsplit_once('\n').map_or(indent, |(_, inner)| inner);
+    let inner_indent = gap.rsplit_once('\n').map_or(indent, |(_, inner_indent)| inner_indent);
+
     let mut edited = String::new();
-    let mut done = 0;
+    let mut copied = 0;
     let mut end = 0;
-    let mut left = patch.by_key();
+    let mut unapplied = patch.by_key();
     for (key, value) in found {
+        // A raw value is a slice of `text`, so its address gives its offset.
         let start = value.get().as_ptr().addr() - text.as_ptr().addr();
         end = start + value.get().len();
-        if let Some(patch) = left.remove(key.as_str()) {
-            edited += &text[done..start];
-            edited += &apply_to_value(value.get(), patch, inner);
-            done = end;
+        if let Some(patch) = unapplied.remove(key.as_str()) {
+            edited += &text[copied..start];
+            edited += &apply_to_value(value.get(), patch, inner_indent);
+            copied = end;
         }
     }
-    edited += &text[done..end];
-    for (key, value) in patch.entries.iter().filter(|(key, _)| left.contains_key(key.as_str())) {
-        edited += &format!(",{gap}{}: {}", Value::from(key.as_str()), write(value, inner));
+    edited += &text[copied..end];
+
+    for (key, value) in patch.entries.iter().filter(|(key, _)| unapplied.contains_key(key.as_str())) {
+        edited += &format!(",{gap}{}: {}", Value::from(key.as_str()), write(value, inner_indent));
     }
     edited + &text[end..]
 }

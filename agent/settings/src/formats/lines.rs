@@ -1,4 +1,6 @@
-//! INI and `.env`. Neither has a standard, so only the value that changes is touched. Of a repeated key the last counts.
+//! Reads and changes INI and `.env` files.
+//!
+//! Neither has a standard, so only the value that changes is touched. Of a repeated key the last counts.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,10 +11,12 @@ use serde_json::{Map, Value};
 use super::env_quoting::is_literal;
 use super::{Fill, Format, is_template};
 
+/// One occurrence of a key. Its ranges are byte offsets in the file.
 #[derive(Default)]
 struct Entry {
+    /// The value, without quotes and escapes.
     text: String,
-    /// Of the value with its quotes. Empty and without `has_separator` for a bare key.
+    /// Where the value stands, with its quotes. For a bare key it is empty, and `has_separator` is false.
     span: Range<usize>,
     lines: Range<usize>,
     has_separator: bool,
@@ -22,72 +26,93 @@ struct Entry {
 #[derive(Default)]
 struct Section {
     entries: BTreeMap<String, Vec<Entry>>,
-    /// After its last entry's line.
+    /// The offset after its last entry's line, where new keys go.
     end: usize,
 }
 
-/// By name; `None` is what stands before the first heading.
+/// A file's sections by name. `None` is what stands before the first heading.
 type Sections = BTreeMap<Option<String>, Section>;
 
+/// Returns the offset after the line that holds the offset `from`.
+fn line_end(text: &str, from: usize) -> usize {
+    text[from..].find('\n').map_or(text.len(), |end| from + end + 1)
+}
+
+/// Finds all sections and their entries.
 fn read(text: &str, format: Format) -> Result<Sections, String> {
     let mut sections = Sections::from([(None, Section::default())]);
-    let mut section = None;
+    let mut heading = None;
     let mut at = 0;
-    let line_end = |from: usize| text[from..].find('\n').map_or(text.len(), |end| from + end + 1);
     while at < text.len() {
         let start = at;
-        let line = &text[at..line_end(at)];
+        at = line_end(text, start);
+        let line = text[start..at].trim();
         let mistake = |why: &str| format!("line {}: {why}", text[..start].matches('\n').count() + 1);
-        at += line.len();
-        if line.trim().is_empty() || line.trim_start().starts_with(['#', ';']) {
+        if line.is_empty() || line.starts_with(['#', ';']) {
             continue;
         }
-        if format == Format::Ini && line.trim_start().starts_with('[') {
-            let (name, _) =
-                line.trim()[1..].split_once(']').ok_or_else(|| mistake("the heading has no ]"))?;
-            section = Some(name.trim().to_owned());
-            sections.entry(section.clone()).or_default().end = at;
+        if format == Format::Ini && line.starts_with('[') {
+            let (name, _) = line[1..].split_once(']').ok_or_else(|| mistake("the heading has no ]"))?;
+            heading = Some(name.trim().to_owned());
+            sections.entry(heading.clone()).or_default().end = at;
             continue;
         }
-        let separator = line.find('=').or_else(|| line.find(':').filter(|_| format == Format::Ini));
-        let key = line[..separator.unwrap_or(line.len())].trim();
-        let key = key.strip_prefix("export ").filter(|_| format == Format::Env).unwrap_or(key).trim();
-        if format == Format::Env
-            && (separator.is_none() || key.is_empty() || key.contains(char::is_whitespace))
-        {
-            return Err(mistake("write NAME=value"));
-        }
-        let mut entry = match separator {
-            Some(separator) => read_value(text, start + separator + 1, format)
-                .ok_or_else(|| mistake("a quote is not closed"))?,
-            None => {
-                let end = start + line.trim_end().len();
-                Entry { span: end..end, ..Entry::default() }
-            }
-        };
-        at = line_end(entry.span.end);
-        let indent = |line: &str| line.len() - line.trim_start().len();
-        // As in Python's configparser, a line that is indented further goes on the value.
-        while let Some(next) = Some(text[at..line_end(at)].trim_end())
-            .filter(|next| {
-                format == Format::Ini
-                    && entry.has_separator
-                    && !entry.is_quoted
-                    && indent(next) > indent(line)
-            })
-            .filter(|next| !next.trim_start().starts_with(['#', ';', '[']))
-        {
-            entry.text = format!("{}\n{}", entry.text, next.trim());
-            entry.span.end = at + next.len();
-            at = line_end(at);
-        }
-        let section = sections.entry(section.clone()).or_default();
-        section.entries.entry(key.to_owned()).or_default().push(Entry { lines: start..at, ..entry });
+
+        let (key, entry) = read_entry(text, start, format).map_err(mistake)?;
+        at = entry.lines.end;
+        let section = sections.entry(heading.clone()).or_default();
+        section.entries.entry(key.to_owned()).or_default().push(entry);
         section.end = at;
     }
     Ok(sections)
 }
 
+/// Reads the key and the entry whose first line begins at `start`.
+fn read_entry(text: &str, start: usize, format: Format) -> Result<(&str, Entry), &'static str> {
+    let line = &text[start..line_end(text, start)];
+    let mut separator = line.find('=');
+    if separator.is_none() && format == Format::Ini {
+        separator = line.find(':');
+    }
+    let mut key = line[..separator.unwrap_or(line.len())].trim();
+    if format == Format::Env {
+        key = key.strip_prefix("export ").unwrap_or(key).trim();
+        if separator.is_none() || key.is_empty() || key.contains(char::is_whitespace) {
+            return Err("write NAME=value");
+        }
+    }
+
+    let mut entry = match separator {
+        Some(separator) => read_value(text, start + separator + 1, format).ok_or("a quote is not closed")?,
+        None => {
+            let end = start + line.trim_end().len();
+            Entry { span: end..end, ..Entry::default() }
+        }
+    };
+    entry.lines = start..line_end(text, entry.span.end);
+    if format == Format::Ini && entry.has_separator && !entry.is_quoted {
+        read_continuation(text, line, &mut entry);
+    }
+    Ok((key, entry))
+}
+
+/// Adds the lines that are indented further than `first_line` to the value, as Python's configparser does.
+fn read_continuation(text: &str, first_line: &str, entry: &mut Entry) {
+    let indent = |line: &str| line.len() - line.trim_start().len();
+    loop {
+        let start = entry.lines.end;
+        let end = line_end(text, start);
+        let line = text[start..end].trim_end();
+        if indent(line) <= indent(first_line) || line.trim_start().starts_with(['#', ';', '[']) {
+            return;
+        }
+        entry.text = format!("{}\n{}", entry.text, line.trim());
+        entry.span.end = start + line.len();
+        entry.lines.end = end;
+    }
+}
+
+/// Reads the value that follows a separator at the offset `from`. Returns `None` if a quote is not closed.
 fn read_value(text: &str, from: usize, format: Format) -> Option<Entry> {
     let start = text.len() - text[from..].trim_start_matches([' ', '\t']).len();
     let line = text[start..].split('\n').next().unwrap_or_default();
@@ -129,18 +154,20 @@ fn read_value(text: &str, from: usize, format: Format) -> Option<Entry> {
 }
 
 pub(super) fn parse(text: &str, format: Format) -> Result<Value, String> {
-    let mut all = Map::new();
+    let mut table = Map::new();
     for (name, section) in read(text, format)? {
         let entries = section
             .entries
             .into_iter()
-            .filter_map(|(key, mut all)| Some((key, Value::from(all.pop()?.text))));
+            .filter_map(|(key, mut repeats)| Some((key, Value::from(repeats.pop()?.text))));
         match name {
-            None => all.extend(entries),
-            Some(name) => drop(all.insert(name, entries.collect())),
+            None => table.extend(entries),
+            Some(name) => {
+                table.insert(name, entries.collect());
+            }
         }
     }
-    Ok(all.into())
+    Ok(table.into())
 }
 
 /// Makes `text` literal between these quotes, or without any; in `.env`, for a shell and systemd. `None` if it cannot be.
@@ -150,7 +177,7 @@ fn escape(text: &str, quote: Option<char>, format: Format) -> Option<String> {
         (Format::Env, Some('"')) => {
             let escaped = ["\\", "\"", "$", "`"]
                 .iter()
-                .fold(text.to_owned(), |text, one| text.replace(one, &format!("\\{one}")));
+                .fold(text.to_owned(), |text, special| text.replace(special, &format!("\\{special}")));
             Some(escaped.replace('\r', "\\r"))
         }
         (Format::Env, Some(_)) => (!text.contains(['\'', '\r'])).then(|| text.to_owned()),
@@ -161,41 +188,79 @@ fn escape(text: &str, quote: Option<char>, format: Format) -> Option<String> {
     }
 }
 
-/// Writes a value from pieces, each with whether it is new. The others are as they stood between the quotes of `before`.
-/// Also returns whether all programs read the new pieces alike.
-fn write(pieces: &[(String, bool)], before: &str, format: Format) -> Result<(String, bool), String> {
-    let own = before
-        .chars()
-        .next()
-        .filter(|first| "\"'".contains(*first) && before.len() > 1 && before.ends_with(*first));
-    let in_quotes = |quote: Option<char>| {
-        let piece = |(text, is_new): &(String, bool)| match (own, quote) {
-            _ if *is_new => escape(text, quote, format),
-            _ if own == quote => Some(text.clone()),
+/// A part of a value that is to be written.
+enum Piece {
+    /// Text as it stood between the old value's quotes.
+    Kept(String),
+    /// Text that must be read literally.
+    New(String),
+}
+
+impl Piece {
+    /// Spells the piece for a value whose quotes change from `old_quote` to `quote`, if that is possible.
+    fn spell(&self, old_quote: Option<char>, quote: Option<char>, format: Format) -> Option<String> {
+        let text = match self {
+            Self::New(text) => return escape(text, quote, format),
+            Self::Kept(text) => text,
+        };
+        if old_quote == quote {
+            return Some(text.clone());
+        }
+        match (old_quote, quote) {
             (Some('\''), _) => escape(text, quote, format),
             // What a shell expands must stay in force.
             (None, Some('"')) => (!text.contains(['"', '\'', '\\'])).then(|| text.clone()),
             (_, Some('\'')) => (!text.contains(['"', '\'', '\\', '$', '`'])).then(|| text.clone()),
             _ => escape(text, None, format),
-        };
-        let quote = quote.map(String::from).unwrap_or_default();
-        Some(format!("{quote}{}{quote}", pieces.iter().map(piece).collect::<Option<String>>()?))
-    };
-    let suits_all = |quote: &Option<char>| {
-        let new = pieces.iter().filter(|(_, is_new)| *is_new || own == Some('\'') && own != *quote);
-        // A placeholder stands in for a secret that is not known here.
-        new.map(|(text, _)| text.replace("${secret:", "{")).all(|text| is_literal(&text, *quote))
-    };
-    let quotes = [own, Some('\''), Some('"')].into_iter();
-    match format {
-        Format::Env => (quotes.clone().filter(suits_all).find_map(in_quotes).map(|text| (text, true)))
-            .or_else(|| Some((quotes.skip(1).find_map(in_quotes)?, false)))
-            .ok_or("put the value in double quotes"),
-        _ => in_quotes(own).map(|text| (text, true)).ok_or("a value in INI has one line, and needs other quotes if it has a # or ; after a space, or a quote"),
+        }
     }
-    .map_err(str::to_owned)
+
+    /// Returns whether all readers of `.env` take it alike in `quote`. Kept text matters only if it leaves single quotes.
+    fn suits_all_readers(&self, old_quote: Option<char>, quote: Option<char>) -> bool {
+        let leaves_single_quotes = old_quote == Some('\'') && quote != old_quote;
+        match self {
+            Self::Kept(_) if !leaves_single_quotes => true,
+            // A placeholder stands in for a secret that is not known here.
+            Self::Kept(text) | Self::New(text) => is_literal(&text.replace("${secret:", "{"), quote),
+        }
+    }
 }
 
+/// A value as it goes into the file, with its quotes.
+struct Spelling {
+    text: String,
+    /// Some programs would read another value.
+    is_disputed: bool,
+}
+
+/// Writes the value that replaces `before`. It keeps the old quotes if it can; in `.env` it may choose others.
+fn write(pieces: &[Piece], before: &str, format: Format) -> Result<Spelling, String> {
+    let old_quote = ['"', '\'']
+        .into_iter()
+        .find(|quote| before.len() > 1 && before.starts_with(*quote) && before.ends_with(*quote));
+    let in_quotes = |quote: Option<char>| {
+        let inside: String =
+            pieces.iter().map(|piece| piece.spell(old_quote, quote, format)).collect::<Option<_>>()?;
+        let quote = quote.map(String::from).unwrap_or_default();
+        Some(format!("{quote}{inside}{quote}"))
+    };
+    if format != Format::Env {
+        let why = "a value in INI has one line, and needs other quotes if it has a # or ; after a space, or a quote";
+        return Ok(Spelling { text: in_quotes(old_quote).ok_or(why)?, is_disputed: false });
+    }
+
+    for quote in [old_quote, Some('\''), Some('"')] {
+        if pieces.iter().all(|piece| piece.suits_all_readers(old_quote, quote))
+            && let Some(text) = in_quotes(quote)
+        {
+            return Ok(Spelling { text, is_disputed: false });
+        }
+    }
+    let for_shell = in_quotes(Some('\'')).or_else(|| in_quotes(Some('"')));
+    Ok(Spelling { text: for_shell.ok_or("put the value in double quotes")?, is_disputed: true })
+}
+
+/// Replaces ranges of `text`, which must not overlap.
 fn with_edits(text: &str, mut edits: Vec<(Range<usize>, String)>) -> String {
     edits.sort_by_key(|(span, _)| (span.start, span.end));
     let mut edited = String::new();
@@ -212,33 +277,42 @@ fn whole_lines(text: &str) -> String {
 }
 
 /// A file's new text, and the keys whose new values some programs would misread.
-type Edited = (String, Vec<String>);
+pub(super) struct Edited {
+    pub(super) text: String,
+    pub(super) disputed: Vec<String>,
+}
 
+/// Fills in the placeholders of all values.
 pub(super) fn fill(text: &str, format: Format, fill: &mut Fill<'_>) -> Result<Edited, String> {
     let mut edits = Vec::new();
     let mut disputed = Vec::new();
     let keys = read(text, format)?.into_values().flat_map(|section| section.entries);
-    for (key, entry) in keys.flat_map(|(key, all)| all.into_iter().map(move |entry| (key.clone(), entry))) {
-        let before = &text[entry.span.clone()];
-        if is_template(before) {
+    for (key, repeats) in keys {
+        for entry in repeats {
+            let before = &text[entry.span.clone()];
+            if !is_template(before) {
+                continue;
+            }
             let inside = if entry.is_quoted { &before[1..before.len() - 1] } else { before };
-            let piece = |part| {
-                if let Part::Text(text) = part {
-                    Ok((text.to_owned(), false))
-                } else {
-                    fill(part).map(|found| (found.text(), true))
-                }
-            };
-            let pieces = parts(inside).into_iter().map(piece).collect::<Result<Vec<_>, _>>()?;
-            let (value, suits_all) = write(&pieces, before, format)?;
-            disputed.extend((!suits_all).then_some(key));
-            edits.push((entry.span, value));
+            let mut pieces = Vec::new();
+            for part in parts(inside) {
+                pieces.push(match part {
+                    Part::Text(text) => Piece::Kept(text.to_owned()),
+                    placeholder => Piece::New(fill(placeholder)?.text()),
+                });
+            }
+
+            let value = write(&pieces, before, format)?;
+            if value.is_disputed {
+                disputed.push(key.clone());
+            }
+            edits.push((entry.span, value.text));
         }
     }
-    Ok((with_edits(text, edits), disputed))
+    Ok(Edited { text: with_edits(text, edits), disputed })
 }
 
-/// All lines of a key in `over` take the place of all its lines in `text`.
+/// Merges an overlay into `text`. All lines of a key in `over` take the place of all its lines in `text`.
 pub(super) fn merge(text: &str, over: &str, format: Format) -> Result<String, String> {
     let text = whole_lines(text);
     let over = whole_lines(over);
@@ -247,19 +321,24 @@ pub(super) fn merge(text: &str, over: &str, format: Format) -> Result<String, St
     let mut added = String::new();
     for (name, new) in read(&over, format)? {
         let section = sections.get(&name);
-        added.extend(name.filter(|_| section.is_none()).map(|name| format!("\n[{name}]\n")));
+        if section.is_none()
+            && let Some(name) = name
+        {
+            added += &format!("\n[{name}]\n");
+        }
         let mut entries: Vec<_> = new.entries.into_iter().collect();
-        entries.sort_by_key(|(_, all)| all[0].lines.start);
-        for (key, all) in entries {
-            let mut lines: String = all.iter().map(|entry| &over[entry.lines.clone()]).collect();
+        entries.sort_by_key(|(_, repeats)| repeats[0].lines.start);
+        for (key, repeats) in entries {
+            let mut lines: String = repeats.iter().map(|entry| &over[entry.lines.clone()]).collect();
             match section.map(|section| (section.entries.get(&key), section.end)) {
                 Some((Some(old), _)) => {
                     if text[old[0].lines.clone()].starts_with("export ") && !lines.starts_with("export ") {
                         lines.insert_str(0, "export ");
                     }
-                    edits.extend(
-                        old.iter().rev().map(|entry| (entry.lines.clone(), std::mem::take(&mut lines))),
-                    );
+                    // The last of the old entries gets the new lines, and the others become empty.
+                    for entry in old.iter().rev() {
+                        edits.push((entry.lines.clone(), std::mem::take(&mut lines)));
+                    }
                 }
                 Some((None, end)) => edits.push((end..end, lines)),
                 None => added += &lines,
@@ -269,31 +348,30 @@ pub(super) fn merge(text: &str, over: &str, format: Format) -> Result<String, St
     Ok(with_edits(&text, edits) + if text.is_empty() { added.trim_start() } else { &added })
 }
 
+/// Changes or adds one value. `path` is a key, or a section and a key.
 pub(super) fn set(text: &str, format: Format, path: &[&str], value: &str) -> Result<Edited, String> {
-    let (key, name) = path
-        .split_last()
-        .map(|(key, rest)| (*key, rest.first().map(|name| (*name).to_owned())))
-        .ok_or("there is no key")?;
+    let (&key, parents) = path.split_last().ok_or("there is no key")?;
+    let name = parents.first().map(|name| (*name).to_owned());
     let equals =
         if format == Format::Ini && (text.contains(" = ") || !text.contains('=')) { " = " } else { "=" };
-    let pieces = [(value.to_owned(), true)];
+    let pieces = [Piece::New(value.to_owned())];
     let sections = read(text, format)?;
-    let disputed = |suits_all: bool| if suits_all { Vec::new() } else { vec![key.to_owned()] };
+    let disputed = |value: &Spelling| if value.is_disputed { vec![key.to_owned()] } else { Vec::new() };
+
     match sections.get(&name).and_then(|section| section.entries.get(key)).map(Vec::as_slice) {
         Some([entry]) => {
             let separator = if entry.has_separator { "" } else { equals };
             let gap = if text[entry.span.end..].starts_with(['#', ';']) { " " } else { "" };
-            let (value, suits_all) = write(&pieces, &text[entry.span.clone()], format)?;
-            Ok((
-                with_edits(text, vec![(entry.span.clone(), format!("{separator}{value}{gap}"))]),
-                disputed(suits_all),
-            ))
+            let value = write(&pieces, &text[entry.span.clone()], format)?;
+            let edit = (entry.span.clone(), format!("{separator}{}{gap}", value.text));
+            Ok(Edited { text: with_edits(text, vec![edit]), disputed: disputed(&value) })
         }
         Some(_) => Err(format!("{key} stands several times: edit the file by hand")),
         None => {
             let heading = name.map(|name| format!("[{name}]\n")).unwrap_or_default();
-            let (value, suits_all) = write(&pieces, "", format)?;
-            Ok((merge(text, &format!("{heading}{key}{equals}{value}"), format)?, disputed(suits_all)))
+            let value = write(&pieces, "", format)?;
+            let added = format!("{heading}{key}{equals}{}", value.text);
+            Ok(Edited { text: merge(text, &added, format)?, disputed: disputed(&value) })
         }
     }
 }

@@ -1,6 +1,9 @@
 //! The formats whose values can be read and changed. A change keeps comments, order and all other values as written.
 //!
 //! Each change is read back, and refused unless it gives the values that were meant.
+//!
+//! TOML, YAML and JSON are changed through a `Patch`. INI and `.env`, whose values are all text, are changed by
+//! `lines`.
 
 mod env_quoting;
 mod json;
@@ -10,6 +13,9 @@ mod patch;
 mod tests;
 mod toml;
 mod yaml;
+mod yaml_values;
+
+use std::collections::BTreeMap;
 
 use groundswell_release::placeholders::{Part, parts};
 use serde_json::Value;
@@ -43,7 +49,7 @@ impl From<Value> for Written {
 }
 
 impl Written {
-    /// As it stands in running text.
+    /// Returns the value as it stands in running text.
     pub fn text(&self) -> String {
         self.digits.clone().unwrap_or_else(|| text_of(&self.value))
     }
@@ -63,6 +69,7 @@ pub struct Document {
 }
 
 impl Format {
+    /// Tells the format from a file's name.
     pub fn of(path: &str) -> Option<Self> {
         let name = path.rsplit('/').next()?.to_lowercase();
         match name.rsplit_once('.')?.1 {
@@ -75,7 +82,7 @@ impl Format {
         }
     }
 
-    /// All its values are text.
+    /// Returns whether all its values are text.
     pub fn is_untyped(self) -> bool {
         matches!(self, Self::Ini | Self::Env)
     }
@@ -89,22 +96,23 @@ impl Format {
         }
     }
 
-    /// An empty text is an empty table.
+    /// Parses a file. An empty text is an empty table.
     pub fn parse(self, text: String) -> Result<Document, String> {
         let parsed = match self {
             _ if text.trim().is_empty() => Ok(Value::Object(Default::default())),
             Self::Toml => toml::parse(&text),
-            Self::Yaml => yaml::parse(&text),
+            Self::Yaml => yaml_values::parse(&text),
             Self::Json => json::parse(&text),
             Self::Ini | Self::Env => lines::parse(&text, self),
         };
-        let is_bare = |kind: &str| {
+        let has_unquoted = |kind: &str| {
             [": ${", "= ${", "=${"].iter().any(|start| text.contains(&format!("{start}{kind}:")))
         };
         match parsed {
             Ok(value) => Ok(Document { format: self, text, value, disputed: Vec::new() }),
             Err(why)
-                if matches!(self, Self::Toml | Self::Json) && (is_bare("value") || is_bare("secret")) =>
+                if matches!(self, Self::Toml | Self::Json)
+                    && (has_unquoted("value") || has_unquoted("secret")) =>
             {
                 Err(format!("{why}; put ${{…}} in quotes, and a value keeps its type"))
             }
@@ -112,12 +120,13 @@ impl Format {
         }
     }
 
-    /// `None` unless this format takes `digits` as a number.
+    /// Reads `digits` as a number, if this format takes them as one.
     pub fn number(self, digits: &str) -> Option<Written> {
+        if !digits.chars().all(|letter| letter.is_ascii_alphanumeric() || "+-._".contains(letter)) {
+            return None;
+        }
+        // The format's own parser decides, on a document with this one value.
         let line = match self {
-            _ if !digits.chars().all(|one| one.is_ascii_alphanumeric() || "+-._".contains(one)) => {
-                return None;
-            }
             Self::Toml => format!("a = {digits}"),
             _ => format!("{{\"a\": {digits}}}"),
         };
@@ -125,7 +134,7 @@ impl Format {
         value.is_number().then(|| Written { value, digits: Some(digits.to_owned()) })
     }
 
-    /// What the file then reads as at that place, and the patch.
+    /// Returns the value that `written` will read as in this format, and the patch that writes it.
     fn patch_of(self, written: &Written) -> Result<(Value, Patch), String> {
         if let Some(number) = written.digits.as_deref().and_then(|digits| self.number(digits)) {
             return Ok((number.value.clone(), Patch::of_text(number.text())));
@@ -145,6 +154,7 @@ impl Format {
 }
 
 impl Document {
+    /// Returns the whole document as a patch, with each value as it is written.
     fn read_patch(&self) -> Patch {
         match self.format {
             Format::Toml => toml::read_patch(&self.text),
@@ -153,7 +163,7 @@ impl Document {
         }
     }
 
-    /// `is_meant` judges what the result reads as.
+    /// Applies the patch and parses the result. Fails unless `is_meant` accepts what that reads as.
     fn apply(&self, patch: &Patch, is_meant: impl FnOnce(&Value) -> bool) -> Result<Self, String> {
         let text = match self.format {
             Format::Toml => toml::apply(&self.text, patch)?,
@@ -165,24 +175,19 @@ impl Document {
         edited.ok_or_else(|| format!("{NOT_IN_PLACE}: write its table out, without an alias"))
     }
 
-    /// YAML's aliases follow their anchors, as after an edit by hand.
-    fn may_differ(&self, found: &Value, expected: &Value) -> bool {
+    /// Returns whether YAML's aliases can explain a difference. They follow their anchors, as after an edit by hand.
+    fn may_differ_by_aliases(&self, found: &Value, expected: &Value) -> bool {
         self.format == Format::Yaml && self.text.contains('&') && keys::has_keys_of(found, expected)
     }
 
+    /// Returns this document with an overlay's merged into it.
     pub fn merge(&self, over: &Self) -> Result<Self, String> {
         match (&self.value, &over.value) {
             (_, Value::Object(table)) if table.is_empty() => Ok(self.clone()),
             (Value::Object(_), Value::Object(_)) if self.format.is_untyped() => {
                 self.format.parse(lines::merge(&self.text, &over.text, self.format)?)
             }
-            (Value::Object(_), Value::Object(_)) => {
-                let mut patch = over.read_patch();
-                let mut expected = self.value.clone();
-                patch.merge_over(&self.value, &over.value);
-                keys::merge(&mut expected, over.value.clone());
-                self.apply(&patch, |found| *found == expected || self.may_differ(found, &expected) && keys::is_merged(found, &over.value))
-            }
+            (Value::Object(_), Value::Object(_)) => self.merge_tables(over),
             (Value::Object(_), _) | (_, Value::Object(_)) => {
                 Err("only one of it and the file below it is a table; a list, or several documents, can only be replaced whole".to_owned())
             }
@@ -190,9 +195,22 @@ impl Document {
         }
     }
 
+    fn merge_tables(&self, over: &Self) -> Result<Self, String> {
+        let mut patch = over.read_patch();
+        patch.mark_tables_to_merge(&self.value, &over.value);
+
+        let mut expected = self.value.clone();
+        keys::merge(&mut expected, over.value.clone());
+        self.apply(&patch, |found| {
+            *found == expected
+                || self.may_differ_by_aliases(found, &expected) && keys::is_merged(found, &over.value)
+        })
+    }
+
+    /// Returns this document with a new value at `path`.
     pub fn set(&self, path: &[&str], new: &Written) -> Result<Self, String> {
         if self.format.is_untyped() {
-            let (text, disputed) = lines::set(&self.text, self.format, path, &new.text())?;
+            let lines::Edited { text, disputed } = lines::set(&self.text, self.format, path, &new.text())?;
             let edited = self.format.parse(text).ok().map(|edited| Self { disputed, ..edited });
             let is_meant = |edited: &Self| keys::at(&edited.value, path) == Some(&new.text().into());
             return edited.filter(is_meant).ok_or_else(|| format!("{NOT_IN_PLACE}: edit the file by hand"));
@@ -200,15 +218,16 @@ impl Document {
         let (value, patch) = self.format.patch_of(new)?;
         let mut expected = self.value.clone();
         keys::put(&mut expected, path, value.clone())?;
-        self.apply(&patch.at(path, Mode::Merge), |found| {
-            *found == expected || self.may_differ(found, &expected) && keys::at(found, path) == Some(&value)
+        self.apply(&patch.nested_at(path), |found| {
+            *found == expected
+                || self.may_differ_by_aliases(found, &expected) && keys::at(found, path) == Some(&value)
         })
     }
 
     /// Replaces the placeholders in its values.
     pub fn fill(&self, fill: &mut Fill<'_>) -> Result<Self, String> {
         if self.format.is_untyped() {
-            let (text, disputed) = lines::fill(&self.text, self.format, fill)?;
+            let lines::Edited { text, disputed } = lines::fill(&self.text, self.format, fill)?;
             let edited = self.format.parse(text).map(|edited| Self { disputed, ..edited });
             return edited.map_err(|_| NOT_IN_PLACE.to_owned());
         }
@@ -219,6 +238,7 @@ impl Document {
         }
     }
 
+    /// Fills in the placeholders in `value`. Returns the patch that does the same to the text, if there were any.
     fn fill_value(&self, value: &mut Value, fill: &mut Fill<'_>) -> Result<Option<Patch>, String> {
         let inner: Vec<(String, &mut Value)> = match value {
             Value::Array(items) => {
@@ -231,8 +251,8 @@ impl Document {
                     [part @ Part::Value(_)] => fill(part)?,
                     _ => Value::from(fill_text(text, fill)?).into(),
                 };
-                let patch;
-                (*value, patch) = self.format.patch_of(&filled)?;
+                let (new_value, patch) = self.format.patch_of(&filled)?;
+                *value = new_value;
                 return Ok(Some(patch));
             }
             _ => return Ok(None),
@@ -241,46 +261,44 @@ impl Document {
         for (key, item) in inner {
             entries.extend(self.fill_value(item, fill)?.map(|patch| (key, patch)));
         }
-        Ok((!entries.is_empty()).then(|| Patch { entries, mode: Mode::Written, ..Patch::default() }))
+        Ok((!entries.is_empty()).then(|| Patch { entries, mode: Mode::UpdateExisting, ..Patch::default() }))
     }
 
     /// How its numbers are written, by dotted key.
-    pub fn numbers(&self) -> std::collections::BTreeMap<String, String> {
-        let mut found = std::collections::BTreeMap::new();
+    pub fn numbers(&self) -> BTreeMap<String, String> {
+        let mut found = BTreeMap::new();
         let mut unread = vec![(String::new(), self.read_patch(), &self.value)];
         while let Some((key, patch, value)) = unread.pop() {
-            let digits = patch
-                .text
-                .as_deref()
-                .and_then(|text| text.split_whitespace().next())
-                .filter(|_| value.is_number());
+            let first_word = patch.text.as_deref().and_then(|text| text.split_whitespace().next());
             // Other programs do not read TOML's `1_000` or `0x10`.
-            let digits = digits.filter(|digits| digits.parse::<f64>().is_ok());
-            found.extend(digits.map(|digits| (key.trim_start_matches('.').to_owned(), digits.to_owned())));
-            unread.extend(
-                patch
-                    .entries
-                    .into_iter()
-                    .map(|(name, inner)| (format!("{key}.{name}"), inner, &value[&name])),
-            );
+            if value.is_number()
+                && let Some(digits) = first_word
+                && digits.parse::<f64>().is_ok()
+            {
+                found.insert(key.trim_start_matches('.').to_owned(), digits.to_owned());
+            }
+            for (name, inner) in patch.entries {
+                unread.push((format!("{key}.{name}"), inner, &value[&name]));
+            }
         }
         found
     }
 }
 
+/// Returns whether `text` has anything to fill in.
 pub(crate) fn is_template(text: &str) -> bool {
     !text.is_empty() && parts(text) != [Part::Text(text)]
 }
 
-/// Nothing is escaped.
+/// Fills in the placeholders of plain text. Nothing is escaped.
 pub(crate) fn fill_text(text: &str, fill: &mut Fill<'_>) -> Result<String, String> {
-    let one = |part| {
+    let fill_part = |part| {
         if let Part::Text(text) = part { Ok(text.to_owned()) } else { fill(part).map(|found| found.text()) }
     };
-    parts(text).into_iter().map(one).collect()
+    parts(text).into_iter().map(fill_part).collect()
 }
 
-/// UTF-8 with line feeds, from what editors save.
+/// Turns what editors save into UTF-8 with line feeds.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = groundswell_release::text::decode(bytes.to_vec()).map_err(|error| error.to_string())?;
     Ok(text.replace("\r\n", "\n"))

@@ -1,4 +1,4 @@
-//! TOML. Dates and times read as text.
+//! Reads TOML, and changes it through `toml_edit`, which keeps comments and order. Dates and times read as text.
 
 use serde_json::Value;
 use toml_edit::{DocumentMut, Item};
@@ -41,10 +41,12 @@ fn from_json(value: &Value) -> Result<toml_edit::Value, String> {
     })
 }
 
+/// Writes a value in TOML's syntax.
 pub(super) fn literal(value: &Value) -> Result<String, String> {
     from_json(value).map(|value| value.to_string())
 }
 
+/// Returns the document as a patch, with each value as it is written.
 pub(super) fn read_patch(text: &str) -> Patch {
     text.parse::<DocumentMut>().map(|document| patch_of(document.as_item())).unwrap_or_default()
 }
@@ -69,6 +71,7 @@ pub(super) fn apply(text: &str, patch: &Patch) -> Result<String, String> {
     Ok(document.to_string())
 }
 
+/// Builds the new value that the patch stands for.
 fn write(patch: &Patch) -> Result<toml_edit::Value, String> {
     match &patch.text {
         Some(text) => text.parse().map_err(|_| "TOML has no such value".to_owned()),
@@ -77,16 +80,18 @@ fn write(patch: &Patch) -> Result<toml_edit::Value, String> {
 }
 
 fn apply_to_item(item: &mut Item, patch: &Patch) -> Result<(), String> {
-    if patch.mode == Mode::Replace || !(item.is_table_like() || item.is_array() || item.is_array_of_tables())
-    {
+    let has_entries = item.is_table_like() || item.is_array() || item.is_array_of_tables();
+    if patch.mode == Mode::Replace || !has_entries {
         let mut value = write(patch)?;
         let was_table = item.is_table();
         if let Some(before) = item.as_value() {
+            // The comments and spaces around the old value stay.
             *value.decor_mut() = before.decor().clone();
         }
         *item = if was_table { as_table(value) } else { Item::Value(value) };
         return Ok(());
     }
+
     for (key, patch) in &patch.entries {
         let inner = match item.as_table_like_mut() {
             Some(table) if !table.contains_key(key) => {
@@ -101,7 +106,8 @@ fn apply_to_item(item: &mut Item, patch: &Patch) -> Result<(), String> {
     Ok(())
 }
 
-/// An inline table that takes it turns it back.
+/// Turns an inline table into one with a heading, and leaves other values alone. Inserting the result into an inline
+/// table turns it back.
 fn as_table(value: toml_edit::Value) -> Item {
     Item::Value(value).into_table().map_or_else(|item| item, Item::Table)
 }

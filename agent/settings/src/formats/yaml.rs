@@ -1,90 +1,18 @@
-//! YAML, in which `on` and `no` are text. Several documents read as a list.
+//! Changes values in YAML text while comments, anchors and all the rest stay as they were written.
 //!
-//! Changes are made on lines, by indentation. A flow collection that a change must enter becomes a block.
+//! Changes are made on lines, by indentation. A *block* is a table or list with an entry on each line. To change a
+//! nested one, it is moved to column 0, changed, and indented again. A *flow* collection (`{…}` or `[…]`) that a
+//! change must enter becomes a block.
 
-use std::fmt;
-
-use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
 use super::patch::{Mode, Patch};
 
-/// Also takes the numbers that JSON lacks.
-struct AnyValue(Value);
+/// New blocks are indented by this many spaces.
+const INDENT: usize = 2;
 
-impl<'de> Deserialize<'de> for AnyValue {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(Self(Value::Null)).map(Self)
-    }
-}
-
-macro_rules! visit {
-    ($($name:ident($kind:ty) => $convert:expr),* $(,)?) => {
-        $(fn $name<E>(self, value: $kind) -> Result<Value, E> { Ok($convert(value)) })*
-    };
-}
-
-impl<'de> Visitor<'de> for AnyValue {
-    type Value = Value;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a value")
-    }
-
-    visit! {
-        visit_bool(bool) => Value::from,
-        visit_i64(i64) => Value::from,
-        visit_u64(u64) => Value::from,
-        visit_i128(i128) => |number| Value::from(number as f64),
-        visit_u128(u128) => |number| Value::from(number as f64),
-        visit_f64(f64) => |number: f64| if number.is_finite() { number.into() } else { number.to_string().into() },
-        visit_str(&str) => Value::from,
-    }
-
-    fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
-
-    fn visit_none<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-        std::iter::from_fn(|| items.next_element().transpose())
-            .map(|item| item.map(|Self(value)| value))
-            .collect()
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut table: A) -> Result<Value, A::Error> {
-        let entries = std::iter::from_fn(|| table.next_entry::<String, Self>().transpose());
-        entries.map(|entry| entry.map(|(key, Self(value))| (key, value))).collect()
-    }
-}
-
-pub(super) fn parse(text: &str) -> Result<Value, String> {
-    let options = serde_saphyr::options! {
-        strict_booleans: true,
-        legacy_octal_numbers: true,
-        non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::AsString,
-        with_snippet: false,
-    };
-    let all: Vec<AnyValue> = serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
-        let has_tab =
-            |line: &str| is_content(line) && line[..line.len() - line.trim_start().len()].contains('\t');
-        match text.lines().position(has_tab) {
-            Some(line) => format!("line {} is indented with a tab, and YAML allows only spaces", line + 1),
-            None => error.to_string().lines().next().unwrap_or_default().to_owned(),
-        }
-    })?;
-    let mut all: Vec<Value> = all.into_iter().map(|AnyValue(value)| value).collect();
-    Ok(if all.len() > 1 {
-        all.into()
-    } else {
-        all.pop().unwrap_or_else(|| Value::Object(Default::default()))
-    })
-}
-
-fn is_content(line: &str) -> bool {
+/// Returns whether the line is more than white space, a comment, a directive or a document's marker.
+pub(super) fn is_content(line: &str) -> bool {
     let is_marker = line.starts_with("---") || line.starts_with("...") || line.starts_with('%');
     !(line.trim().is_empty() || line.trim_start().starts_with('#') || is_marker)
 }
@@ -99,32 +27,46 @@ fn indented(text: &str, by: usize) -> String {
         .collect()
 }
 
-/// The block at column 0, and its indentation before.
+/// Moves a block to column 0, and also returns by how many spaces.
 fn dedented(text: &str) -> (String, usize) {
     let by = text.lines().find(|line| is_content(line)).map_or(0, spaces);
     (text.lines().flat_map(|line| [&line[spaces(line).min(by)..], "\n"]).collect(), by)
 }
 
-/// The characters outside quotes and comments, each with its place and its depth in brackets.
-fn marks(text: &str) -> impl Iterator<Item = (usize, char, usize)> {
-    let mut until = None;
+/// A character that may be syntax, since it is not inside quotes or a comment.
+struct Mark {
+    at: usize,
+    letter: char,
+    /// How many brackets are open after it.
+    depth: usize,
+}
+
+/// Returns the characters outside quotes and comments, and the `#` that begins each comment.
+fn marks(text: &str) -> impl Iterator<Item = Mark> {
+    // Inside quotes or a comment, this is the character that ends them.
+    let mut closer = None;
     let mut is_escaped = false;
     let mut depth = 0_usize;
     let mut before = ' ';
     text.char_indices().filter_map(move |(at, letter)| {
         let last = std::mem::replace(&mut before, letter);
-        match (until, letter) {
+        match (closer, letter) {
             (Some('"'), '\\') => is_escaped = !is_escaped,
-            (Some(end), _) => until = (std::mem::take(&mut is_escaped) || end != letter).then_some(end),
-            (None, '"' | '\'') if " \n[{,:'".contains(last) => until = Some(letter),
+            (Some(end), _) => {
+                if letter == end && !is_escaped {
+                    closer = None;
+                }
+                is_escaped = false;
+            }
+            (None, '"' | '\'') if " \n[{,:'".contains(last) => closer = Some(letter),
             (None, _) => {
-                until = (letter == '#' && last.is_whitespace()).then_some('\n');
-                depth = if "[{".contains(letter) {
-                    depth + 1
-                } else {
-                    depth.saturating_sub("]}".contains(letter).into())
-                };
-                return Some((at, letter, depth));
+                match letter {
+                    '#' if last.is_whitespace() => closer = Some('\n'),
+                    '[' | '{' => depth += 1,
+                    ']' | '}' => depth = depth.saturating_sub(1),
+                    _ => {}
+                }
+                return Some(Mark { at, letter, depth });
             }
         }
         None
@@ -132,10 +74,9 @@ fn marks(text: &str) -> impl Iterator<Item = (usize, char, usize)> {
 }
 
 fn without_comment(line: &str) -> &str {
-    let begins = |(at, letter, _): &(usize, char, usize)| {
-        *letter == '#' && (*at == 0 || line[..*at].ends_with([' ', '\t']))
-    };
-    marks(line).find(begins).map_or(line, |(at, ..)| line[..at].trim_end())
+    let begins_comment =
+        |mark: &Mark| mark.letter == '#' && (mark.at == 0 || line[..mark.at].ends_with([' ', '\t']));
+    marks(line).find(begins_comment).map_or(line, |mark| line[..mark.at].trim_end())
 }
 
 /// Where the colon after a key ends.
@@ -144,9 +85,8 @@ fn key_end(line: &str) -> Option<usize> {
     let is_end = |at: usize| {
         line[at + 1..].chars().next().is_none_or(char::is_whitespace) || line[..at].ends_with(['"', '\''])
     };
-    marks(line)
-        .find(|(at, letter, depth)| *letter == ':' && *depth == 0 && is_end(*at))
-        .map(|(at, ..)| at + 1)
+    let colon = marks(line).find(|mark| mark.letter == ':' && mark.depth == 0 && is_end(mark.at))?;
+    Some(colon.at + 1)
 }
 
 fn is_item(line: &str) -> bool {
@@ -165,40 +105,41 @@ struct Entry {
     name: String,
 }
 
-/// Also returns the comments after the last.
+/// Splits a block at column 0 into its entries, and the comments after the last.
 fn entries(block: &str) -> (Vec<Entry>, String) {
-    let mut all: Vec<Entry> = Vec::new();
+    let mut found: Vec<Entry> = Vec::new();
     let mut pending = String::new();
     let mut is_in_literal = false;
     for line in block.lines() {
-        let is_list = all.first().is_none_or(|first| first.head == "-");
+        let is_list = found.first().is_none_or(|first| first.head == "-");
         let head = if is_item(line) { is_list.then_some(1) } else { key_end(line) };
-        match (head.filter(|_| is_content(line) && spaces(line) == 0), all.len()) {
-            (Some(end), index) => {
-                let name = if is_item(line) {
-                    index.to_string()
-                } else {
-                    line[..end - 1].trim().trim_matches(['"', '\'']).to_owned()
-                };
-                all.push(Entry {
-                    before: std::mem::take(&mut pending),
-                    head: line[..end].to_owned(),
-                    value: format!("{}\n", &line[end..]),
-                    name,
-                });
-                is_in_literal = false;
-            }
-            (None, count @ 1..) if is_content(line) || is_in_literal && spaces(line) > 0 => {
-                all[count - 1].value.extend([&std::mem::take(&mut pending), line, "\n"]);
-            }
-            _ => pending.extend([line, "\n"]),
+        let is_outermost = is_content(line) && spaces(line) == 0;
+        let is_value = is_content(line) || is_in_literal && spaces(line) > 0;
+        if is_outermost && let Some(end) = head {
+            let name = if is_item(line) {
+                found.len().to_string()
+            } else {
+                line[..end - 1].trim().trim_matches(['"', '\'']).to_owned()
+            };
+            found.push(Entry {
+                before: std::mem::take(&mut pending),
+                head: line[..end].to_owned(),
+                value: format!("{}\n", &line[end..]),
+                name,
+            });
+            is_in_literal = false;
+        } else if is_value && let Some(last) = found.last_mut() {
+            last.value.extend([&std::mem::take(&mut pending), line, "\n"]);
+        } else {
+            pending.extend([line, "\n"]);
         }
+        // After `|` or `>`, an indented line is text even if it looks like a comment.
         is_in_literal |= line.trim_end().trim_end_matches(['-', '+']).ends_with(['|', '>']);
     }
-    (all, pending)
+    (found, pending)
 }
 
-/// A value's anchor and tag, and what follows them.
+/// Splits a value into its anchor (`&name`) and tag (`!name`), and what follows them.
 fn properties(value: &str) -> (Vec<&str>, &str) {
     let mut found = Vec::new();
     let mut rest = value;
@@ -211,48 +152,59 @@ fn properties(value: &str) -> (Vec<&str>, &str) {
     (found, rest)
 }
 
-/// The lines of a block with the items of `{…}` or `[…]`.
+/// Rewrites `{…}` or `[…]` as a block.
 fn flow_as_block(flow: &str) -> String {
     let flow = flow.lines().map(without_comment).map(str::trim).collect::<Vec<_>>().join(" ");
     let flow = flow.trim();
     let mut start = 1;
     let mut block = String::new();
-    for (at, ..) in marks(flow).filter(|(_, letter, depth)| (*letter, *depth) == (',', 1) || *depth == 0) {
-        let item = flow.get(std::mem::replace(&mut start, at + 1)..at).unwrap_or_default().trim();
-        block += &match key_end(item).filter(|_| flow.starts_with('{')) {
-            _ if item.is_empty() => continue,
-            Some(end) => format!("{} {}\n", &item[..end], item[end..].trim_start()),
-            None if flow.starts_with('{') => format!("{item}:\n"),
-            None => format!("- {item}\n"),
-        };
+    let is_table = flow.starts_with('{');
+    let ends_item = |mark: &Mark| mark.letter == ',' && mark.depth == 1 || mark.depth == 0;
+    for mark in marks(flow).filter(ends_item) {
+        let item = flow.get(start..mark.at).unwrap_or_default().trim();
+        start = mark.at + 1;
+        if item.is_empty() {
+            continue;
+        }
+        if !is_table {
+            block += &format!("- {item}\n");
+        } else if let Some(end) = key_end(item) {
+            block += &format!("{} {}\n", &item[..end], item[end..].trim_start());
+        } else {
+            block += &format!("{item}:\n");
+        }
     }
     block
 }
 
 /// The collection in an entry's value.
-struct Inner {
+struct Nested {
     /// What stays on the entry's line; `None` if the block begins there, after a dash.
     opening: Option<String>,
     block: String,
     indent: usize,
 }
 
-fn inner(entry: &Entry) -> Option<Inner> {
-    let (own, rest) = properties(&entry.value);
+/// Returns the table or list in an entry's value, as a block at column 0.
+fn nested(entry: &Entry) -> Option<Nested> {
+    let (anchor_and_tag, rest) = properties(&entry.value);
     let (first, below) = rest.split_once('\n')?;
-    let opening = Some(own.iter().map(|word| format!(" {word}")).collect());
+    let opening = Some(anchor_and_tag.iter().map(|word| format!(" {word}")).collect());
     let start = without_comment(first).trim();
     let content = below.lines().find(|line| is_content(line)).unwrap_or_default().trim();
-    let (opening, (block, indent)) = match if start.is_empty() { content } else { start }.chars().next()? {
-        '{' | '[' => (opening, (flow_as_block(rest), 2)),
-        '*' => (opening, (format!("<<: {start}\n"), 2)),
+    let beginning = if start.is_empty() { content } else { start };
+
+    let (opening, (block, indent)) = match beginning.chars().next()? {
+        '{' | '[' => (opening, (flow_as_block(rest), INDENT)),
+        // An alias becomes a merge key, beside which other keys can stand.
+        '*' => (opening, (format!("<<: {start}\n"), INDENT)),
         _ if start.is_empty() => (entry.value.lines().next().map(str::to_owned), dedented(below)),
         _ if entry.head == "-" && (is_item(start) || key_end(start).is_some()) => {
             (None, dedented(&format!(" {}", entry.value)))
         }
         _ => return None,
     };
-    Some(Inner { opening, block, indent })
+    Some(Nested { opening, block, indent })
 }
 
 /// A document's block at column 0.
@@ -270,13 +222,14 @@ fn root(text: &str) -> String {
     if is_flow { lines(false) + &flow_as_block(&lines(true)) } else { dedented(text).0 }
 }
 
+/// Returns the document as a patch, with each key and value as it is written.
 pub(super) fn read_patch(text: &str) -> Patch {
     Patch { entries: read_entries(&root(text)), ..Patch::default() }
 }
 
 fn read_entries(block: &str) -> Vec<(String, Patch)> {
     let of_entry = |entry: Entry| {
-        let entries = inner(&entry).map(|inner| read_entries(&inner.block)).unwrap_or_default();
+        let entries = nested(&entry).map(|inner| read_entries(&inner.block)).unwrap_or_default();
         (
             entry.name,
             Patch { text: Some(entry.value), entries, mode: Mode::Replace, key_text: Some(entry.head) },
@@ -285,49 +238,59 @@ fn read_entries(block: &str) -> Vec<(String, Patch)> {
     entries(block).0.into_iter().filter(|entry| entry.head != "-").map(of_entry).collect()
 }
 
+/// Applies a patch to a file. If that has several documents, the patch's keys are their indexes.
 pub(super) fn apply(text: &str, patch: &Patch) -> String {
     let mut documents = vec![String::new()];
     for line in text.lines() {
         if line.starts_with("---") && documents.last().is_some_and(|last| last.lines().any(is_content)) {
             documents.push(String::new());
         }
-        documents.last_mut().into_iter().for_each(|last| last.extend([line, "\n"]));
+        if let Some(last) = documents.last_mut() {
+            last.extend([line, "\n"]);
+        }
     }
     if documents.iter().skip(1).all(|document| !document.lines().any(is_content)) {
         return apply_to_block(&root(text), patch);
     }
+
     let patches = patch.by_key();
-    let one = |(index, text): (usize, String)| {
+    let apply_to_document = |(index, text): (usize, String)| {
         patches
             .get(index.to_string().as_str())
             .map(|patch| apply_to_block(&root(&text), patch))
             .unwrap_or(text)
     };
-    documents.into_iter().enumerate().map(one).collect()
+    documents.into_iter().enumerate().map(apply_to_document).collect()
 }
 
+/// Changes the entries of a block at column 0, and adds new ones after them.
 fn apply_to_block(block: &str, patch: &Patch) -> String {
-    let (all, after) = entries(block);
-    let mut left = patch.by_key();
+    let (existing, last_comments) = entries(block);
+    let only_existing = patch.mode == Mode::UpdateExisting;
+    let mut unapplied = patch.by_key();
     let mut edited = String::new();
-    for entry in &all {
-        let is_alias = patch.mode == Mode::Written && entry.value.trim_start().starts_with('*');
-        let changed =
-            left.remove(entry.name.as_str()).filter(|_| !is_alias).map(|patch| apply_to_entry(entry, patch));
-        edited.extend(
-            [&entry.before, &entry.head, changed.as_ref().unwrap_or(&entry.value)].map(String::as_str),
-        );
+    for entry in &existing {
+        edited += &entry.before;
+        edited += &entry.head;
+        let keeps_alias = only_existing && entry.value.trim_start().starts_with('*');
+        match unapplied.remove(entry.name.as_str()) {
+            Some(patch) if !keeps_alias => edited += &apply_to_entry(entry, patch),
+            _ => edited += &entry.value,
+        }
     }
-    let added = patch
-        .entries
-        .iter()
-        .filter(|(key, _)| patch.mode != Mode::Written && left.contains_key(key.as_str()));
-    let added: String = added.map(write_entry).collect();
-    if all.is_empty() { after + &added } else { edited + &added + &after }
+
+    if !only_existing {
+        let added = patch.entries.iter().filter(|(key, _)| unapplied.contains_key(key.as_str()));
+        edited.extend(added.map(write_entry));
+    }
+    if existing.is_empty() { last_comments + &edited } else { edited + &last_comments }
 }
 
+/// Returns the entry's value with the patch applied.
 fn apply_to_entry(entry: &Entry, patch: &Patch) -> String {
-    if let Some(Inner { opening, block, indent }) = inner(entry).filter(|_| patch.mode != Mode::Replace) {
+    if patch.mode != Mode::Replace
+        && let Some(Nested { opening, block, indent }) = nested(entry)
+    {
         let block = indented(&apply_to_block(&block, patch), indent);
         return match opening {
             _ if block.is_empty() => entry.value.clone(),
@@ -335,14 +298,20 @@ fn apply_to_entry(entry: &Entry, patch: &Patch) -> String {
             None => block[1..].to_owned(),
         };
     }
+    replace_value(entry, patch)
+}
+
+/// Writes an entry's new value, with the old one's anchor, tag and comment where they still fit.
+fn replace_value(entry: &Entry, patch: &Patch) -> String {
     let new = write_value(patch);
-    let (own, _) = properties(&entry.value);
+    let (anchor_and_tag, _) = properties(&entry.value);
     // An overlay's value has a tag only if it brings one.
     let stays = |word: &&&str| {
         (word.starts_with('&') || patch.key_text.is_none())
             && !properties(&new).0.iter().any(|other| other[..1] == word[..1])
     };
-    let kept: String = own.iter().filter(stays).map(|word| format!(" {word}")).collect();
+    let kept: String = anchor_and_tag.iter().filter(stays).map(|word| format!(" {word}")).collect();
+
     let old = entry.value.lines().next().unwrap_or_default();
     let (first, rest) = new.split_once('\n').unwrap_or_default();
     let comment =
@@ -350,23 +319,24 @@ fn apply_to_entry(entry: &Entry, patch: &Patch) -> String {
     format!("{kept}{first}{comment}\n{rest}")
 }
 
-/// What follows the colon.
+/// Writes what follows a key's colon.
 fn write_value(patch: &Patch) -> String {
     match &patch.text {
         Some(text) if patch.key_text.is_some() => text.clone(),
         Some(text) => format!(" {text}\n"),
         None if patch.entries.is_empty() => " {}\n".to_owned(),
-        None => format!("\n{}", indented(&patch.entries.iter().map(write_entry).collect::<String>(), 2)),
+        None => format!("\n{}", indented(&patch.entries.iter().map(write_entry).collect::<String>(), INDENT)),
     }
 }
 
 fn write_entry((key, patch): &(String, Patch)) -> String {
     // YAML 1.1 reads these as truth values.
-    let is_word =
+    let is_reserved =
         ["on", "off", "yes", "no", "y", "n", "true", "false", "null"].contains(&key.to_lowercase().as_str());
     let is_plain = key.starts_with(char::is_alphabetic)
-        && key.chars().all(|one| one.is_alphanumeric() || "_-.".contains(one));
-    let own =
-        || if is_plain && !is_word { format!("{key}:") } else { format!("{}:", Value::from(key.as_str())) };
-    patch.key_text.clone().unwrap_or_else(own) + &write_value(patch)
+        && key.chars().all(|letter| letter.is_alphanumeric() || "_-.".contains(letter));
+    let new_key = || {
+        if is_plain && !is_reserved { format!("{key}:") } else { format!("{}:", Value::from(key.as_str())) }
+    };
+    patch.key_text.clone().unwrap_or_else(new_key) + &write_value(patch)
 }
