@@ -1,4 +1,4 @@
-//! A folder of settings, in memory.
+//! A folder of settings in memory: reading it, writing it, and finding the files that apply to a machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -23,8 +23,11 @@ use crate::{Mistake, secret_files};
 pub const PUBLISHED_FILE: &str = ".published";
 pub const FILE_BYTES_MAX: usize = 4 << 20;
 const FILES_MAX: usize = 20_000;
-/// Without the keys of sealed secrets, which grow with the fleet.
+/// How large all files may be together.
 const BYTES_MAX: usize = 64 << 20;
+/// One file counts at most this much towards [`BYTES_MAX`]. That leaves out sealed secrets' keys, which grow with
+/// the fleet.
+const COUNTED_BYTES_MAX: usize = secret_files::VALUE_BYTES_MAX * 4;
 const DEPTH_MAX: usize = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,13 +38,13 @@ pub struct File {
     pub is_executable: bool,
 }
 
-/// Without `component.toml`, which comes with the manifest.
+/// The files of a folder, by overlay and name. `component.toml` is not among them, since it comes with the manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Folder {
     pub overlays: BTreeMap<Overlay, BTreeMap<String, File>>,
 }
 
-/// What version control, editors and file managers leave, and the note of the last publication.
+/// Recognises what version control, editors and file managers leave, and the note of the last publication.
 fn is_left_out(name: &str) -> bool {
     let is_editors =
         name.ends_with('~') || name.starts_with(".#") || name.starts_with('.') && name.ends_with(".swp");
@@ -76,21 +79,22 @@ impl Folder {
         Self::read_without(top, None)
     }
 
-    /// Follows symbolic links.
+    /// Reads all files under `top` but those that `ignoring` leaves out. Follows symbolic links.
     fn read_without(top: &Path, mut ignoring: Option<Ignoring>) -> Result<Self, Problem> {
         let mut folder = Self::default();
         let mut unread = vec![String::new()];
         let mut files = 0;
-        let mut total = 0;
+        let mut total_bytes = 0;
         while let Some(within) = unread.pop() {
             let path = top.join(&within);
-            let entered = ignoring.iter_mut().try_for_each(|one| one.enter(Path::new(&within)));
-            entered.map_err(|error| Problem::reading(&path, &error))?;
+            if let Some(ignoring) = &mut ignoring {
+                ignoring.enter(Path::new(&within)).map_err(|error| Problem::reading(&path, &error))?;
+            }
             for entry in fs::read_dir(&path).map_err(|error| Problem::reading(&path, &error))? {
                 let entry = entry.map_err(|error| Problem::reading(&path, &error))?;
                 let path = entry.path();
                 let inner = Path::new(&within).join(entry.file_name());
-                if ignoring.as_ref().is_some_and(|one| one.leaves_out(&inner, path.is_dir())) {
+                if ignoring.as_ref().is_some_and(|ignoring| ignoring.leaves_out(&inner, path.is_dir())) {
                     continue;
                 }
                 let name = entry.file_name().into_string();
@@ -99,36 +103,26 @@ impl Folder {
                 if is_left_out(&name) || origin == DEFINITION_FILE || ReleaseDirectory::is_at(&path) {
                     continue;
                 }
+
                 let found = fs::metadata(&path).map_err(|error| Problem::reading(&path, &error))?;
                 files += 1;
                 if found.is_dir() {
-                    check_folder(&path, &origin)?;
+                    check_depth(&path, &origin)?;
                     unread.push(origin + "/");
                 } else {
-                    let is_secret =
-                        Overlay::split(&origin).is_ok_and(|(_, name)| secret_files::name_of(name).is_some());
-                    let bytes = read_bounded(
-                        &path,
-                        if is_secret { secret_files::FILE_BYTES_MAX } else { FILE_BYTES_MAX },
-                    )?;
-                    total += bytes.len().min(secret_files::VALUE_BYTES_MAX * 4);
+                    let bytes = read_bounded(&path, size_limit(&origin))?;
+                    total_bytes += bytes.len().min(COUNTED_BYTES_MAX);
                     let file =
                         File { origin, bytes, is_executable: is_executable(found.permissions().mode()) };
                     folder.insert(file).map_err(|why| unusable(&path, why, "move it"))?;
                 }
-                if files > FILES_MAX || total > BYTES_MAX {
-                    let why = format!("settings have at most {FILES_MAX} files and {} MiB", BYTES_MAX >> 20);
-                    return Err(unusable(
-                        top,
-                        why,
-                        "release large files as a component of the kind application",
-                    ));
-                }
+                check_size(top, files, total_bytes)?;
             }
         }
         Ok(folder)
     }
 
+    /// Puts a file into the overlay that its path names. Reports it as an error if that had one of the same name.
     pub fn insert(&mut self, file: File) -> Result<(), String> {
         let (overlay, name) = Overlay::split(&file.origin)?;
         let name = name.to_owned();
@@ -138,22 +132,22 @@ impl Folder {
         }
     }
 
-    /// Each with its overlay and its name inside that.
+    /// Returns every file, with its overlay and its name inside that.
     pub fn files(&self) -> impl Iterator<Item = (&Overlay, &str, &File)> {
         let inside = self.overlays.iter();
         inside
             .flat_map(|(overlay, files)| files.iter().map(move |(name, file)| (overlay, name.as_str(), file)))
     }
 
-    /// For each name, the files that apply to the machine, in their order.
+    /// Returns for each name the files that apply to the machine, in the order in which they are merged.
     pub fn layers(&self, machine: &Machine) -> BTreeMap<&str, Vec<&File>> {
-        let mut all: BTreeMap<&str, Vec<&File>> = BTreeMap::new();
+        let mut layers: BTreeMap<&str, Vec<&File>> = BTreeMap::new();
         for (name, file) in
             machine.overlays().iter().filter_map(|overlay| self.overlays.get(overlay)).flatten()
         {
-            all.entry(name).or_default().push(file);
+            layers.entry(name).or_default().push(file);
         }
-        all
+        layers
     }
 
     /// Gives the overlays of machines their whole ids. Those that `find` does not know stay as they are.
@@ -165,7 +159,7 @@ impl Folder {
         }
     }
 
-    /// `top` must be an empty folder.
+    /// Writes all files under `top`, which must be an empty folder.
     pub fn write(&self, top: &Path) -> Result<(), Problem> {
         for (overlay, name, file) in self.files() {
             let path = top.join(overlay.path(name));
@@ -184,29 +178,32 @@ impl Folder {
         Ok(())
     }
 
-    /// One machine for each set of overlays. Without a census, one for each overlay alone.
+    /// Returns one machine for each combination of overlays in the fleet. Without a census, it makes one up for each
+    /// overlay alone.
     pub fn machines(&self, fleet: Option<(&Census, &Select)>) -> Vec<Machine> {
-        let all: Vec<Machine> = match fleet {
+        let machines: Vec<Machine> = match fleet {
             Some((census, select)) => {
                 let chosen = census.members.iter().filter(|member| select.includes(census, member));
-                let machine = |one: Enrolment| Machine {
-                    node: Some(one.node),
-                    labels: Labels { zone: one.zone, ring: one.ring, class: one.class },
+                let machine = |member: Enrolment| Machine {
+                    node: Some(member.node),
+                    labels: Labels { zone: member.zone, ring: member.ring, class: member.class },
                 };
                 chosen.filter_map(|member| census.enrolment(member)).map(machine).collect()
             }
             None => self.overlays.keys().chain([&Overlay::Base]).map(machine_of).collect(),
         };
         let mut seen = BTreeSet::new();
-        all.into_iter().filter(|machine| seen.insert(self.overlays_of(machine))).collect()
+        machines.into_iter().filter(|machine| seen.insert(self.overlays_of(machine))).collect()
     }
 
+    /// Returns this folder's overlays that apply to the machine, without the base.
     pub(crate) fn overlays_of(&self, machine: &Machine) -> Vec<Overlay> {
         let applies = |overlay: &Overlay| *overlay != Overlay::Base && self.overlays.contains_key(overlay);
         machine.overlays().into_iter().filter(applies).collect()
     }
 }
 
+/// Makes up a machine to which only this overlay applies.
 fn machine_of(overlay: &Overlay) -> Machine {
     let mut machine = Machine::default();
     match overlay.clone() {
@@ -219,13 +216,27 @@ fn machine_of(overlay: &Overlay) -> Machine {
     machine
 }
 
-fn check_folder(path: &Path, origin: &str) -> Result<(), Problem> {
+fn check_depth(path: &Path, origin: &str) -> Result<(), Problem> {
     if origin.matches('/').count() > DEPTH_MAX {
         return Err(unusable(
             path,
             "its folders are nested too deeply",
             "look for a link that leads in a circle",
         ));
+    }
+    Ok(())
+}
+
+/// Returns how many bytes the file at this path in the folder may have.
+fn size_limit(origin: &str) -> usize {
+    let is_secret = Overlay::split(origin).is_ok_and(|(_, name)| secret_files::name_of(name).is_some());
+    if is_secret { secret_files::FILE_BYTES_MAX } else { FILE_BYTES_MAX }
+}
+
+fn check_size(top: &Path, files: usize, bytes: usize) -> Result<(), Problem> {
+    if files > FILES_MAX || bytes > BYTES_MAX {
+        let why = format!("settings have at most {FILES_MAX} files and {} MiB", BYTES_MAX >> 20);
+        return Err(unusable(top, why, "release large files as a component of the kind application"));
     }
     Ok(())
 }

@@ -46,7 +46,7 @@ impl std::fmt::Display for Mistake {
     }
 }
 
-/// Such as `; did you mean x?`, or nothing.
+/// Returns `; did you mean x?` for the name nearest to `written`, or nothing if none is near.
 fn suggest<'a>(written: &str, names: impl IntoIterator<Item = &'a str>) -> String {
     let names: Vec<&str> = names.into_iter().collect();
     let near = groundswell_release::nearest::nearest(written, &names);

@@ -9,7 +9,7 @@ use groundswell_release::encryption::envelope::Audience;
 
 pub const FOLDER: &str = "overlays";
 
-/// In the order in which they apply.
+/// Which machines a file is for. The variants are in the order in which they apply, so later ones win.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Overlay {
     /// The files outside `overlays`.
@@ -23,6 +23,7 @@ pub enum Overlay {
     Machine(String),
 }
 
+/// What decides the overlays that a machine gets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
     pub node: Option<NodeId>,
@@ -30,6 +31,7 @@ pub struct Machine {
 }
 
 impl Machine {
+    /// Returns the overlays that would apply to it, in their order.
     pub fn overlays(&self) -> Vec<Overlay> {
         let Labels { zone, ring, class } = self.labels.clone();
         let by_label =
@@ -39,7 +41,7 @@ impl Machine {
 }
 
 impl Overlay {
-    /// The overlay of a path, and the path inside it.
+    /// Splits a path into its overlay and the path inside that.
     pub(crate) fn split(path: &str) -> Result<(Self, &str), String> {
         let parts: Vec<&str> = path.splitn(4, '/').collect();
         let overlay = match parts[..] {
@@ -55,7 +57,7 @@ impl Overlay {
         Ok((overlay, parts[3]))
     }
 
-    /// Its kind and its name.
+    /// Returns its kind and its name, as in `overlays/KIND/NAME`.
     pub fn label(&self) -> Option<(&'static str, &str)> {
         match self {
             Self::Base => None,
@@ -66,11 +68,13 @@ impl Overlay {
         }
     }
 
+    /// Returns the path of one of its files, from the top of the folder.
     pub fn path(&self, file: &str) -> String {
         self.label().map_or_else(|| file.to_owned(), |(kind, name)| format!("{FOLDER}/{kind}/{name}/{file}"))
     }
 
-    /// Those of its machines that `select` chooses. `None` for a machine that is not named by its whole id.
+    /// Returns who may read its secrets: those of its machines that `select` chooses. Returns `None` for a machine
+    /// that is not named by its whole id.
     pub fn audience(&self, select: &Select) -> Option<Audience> {
         let mut own = Select::default();
         let mut only = None;

@@ -17,27 +17,32 @@ pub const VALUE_FILES: [&str; 4] = ["values.toml", "values.yaml", "values.yml", 
 pub struct RenderedFile {
     pub bytes: Vec<u8>,
     pub is_executable: bool,
-    /// If its format is known.
+    /// What it parses as, if its format is known.
     pub value: Option<Value>,
-    /// Those that it holds.
+    /// The names of the secrets that it holds.
     pub secrets: BTreeSet<String>,
 }
 
 pub type Rendered = BTreeMap<String, RenderedFile>;
 
+/// Fills in the placeholders of one machine's files, a file at a time.
 struct Filler<'a> {
     machine: &'a Machine,
     values: Value,
+    /// How the numbers in `values` are written, by dotted key.
     numbers: BTreeMap<String, String>,
+    /// The names of the secrets that are set for this machine.
     known: BTreeSet<&'a str>,
     secrets: Option<&'a BTreeMap<String, Vec<u8>>>,
+    /// The secrets that the current file uses. This and the next two fields start anew with each file.
     used: BTreeSet<String>,
     added_bytes: usize,
     lacks_secret: bool,
     doubts: Vec<Mistake>,
 }
 
-/// Without `secrets` their placeholders stay. Schemas and secrets are not among the files.
+/// Returns the files that the machine's services read; schemas and secrets are not among them. Without `secrets`,
+/// their placeholders stay.
 pub fn render(
     folder: &Folder,
     machine: &Machine,
@@ -46,8 +51,8 @@ pub fn render(
     render_with_doubts(folder, machine, secrets).map(|(files, _)| files)
 }
 
-/// Also returns the values that some programs would misread. Those are for whoever publishes: a machine takes what was
-/// signed.
+/// Renders, and also returns the values that some programs would misread. Those are for whoever publishes: a machine
+/// takes what was signed.
 pub(crate) fn render_with_doubts(
     folder: &Folder,
     machine: &Machine,
@@ -69,13 +74,16 @@ pub(crate) fn render_with_doubts(
         lacks_secret: false,
         doubts: Vec::new(),
     };
+
     let mut rendered = Rendered::new();
     let mut mistakes = Vec::new();
     for (name, files) in
         layers.iter().filter(|(name, _)| secret_files::name_of(name).is_none() && !schema::is_schema(name))
     {
         match filler.render_file(name, files) {
-            Ok(file) => drop(rendered.insert((*name).to_owned(), file)),
+            Ok(file) => {
+                rendered.insert((*name).to_owned(), file);
+            }
             Err(mistake) => mistakes.push(Mistake { lacks_secret: filler.lacks_secret, ..mistake }),
         }
     }
@@ -90,7 +98,7 @@ pub fn merged_value(folder: &Folder, overlays: &[Overlay], name: &str) -> Result
     format.map_or(Ok(Value::Null), |format| merged(format, &files).map(|merged| merged.value))
 }
 
-/// `files` has at least one.
+/// Merges each of `files` over those before it. There must be at least one.
 fn merged(format: Format, files: &[&File]) -> Result<Document, Mistake> {
     files[1..].iter().try_fold(files[0].parse(format)?, |below, file| {
         below.merge(&file.parse(format)?).map_err(|why| Mistake::new(&file.origin, why))
@@ -98,6 +106,7 @@ fn merged(format: Format, files: &[&File]) -> Result<Document, Mistake> {
 }
 
 impl Filler<'_> {
+    /// Merges the layers of one file and fills it in. If its format is unknown, only the last layer counts.
     fn render_file(&mut self, name: &str, files: &[&File]) -> Result<RenderedFile, Mistake> {
         let last = files[files.len() - 1];
         self.used = BTreeSet::new();
@@ -106,19 +115,13 @@ impl Filler<'_> {
         let mistake = |why| Mistake::new(if files.len() == 1 { &last.origin } else { name }, why);
         let (bytes, value) = match (Format::of(name), decode(&last.bytes)) {
             (Some(format), _) => {
-                let filled = merged(format, files)?.fill(&mut |part| self.fill(part, true));
-                let used: String = self
-                    .used
-                    .iter()
-                    .filter(|_| self.secrets.is_some())
-                    .map(|name| format!("; it holds the secret {name}"))
-                    .collect();
-                let filled = filled.map_err(|why| mistake(why + &used))?;
+                let filled = merged(format, files)?.fill(&mut |part| self.fill(part));
+                let filled = filled.map_err(|why| mistake(why + &self.describe_used_secrets()))?;
                 self.doubts.extend(filled.disputed.iter().map(|key| mistake(describe_dispute(key))));
                 (filled.text.into_bytes(), Some(filled.value))
             }
             (None, Ok(text)) if !text.contains('\0') && is_template(&text) => {
-                (fill_text(&text, &mut |part| self.fill(part, true)).map_err(mistake)?.into_bytes(), None)
+                (fill_text(&text, &mut |part| self.fill(part)).map_err(mistake)?.into_bytes(), None)
             }
             (None, Err(why)) if is_template(&String::from_utf8_lossy(&last.bytes)) => {
                 return Err(mistake(why));
@@ -133,13 +136,23 @@ impl Filler<'_> {
         })
     }
 
+    /// Names the secrets whose real values went into the current file, for the end of an error message.
+    fn describe_used_secrets(&self) -> String {
+        if self.secrets.is_none() {
+            return String::new();
+        }
+        self.used.iter().map(|name| format!("; it holds the secret {name}")).collect()
+    }
+
     fn value(&mut self, key: &str) -> Result<Written, String> {
         let found = keys::get(&self.values, key).cloned().ok_or_else(|| {
-            let all = keys::flatten(&self.values);
-            format!("values.toml has no {key}{}", suggest(key, all.iter().map(|(key, _)| key.as_str())))
+            let known = keys::flatten(&self.values);
+            format!("values.toml has no {key}{}", suggest(key, known.iter().map(|(key, _)| key.as_str())))
         })?;
         Ok(match found {
-            Value::String(text) => Value::from(fill_text(&text, &mut |part| self.fill(part, false))?).into(),
+            Value::String(text) => {
+                Value::from(fill_text(&text, &mut |part| self.fill_inside_value(part))?).into()
+            }
             value if is_template(&value.to_string()) => {
                 return Err(format!("the list or table {key} holds a placeholder: use its items"));
             }
@@ -147,18 +160,27 @@ impl Filler<'_> {
         })
     }
 
-    fn fill(&mut self, part: Part<'_>, may_use_values: bool) -> Result<Written, String> {
+    /// Returns what a placeholder stands for.
+    fn fill(&mut self, part: Part<'_>) -> Result<Written, String> {
         let filled = match part {
             Part::Text(text) => Value::from(text).into(),
-            Part::Value(key) if may_use_values => self.value(key)?,
-            Part::Value(key) => return Err(format!("a value cannot use another, such as {key}")),
+            Part::Value(key) => self.value(key)?,
             Part::Machine(label) => Value::from(self.label(label)?).into(),
             Part::Secret(name) => Value::from(self.secret(name)?).into(),
         };
         self.added_bytes += filled.text().len();
-        (self.added_bytes <= FILE_BYTES_MAX)
-            .then_some(filled)
-            .ok_or_else(|| "its placeholders add more than 4 MiB".to_owned())
+        if self.added_bytes > FILE_BYTES_MAX {
+            return Err("its placeholders add more than 4 MiB".to_owned());
+        }
+        Ok(filled)
+    }
+
+    /// Fills in a placeholder that stands in the file of values itself.
+    fn fill_inside_value(&mut self, part: Part<'_>) -> Result<Written, String> {
+        if let Part::Value(key) = part {
+            return Err(format!("a value cannot use another, such as {key}"));
+        }
+        self.fill(part)
     }
 
     fn label(&self, label: &str) -> Result<String, String> {

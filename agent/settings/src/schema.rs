@@ -24,6 +24,7 @@ pub(crate) fn names_for(file: &str) -> [String; 2] {
 pub(crate) fn compile(file: &File) -> Result<Validator, Mistake> {
     let schema = file.parse(Format::Json)?.value;
     jsonschema::options().should_validate_formats(true).build(&schema).map_err(|error| {
+        // The library's messages say "Resource" or "resource" of a reference that it cannot fetch.
         let hint = if error.to_string().contains("esource") {
             "; a $ref can only point into the same file"
         } else {
@@ -33,7 +34,7 @@ pub(crate) fn compile(file: &File) -> Result<Validator, Mistake> {
     })
 }
 
-/// Secrets are not checked, since their values are not at hand.
+/// Says where `value` breaks the schema. Secrets are not checked, since their values are not at hand.
 pub(crate) fn violations(schema: &Validator, value: &Value, format: Format) -> Vec<String> {
     let mut value = value.clone();
     if format.is_untyped() {
@@ -61,6 +62,8 @@ fn read_types(schema: &Validator, value: &mut Value) {
             "false" | "no" | "off" => Some(false.into()),
             number => number.parse().ok().map(Value::Number),
         });
-        *found = typed.unwrap_or_else(|| found.take());
+        if let Some(typed) = typed {
+            *found = typed;
+        }
     }
 }

@@ -21,7 +21,7 @@ use crate::formats::decode;
 use crate::render::render_with_doubts;
 pub use crate::secret_files::{VALUE_BYTES_MAX, name_of, path_of};
 
-/// Each key encrypts one value.
+/// The name under which a value is encrypted. One name serves all, since each key encrypts one value.
 const PIECE: &[u8] = b"secret";
 const GENERATED_BYTES: usize = 24;
 
@@ -45,6 +45,7 @@ impl About {
     }
 }
 
+/// A secret in the operators' folder: its encrypted value, and the wrapped key for that.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
     #[serde(flatten)]
@@ -54,7 +55,7 @@ pub struct Stored {
     encrypted: String,
 }
 
-/// In hexadecimal digits, which no format or shell gives a meaning.
+/// Makes a random value in hexadecimal digits, which no format or shell gives a meaning.
 pub fn generate() -> Result<String, Problem> {
     let mut bytes = [0; GENERATED_BYTES];
     getrandom::fill(&mut bytes)
@@ -62,7 +63,7 @@ pub fn generate() -> Result<String, Problem> {
     Ok(HEXLOWER.encode(&bytes))
 }
 
-/// Of a secret in either form.
+/// Reads what is public of a secret, whether it is stored or sealed.
 pub fn about(file: &File) -> Result<About, Mistake> {
     match Envelope::parse(&file.bytes) {
         Some(envelope) => serde_json::from_value(envelope.binding.header.about).map_err(|_| damaged(file)),
@@ -94,7 +95,7 @@ impl Stored {
         (serde_json::to_string_pretty(self).expect("BUG: a secret is plain data") + "\n").into_bytes()
     }
 
-    /// `origin` is for messages.
+    /// Decrypts the value. `origin` names the file in messages.
     pub fn value(&self, origin: &str, source: &dyn KeySource) -> Result<Vec<u8>, Problem> {
         let what = format!("cannot decrypt {origin}");
         let key = source.unwrap(&self.key).map_err(|problem| Problem { what: what.clone(), ..problem })?;
@@ -111,7 +112,7 @@ pub struct Sealing<'a> {
     pub census: &'a Census,
     pub select: &'a Select,
     pub source: &'a dyn KeySource,
-    /// Called for each machine of each secret.
+    /// Reports progress: it is called for each machine of each secret.
     pub sealed: &'a dyn Fn(),
 }
 
@@ -148,14 +149,24 @@ pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<Vec<Mistake>, Prob
             file.bytes = Envelope::make(header, &key, how.census, &key.encrypt(PIECE, value), how.sealed);
         }
     }
+    check_uses(folder, &values, how)
+}
+
+/// Renders every kind of machine's files with the secrets' real `values`, which are listed by their files' origins.
+/// Returns the places where a value may be misread.
+fn check_uses(
+    folder: &Folder,
+    values: &BTreeMap<String, Vec<u8>>,
+    how: &Sealing<'_>,
+) -> Result<Vec<Mistake>, Problem> {
     let mut doubts = BTreeSet::new();
     for machine in folder.machines(Some((how.census, how.select))) {
-        let own = |(path, files): (&str, Vec<&File>)| {
+        let name_and_value = |(path, files): (&str, Vec<&File>)| {
             Some((name_of(path)?.to_owned(), values.get(&files.last()?.origin)?.clone()))
         };
-        let own = folder.layers(&machine).into_iter().filter_map(own).collect();
-        let (_, found) = render_with_doubts(folder, &machine, Some(&own)).map_err(|mut all| {
-            let Mistake { file, why, .. } = all.swap_remove(0);
+        let secrets = folder.layers(&machine).into_iter().filter_map(name_and_value).collect();
+        let (_, found) = render_with_doubts(folder, &machine, Some(&secrets)).map_err(|mut mistakes| {
+            let Mistake { file, why, .. } = mistakes.swap_remove(0);
             Problem::bad_input(
                 format!("a secret does not fit into {file}"),
                 why,
@@ -167,7 +178,7 @@ pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<Vec<Mistake>, Prob
     Ok(doubts.into_iter().collect())
 }
 
-/// Of all overlays.
+/// Returns the names of the secrets in all overlays.
 pub fn names(folder: &Folder) -> BTreeSet<String> {
     folder.files().filter_map(|(_, path, _)| Some(name_of(path)?.to_owned())).collect()
 }
@@ -193,7 +204,7 @@ pub fn carry_over(older: &mut Folder, newer: &Folder) {
     older.overlays.retain(|_, files| !files.is_empty());
 }
 
-/// A sealed secret that one of the machines gets, and is not for it.
+/// Finds a sealed secret that one of the machines gets, but that is not sealed for it.
 pub fn unreadable(folder: &Folder, (census, select): (&Census, &Select)) -> Option<Mistake> {
     let mut sealed = folder.files().filter(|(_, path, _)| name_of(path).is_some());
     sealed.find_map(|(overlay, _, file)| {
@@ -204,7 +215,7 @@ pub fn unreadable(folder: &Folder, (census, select): (&Census, &Select)) -> Opti
     })
 }
 
-/// The value of a sealed secret.
+/// Decrypts a sealed secret.
 pub fn open(envelope: &Envelope<'_>, key: &DataKey) -> Option<Vec<u8>> {
     key.decrypt(PIECE, envelope.content.to_vec())
 }

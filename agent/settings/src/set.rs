@@ -1,4 +1,7 @@
 //! Changes one value in a folder of settings.
+//!
+//! [`file_with`] finds the file, [`read_value`] reads what the operator typed, and [`set`] makes the file's new
+//! content. `is_new` stands for `--new`, which allows adding a key or changing its type.
 
 use serde_json::Value;
 
@@ -19,28 +22,31 @@ pub struct Change {
     pub overriding: Vec<String>,
 }
 
-/// The folder's files that have keys, each with the values of all its overlays.
+/// Returns the folder's files that have keys, each with the values of all its overlays.
 fn values(folder: &Folder) -> Result<Vec<(&str, Value)>, String> {
-    let mut all: std::collections::BTreeMap<&str, Value> = Default::default();
+    let mut files: std::collections::BTreeMap<&str, Value> = Default::default();
     for (_, name, file) in folder.files().filter(|(_, name, _)| !schema::is_schema(name)) {
         let Some(format) = Format::of(name) else { continue };
         let mut value = file.parse(format).map_err(|mistake| mistake.to_string())?.value;
         // The base comes first, and its types count.
-        all.remove(name).into_iter().for_each(|earlier| keys::merge(&mut value, earlier));
-        all.insert(name, value);
+        if let Some(earlier) = files.remove(name) {
+            keys::merge(&mut value, earlier);
+        }
+        files.insert(name, value);
     }
-    Ok(all.into_iter().collect())
+    Ok(files.into_iter().collect())
 }
 
-/// The one file that has `key`.
+/// Returns the name of the one file that has `key`, or that a new key goes into.
 pub fn file_with(folder: &Folder, key: &str, is_new: bool) -> Result<String, String> {
-    let all = values(folder)?;
-    let having = all.iter().filter(|(_, value)| is_new && all.len() == 1 || keys::get(value, key).is_some());
+    let files = values(folder)?;
+    let having =
+        files.iter().filter(|(_, value)| is_new && files.len() == 1 || keys::get(value, key).is_some());
     match having.map(|(name, _)| *name).collect::<Vec<_>>()[..] {
         [name] => Ok(name.to_owned()),
-        [] if is_new && all.is_empty() => Ok(VALUE_FILES[0].to_owned()),
+        [] if is_new && files.is_empty() => Ok(VALUE_FILES[0].to_owned()),
         [] if is_new => Err("name the file for the new key with --file".to_owned()),
-        [] => Err(unknown_key(key, all.iter().map(|(_, value)| value))),
+        [] => Err(unknown_key(key, files.iter().map(|(_, value)| value))),
         ref several => Err(format!("{} all have {key}: name one with --file", several.join(", "))),
     }
 }
@@ -65,20 +71,23 @@ pub fn read_value(
 ) -> Result<Written, String> {
     let number =
         Format::of(file).filter(|format| !format.is_untyped()).and_then(|format| format.number(text));
+    // A number such as `0x10` is no JSON. Its type is checked in plain digits, and it keeps its spelling.
     let plain = number.as_ref().map_or_else(|| text.to_owned(), |number| number.value.to_string());
-    match (read_json(folder, file, key, &plain, is_new), number) {
+    match (read_typed(folder, file, key, &plain, is_new), number) {
         (Ok(Value::Number(_)), Some(number)) => Ok(number),
-        _ => read_json(folder, file, key, text, is_new).map(Written::from),
+        _ => read_typed(folder, file, key, text, is_new).map(Written::from),
     }
 }
 
-fn read_json(folder: &Folder, file: &str, key: &str, text: &str, is_new: bool) -> Result<Value, String> {
-    let all = values(folder)?;
-    let of_file = all.iter().find(|(name, _)| *name == file).map(|(_, value)| value);
+/// Reads `text` as a value of the key's present type, with numbers, lists and tables in JSON's syntax.
+fn read_typed(folder: &Folder, file: &str, key: &str, text: &str, is_new: bool) -> Result<Value, String> {
+    let files = values(folder)?;
+    let of_file = files.iter().find(|(name, _)| *name == file).map(|(_, value)| value);
     let old = of_file.and_then(|value| keys::get(value, key));
     let json = serde_json::from_str::<Value>(text).ok();
     let wrong = |kind: &str| Err(format!("{key} is {kind}, and {text:?} is not; --new changes its type"));
-    match (old.filter(|_| !is_new), json) {
+    let type_to_keep = if is_new { None } else { old };
+    match (type_to_keep, json) {
         (None, _) if !is_new => Err(unknown_key(key, of_file.into_iter())),
         (Some(Value::String(_)), _) => Ok(text.into()),
         _ if text.starts_with("${") || Format::of(file).is_some_and(Format::is_untyped) => Ok(text.into()),
@@ -98,7 +107,7 @@ fn read_json(folder: &Folder, file: &str, key: &str, text: &str, is_new: bool) -
     }
 }
 
-/// The overlay's file with the key set. An overlay that lacks the file gets one.
+/// Returns the overlay's file with the dotted key set. An overlay that lacks the file gets one.
 pub fn set(
     folder: &Folder,
     overlay: &Overlay,
@@ -118,6 +127,7 @@ pub fn set(
     if path.contains(&"") {
         return Err(format!("{key:?} is no key: write it like db.port"));
     }
+
     let is_in_list =
         (0..path.len()).any(|depth| keys::at(&known, &path[..depth]).is_some_and(Value::is_array));
     if is_in_list && *overlay != Overlay::Base {
@@ -130,17 +140,18 @@ pub fn set(
 pub fn overriding(folder: &Folder, overlay: &Overlay, name: &str, path: &[&str]) -> Vec<String> {
     let kind = |overlay: &Overlay| overlay.label().map(|(kind, _)| kind);
     let later = folder.overlays.iter().filter(|(other, _)| *other > overlay && kind(other) != kind(overlay));
-    let has_it = |file: &File| {
+    let has_path = |file: &File| {
         Format::of(name)
             .and_then(|format| file.parse(format).ok())
-            .is_some_and(|one| keys::at(&one.value, path).is_some())
+            .is_some_and(|document| keys::at(&document.value, path).is_some())
     };
     later
-        .filter(|(_, files)| files.get(name).is_some_and(has_it))
+        .filter(|(_, files)| files.get(name).is_some_and(has_path))
         .map(|(other, _)| other.to_string())
         .collect()
 }
 
+/// Does the same as [`set`], for a key that is already split into its parts.
 pub fn set_path(
     folder: &Folder,
     overlay: &Overlay,
@@ -156,6 +167,7 @@ pub fn set_path(
     if let Some(key) = new.disputed.first() {
         return Err(format!("{}; or write it into the file as your program reads it", describe_dispute(key)));
     }
+
     let before = keys::at(&old.value, path).cloned();
     let after = keys::at(&new.value, path).cloned().unwrap_or_default();
     let text = new.text;

@@ -8,7 +8,7 @@ use super::{FlagSet, definitions, table, targeting};
 use crate::formats::text_of;
 use crate::suggest;
 
-/// Those of JsonLogic and flagd. The library knows more, on which flagd would fail.
+/// These are the operators of JsonLogic and flagd. The library knows more, on which flagd would fail.
 const OPERATORS: [&str; 38] = [
     "var",
     "missing",
@@ -56,24 +56,29 @@ const COMPARISONS: [&str; 8] = ["=", "!=", "<", "<=", ">", ">=", "^", "~"];
 #[derive(Clone, Debug, Default)]
 pub struct FlagFindings {
     pub mistakes: Vec<String>,
+    /// What is valid, and probably not meant.
     pub doubts: Vec<String>,
 }
 
+/// Checks every flag in a file of flags.
 pub fn check(document: &Value) -> FlagFindings {
-    let mut all = FlagFindings::default();
-    all.mistakes.extend(FlagSet::parse(document).err());
+    let mut in_file = FlagFindings::default();
+    in_file.mistakes.extend(FlagSet::parse(document).err());
     let mut seen = std::collections::BTreeSet::new();
     for (key, flag) in definitions(document).unwrap_or_default() {
-        let mut found = FlagFindings::default();
-        found.mistakes.extend((!seen.insert(key)).then(|| "it is defined twice".to_owned()));
-        found.check_flag(flag, document);
-        found.mistakes.dedup();
-        all.mistakes.extend(found.mistakes.iter().map(|why| format!("flag {key}: {why}")));
-        all.doubts.extend(found.doubts.iter().map(|why| format!("flag {key}: {why}")));
+        let mut in_flag = FlagFindings::default();
+        if !seen.insert(key) {
+            in_flag.mistakes.push("it is defined twice".to_owned());
+        }
+        in_flag.check_flag(flag, document);
+        in_flag.mistakes.dedup();
+        in_file.mistakes.extend(in_flag.mistakes.iter().map(|why| format!("flag {key}: {why}")));
+        in_file.doubts.extend(in_flag.doubts.iter().map(|why| format!("flag {key}: {why}")));
     }
-    all
+    in_file
 }
 
+/// Splits `{"operator": [arguments]}` into its two parts.
 fn operation(rule: &Value) -> Option<(&str, &[Value])> {
     let (name, arguments) = rule.as_object()?.iter().next()?;
     Some((name, arguments.as_array().map_or(std::slice::from_ref(arguments), Vec::as_slice)))
@@ -87,7 +92,7 @@ fn reads_context(rule: &Value) -> bool {
     }
 }
 
-/// Its value, if that is the same for everybody.
+/// Returns the rule's value, if that is the same for everybody.
 fn constant(rule: &Value) -> Option<Value> {
     if reads_context(rule) {
         None
@@ -112,6 +117,7 @@ fn is_never_true(condition: &Value) -> bool {
 
 /// Whether one attribute must equal two texts, or lie between bounds that leave no room.
 fn contradict(parts: &[Value]) -> bool {
+    // For each attribute: the text that it must equal, and its lowest and highest value.
     let mut known: std::collections::BTreeMap<String, (Option<&str>, f64, f64)> = Default::default();
     parts.iter().filter_map(operation).any(|(name, arguments)| {
         let [attribute, bound] = arguments else { return false };
@@ -131,7 +137,8 @@ fn contradict(parts: &[Value]) -> bool {
 impl FlagFindings {
     fn check_flag(&mut self, flag: &Value, document: &Value) {
         let Some(fields) = flag.as_object() else {
-            return self.mistakes.push("it needs state, variants and defaultVariant".to_owned());
+            self.mistakes.push("it needs state, variants and defaultVariant".to_owned());
+            return;
         };
         for field in fields.keys().filter(|field| !FIELDS.contains(&field.as_str())) {
             self.doubts.push(format!("{field} has no meaning{}", suggest(field, FIELDS)));
@@ -148,26 +155,36 @@ impl FlagFindings {
             self.mistakes
                 .push("it needs variants of one type: true and false, numbers, texts or tables".to_owned());
         }
-        match targeting(flag).map(|rule| resolve(rule, document)) {
-            Some(Ok(rule)) => {
-                self.check_operators(&rule);
-                self.check_results(&rule, &variants);
-                if self.mistakes.is_empty() {
-                    self.mistakes.extend(
-                        Rule::compile(&rule, Fractional::Text)
-                            .err()
-                            .map(|why| format!("its rule cannot be used: {why}")),
-                    );
-                }
-            }
-            Some(Err(why)) => self.mistakes.push(format!("its rule cannot be used: {why}")),
-            None => {}
+        if let Some(rule) = targeting(flag)
+            && let Err(why) = self.check_rule(rule, document, &variants)
+        {
+            self.mistakes.push(format!("its rule cannot be used: {why}"));
         }
     }
 
+    /// Notes what is wrong inside a targeting rule. Fails if it cannot be resolved or compiled.
+    fn check_rule(
+        &mut self,
+        rule: &Value,
+        document: &Value,
+        variants: &Map<String, Value>,
+    ) -> Result<(), String> {
+        let rule = resolve(rule, document)?;
+        self.check_operators(&rule);
+        self.check_results(&rule, variants);
+        if self.mistakes.is_empty() {
+            Rule::compile(&rule, Fractional::Text)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that every operator in the rule exists, and has arguments that it can use.
     fn check_operators(&mut self, rule: &Value) {
         let Some((name, arguments)) = operation(rule) else {
-            return rule.as_array().into_iter().flatten().for_each(|item| self.check_operators(item));
+            for item in rule.as_array().into_iter().flatten() {
+                self.check_operators(item);
+            }
+            return;
         };
         let is_zero =
             |divisor: &Value| constant(divisor).is_some_and(|value| text_of(&value).parse() == Ok(0.0));
@@ -194,14 +211,19 @@ impl FlagFindings {
             _ => None,
         };
         self.mistakes.extend(mistake);
-        arguments.iter().for_each(|argument| self.check_operators(argument));
+        for argument in arguments {
+            self.check_operators(argument);
+        }
     }
 
+    /// Checks the arguments of `fractional`, and returns their mistake if they have one.
     fn check_shares(&mut self, arguments: &[Value]) -> Option<String> {
         let shares = arguments.iter().filter_map(Value::as_array);
         let weights: Vec<&Value> = shares.map(|share| share.get(1).unwrap_or(&Value::Null)).collect();
         let is_whole = |weight: &&Value| {
-            weight.is_null() || weight.is_object() || weight.as_f64().is_some_and(|one| one.fract() == 0.0)
+            weight.is_null()
+                || weight.is_object()
+                || weight.as_f64().is_some_and(|number| number.fract() == 0.0)
         };
         let total: f64 = weights.iter().map(|weight| weight.as_f64().unwrap_or(1.0).max(0.0)).sum();
         if weights.is_empty()
@@ -214,14 +236,17 @@ impl FlagFindings {
                     .to_owned(),
             );
         }
-        self.doubts
-            .extend((total == 0.0).then(|| "all weights are 0, so its rule matches nobody".to_owned()));
+        if total == 0.0 {
+            self.doubts.push("all weights are 0, so its rule matches nobody".to_owned());
+        }
         None
     }
 
+    /// Checks that whatever the rule can give is a variant, and that its conditions can be met.
     fn check_results(&mut self, rule: &Value, variants: &Map<String, Value>) {
         match operation(rule) {
             Some(("if" | "?:", arguments)) => {
+                // Conditions and results alternate, and a last result alone is the `else`.
                 for pair in arguments.chunks(2) {
                     if pair.len() == 2 && is_never_true(&pair[0]) {
                         self.doubts
@@ -231,10 +256,9 @@ impl FlagFindings {
                 }
             }
             Some(("fractional", shares)) => {
-                shares
-                    .iter()
-                    .filter_map(|share| share.get(0))
-                    .for_each(|variant| self.check_results(variant, variants));
+                for variant in shares.iter().filter_map(|share| share.get(0)) {
+                    self.check_results(variant, variants);
+                }
             }
             Some((
                 "==" | "===" | "!=" | "!==" | "!" | "!!" | ">" | ">=" | "<" | "<=" | "in" | "sem_ver"
@@ -245,7 +269,8 @@ impl FlagFindings {
                     "its rule gives true or false, which are not its variants: wrap it in \"if\"".to_owned(),
                 );
             }
-            Some(_) => self.doubts.extend(is_never_true(rule).then(|| "its rule matches nobody".to_owned())),
+            Some(_) if is_never_true(rule) => self.doubts.push("its rule matches nobody".to_owned()),
+            Some(_) => {}
             None if rule.is_null() || variants.contains_key(&text_of(rule)) => {}
             None => {
                 let near = suggest(&text_of(rule), variants.keys().map(String::as_str));

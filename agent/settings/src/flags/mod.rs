@@ -1,4 +1,7 @@
 //! Feature flags, in the form that flagd reads and with its answers.
+//!
+//! A flag has named values, its *variants*. Its *targeting* rule chooses one from the caller's *context*, such as a
+//! user's id. A *kill* is an operator's order that overrides the rule.
 
 mod check;
 mod fractional;
@@ -22,7 +25,7 @@ const METADATA_BYTES_MAX: usize = 16 << 20;
 
 pub const USUAL_FILES: [&str; 3] = ["flags.flagd.json", "flags.flagd.yaml", "flags.flagd.yml"];
 
-/// The file of flags among those that `exist`.
+/// Returns the name of the file of flags: the one that the definition names, or else a usual one that `exists`.
 pub fn file_name(definition: &Definition, exists: impl Fn(&str) -> bool) -> Option<String> {
     let named =
         if let Installs::Settings(settings) = &definition.installs { settings.flags.as_ref() } else { None };
@@ -33,28 +36,29 @@ pub fn file_name(definition: &Definition, exists: impl Fn(&str) -> bool) -> Opti
 pub struct Flag {
     pub is_enabled: bool,
     pub variants: Map<String, Value>,
-    /// `None`: the caller's own default.
+    /// With `None`, the caller uses its own default.
     pub default_variant: Option<String>,
-    /// With that of its set.
+    /// Its own metadata, merged over that of its set.
     pub metadata: Map<String, Value>,
     /// A rule that cannot be used fails only its own flag.
     targeting: Option<Result<Rule, String>>,
 }
 
+/// The flags of one file.
 #[derive(Default)]
 pub struct FlagSet {
     pub flags: BTreeMap<String, Flag>,
     pub metadata: Map<String, Value>,
 }
 
-/// `reason` is one of OpenFeature's. Without a variant the caller uses its own default.
+/// What a flag evaluates to. `reason` is one of OpenFeature's. Without a variant the caller uses its own default.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer<'a> {
     pub variant: Option<(&'a str, &'a Value)>,
     pub reason: &'static str,
 }
 
-/// `code` is one of OpenFeature's.
+/// Why a flag could not be evaluated. `code` is one of OpenFeature's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub code: &'static str,
@@ -77,23 +81,25 @@ fn table(value: &Value, key: &str) -> Map<String, Value> {
     value.get(key).and_then(Value::as_object).cloned().unwrap_or_default()
 }
 
+/// Returns the flag's rule. Null and `{}` count as none.
 fn targeting(flag: &Value) -> Option<&Value> {
     flag.get("targeting")
         .filter(|rule| !rule.is_null() && rule.as_object().is_none_or(|table| !table.is_empty()))
 }
 
 impl FlagSet {
-    /// Takes all that flagd takes. [`check()`] is stricter.
+    /// Reads a file of flags. It takes all that flagd takes; [`check()`] is stricter.
     pub fn parse(document: &Value) -> Result<Self, String> {
         let mut set = Self { flags: BTreeMap::new(), metadata: table(document, "metadata") };
-        let all = definitions(document)?;
-        if document["metadata"].to_string().len().saturating_mul(all.len()) > METADATA_BYTES_MAX {
+        let flags = definitions(document)?;
+        if document["metadata"].to_string().len().saturating_mul(flags.len()) > METADATA_BYTES_MAX {
             let most = METADATA_BYTES_MAX >> 20;
             return Err(format!(
                 "its metadata, repeated for each flag, has more than {most} MiB: shorten it"
             ));
         }
-        for (key, flag) in all {
+
+        for (key, flag) in flags {
             let variants = table(flag, "variants");
             let default_variant =
                 flag["defaultVariant"].as_str().filter(|name| !name.is_empty()).map(str::to_owned);
@@ -123,7 +129,8 @@ impl Flag {
         self.variants.get_key_value(name).map(|(name, value)| (name.as_str(), value))
     }
 
-    /// What it answers under a kill. The variant may have gone since.
+    /// Answers with the kill's variant. If it names none, or that has gone since, the variant that is `false` is
+    /// taken.
     pub fn killed(&self, kill: &Kill) -> Answer<'_> {
         let off = || {
             self.variants
@@ -136,11 +143,13 @@ impl Flag {
         Answer { variant, reason: if variant.is_some() { "STATIC" } else { "DISABLED" } }
     }
 
-    /// Adds `$flagd` to `context`, which is an object.
+    /// Chooses the variant for `context`, which is an object. Adds `$flagd` to that, for the rule to read.
     pub fn evaluate(&self, key: &str, context: &mut Value, unix_s: u64) -> Result<Answer<'_>, Failure> {
+        if !self.is_enabled {
+            return Ok(Answer { variant: None, reason: "DISABLED" });
+        }
         let default = self.default_variant.as_ref().and_then(|name| self.variant(name));
         let rule = match &self.targeting {
-            _ if !self.is_enabled => return Ok(Answer { variant: None, reason: "DISABLED" }),
             None => {
                 return Ok(Answer {
                     variant: default,
@@ -149,6 +158,7 @@ impl Flag {
             }
             Some(rule) => rule.as_ref().map_err(Clone::clone),
         };
+
         if let Some(context) = context.as_object_mut() {
             context.insert("$flagd".to_owned(), json!({ "flagKey": key, "timestamp": unix_s }));
         }

@@ -1,4 +1,4 @@
-//! Targeting rules: JsonLogic with flagd's operators.
+//! Compiles and evaluates targeting rules, which choose a flag's variant. They are JsonLogic with flagd's operators.
 
 use std::sync::LazyLock;
 
@@ -13,14 +13,11 @@ use super::fractional::Fractional;
 use super::meter::{self, Meter, metered, within_limit};
 use crate::formats::text_of;
 
-/// The library's own `fractional` takes only text as variants, and its two others fail on what is no text.
-const OWN: [(&str, &str); 3] = [
-    ("fractional", "flagd_fractional"),
-    ("starts_with", "flagd_starts_with"),
-    ("ends_with", "flagd_ends_with"),
-];
+const FRACTIONAL: &str = "flagd_fractional";
+const STARTS_WITH: &str = "flagd_starts_with";
+const ENDS_WITH: &str = "flagd_ends_with";
 const DEPTH_MAX: usize = 64;
-/// Shared evaluators can multiply a rule.
+/// How many values a rule may have once its references are resolved, which can multiply it.
 const VALUES_MAX: usize = 200_000;
 
 static ENGINES: LazyLock<[Engine; 2]> = LazyLock::new(|| [Fractional::Text, Fractional::Cbor].map(engine));
@@ -31,18 +28,21 @@ fn engine(fractional: Fractional) -> Engine {
         .with_loose_equality_errors(false);
     Engine::builder()
         .with_config(config)
-        .add_operator(OWN[0].1, fractional)
-        .add_operator(OWN[1].1, Affix(|text, part| text.starts_with(part)))
-        .add_operator(OWN[2].1, Affix(|text, part| text.ends_with(part)))
+        .add_operator(FRACTIONAL, fractional)
+        .add_operator(STARTS_WITH, Affix(|text, part| text.starts_with(part)))
+        .add_operator(ENDS_WITH, Affix(|text, part| text.ends_with(part)))
         .add_operator(meter::OPERATOR, Meter)
         .build()
 }
 
-pub(super) struct Rule(Logic, &'static Engine);
+pub(super) struct Rule {
+    logic: Logic,
+    engine: &'static Engine,
+}
 
 /// Replaces each `{"$ref": NAME}` by that entry of `$evaluators`.
 pub(super) fn resolve(rule: &Value, document: &Value) -> Result<Value, String> {
-    fn inner(rule: &Value, shared: &Value, depth: usize, count: &mut usize) -> Result<Value, String> {
+    fn expand(rule: &Value, shared: &Value, depth: usize, count: &mut usize) -> Result<Value, String> {
         *count += 1;
         if depth > DEPTH_MAX || *count > VALUES_MAX {
             return Err(
@@ -50,14 +50,14 @@ pub(super) fn resolve(rule: &Value, document: &Value) -> Result<Value, String> {
             );
         }
         if let Some(name) = rule.get("$ref").and_then(Value::as_str) {
-            return inner(
+            return expand(
                 shared.get(name).ok_or_else(|| format!("$evaluators has no {name}"))?,
                 shared,
                 depth + 1,
                 count,
             );
         }
-        let mut each = |value| inner(value, shared, depth + 1, count);
+        let mut each = |value| expand(value, shared, depth + 1, count);
         match rule {
             Value::Array(items) => items.iter().map(each).collect(),
             Value::Object(table) => {
@@ -66,16 +66,26 @@ pub(super) fn resolve(rule: &Value, document: &Value) -> Result<Value, String> {
             other => Ok(other.clone()),
         }
     }
-    inner(rule, &document["$evaluators"], 0, &mut 0)
+    expand(rule, &document["$evaluators"], 0, &mut 0)
+}
+
+/// Swaps three of the library's operators for ours. Its `fractional` takes only text as variants, and the two others
+/// fail on what is no text.
+fn engine_name(operator: &str) -> &str {
+    match operator {
+        "fractional" => FRACTIONAL,
+        "starts_with" => STARTS_WITH,
+        "ends_with" => ENDS_WITH,
+        other => other,
+    }
 }
 
 /// The rule as the engine gets it: with our operators, and metered.
 fn prepare(rule: &Value) -> Value {
-    let rename = |key: &str| OWN.iter().find(|(name, _)| *name == key).map_or(key, |(_, own)| own).to_owned();
     match rule {
         Value::Array(items) => items.iter().map(prepare).collect(),
         Value::Object(table) => {
-            metered(table.iter().map(|(key, value)| (rename(key), prepare(value))).collect())
+            metered(table.iter().map(|(key, value)| (engine_name(key).to_owned(), prepare(value))).collect())
         }
         other => other.clone(),
     }
@@ -84,11 +94,12 @@ fn prepare(rule: &Value) -> Value {
 impl Rule {
     pub(super) fn compile(rule: &Value, fractional: Fractional) -> Result<Self, String> {
         let engine = &ENGINES[fractional as usize];
-        engine.compile(&prepare(rule)).map(|logic| Self(logic, engine)).map_err(|error| error.to_string())
+        engine.compile(&prepare(rule)).map(|logic| Self { logic, engine }).map_err(|error| error.to_string())
     }
 
     pub(super) fn evaluate(&self, context: &Value) -> Result<Value, String> {
-        let evaluate = || self.1.session().eval_into(&self.0, context).map_err(|error| error.to_string());
+        let evaluate =
+            || self.engine.session().eval_into(&self.logic, context).map_err(|error| error.to_string());
         within_limit(evaluate).map_err(|why| match why {
             why if why.contains("NaN") => {
                 "it divides by zero, or calculates with what is no number".to_owned()
@@ -97,12 +108,13 @@ impl Rule {
         })
     }
 
-    /// `None` leaves it to the default.
+    /// Returns the name of the variant that the rule chooses, or `None` for the default.
     pub(super) fn variant(&self, context: &Value) -> Result<Option<String>, String> {
         self.evaluate(context).map(|value| (!value.is_null()).then(|| text_of(&value)))
     }
 }
 
+/// The operator `starts_with` or `ends_with`. It gives null unless it gets two texts.
 struct Affix(fn(&str, &str) -> bool);
 
 impl CustomOperator for Affix {
