@@ -1,13 +1,15 @@
 //! Checks that an entry says what its document says. The agent's key alone must not suffice to put words into a signer's
 //! mouth, or to leave a signer out.
+//!
+//! A document is a fact that people signed. Its entry repeats it in words (`what`) and lists its signers
+//! (`signed_by`).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use groundswell_explain::describe::describe_event;
 use groundswell_protocol::facts::{Fact, RolloutId, Statement};
 use groundswell_protocol::identity::PublicKey;
-use groundswell_protocol::node::Event;
+use groundswell_protocol::node::{Event, SignedBy};
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::lane::Emergency;
 use groundswell_protocol::trust::names::ComponentName;
@@ -17,7 +19,7 @@ use groundswell_release::bundle::FleetBundle;
 use super::entry::ring_sentence;
 use super::{Entry, Kind};
 
-/// What the releases so far say, for later entries about them.
+/// The releases that the log has shown so far, against which later entries are checked.
 #[derive(Default)]
 pub(super) struct Releases(BTreeMap<RolloutId, Release>);
 
@@ -28,22 +30,31 @@ struct Release {
 }
 
 impl Releases {
+    /// Checks that the entry describes `fact` as an agent would, and remembers the fact if it is a release.
+    ///
     /// Returns the end of the entry's words if nothing in the log bears that out.
-    pub(super) fn check_words<'a>(&mut self, entry: &'a Entry, fact: &Fact) -> Result<&'a str, String> {
+    pub(super) fn check_words<'a>(
+        &mut self,
+        entry: &'a Entry,
+        fact: &Fact,
+    ) -> Result<Option<&'a str>, String> {
         let membership = entry.node.and_then(|node| Entry::of_membership(fact, Vec::new(), node));
-        let true_to = membership.or_else(|| Entry::of_document(fact, Vec::new()));
-        let true_to = true_to.ok_or("it is not one that people sign")?;
+        let expected = membership.or_else(|| Entry::of_document(fact, Vec::new()));
+        let expected = expected.ok_or("it is not one that people sign")?;
+
         // A command's release is named by other entries.
-        let has_subject = true_to.kind == Kind::Command
-            || (&entry.component, &entry.version) == (&true_to.component, &true_to.version);
-        if !has_subject || entry.rollout != true_to.rollout {
+        let has_subject = expected.kind == Kind::Command
+            || (entry.component == expected.component && entry.version == expected.version);
+        if !has_subject || entry.rollout != expected.rollout {
             return Err("it is about another release or component".to_owned());
         }
-        let differs = || format!("it is a {} that says {:?}", true_to.kind.as_str(), true_to.what);
-        let rest = entry.what.strip_prefix(&true_to.what).ok_or_else(differs)?;
-        if (entry.kind, entry.rolls_back, &entry.outcome) != (true_to.kind, true_to.rolls_back, &None) {
+
+        let differs = || format!("it is a {} that says {:?}", expected.kind.as_str(), expected.what);
+        let rest = entry.what.strip_prefix(&expected.what).ok_or_else(differs)?;
+        if entry.kind != expected.kind || entry.rolls_back != expected.rolls_back || entry.outcome.is_some() {
             return Err(differs());
         }
+
         match &fact.statement {
             Statement::Manifest(manifest) => {
                 let component = manifest.component.clone();
@@ -51,88 +62,112 @@ impl Releases {
                 let rings = manifest.plan.rings.iter().map(|ring| ring.name.to_string()).collect();
                 self.0.insert(RolloutId(fact.id), Release { component, version, rings });
             }
+            // Only an approval may say more than its document: the name of its ring.
             Statement::Command(command) if !rest.is_empty() => {
                 let Instruction::Approve(ring) = command.instruction else { return Err(differs()) };
-                let Some(release) = self.0.get(&command.rollout) else { return Ok(rest) };
+                let Some(release) = self.0.get(&command.rollout) else { return Ok(Some(rest)) };
                 let is_its_ring =
                     release.rings.get(ring as usize).is_some_and(|name| rest == ring_sentence(name));
-                return is_its_ring.then_some("").ok_or_else(differs);
+                return if is_its_ring { Ok(None) } else { Err(differs()) };
             }
             _ => {}
         }
-        rest.is_empty().then_some("").ok_or_else(differs)
+        if rest.is_empty() { Ok(None) } else { Err(differs()) }
     }
 
-    /// An entry about a release must call it by its name. A switch back names the version that it leads to.
+    /// Checks that an entry about a release calls it by the component and version that were signed.
     pub(super) fn check_subject(&self, entry: &Entry) -> Result<(), String> {
-        let release = entry.rollout.filter(|_| entry.kind != Kind::Switch).and_then(|id| self.0.get(&id));
-        match release {
-            Some(Release { component, version, .. })
-                if entry.component.as_ref().is_some_and(|named| named != component)
-                    || entry.version.as_ref().is_some_and(|named| named != version) =>
-            {
-                Err(format!(
-                    "it names {}, and its release was signed as {component} {version}",
-                    entry.subject()
-                ))
-            }
-            _ => Ok(()),
+        // A switch back names the version that it leads to.
+        if entry.kind == Kind::Switch {
+            return Ok(());
         }
+        let Some(Release { component, version, .. }) = entry.rollout.and_then(|id| self.0.get(&id)) else {
+            return Ok(());
+        };
+
+        let is_misnamed = entry.component.as_ref().is_some_and(|named| named != component)
+            || entry.version.as_ref().is_some_and(|named| named != version);
+        if is_misnamed {
+            let subject = entry.subject();
+            return Err(format!("it names {subject}, and its release was signed as {component} {version}"));
+        }
+        Ok(())
     }
 }
 
-/// As `signed_by` has it for a document of the role `of`.
-fn role_in(policy: &Policy, key: &PublicKey, of: RoleName) -> Option<String> {
-    if policy.role(of).keys.contains(key) {
-        return Some(of.as_str().to_owned());
+/// Returns the role in which `key` signs a document that needs the role `required`, spelled as in `signed_by`.
+fn role_in(policy: &Policy, key: &PublicKey, required: RoleName) -> Option<String> {
+    if policy.role(required).keys.contains(key) {
+        return Some(required.as_str().to_owned());
     }
-    let emergency = policy.emergency().filter(|emergency| emergency.keys.contains(key));
-    let approval = || policy.approvals().iter().find(|approval| approval.keys.contains(key));
-    let other = emergency
-        .map(|_| Emergency::NAME.to_owned())
-        .or_else(|| Some(format!("approval:{}", approval()?.name)));
-    other.filter(|_| of == RoleName::Release)
+    if required != RoleName::Release {
+        return None;
+    }
+    if policy.emergency().is_some_and(|emergency| emergency.keys.contains(key)) {
+        return Some(Emergency::NAME.to_owned());
+    }
+    let approval = policy.approvals().iter().find(|approval| approval.keys.contains(key))?;
+    Some(format!("approval:{}", approval.name))
 }
 
-fn policies(bundle: &FleetBundle, from: u32) -> impl Iterator<Item = &Policy> {
-    (from..=bundle.newest_policy().version).filter_map(|version| bundle.policy(version).map(Arc::as_ref))
+/// Whether any policy from `first_version` on gives the signer the role that it claims.
+fn has_role_since(bundle: &FleetBundle, first_version: u32, signer: &SignedBy, required: RoleName) -> bool {
+    let versions = first_version..=bundle.newest_policy().version;
+    let mut policies = versions.filter_map(|version| bundle.policy(version));
+    policies.any(|policy| role_in(policy, &signer.key, required).as_ref() == Some(&signer.role))
 }
 
-/// `signed_by` must have all who signed with a role in the policy that the document `named`, and else only those who got
-/// one later.
+/// Checks the entry's `signed_by` against the document's signatures.
+///
+/// It must list all who signed with a role in the policy that the document `named`. Besides those, it may list only
+/// signers who got a role later.
 pub(super) fn check_signers(
     entry: &Entry,
     fact: &Fact,
     named: &Policy,
-    of: RoleName,
+    required: RoleName,
     bundle: &FleetBundle,
 ) -> Result<(), String> {
-    let signatures = fact.signed.signatures.iter();
-    let keys: Vec<PublicKey> = signatures.filter(|one| fact.is_signed(one)).map(|one| one.key).collect();
-    let own = if let Statement::Policy(policy) = &fact.statement { Some(policy.as_ref()) } else { None };
-    let role_then =
-        |key: &PublicKey| [named].into_iter().chain(own).find_map(|policy| role_in(policy, key, of));
+    let valid_signatures = fact.signed.signatures.iter().filter(|signature| fact.is_signed(signature));
+    let keys: Vec<PublicKey> = valid_signatures.map(|signature| signature.key).collect();
+
     for (index, claimed) in entry.signed_by.iter().enumerate() {
         let key = &claimed.key;
-        let role = Some(&claimed.role);
-        let is_later =
-            || policies(bundle, named.version).any(|policy| role_in(policy, key, of).as_ref() == role);
         if !keys.contains(key) {
             return Err(format!("{} has not signed it", key.short()));
-        } else if !role_then(key).map_or_else(is_later, |then| Some(&then) == role) {
+        }
+        let has_role = match role_at_signing(fact, named, key, required) {
+            Some(role) => role == claimed.role,
+            None => has_role_since(bundle, named.version, claimed, required),
+        };
+        if !has_role {
             return Err(format!("{} has not signed it in the role {:?}", key.short(), claimed.role));
-        } else if entry.signed_by[..index].contains(claimed) {
+        }
+        if entry.signed_by[..index].contains(claimed) {
             return Err(format!("{} is named twice among its signers", key.short()));
         }
     }
-    let is_left_out =
-        |key: &&PublicKey| role_then(key).is_some() && entry.signed_by.iter().all(|one| one.key != **key);
-    keys.iter()
-        .find(is_left_out)
-        .map_or(Ok(()), |key| Err(format!("{} has signed it, and is not named", key.short())))
+
+    for key in &keys {
+        let is_listed = entry.signed_by.iter().any(|signer| signer.key == *key);
+        if !is_listed && role_at_signing(fact, named, key, required).is_some() {
+            return Err(format!("{} has signed it, and is not named", key.short()));
+        }
+    }
+    Ok(())
 }
 
-/// Returns whether the entry tells of what people signed, on its machine's word alone.
+/// Returns the key's role in the policy that the document `named`, or else in the document itself if that is a policy.
+fn role_at_signing(fact: &Fact, named: &Policy, key: &PublicKey, required: RoleName) -> Option<String> {
+    if let Some(role) = role_in(named, key, required) {
+        return Some(role);
+    }
+    let Statement::Policy(policy) = &fact.statement else { return None };
+    role_in(policy, key, required)
+}
+
+/// Checks an entry that has no document. Returns whether the entry tells of what people signed, on its machine's word
+/// alone.
 pub(super) fn check_without_document(entry: &Entry, bundle: &FleetBundle) -> Result<bool, String> {
     match entry.kind {
         Kind::Census => check_census(entry, bundle).map(|()| false),
@@ -145,28 +180,35 @@ pub(super) fn check_without_document(entry: &Entry, bundle: &FleetBundle) -> Res
     }
 }
 
-/// The log has only its id, so all of it is checked only if it is the bundle's.
+/// Checks the entry of a census. The log has only its id, so all of it is checked only if it is the bundle's.
 fn check_census(entry: &Entry, bundle: &FleetBundle) -> Result<(), String> {
-    let mut numbers = entry.what.split(' ').filter_map(|word| word.parse().ok());
-    let mut told = numbers.next().zip(numbers.next());
-    if let Some((census, fact)) = bundle.census().zip(bundle.census_fact())
-        && let Some(named) = bundle.policy(census.policy).filter(|_| entry.key == Some(fact.id))
+    let event = if let Some((census, fact)) = bundle.census().zip(bundle.census_fact())
+        && entry.key == Some(fact.id)
+        && let Some(named) = bundle.policy(census.policy)
     {
         check_signers(entry, fact, named, RoleName::Enrol, bundle)
             .map_err(|why| format!("its census: {why}"))?;
-        told = Some((census.version, u32::try_from(census.members.len()).unwrap_or(u32::MAX)));
-    }
-    if told.is_none_or(|(version, members)| entry.what != describe_event(&Event::Census { version, members }))
-    {
+        let members = u32::try_from(census.members.len()).unwrap_or(u32::MAX);
+        Some(Event::Census { version: census.version, members })
+    } else {
+        decode_census_event(&entry.what)
+    };
+    if event.is_none_or(|event| entry.what != describe_event(&event)) {
         return Err("its words are not those of its census".to_owned());
     }
-    let mut claimed = entry.signed_by.iter();
-    claimed
-        .find(|one| {
-            !policies(bundle, 1)
-                .any(|policy| role_in(policy, &one.key, RoleName::Enrol).as_ref() == Some(&one.role))
-        })
-        .map_or(Ok(()), |one| {
-            Err(format!("no policy lets {} sign a census as {:?}", one.key.short(), one.role))
-        })
+
+    for signer in &entry.signed_by {
+        if !has_role_since(bundle, 1, signer, RoleName::Enrol) {
+            return Err(format!("no policy lets {} sign a census as {:?}", signer.key.short(), signer.role));
+        }
+    }
+    Ok(())
+}
+
+/// Decodes a census's version and size from a stored entry's words, since entries have no fields for them.
+fn decode_census_event(words: &str) -> Option<Event> {
+    let mut numbers = words.split(' ').filter_map(|word| word.parse().ok());
+    let version = numbers.next()?;
+    let members = numbers.next()?;
+    Some(Event::Census { version, members })
 }

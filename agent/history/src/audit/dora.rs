@@ -1,4 +1,6 @@
 //! The four DORA figures by component and month (UTC), from the audit log.
+//!
+//! They are the usual measures of software delivery: deployments, lead time, change failure rate and time to restore.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,10 +10,11 @@ use serde::Serialize;
 
 use super::{Entry, Kind};
 
+/// The figures of one component in one month.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Figures {
     pub component: ComponentName,
-    /// `2027-01`.
+    /// The month, such as `2027-01`.
     pub month: String,
     /// Releases that were done, without rollbacks.
     pub deployments: u32,
@@ -19,7 +22,7 @@ pub struct Figures {
     pub lead_time_ms: Option<u64>,
     /// Releases that were done, or stopped after machines were opened.
     pub changes: u32,
-    /// Of those, the ones that were stopped, or rolled back later.
+    /// The changes that were stopped, or rolled back later.
     pub failures: u32,
     pub change_failure_rate: f64,
     /// The median from a failed release's first wave to its stop, or to the end of its rollback.
@@ -35,75 +38,97 @@ struct Month {
     restore_times: Vec<u64>,
 }
 
-/// Takes entries in their order.
+/// Adds up the figures from a log's entries, which must come in their order.
 #[derive(Default)]
 pub struct Dora {
     months: BTreeMap<(ComponentName, String), Month>,
     rollbacks: BTreeSet<RolloutId>,
+    /// When each unfinished rollout opened its first wave, in Unix milliseconds.
     first_waves: BTreeMap<RolloutId, u64>,
-    /// For each component, the month of the release that runs, and when its first wave was.
-    running: BTreeMap<ComponentName, (String, Option<u64>)>,
+    /// The release of each component that a rollback would count against.
+    running: BTreeMap<ComponentName, Deployment>,
+}
+
+/// A release that was done.
+struct Deployment {
+    month: String,
+    first_wave: Option<u64>,
 }
 
 fn month_of(unix_ms: u64) -> Option<String> {
-    Some(jiff::Timestamp::from_millisecond(unix_ms.try_into().ok()?).ok()?.strftime("%Y-%m").to_string())
+    let time = jiff::Timestamp::from_millisecond(unix_ms.try_into().ok()?).ok()?;
+    Some(time.strftime("%Y-%m").to_string())
 }
 
 fn median(mut times: Vec<u64>) -> Option<u64> {
+    if times.is_empty() {
+        return None;
+    }
     times.sort_unstable();
-    Some(times.get(times.len().checked_sub(1)? / 2)?.midpoint(times[times.len() / 2]))
+    let lower = times[(times.len() - 1) / 2];
+    let upper = times[times.len() / 2];
+    Some(lower.midpoint(upper))
 }
 
 impl Dora {
     pub fn add(&mut self, entry: &Entry) {
         let Some(rollout) = entry.rollout else { return };
         match entry.kind {
-            Kind::Release if entry.rolls_back => drop(self.rollbacks.insert(rollout)),
-            Kind::Wave => drop(self.first_waves.entry(rollout).or_insert(entry.unix_ms)),
-            kind if kind.is_verdict() => drop(self.add_verdict(entry, rollout)),
+            Kind::Release if entry.rolls_back => {
+                self.rollbacks.insert(rollout);
+            }
+            Kind::Wave => {
+                self.first_waves.entry(rollout).or_insert(entry.unix_ms);
+            }
+            kind if kind.is_verdict() => self.add_verdict(entry, rollout),
             _ => {}
         }
     }
 
-    fn add_verdict(&mut self, entry: &Entry, rollout: RolloutId) -> Option<()> {
+    /// Counts the end of a rollout, unless its time is unknown.
+    fn add_verdict(&mut self, entry: &Entry, rollout: RolloutId) {
         let first_wave = self.first_waves.remove(&rollout);
         let rolls_back = self.rollbacks.remove(&rollout);
-        let component = entry.component.clone()?;
-        let outcome = entry.outcome.as_ref()?;
-        let name = month_of(entry.unix_ms).filter(|_| !entry.late)?;
+        if entry.late {
+            return;
+        }
+        let Some(component) = entry.component.clone() else { return };
+        let Some(outcome) = &entry.outcome else { return };
+        let Some(month_name) = month_of(entry.unix_ms) else { return };
+
         // None if the clock went back, or the agent learned of both moments at once.
         let since = |start: Option<u64>| entry.unix_ms.checked_sub(start?).filter(|ms| *ms > 0);
         let is_seen_live = since(outcome.began_unix_ms).is_some();
-        let first_wave = first_wave.or(outcome.began_unix_ms).filter(|_| is_seen_live);
+        let first_wave = if is_seen_live { first_wave.or(outcome.began_unix_ms) } else { None };
+
         match entry.kind {
             Kind::Done if rolls_back => {
-                let (name, first_wave) = self.running.remove(&component)?;
-                let month = self.months.get_mut(&(component, name))?;
+                let Some(failed) = self.running.remove(&component) else { return };
+                let Some(month) = self.months.get_mut(&(component, failed.month)) else { return };
                 month.failures += 1;
-                month.restore_times.extend(since(first_wave));
+                month.restore_times.extend(since(failed.first_wave));
             }
             Kind::Done => {
-                self.running.insert(component.clone(), (name.clone(), first_wave));
-                let month = self.months.entry((component, name)).or_default();
+                self.running.insert(component.clone(), Deployment { month: month_name.clone(), first_wave });
+                let month = self.months.entry((component, month_name)).or_default();
                 month.deployments += 1;
                 month.changes += 1;
                 month.lead_times.extend(since(outcome.began_unix_ms));
             }
             Kind::Stopped if outcome.open > 0 && !rolls_back => {
-                let month = self.months.entry((component, name)).or_default();
+                let month = self.months.entry((component, month_name)).or_default();
                 month.failures += 1;
                 month.changes += 1;
                 month.restore_times.extend(since(first_wave));
             }
             _ => {}
         }
-        Some(())
     }
 
     pub fn finish(self) -> Vec<Figures> {
-        let figures = |((component, name), month): ((ComponentName, String), Month)| Figures {
+        let figures = |((component, month_name), month): ((ComponentName, String), Month)| Figures {
             component,
-            month: name,
+            month: month_name,
             deployments: month.deployments,
             lead_time_ms: median(month.lead_times),
             changes: month.changes,
@@ -119,6 +144,7 @@ impl Figures {
     pub const HEADINGS: [&str; 6] =
         ["Component", "Month", "Deployments", "Lead time", "Change failure rate", "Time to restore"];
 
+    /// Returns a row of the table under [`Self::HEADINGS`].
     pub fn cells(&self) -> [String; 6] {
         let time = |ms: Option<u64>| ms.map_or_else(|| "-".to_owned(), groundswell_units::formatting::span);
         [

@@ -19,6 +19,10 @@ use groundswell_protocol::wire::codec;
 use groundswell_release::joining::admitted::Admitted;
 use serde::{Deserialize, Serialize};
 
+/// How many failed machines a verdict names.
+const FAILURES_NAMED_MAX: usize = 6;
+
+/// What an entry is about.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
@@ -88,11 +92,11 @@ impl Kind {
     }
 }
 
-/// Fields may be added; none is renamed.
+/// One entry, as it is stored. Fields may be added; none is renamed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Entry {
-    /// From 1. It gives the order, since clocks jump.
+    /// The position in the log, from 1. It gives the order, since clocks jump.
     pub number: u64,
     /// When this agent learned of it.
     pub unix_ms: u64,
@@ -106,17 +110,17 @@ pub struct Entry {
     pub version: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollout: Option<RolloutId>,
-    /// In sentences.
+    /// What happened, in sentences.
     pub what: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub signed_by: Vec<SignedBy>,
-    /// For a release: it brings an earlier version back.
+    /// Whether this is a release that brings an earlier version back.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub rolls_back: bool,
-    /// For a verdict.
+    /// The rollout's figures, if this is a verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<Outcome>,
-    /// The same for all reports of one matter, which is recorded once.
+    /// The deduplication key. All reports of one matter have the same, and only the first is recorded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<Digest>,
     /// What people signed, in the codec's form, as Base64.
@@ -128,6 +132,7 @@ pub struct Entry {
     pub previous: Option<Digest>,
 }
 
+/// How far a rollout had come when it ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Outcome {
@@ -138,7 +143,7 @@ pub struct Outcome {
     pub votes: BTreeMap<String, u32>,
 }
 
-fn key_of(parts: &[&[u8]]) -> Option<Digest> {
+fn deduplication_key(parts: &[&[u8]]) -> Option<Digest> {
     Some(Digest::of_parts("groundswell history key", parts))
 }
 
@@ -146,7 +151,7 @@ pub(super) fn encode_document(signed: &SignedFact) -> String {
     BASE64.encode(&codec::encode(signed))
 }
 
-/// Follows the words of an approval.
+/// Returns the sentence that names the ring, after the words of an approval.
 pub fn ring_sentence(ring: &str) -> String {
     format!(" That is ring {ring}.")
 }
@@ -156,7 +161,7 @@ impl Entry {
         Self { kind, what, unix_ms: groundswell_units::clock::unix_ms(), ..Self::default() }
     }
 
-    /// `None` unless people signed it. A census or inventory can have megabytes, so only its id is kept.
+    /// Makes the entry for a document, or `None` unless people signed it.
     ///
     /// Verifying compares the words with those in old logs, so they never change for a document that an old agent took.
     pub fn of_document(fact: &Fact, signed_by: Vec<SignedBy>) -> Option<Self> {
@@ -208,12 +213,17 @@ impl Entry {
             ),
             _ => return None,
         };
-        let document =
-            (!matches!(entry.kind, Kind::Census | Kind::Inventory)).then(|| encode_document(&fact.signed));
+
+        // A census or inventory can have megabytes, so only its id is kept.
+        let document = match entry.kind {
+            Kind::Census | Kind::Inventory => None,
+            _ => Some(encode_document(&fact.signed)),
+        };
         Some(Self { signed_by, key: Some(fact.id), document, ..entry })
     }
 
-    /// A whole census that names `node`, once for each key. So the log of a retired machine can still be verified.
+    /// Makes an entry with the whole census, if that names `node`. It is recorded once for each key of a machine, so
+    /// that the log of a retired machine can still be verified.
     pub fn of_membership(fact: &Fact, signed_by: Vec<SignedBy>, node: NodeId) -> Option<Self> {
         let Statement::Census(census) = &fact.statement else { return None };
         census.member(&node)?;
@@ -221,15 +231,15 @@ impl Entry {
         let document = Some(encode_document(&fact.signed));
         Some(Self {
             signed_by,
-            key: key_of(&[b"member", &node.0]),
+            key: deduplication_key(&[b"member", &node.0]),
             document,
             ..Self::new(Kind::Census, what)
         })
     }
 
-    /// `None` for events that are not recorded. Others' votes are counted in the verdict, so that the log does not grow
-    /// with the fleet.
-    pub fn of_event(event: &Event, own: NodeId) -> Option<Self> {
+    /// Makes the entry for an event of the core, or `None` if it is not recorded. Others' votes are counted in the
+    /// verdict, so that the log does not grow with the fleet.
+    pub fn of_event(event: &Event, own_node: NodeId) -> Option<Self> {
         let mut component = None;
         let mut version = None;
         let mut key = None;
@@ -245,7 +255,7 @@ impl Entry {
             Event::Pinned { .. } => Kind::Pin,
             Event::Killed { .. } => Kind::Flag,
             Event::Opened { rollout, to, .. } => {
-                key = key_of(&[b"wave", &rollout.0.0, &to.to_le_bytes()]);
+                key = deduplication_key(&[b"wave", &rollout.0.0, &to.to_le_bytes()]);
                 Kind::Wave
             }
             Event::Vote {
@@ -254,8 +264,8 @@ impl Entry {
                 state: state @ (VoteState::Healthy | VoteState::Failed(_)),
                 attempt,
                 ..
-            } if *node == own => {
-                key = key_of(&[b"vote", &rollout.0.0, &[*attempt], &codec::encode(state)]);
+            } if *node == own_node => {
+                key = deduplication_key(&[b"vote", &rollout.0.0, &[*attempt], &codec::encode(state)]);
                 Kind::Vote
             }
             Event::StopBallot { .. } => Kind::Vote,
@@ -275,7 +285,7 @@ impl Entry {
                 if *step == ServiceStep::Secret { Kind::Secret } else { Kind::Service }
             }
             Event::Conflict { what } => {
-                key = key_of(&[b"conflict", what.as_bytes()]);
+                key = deduplication_key(&[b"conflict", what.as_bytes()]);
                 Kind::Alarm
             }
             Event::Cloned | Event::Clock { .. } | Event::StopTakenBack { .. } => Kind::Alarm,
@@ -290,7 +300,7 @@ impl Entry {
         })
     }
 
-    /// `None` while the rollout is in progress.
+    /// Makes the entry for the end of a rollout, or `None` while it is in progress.
     pub fn of_verdict(record: &RolloutRecord) -> Option<Self> {
         let RolloutRecord { open, members, .. } = *record;
         let (kind, mut what) = match record.ending? {
@@ -300,18 +310,18 @@ impl Entry {
             }
             Ending::Stopped => {
                 let why = record.stopped_why.as_deref().unwrap_or("the reason is not known to this agent");
-                (
-                    Kind::Stopped,
-                    format!(
-                        "Stopped, with {open} of {members} machines open: {why}{}.",
-                        stoppers(record, &Admitted::default())
-                    ),
-                )
+                let by = stoppers(record, &Admitted::default());
+                (Kind::Stopped, format!("Stopped, with {open} of {members} machines open: {why}{by}."))
             }
         };
         let failed = record.votes.iter().filter(|vote| matches!(vote.state, Some(VoteState::Failed(_))));
-        what.extend(failed.take(6).map(|vote| format!(" Failed on {}: {}.", vote.node.short(), vote.note)));
-        what.extend(record.found_worse.iter().map(|found| format!(" Measured: {found}.")));
+        for vote in failed.take(FAILURES_NAMED_MAX) {
+            what += &format!(" Failed on {}: {}.", vote.node.short(), vote.note);
+        }
+        for found in &record.found_worse {
+            what += &format!(" Measured: {found}.");
+        }
+
         let entry = Self::new(kind, what);
         Some(Self {
             unix_ms: record.ended_unix_ms.unwrap_or(entry.unix_ms),
@@ -325,17 +335,18 @@ impl Entry {
                 open,
                 votes: record.counts.clone(),
             }),
-            key: key_of(&[kind.as_str().as_bytes(), &record.rollout.0.0]),
+            key: deduplication_key(&[kind.as_str().as_bytes(), &record.rollout.0.0]),
             ..entry
         })
     }
 
+    /// Decodes the entry's document, if it has one.
     pub(super) fn signed_document(&self) -> Option<Result<SignedFact, String>> {
         let bytes = BASE64.decode(self.document.as_ref()?.as_bytes()).map_err(|error| error.to_string());
         Some(bytes.and_then(|bytes| codec::decode(&bytes).map_err(|error| error.to_string())))
     }
 
-    /// `web 1.2.0`, as far as it is known.
+    /// Returns component and version as far as they are known, such as `web 1.2.0`.
     pub fn subject(&self) -> String {
         let parts = self.component.iter().map(ComponentName::as_str).chain(self.version.as_deref());
         parts.collect::<Vec<_>>().join(" ")

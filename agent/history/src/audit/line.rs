@@ -14,18 +14,23 @@ use groundswell_protocol::trust::policy::FleetId;
 
 use super::Entry;
 
-/// The largest census fits, as Base64.
+/// The longest line, in bytes. The largest census fits, as Base64.
 pub const LINE_MAX: usize = 2 * CENSUS_MAX;
+/// How much is read at once when searching the file backwards.
+const BLOCK_BYTES: u64 = 64 << 10;
+/// Keeps these hashes and signatures apart from those made for other purposes.
 const DOMAIN: &str = "groundswell history 1";
 const BEFORE_HASH: &[u8] = br#"{"hash":""#;
 const BEFORE_SIGNATURE: &[u8] = br#"","signature":""#;
 const BEFORE_ENTRY: &[u8] = br#"","entry":"#;
 const END: &[u8] = b"}\n";
 
+/// A parsed line of the log.
 pub struct Line<'a> {
     pub hash: Digest,
     pub entry: Entry,
     signature: Signature,
+    /// The entry's bytes as they stand in the file.
     signed: &'a [u8],
 }
 
@@ -51,13 +56,14 @@ pub fn write(entry: &Entry, fleet: FleetId, key: &KeyPair, out: &mut Vec<u8>) ->
     hash
 }
 
-fn field<'a, const BYTES: usize>(text: &'a [u8], before: &[u8]) -> Option<([u8; BYTES], &'a [u8])> {
+/// Reads the hexadecimal value after the prefix `before`. Returns it and the rest of the text.
+fn hex_field<'a, const BYTES: usize>(text: &'a [u8], before: &[u8]) -> Option<([u8; BYTES], &'a [u8])> {
     let (digits, rest) = text.strip_prefix(before)?.split_at_checked(2 * BYTES)?;
     Some((HEXLOWER.decode(digits).ok()?.try_into().ok()?, rest))
 }
 
 impl<'a> Line<'a> {
-    /// Takes a line with its line feed. Verifies nothing.
+    /// Parses a line with its line feed. Verifies nothing.
     pub fn read(text: &'a [u8]) -> Result<Self, &'static str> {
         if text.ends_with(b"\r\n") {
             return Err("it ends with a carriage return: the file was converted, so get it again as it is");
@@ -65,14 +71,15 @@ impl<'a> Line<'a> {
         if !text.ends_with(b"\n") {
             return Err("it has no line feed at its end: the file is cut off, or is no history");
         }
-        let parts = || {
-            let (hash, rest) = field(text, BEFORE_HASH)?;
-            let (signature, rest) = field(rest, BEFORE_SIGNATURE)?;
-            let signed = rest.strip_prefix(BEFORE_ENTRY)?.strip_suffix(END)?;
-            let entry = serde_json::from_slice(signed).ok()?;
-            Some(Self { hash: Digest(hash), entry, signature: Signature(signature), signed })
-        };
-        parts().ok_or("it is not an entry as agents and `swell history export --json` write them")
+        Self::parse(text).ok_or("it is not an entry as agents and `swell history export --json` write them")
+    }
+
+    fn parse(text: &'a [u8]) -> Option<Self> {
+        let (hash, rest) = hex_field(text, BEFORE_HASH)?;
+        let (signature, rest) = hex_field(rest, BEFORE_SIGNATURE)?;
+        let signed = rest.strip_prefix(BEFORE_ENTRY)?.strip_suffix(END)?;
+        let entry = serde_json::from_slice(signed).ok()?;
+        Some(Self { hash: Digest(hash), entry, signature: Signature(signature), signed })
     }
 
     pub fn has_its_hash(&self, fleet: FleetId) -> bool {
@@ -96,7 +103,7 @@ pub fn start_of_last(file: &mut File, length: u64, lines: u32) -> io::Result<u64
     let mut ends_left = u64::from(lines) + 1;
     let mut block = Vec::new();
     while end > 0 {
-        let start = end.saturating_sub(64 << 10);
+        let start = end.saturating_sub(BLOCK_BYTES);
         file.seek(SeekFrom::Start(start))?;
         block.clear();
         file.by_ref().take(end - start).read_to_end(&mut block)?;

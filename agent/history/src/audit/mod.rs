@@ -20,5 +20,5 @@ pub mod writer;
 
 pub use entry::{Entry, Kind};
 
-/// In the data directory.
+/// The log's name in the data directory.
 pub const FILE: &str = "audit.jsonl";

@@ -14,13 +14,16 @@ use super::line::Line;
 use super::{Entry, Kind};
 
 const NOTES_MAX: usize = 20;
+/// How far the clock may go back between two entries without a note.
+const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
+/// The result of verifying a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Verification {
     pub ok: bool,
-    /// Those before the first fault.
+    /// How many entries come before the first fault.
     pub entries: u64,
-    /// Of those, the ones with a document whose signatures were verified.
+    /// How many of them have a document whose signatures were verified.
     pub documents: u64,
     /// The hash of the last of them.
     pub head: Option<Digest>,
@@ -37,12 +40,13 @@ pub struct Fault {
     pub why: String,
 }
 
-/// Takes a file line by line.
+/// Verifies a log line by line.
 pub struct Verifier {
     bundle: FleetBundle,
     result: Verification,
     /// Each key that signed entries, and its first line.
     signers: BTreeMap<NodeId, u64>,
+    /// The signers that a census in the log names.
     members: BTreeSet<NodeId>,
     releases: Releases,
     /// A hash that was noted earlier and has not come yet.
@@ -51,21 +55,20 @@ pub struct Verifier {
 }
 
 impl Verifier {
-    /// A chain shows no loss at its end, unless an `expected` hash was noted before.
+    /// Starts at the first line. A chain shows no loss at its end, unless an `expected` hash was noted before.
     pub fn new(bundle: FleetBundle, expected: Option<Digest>) -> Self {
-        let (signers, members, releases) = Default::default();
         Self {
             bundle,
             result: Verification::default(),
-            signers,
-            members,
-            releases,
+            signers: BTreeMap::new(),
+            members: BTreeSet::new(),
+            releases: Releases::default(),
             expected,
             last_unix_ms: 0,
         }
     }
 
-    /// Lines after a fault are ignored.
+    /// Verifies the next line. Lines after a fault are ignored.
     pub fn add(&mut self, text: &[u8]) {
         if self.result.fault.is_none()
             && let Err(why) = self.check(text)
@@ -76,6 +79,33 @@ impl Verifier {
 
     fn check(&mut self, text: &[u8]) -> Result<(), String> {
         let line = Line::read(text)?;
+        self.check_chain(&line)?;
+        let entry = &line.entry;
+        let number = entry.number;
+        if let Some(node) = entry.node {
+            self.signers.entry(node).or_insert(number);
+        }
+
+        if let Some(signed) = entry.signed_document() {
+            let checked = signed.and_then(|signed| self.check_document(entry, signed));
+            checked.map_err(|why| format!("its document: {why}"))?;
+            self.result.documents += 1;
+        } else if claims::check_without_document(entry, &self.bundle)? {
+            self.note(format!("entry {number} has no document, so it is only the machine's word"));
+        }
+        self.releases.check_subject(entry)?;
+        self.note_irregularities(entry);
+
+        if self.expected == Some(line.hash) {
+            self.expected = None;
+        }
+        self.result.entries = number;
+        self.result.head = Some(line.hash);
+        Ok(())
+    }
+
+    /// Checks that the line is intact, is signed, and follows the one before.
+    fn check_chain(&self, line: &Line<'_>) -> Result<(), String> {
         let number = self.result.entries + 1;
         let entry = &line.entry;
         if !line.has_its_hash(self.bundle.fleet()) {
@@ -94,20 +124,15 @@ impl Verifier {
         if entry.previous != self.result.head {
             return Err("it does not follow the entry before: one of the two was replaced".to_owned());
         }
-        self.signers
-            .extend(entry.node.filter(|node| !self.signers.contains_key(node)).map(|node| (node, number)));
-        if let Some(signed) = entry.signed_document() {
-            signed
-                .and_then(|signed| self.check_document(entry, signed))
-                .map_err(|why| format!("its document: {why}"))?;
-            self.result.documents += 1;
-        } else if claims::check_without_document(entry, &self.bundle)? {
-            self.note(format!("entry {number} has no document, so it is only the machine's word"));
-        }
-        self.releases.check_subject(entry)?;
+        Ok(())
+    }
+
+    /// Notes what is no fault, but of interest to an auditor: a clock that went back, and a gap.
+    fn note_irregularities(&mut self, entry: &Entry) {
+        let number = entry.number;
         // A verdict may have its time from before the log began.
         if !entry.kind.is_verdict() {
-            if entry.unix_ms.saturating_add(60_000) < self.last_unix_ms {
+            if entry.unix_ms.saturating_add(CLOCK_TOLERANCE_MS) < self.last_unix_ms {
                 self.note(format!(
                     "the machine's clock went back before entry {number}; numbers give the order"
                 ));
@@ -117,10 +142,6 @@ impl Verifier {
         if entry.kind == Kind::Gap {
             self.note(format!("entry {number}: {}", entry.what));
         }
-        self.expected.take_if(|expected| *expected == line.hash);
-        self.result.entries = number;
-        self.result.head = Some(line.hash);
-        Ok(())
     }
 
     fn note(&mut self, note: String) {
@@ -131,6 +152,7 @@ impl Verifier {
         }
     }
 
+    /// Checks that enough keys have signed the document, and that the entry is true to it.
     fn check_document(&mut self, entry: &Entry, signed: SignedFact) -> Result<(), String> {
         let fact = Fact::read(self.bundle.fleet(), signed).map_err(|why| why.to_string())?;
         let (policy, role) = match &fact.statement {
@@ -149,7 +171,11 @@ impl Verifier {
                 (policy.version.saturating_sub(1).max(1), RoleName::Root)
             }
             Statement::Census(census) => {
-                self.members.extend(entry.node.filter(|node| census.member(node).is_some()));
+                if let Some(node) = entry.node
+                    && census.member(&node).is_some()
+                {
+                    self.members.insert(node);
+                }
                 (census.policy, RoleName::Enrol)
             }
             Statement::Manifest(manifest) => (manifest.policy, RoleName::Release),
@@ -159,6 +185,7 @@ impl Verifier {
             Statement::Kill(kill) => (kill.policy, RoleName::Operator),
             _ => return Err("it is not one that people sign".to_owned()),
         };
+
         let named = self
             .bundle
             .policy(policy)
@@ -167,30 +194,47 @@ impl Verifier {
             return Err(format!("too few {} keys of policy {policy} have signed it", role.as_str()));
         }
         claims::check_signers(entry, &fact, named, role, &self.bundle)?;
-        match self.releases.check_words(entry, &fact)? {
-            "" => {}
-            rest => self.note(format!(
+        if let Some(rest) = self.releases.check_words(entry, &fact)? {
+            self.note(format!(
                 "entry {}: its release is not in the log, so {rest:?} is only the machine's word",
                 entry.number
-            )),
+            ));
         }
         Ok(())
     }
 
-    pub fn finish(self) -> Verification {
-        let Self { bundle, mut result, signers, members, expected, .. } = self;
-        let is_member = |node| {
-            members.contains(node) || bundle.census().is_some_and(|census| census.member(node).is_some())
-        };
-        let stranger = signers.iter().find(|(node, _)| !is_member(*node)).map(|(node, line)| Fault {
-            line: *line,
-            why: format!("it is signed by {}, which no census names: a guest, or a forgery", node.short()),
-        });
-        let at_end = |why: String| Fault { line: result.entries + 1, why };
-        let cut = expected
-            .map(|hash| at_end(format!("no entry has the hash {hash}: the end is cut off or rewritten")));
-        let empty = (result.entries == 0).then(|| at_end("there is no entry".to_owned()));
-        result.fault = result.fault.or(empty).or(stranger).or(cut);
-        Verification { ok: result.fault.is_none(), machines: signers.into_keys().collect(), ..result }
+    /// Returns the result, once all lines were added.
+    pub fn finish(mut self) -> Verification {
+        if self.result.fault.is_none() {
+            self.result.fault = self.fault_of_whole_log();
+        }
+        Verification {
+            ok: self.result.fault.is_none(),
+            machines: self.signers.into_keys().collect(),
+            ..self.result
+        }
+    }
+
+    /// Looks for the faults that show only at the end: no entries, an unknown signer, or a lost tail.
+    fn fault_of_whole_log(&self) -> Option<Fault> {
+        let end = self.result.entries + 1;
+        if self.result.entries == 0 {
+            return Some(Fault { line: end, why: "there is no entry".to_owned() });
+        }
+        if let Some((node, line)) = self.signers.iter().find(|(node, _)| !self.is_member(node)) {
+            let why =
+                format!("it is signed by {}, which no census names: a guest, or a forgery", node.short());
+            return Some(Fault { line: *line, why });
+        }
+        let hash = self.expected?;
+        Some(Fault {
+            line: end,
+            why: format!("no entry has the hash {hash}: the end is cut off or rewritten"),
+        })
+    }
+
+    fn is_member(&self, node: &NodeId) -> bool {
+        self.members.contains(node)
+            || self.bundle.census().is_some_and(|census| census.member(node).is_some())
     }
 }

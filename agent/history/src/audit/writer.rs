@@ -21,17 +21,18 @@ use groundswell_release::disk::{parent, sync_directory};
 use super::line::{self, Line};
 use super::{Entry, Kind};
 
-/// Of waiting entries. Documents and verdicts may use twice as much.
+/// How much memory waiting entries may take. Documents and verdicts may use twice as much.
 pub(super) const WAITING_BYTES_MAX: usize = 16 << 20;
-/// Keys that are remembered, to tell a repeated report from a new one.
+/// How many of the entries' deduplication keys are remembered, to tell a repeated report from a new one.
 const KEYS_MAX: usize = 16_384;
 const RETRY_EVERY: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 struct Queue {
     entries: Vec<Entry>,
-    /// Also of those that are being written.
+    /// The size of these entries and of those that are being written.
     bytes: usize,
+    /// How many entries did not fit since the last gap was recorded.
     dropped: u64,
     is_closed: bool,
     view: AuditView,
@@ -47,19 +48,33 @@ impl Shared {
     fn queue(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    /// Locks the queue once there is something to write, or it is closed.
+    fn wait_for_work(&self) -> MutexGuard<'_, Queue> {
+        let is_idle = |queue: &mut Queue| queue.entries.is_empty() && queue.dropped == 0 && !queue.is_closed;
+        self.changed.wait_while(self.queue(), is_idle).unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Locks the queue once a failed write is due again, or it is closed.
+    fn wait_for_retry(&self) -> MutexGuard<'_, Queue> {
+        let waited = self.changed.wait_timeout_while(self.queue(), RETRY_EVERY, |queue| !queue.is_closed);
+        waited.unwrap_or_else(PoisonError::into_inner).0
+    }
 }
 
 fn size(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.what.len() + entry.document.as_ref().map_or(0, String::len)
 }
 
+/// The handle of the thread that writes the log.
 pub struct AuditWriter {
     shared: Arc<Shared>,
     thread: JoinHandle<()>,
 }
 
 impl AuditWriter {
-    /// `first` are written unless the file has their keys. Fails only if no thread can be started.
+    /// Starts the thread. The entries in `first` are written unless the file has their keys. Fails only if no thread
+    /// can be started.
     pub fn start(path: PathBuf, fleet: FleetId, key: KeyPair, first: Vec<Entry>) -> io::Result<Self> {
         let view = AuditView { waiting: first.len() as u64, ..AuditView::default() };
         let queue = Queue { bytes: first.iter().map(size).sum(), entries: first, view, ..Queue::default() };
@@ -71,11 +86,12 @@ impl AuditWriter {
         Ok(Self { shared, thread })
     }
 
-    /// Never waits for the disk.
+    /// Queues an entry, or drops it if the queue is full. Never waits for the disk.
     pub fn write(&self, entry: Entry) {
         let mut queue = self.shared.queue();
         let has_priority = entry.document.is_some() || entry.kind.is_verdict();
-        if queue.bytes > WAITING_BYTES_MAX << u8::from(has_priority) {
+        let limit = if has_priority { 2 * WAITING_BYTES_MAX } else { WAITING_BYTES_MAX };
+        if queue.bytes > limit {
             queue.dropped += 1;
             return;
         }
@@ -98,6 +114,7 @@ impl AuditWriter {
     }
 }
 
+/// The file, as the writing thread holds it.
 struct Log {
     path: PathBuf,
     fleet: FleetId,
@@ -106,7 +123,7 @@ struct Log {
     end: Option<End>,
 }
 
-/// What the next entry follows.
+/// The state of the file after its last entry, which the next one must follow.
 #[derive(Default)]
 struct End {
     number: u64,
@@ -118,18 +135,20 @@ struct End {
 }
 
 impl End {
-    /// Returns whether it is new.
-    fn remember(&mut self, key: Digest) -> bool {
-        let is_new = self.keys.insert(key);
-        self.key_order.extend(is_new.then_some(key));
-        if self.key_order.len() > KEYS_MAX {
-            self.key_order.pop_front().map(|oldest| self.keys.remove(&oldest));
+    /// Remembers a deduplication key, and forgets the oldest beyond the limit.
+    fn remember(&mut self, key: Digest) {
+        if self.keys.insert(key) {
+            self.key_order.push_back(key);
         }
-        is_new
+        if self.key_order.len() > KEYS_MAX
+            && let Some(oldest) = self.key_order.pop_front()
+        {
+            self.keys.remove(&oldest);
+        }
     }
 
     /// Reads the whole file, and takes the entries that it has out of `waiting`.
-    fn of(file: &File, waiting: &mut Vec<Entry>) -> io::Result<Self> {
+    fn recover(file: &File, waiting: &mut Vec<Entry>) -> io::Result<Self> {
         let mut end = Self { inode: file.metadata()?.ino(), ..Self::default() };
         let mut unwritten: BTreeSet<Digest> = waiting.iter().filter_map(|entry| entry.key).collect();
         let mut lines = BufReader::new(file);
@@ -155,52 +174,55 @@ impl End {
     }
 }
 
+/// Entries that the thread has taken from the queue, and has not written yet.
+#[derive(Default)]
+struct Batch {
+    entries: Vec<Entry>,
+    /// What the queue still counts for them. `entries` may have gained gaps and lost duplicates since.
+    queued_count: u64,
+    queued_bytes: usize,
+}
+
+impl Batch {
+    /// Takes all queued entries. A new batch begins with a gap if some were dropped.
+    fn take_from(&mut self, queue: &mut Queue) {
+        if self.entries.is_empty() && queue.dropped > 0 {
+            let dropped = std::mem::take(&mut queue.dropped);
+            let what = format!("{dropped} entries were dropped while the disk took none.");
+            self.entries.push(Entry::new(Kind::Gap, what));
+        }
+        self.queued_count += queue.entries.len() as u64;
+        self.queued_bytes += queue.entries.iter().map(size).sum::<usize>();
+        self.entries.append(&mut queue.entries);
+    }
+}
+
 impl Log {
+    /// Writes batches until the queue is closed, and retries one that fails.
     fn run(mut self, shared: &Shared) {
-        let mut waiting = Vec::new();
-        let mut taken = 0;
-        let mut taken_bytes = 0;
+        let mut batch = Batch::default();
         loop {
-            let is_idle =
-                |queue: &mut Queue| queue.entries.is_empty() && queue.dropped == 0 && !queue.is_closed;
-            let mut queue = match waiting.is_empty() {
-                true => {
-                    shared.changed.wait_while(shared.queue(), is_idle).unwrap_or_else(PoisonError::into_inner)
-                }
-                false => {
-                    let waited = shared
-                        .changed
-                        .wait_timeout_while(shared.queue(), RETRY_EVERY, |queue| !queue.is_closed);
-                    waited.unwrap_or_else(PoisonError::into_inner).0
-                }
-            };
-            if waiting.is_empty() && queue.dropped > 0 {
-                let dropped = std::mem::take(&mut queue.dropped);
-                waiting.push(Entry::new(
-                    Kind::Gap,
-                    format!("{dropped} entries were dropped while the disk took none."),
-                ));
-            }
-            taken += queue.entries.len() as u64;
-            taken_bytes += queue.entries.iter().map(size).sum::<usize>();
-            waiting.append(&mut queue.entries);
+            let mut queue =
+                if batch.entries.is_empty() { shared.wait_for_work() } else { shared.wait_for_retry() };
+            batch.take_from(&mut queue);
             let is_closed = queue.is_closed;
             drop(queue);
 
-            let written = self.append(&mut waiting);
+            let written = self.append(&mut batch.entries);
             let mut queue = shared.queue();
             let had_problem = queue.view.problem.is_some();
             match written {
                 Ok(view) => {
-                    queue.bytes -= std::mem::take(&mut taken_bytes);
-                    queue.view =
-                        AuditView { waiting: queue.view.waiting - std::mem::take(&mut taken), ..view };
+                    queue.bytes -= batch.queued_bytes;
+                    queue.view = AuditView { waiting: queue.view.waiting - batch.queued_count, ..view };
+                    batch = Batch::default();
                 }
                 Err(error) => queue.view.problem = Some(format!("{}: {error}", self.path.display())),
             }
             let problem = queue.view.problem.clone();
             let has_gap = queue.dropped > 0;
             drop(queue);
+
             match &problem {
                 Some(problem) if !had_problem => {
                     tracing::warn!("The history cannot be written, and waits: {problem}.");
@@ -208,38 +230,26 @@ impl Log {
                 None if had_problem => tracing::info!("The history is written again."),
                 _ => {}
             }
+            // Dropped entries take one more pass, which records the gap.
             if is_closed && (problem.is_some() || !has_gap) {
                 return;
             }
         }
     }
 
-    /// Empties `waiting` if it succeeds.
+    /// Numbers, signs and durably writes the entries that are no duplicates. Empties `waiting` if it succeeds.
     fn append(&mut self, waiting: &mut Vec<Entry>) -> io::Result<AuditView> {
         let mut file =
             OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&self.path)?;
-        let found = file.metadata()?;
-        let mut end = match self.end.take() {
-            Some(end) if (end.inode, end.bytes) == (found.ino(), found.len()) => end,
-            before => {
-                let end = End::of(&file, waiting)?;
-                if let Some(before) = before.filter(|before| before.head != end.head) {
-                    let number = before.number;
-                    let head = before.head.map(|head| head.to_string()).unwrap_or_default();
-                    let what = format!(
-                        "The file was replaced under the agent. It had ended with entry {number}, {head}."
-                    );
-                    waiting.insert(0, Entry::new(Kind::Gap, what));
-                }
-                end
-            }
-        };
+        let mut end = self.take_end(&file, waiting)?;
+
         let mut lines = Vec::new();
         let mut number = end.number;
         let mut head = end.head;
         let mut keys = BTreeSet::new();
         for entry in waiting.iter_mut() {
-            if entry.key.is_none_or(|key| !end.keys.contains(&key) && keys.insert(key)) {
+            let is_new = entry.key.is_none_or(|key| !end.keys.contains(&key) && keys.insert(key));
+            if is_new {
                 number += 1;
                 entry.number = number;
                 entry.previous = head;
@@ -247,13 +257,15 @@ impl Log {
                 head = Some(line::write(entry, self.fleet, &self.key, &mut lines));
             }
         }
-        let synced = file.write_all(&lines).and_then(|()| file.sync_data());
-        let synced =
-            synced.and_then(|()| if end.bytes == 0 { sync_directory(parent(&self.path)) } else { Ok(()) });
-        if let Err(error) = synced {
-            self.end = file.set_len(end.bytes).ok().map(|()| end);
+
+        if let Err(error) = self.write_durably(&mut file, &end, &lines) {
+            // If the partial write cannot be taken back, the next attempt reads the file again.
+            if file.set_len(end.bytes).is_ok() {
+                self.end = Some(end);
+            }
             return Err(error);
         }
+
         for key in waiting.drain(..).filter_map(|entry| entry.key) {
             end.remember(key);
         }
@@ -263,5 +275,33 @@ impl Log {
         let view = AuditView { entries: number, bytes: end.bytes, head, waiting: 0, problem: None };
         self.end = Some(end);
         Ok(view)
+    }
+
+    /// Takes the known end of the file. Reads the file if there is none, or if somebody else has changed it.
+    fn take_end(&mut self, file: &File, waiting: &mut Vec<Entry>) -> io::Result<End> {
+        let metadata = file.metadata()?;
+        let Some(known) = self.end.take() else { return End::recover(file, waiting) };
+        if known.inode == metadata.ino() && known.bytes == metadata.len() {
+            return Ok(known);
+        }
+
+        let end = End::recover(file, waiting)?;
+        if end.head != known.head {
+            let number = known.number;
+            let head = known.head.map(|head| head.to_string()).unwrap_or_default();
+            let what =
+                format!("The file was replaced under the agent. It had ended with entry {number}, {head}.");
+            waiting.insert(0, Entry::new(Kind::Gap, what));
+        }
+        Ok(end)
+    }
+
+    fn write_durably(&self, file: &mut File, end: &End, lines: &[u8]) -> io::Result<()> {
+        file.write_all(lines)?;
+        file.sync_data()?;
+        if end.bytes == 0 {
+            sync_directory(parent(&self.path))?;
+        }
+        Ok(())
     }
 }

@@ -21,9 +21,16 @@ pub struct HistoryTracker {
     operators: BTreeMap<RolloutId, Vec<PublicKey>>,
     /// The last comparison that found a rollout worse. The status may no longer have it when the rollout ends.
     worse: BTreeMap<RolloutId, String>,
-    /// Approvals that were not recorded yet: the ring's position, the keys and the note.
-    approved: BTreeMap<RolloutId, Vec<(u32, Vec<PublicKey>, String)>>,
+    /// Approvals that were not recorded yet.
+    approved: BTreeMap<RolloutId, Vec<PendingApproval>>,
     next_number: u64,
+}
+
+#[derive(Debug)]
+struct PendingApproval {
+    ring_index: u32,
+    keys: Vec<PublicKey>,
+    note: String,
 }
 
 impl HistoryTracker {
@@ -65,7 +72,7 @@ impl HistoryTracker {
     /// Notes who approved the ring at this position.
     pub fn approved(&mut self, rollout: RolloutId, ring: u32, keys: Vec<PublicKey>, note: String) {
         if !self.ended.contains(&rollout) {
-            self.approved.entry(rollout).or_default().push((ring, keys, note));
+            self.approved.entry(rollout).or_default().push(PendingApproval { ring_index: ring, keys, note });
         }
     }
 
@@ -80,52 +87,68 @@ impl HistoryTracker {
     /// history are unknown.
     pub fn update(&mut self, status: &Status, unix_ms: u64, starting: bool) -> Vec<RolloutRecord> {
         let mut records = Vec::new();
-        for rollout in status.rollouts.iter().filter(|rollout| !self.ended.contains(&rollout.rollout)) {
-            let before = self.live.get(&rollout.rollout);
-            let began = match before {
-                Some(before) => before.began_unix_ms,
-                None => (!starting).then_some(unix_ms),
-            };
-            let mut record = RolloutRecord { began_unix_ms: began, ..RolloutRecord::of(rollout) };
-            let is_new = before.is_none();
-            record.approvals = before.map(|before| before.approvals.clone()).unwrap_or_default();
-            let known = record.approvals.len();
-            for (index, keys, note) in self.approved.remove(&rollout.rollout).unwrap_or_default() {
-                let Some(ring) = rollout.gates.rings.get(index as usize).map(|ring| ring.plan.name.clone())
-                else {
-                    continue;
-                };
-                if record.approvals.iter().all(|earlier| (&earlier.ring, &earlier.keys) != (&ring, &keys)) {
-                    record.approvals.push(RingApproval { ring, keys, note, unix_ms });
-                }
+        for rollout in &status.rollouts {
+            if self.ended.contains(&rollout.rollout) {
+                continue;
             }
+            let before = self.live.get(&rollout.rollout);
+            let is_new = before.is_none();
+            let seen_at = if is_new && starting { None } else { Some(unix_ms) };
+
+            let mut record = RolloutRecord::of(rollout);
+            record.began_unix_ms = before.map_or(seen_at, |before| before.began_unix_ms);
+            record.approvals = before.map(|before| before.approvals.clone()).unwrap_or_default();
+            let approvals_before = record.approvals.len();
+            self.add_pending_approvals(&mut record, rollout, unix_ms);
+
             if record.ending.is_some() {
-                record.pins = pins(status, rollout);
-                record.ended_unix_ms = (!is_new || !starting).then_some(unix_ms);
+                record.pins = describe_pins(status, rollout);
+                record.ended_unix_ms = seen_at;
                 records.push(record);
             } else {
-                if is_new || record.approvals.len() > known {
+                if is_new || record.approvals.len() > approvals_before {
                     records.push(record.clone());
                 }
                 self.live.insert(record.rollout, record);
             }
         }
         records.extend(self.retired_records(status, unix_ms));
+
         for record in &mut records {
             if record.ending.is_some() {
-                self.live.remove(&record.rollout);
-                self.ended.insert(record.rollout);
-                let keys = self.operators.remove(&record.rollout).unwrap_or_default();
-                record.stopped_by.extend(keys.into_iter().map(Stopper::Operator));
-                let worse = self.worse.remove(&record.rollout);
-                if record.found_worse.is_empty() && record.ending == Some(Ending::Stopped) {
-                    record.found_worse.extend(worse);
-                }
+                self.close(record);
             }
             record.number = self.next_number;
             self.next_number += 1;
         }
         records
+    }
+
+    /// Moves the rollout's pending approvals into its record, except those that it has already.
+    fn add_pending_approvals(&mut self, record: &mut RolloutRecord, rollout: &RolloutStatus, unix_ms: u64) {
+        let pending = self.approved.remove(&rollout.rollout).unwrap_or_default();
+        for PendingApproval { ring_index, keys, note } in pending {
+            let Some(ring) = rollout.gates.rings.get(ring_index as usize) else { continue };
+            let ring = ring.plan.name.clone();
+            let is_recorded =
+                record.approvals.iter().any(|earlier| earlier.ring == ring && earlier.keys == keys);
+            if !is_recorded {
+                record.approvals.push(RingApproval { ring, keys, note, unix_ms });
+            }
+        }
+    }
+
+    /// Marks a rollout as ended, and adds to its last record who stopped it and what was found worse.
+    fn close(&mut self, record: &mut RolloutRecord) {
+        self.live.remove(&record.rollout);
+        self.ended.insert(record.rollout);
+
+        let keys = self.operators.remove(&record.rollout).unwrap_or_default();
+        record.stopped_by.extend(keys.into_iter().map(Stopper::Operator));
+        let worse = self.worse.remove(&record.rollout);
+        if record.found_worse.is_empty() && record.ending == Some(Ending::Stopped) {
+            record.found_worse.extend(worse);
+        }
     }
 
     /// Final records for rollouts that the node has retired, from their last known state.
@@ -143,9 +166,9 @@ impl HistoryTracker {
 
 const PINS_MAX: usize = 8;
 
-/// For [`RolloutRecord::pins`].
-fn pins(status: &Status, rollout: &RolloutStatus) -> Vec<String> {
-    let pins = pins_of(status, rollout).into_iter().take(PINS_MAX).map(|one| &one.pin);
+/// Describes the pins that apply to a rollout, for [`RolloutRecord::pins`].
+fn describe_pins(status: &Status, rollout: &RolloutStatus) -> Vec<String> {
+    let pins = pins_of(status, rollout).into_iter().take(PINS_MAX).map(|entry| &entry.pin);
     pins.map(|pin| {
         format!("{} until {}: {}", describe_pin(pin, PublicKey::short), utc(pin.until), pin.reason)
     })

@@ -27,7 +27,7 @@ pub struct HistoryWriter {
 #[derive(Clone, Debug)]
 pub struct HistoryReader {
     path: PathBuf,
-    /// The oldest first.
+    /// The records that could not be written yet, the oldest first.
     refused: Arc<Mutex<Vec<RolloutRecord>>>,
 }
 
@@ -80,6 +80,7 @@ impl HistoryWriter {
     }
 }
 
+/// Appends queued records until the queue is closed. Those that fail are retried, and shown in `refused` meanwhile.
 fn write_loop(
     mut file: HistoryFile,
     queued: &Receiver<Vec<RolloutRecord>>,
