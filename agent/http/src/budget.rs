@@ -12,26 +12,29 @@ use tokio::time::{Instant, sleep};
 
 const RETRY_EVERY: Duration = Duration::from_millis(20);
 
+/// A number of bytes from which [`Share`]s are taken. Clones draw from the same bytes.
 #[derive(Clone, Debug)]
 pub struct Budget {
-    /// Bytes left: of the whole, then of this part of it.
+    /// The bytes that are left: first in the whole budget, then in this part of it. A share draws from every pool.
     pools: Vec<Arc<AtomicUsize>>,
     /// Bytes of each share that are not counted.
-    small: usize,
+    exempt_bytes: usize,
 }
 
 impl Budget {
-    pub fn new(bytes: usize, small: usize) -> Self {
-        Self { pools: Vec::new(), small }.part(bytes)
+    /// Creates a budget of `bytes`. The first `exempt_bytes` of each share do not count against it.
+    pub fn new(bytes: usize, exempt_bytes: usize) -> Self {
+        Self { pools: Vec::new(), exempt_bytes }.part(bytes)
     }
 
-    /// For one client, which then cannot take more than `bytes` of the whole.
+    /// Returns a budget for one client, which then cannot take more than `bytes` of the whole.
     pub fn part(&self, bytes: usize) -> Self {
         let mut part = self.clone();
         part.pools.push(Arc::new(bytes.into()));
         part
     }
 
+    /// Returns an empty share.
     pub fn share(&self) -> Share {
         Share { budget: self.clone(), bytes: 0 }
     }
@@ -51,17 +54,16 @@ fn give_back(pools: &[Arc<AtomicUsize>], bytes: usize) {
 }
 
 impl Share {
-    /// Returns whether there was room for `more` bytes.
+    /// Takes `more` bytes from the budget. Returns false, and takes none, if too few are left.
     #[must_use]
     pub fn try_grow(&mut self, more: usize) -> bool {
-        let Budget { pools, small } = &self.budget;
+        let Budget { pools, exempt_bytes } = &self.budget;
         let after = self.bytes.saturating_add(more);
-        let counted = after.saturating_sub(*small) - self.bytes.saturating_sub(*small);
+        let counted = after.saturating_sub(*exempt_bytes) - self.bytes.saturating_sub(*exempt_bytes);
         for (index, pool) in pools.iter().enumerate() {
-            if pool
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(counted))
-                .is_err()
-            {
+            let taken =
+                pool.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(counted));
+            if taken.is_err() {
                 give_back(&pools[..index], counted);
                 return false;
             }
@@ -70,10 +72,11 @@ impl Share {
         true
     }
 
-    /// Waits only so long for room, since those that hold it may be waiting too.
+    /// Retries [`Self::try_grow`] until `timeout`. The wait is limited, since those that hold the bytes may be
+    /// waiting too.
     #[must_use]
-    pub async fn grow(&mut self, more: usize, patience: Duration) -> bool {
-        let deadline = Instant::now() + patience;
+    pub async fn grow(&mut self, more: usize, timeout: Duration) -> bool {
+        let deadline = Instant::now() + timeout;
         while !self.try_grow(more) {
             if Instant::now() >= deadline {
                 return false;
@@ -83,7 +86,7 @@ impl Share {
         true
     }
 
-    /// The share then lasts until the last copy of the bytes is dropped.
+    /// Ties the share to `bytes`, so that it lasts until their last copy is dropped.
     pub fn holding(self, bytes: Vec<u8>) -> Bytes {
         struct Held(Vec<u8>, #[expect(dead_code, reason = "it is only dropped")] Share);
         impl AsRef<[u8]> for Held {
@@ -97,7 +100,7 @@ impl Share {
 
 impl Drop for Share {
     fn drop(&mut self) {
-        give_back(&self.budget.pools, self.bytes.saturating_sub(self.budget.small));
+        give_back(&self.budget.pools, self.bytes.saturating_sub(self.budget.exempt_bytes));
     }
 }
 

@@ -21,10 +21,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::{Body, Stream};
 
-/// hyper takes only 100 by itself.
+/// How many headers an answer may have. hyper takes only 100 by itself.
 const HEADERS_MAX: usize = 512;
 
-/// Returns when the answer's head is there. `buffer_max` bounds that head, and what is read or written at once.
+/// Sends a request over `stream`. Returns when the answer's head is there. `buffer_max` bounds that head, and what is
+/// read or written at once.
 pub fn send(
     stream: Box<dyn Stream>,
     request: Request<Body>,
@@ -37,7 +38,7 @@ pub fn send(
     })
 }
 
-/// Also returns the task that drives the connection.
+/// Starts HTTP/1 on `stream`. Returns the sender of requests, and the task that drives the connection.
 pub(crate) async fn open_http1(
     stream: Box<dyn Stream>,
     buffer_max: usize,
@@ -68,8 +69,9 @@ impl AsyncRead for RequestFirst {
 
 impl AsyncWrite for RequestFirst {
     fn poll_write(mut self: Pin<&mut Self>, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        // One task reads and writes.
-        if !std::mem::replace(&mut self.has_written, true) {
+        if !self.has_written {
+            self.has_written = true;
+            // One task reads and writes, so this resumes the read that was held back.
             task.waker().wake_by_ref();
         }
         Pin::new(&mut self.stream).poll_write(task, bytes)
@@ -118,14 +120,14 @@ impl Answer {
         Ok(read)
     }
 
-    /// For passing it on. The connection may then outlast the answer, for an upgrade or the rest of the request.
+    /// Returns hyper's response. The connection may then outlast it, for an upgrade or the rest of the request.
     pub fn into_response(self) -> Response<Incoming> {
         self.connection.detach();
         self.response
     }
 }
 
-/// hyper's own words name only the step that failed.
+/// Converts an error and adds its cause, since hyper's own words name only the step that failed.
 #[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
 pub(crate) fn with_cause(error: hyper::Error) -> io::Error {
     io::Error::other(error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}")))

@@ -11,6 +11,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use crate::client::{open_http1, with_cause};
 use crate::{Body, Stream};
 
+/// The client's end of an HTTP/1 or HTTP/2 connection.
 pub struct Connection(Sender);
 
 enum Sender {
@@ -18,6 +19,7 @@ enum Sender {
     Http2(http2::SendRequest<Body>),
 }
 
+/// Why a request got no answer.
 pub struct Failure {
     /// The request, if none of it was sent.
     pub unsent: Option<Box<Request<Body>>>,
@@ -31,12 +33,12 @@ impl From<TrySendError<Request<Body>>> for Failure {
 }
 
 impl Connection {
-    /// `buffer_max` bounds an answer's head, and what is read or written at once.
+    /// Starts HTTP/1. `buffer_max` bounds an answer's head, and what is read or written at once.
     pub fn http1(stream: Box<dyn Stream>, buffer_max: usize) -> BoxFuture<'static, io::Result<Self>> {
         open_http1(stream, buffer_max).map_ok(|(sender, _)| Self(Sender::Http1(sender))).boxed()
     }
 
-    /// Without TLS and without an upgrade, as gRPC is spoken inside a network.
+    /// Starts HTTP/2 without TLS and without an upgrade, as gRPC is spoken inside a network.
     pub fn http2(stream: Box<dyn Stream>, buffer_max: usize) -> BoxFuture<'static, io::Result<Self>> {
         Box::pin(async move {
             let mut builder = http2::Builder::new(TokioExecutor::new());
@@ -57,7 +59,7 @@ impl Connection {
         }
     }
 
-    /// Returns when the answer's head is there.
+    /// Sends a request. Returns when the answer's head is there.
     pub fn send(
         &mut self,
         request: Request<Body>,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use hyper::header::{
     AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, HeaderValue, PROXY_AUTHORIZATION, RETRY_AFTER, USER_AGENT,
 };
+use hyper::http::request::Builder;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
@@ -19,12 +20,15 @@ use crate::client::{self, Answer};
 use crate::secret::Secret;
 use crate::{Body, Stream, tls};
 
-/// For a whole request, and likewise for a mail or a command.
+/// How long a whole request may take, and likewise a mail or a command.
 pub const TIMEOUT: Duration = Duration::from_secs(15);
-/// Of an answer that is quoted in an error.
+/// How many characters of an answer are quoted in an error.
 const QUOTED_MAX: usize = 160;
+/// A path or a header's word that is shorter than this is not treated as a secret.
+const SECRET_BYTES_MIN: usize = 9;
 const BUFFER_MAX: usize = 64 << 10;
 
+/// Why a message was not delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SendError {
     pub why: String,
@@ -47,12 +51,12 @@ pub struct Endpoint {
     pub proxy: Option<Secret>,
 }
 
-/// The error does not repeat the text.
+/// Parses a URL that has a host and one of `schemes`. The error does not repeat the text.
 pub fn parse_url(text: &str, schemes: &[&str]) -> Result<Url, String> {
     let scheme = text.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
     if !scheme.is_some_and(|scheme| schemes.contains(&scheme.as_str())) {
-        let all: Vec<String> = schemes.iter().map(|scheme| format!("{scheme}://")).collect();
-        return Err(format!("the URL must begin with {}", all.join(" or ")));
+        let prefixes: Vec<String> = schemes.iter().map(|scheme| format!("{scheme}://")).collect();
+        return Err(format!("the URL must begin with {}", prefixes.join(" or ")));
     }
     let url = Url::parse(text).map_err(|error| {
         format!("the URL cannot be read: {error}; in a password, `/`, `?` and `#` must be written %2F, %3F and %23")
@@ -60,15 +64,19 @@ pub fn parse_url(text: &str, schemes: &[&str]) -> Result<Url, String> {
     if url.has_host() { Ok(url) } else { Err("the URL has no host".to_owned()) }
 }
 
+/// Returns the host, without the brackets of an IPv6 address.
 pub fn host_of(url: &Url) -> &str {
     url.host_str().unwrap_or_default().trim_matches(['[', ']'])
 }
 
-/// The URL's user and password as a header's value.
-fn basic_authorization(url: &Url) -> Option<String> {
+/// Adds the URL's user and password, if it has any, as basic authentication in `header`.
+fn with_login(request: Builder, header: HeaderName, url: &Url) -> Builder {
     let pair = format!("{}:{}", url.username(), url.password().unwrap_or_default());
+    if pair == ":" {
+        return request;
+    }
     let bytes: Vec<u8> = percent_decode_str(&pair).collect();
-    (pair != ":").then(|| format!("Basic {}", data_encoding::BASE64.encode(&bytes)))
+    request.header(header, format!("Basic {}", data_encoding::BASE64.encode(&bytes)))
 }
 
 /// An endpoint with its secrets read.
@@ -76,11 +84,12 @@ pub struct Target {
     pub url: Url,
     headers: Vec<(HeaderName, HeaderValue)>,
     proxy: Option<Url>,
-    /// Without this file, those of the system are trusted.
+    /// A file of the certificate authorities to trust, in place of the system's.
     pub authorities: Option<PathBuf>,
 }
 
 impl Endpoint {
+    /// Reads the secrets, and checks the URLs and headers in them.
     pub fn read(&self) -> Result<Target, String> {
         let header = |(name, value): (&String, &Secret)| {
             let header = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value.read()?).ok());
@@ -97,7 +106,8 @@ impl Endpoint {
 }
 
 impl Target {
-    /// Succeeds on any status 2xx. A redirect is not followed, since it would take the secrets elsewhere.
+    /// Posts `body`. Succeeds on any status 2xx. A redirect is not followed, since it would take the secrets
+    /// elsewhere.
     pub async fn post(&self, content_type: &'static str, body: Vec<u8>) -> Result<(), SendError> {
         let sent = tokio::time::timeout(TIMEOUT, self.send(content_type, body)).await;
         let sent = sent.unwrap_or_else(|_| Err(format!("no answer within {} s", TIMEOUT.as_secs()).into()));
@@ -105,26 +115,29 @@ impl Target {
         sent.map_err(|error| SendError { why: format!("{host}: {}", error.why), ..error })
     }
 
-    /// Sends a request with these headers, and `more` unless they replace it.
+    /// Sends a request with the configured headers, and `default_header` unless they replace it.
     pub async fn ask(
         &self,
         method: Method,
-        more: (HeaderName, &'static str),
+        default_header: (HeaderName, &'static str),
         body: Vec<u8>,
     ) -> Result<Answer, String> {
         let url = &self.url;
-        let is_plain = self.url.scheme() == "http";
         let host = &url[Position::BeforeHost..Position::AfterPort];
         let path = &url[Position::BeforePath..Position::AfterQuery];
-        let mut request = match self.proxy.as_ref().filter(|_| is_plain) {
-            Some(proxy) => with_proxy_login(Request::builder().uri(format!("http://{host}{path}")), proxy),
-            None => Request::builder().uri(path),
+        let mut request = match &self.proxy {
+            // Plain HTTP is handed to the proxy itself. HTTPS goes through a tunnel, which `connect` opens.
+            Some(proxy) if url.scheme() == "http" => {
+                let request = Request::builder().uri(format!("http://{host}{path}"));
+                with_login(request, PROXY_AUTHORIZATION, proxy)
+            }
+            _ => Request::builder().uri(path),
         };
-        request = request.method(method).header(HOST, host).header(more.0, more.1);
+
+        let (name, value) = default_header;
+        request = request.method(method).header(HOST, host).header(name, value);
         request = request.header(USER_AGENT, concat!("groundswell/", env!("CARGO_PKG_VERSION")));
-        request = basic_authorization(url)
-            .into_iter()
-            .fold(request, |request, login| request.header(AUTHORIZATION, login));
+        request = with_login(request, AUTHORIZATION, url);
         let mut request = request.body(body.into()).map_err(|error| error.to_string())?;
         for (name, value) in &self.headers {
             request.headers_mut().insert(name, value.clone());
@@ -132,11 +145,15 @@ impl Target {
         exchange(self.connect().await?, request).await
     }
 
-    /// Some servers repeat the request in their error.
+    /// Masks this target's path and header values in what a server said. Some servers repeat the request in their
+    /// error.
     pub fn without_secrets(&self, said: &str) -> String {
         let values = self.headers.iter().filter_map(|(_, value)| value.to_str().ok());
         let paths = [&self.url[Position::BeforePath..Position::AfterQuery], self.url.path()];
-        let secrets = values.flat_map(str::split_whitespace).chain(paths).filter(|secret| secret.len() > 8);
+        let secrets = values
+            .flat_map(str::split_whitespace)
+            .chain(paths)
+            .filter(|secret| secret.len() >= SECRET_BYTES_MIN);
         secrets.fold(said.to_owned(), |said, secret| said.replace(secret, "***"))
     }
 
@@ -146,77 +163,104 @@ impl Target {
         if status.is_success() {
             return Ok(());
         }
+
         let retry_after = answer.header(&RETRY_AFTER).and_then(|value| retry_after(&value));
-        let start = answer.next().await.ok().flatten().unwrap_or_default();
-        let said = self.without_secrets(&String::from_utf8_lossy(&start));
-        let said: String =
-            said.split_whitespace().flat_map(|word| word.chars().chain([' '])).take(QUOTED_MAX).collect();
-        let said = match said.trim() {
-            _ if status.is_redirection() => "; redirects are not followed, so give the final URL".to_owned(),
-            said if said.is_empty() || said.starts_with('<') => String::new(),
-            said => format!(": {}", said.replace(char::is_control, "?")),
+        let body_start = answer.next().await.ok().flatten().unwrap_or_default();
+        let detail = if status.is_redirection() {
+            "; redirects are not followed, so give the final URL".to_owned()
+        } else {
+            self.quote(&body_start)
         };
         Err(SendError {
-            why: format!("it answered {status}{said}"),
-            is_rejection: matches!(status.as_u16(), 400 | 413 | 422),
+            why: format!("it answered {status}{detail}"),
+            is_rejection: matches!(
+                status,
+                StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE | StatusCode::UNPROCESSABLE_ENTITY
+            ),
             retry_after,
         })
     }
 
+    /// Returns a colon and the start of `body` on one line, or nothing if the body is empty or markup.
+    fn quote(&self, body: &[u8]) -> String {
+        let masked = self.without_secrets(&String::from_utf8_lossy(body));
+        let letters = masked.split_whitespace().flat_map(|word| word.chars().chain([' ']));
+        let line: String = letters.take(QUOTED_MAX).collect();
+        let line = line.trim();
+        if line.is_empty() || line.starts_with('<') {
+            return String::new();
+        }
+        format!(": {}", line.replace(char::is_control, "?"))
+    }
+
+    /// Connects to the server or the proxy. For HTTPS, it then tunnels through the proxy and starts TLS.
     async fn connect(&self) -> Result<Box<dyn Stream>, String> {
-        let first = self.proxy.as_ref().unwrap_or(&self.url);
+        let first_hop = self.proxy.as_ref().unwrap_or(&self.url);
         let to = if self.proxy.is_some() { " to the proxy" } else { "" };
         let connected =
-            TcpStream::connect((host_of(first), first.port_or_known_default().unwrap_or_default())).await;
+            TcpStream::connect((host_of(first_hop), first_hop.port_or_known_default().unwrap_or_default()))
+                .await;
         let mut stream: Box<dyn Stream> =
             Box::new(connected.map_err(|error| format!("no connection{to}: {error}"))?);
         if self.url.scheme() == "http" {
             return Ok(stream);
         }
+
         if let Some(proxy) = &self.proxy {
             let port = self.url.port_or_known_default().unwrap_or_default();
-            let far = format!("{}:{port}", self.url.host_str().unwrap_or_default());
-            stream = tunnel(stream, proxy, &far).await.map_err(|(_, why)| why)?;
+            let destination = format!("{}:{port}", self.url.host_str().unwrap_or_default());
+            stream = tunnel(stream, proxy, &destination).await.map_err(|error| error.why)?;
         }
+
         let name = ServerName::try_from(host_of(&self.url).to_owned()).map_err(|error| error.to_string())?;
         let authorities = self.authorities.clone();
         let connector = tokio::task::spawn_blocking(|| tls::connector(authorities)).await;
-        let secured = connector.map_err(|error| error.to_string())??.connect(name, stream.compat()).await;
+        let connector = connector.map_err(|error| error.to_string())??;
+        let secured = connector.connect(name, stream.compat()).await;
         let secured = secured.map_err(|error| tls::describe_failure(&error.to_string()))?;
         Ok(Box::new(secured.compat()))
     }
 }
 
-/// Seconds, or a date.
+/// Parses a `Retry-After` header, which holds seconds or a date.
 fn retry_after(text: &str) -> Option<Duration> {
-    let of_date = || {
-        let date = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
-        date.duration_since(jiff::Timestamp::now()).try_into().ok()
-    };
-    text.trim().parse().ok().map(Duration::from_secs).or_else(of_date)
+    if let Ok(seconds) = text.trim().parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+    let date = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
+    date.duration_since(jiff::Timestamp::now()).try_into().ok()
 }
 
-/// The error has the proxy's status, if it gave one.
+/// Why a proxy opened no tunnel.
+pub(crate) struct TunnelError {
+    /// The proxy's status, if it gave one.
+    pub status: Option<StatusCode>,
+    pub why: String,
+}
+
+impl From<String> for TunnelError {
+    fn from(why: String) -> Self {
+        Self { status: None, why }
+    }
+}
+
+/// Asks the proxy at the other end of `stream` for a tunnel to `destination`, which is `HOST:PORT`.
 pub(crate) async fn tunnel(
     stream: Box<dyn Stream>,
     proxy: &Url,
-    far: &str,
-) -> Result<Box<dyn Stream>, (Option<StatusCode>, String)> {
-    let request = with_proxy_login(Request::connect(far).header(HOST, far), proxy).body(Body::empty());
-    let answer = exchange(stream, request.map_err(|error| (None, error.to_string()))?)
-        .await
-        .map_err(|why| (None, why))?;
-    if !answer.status().is_success() {
-        return Err((Some(answer.status()), format!("the proxy answered {}", answer.status())));
-    }
-    let tunnel = hyper::upgrade::on(answer.into_response()).await;
-    Ok(Box::new(TokioIo::new(tunnel.map_err(|error| (None, error.to_string()))?)))
-}
+    destination: &str,
+) -> Result<Box<dyn Stream>, TunnelError> {
+    let request = Request::connect(destination).header(HOST, destination);
+    let request = with_login(request, PROXY_AUTHORIZATION, proxy);
+    let request = request.body(Body::empty()).map_err(|error| error.to_string())?;
 
-fn with_proxy_login(request: hyper::http::request::Builder, proxy: &Url) -> hyper::http::request::Builder {
-    basic_authorization(proxy)
-        .into_iter()
-        .fold(request, |request, login| request.header(PROXY_AUTHORIZATION, login))
+    let answer = exchange(stream, request).await?;
+    let status = answer.status();
+    if !status.is_success() {
+        return Err(TunnelError { status: Some(status), why: format!("the proxy answered {status}") });
+    }
+    let tunnel = hyper::upgrade::on(answer.into_response()).await.map_err(|error| error.to_string())?;
+    Ok(Box::new(TokioIo::new(tunnel)))
 }
 
 async fn exchange(stream: Box<dyn Stream>, request: Request<Body>) -> Result<Answer, String> {

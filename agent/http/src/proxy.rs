@@ -6,12 +6,14 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use url::{Position, Url};
 
 use crate::Stream;
-use crate::post::{host_of, parse_url, tunnel};
+use crate::post::{TunnelError, host_of, parse_url, tunnel};
 
+/// The characters that would end a URL's host part, and so must be escaped in a login.
 const ENDS_HOST: &AsciiSet = &CONTROLS.add(b'\\').add(b'/').add(b'?').add(b'#');
 
 pub struct Proxy {
     url: Url,
+    /// Matches hosts against `NO_PROXY`. The proxy's URL in it is only a placeholder.
     exceptions: Matcher,
 }
 
@@ -24,7 +26,8 @@ pub fn of_environment() -> Option<(String, String)> {
 }
 
 impl Proxy {
-    /// As in `HTTPS_PROXY` and `NO_PROXY`. The error does not repeat the URL, which may hold a password.
+    /// Parses the values of `HTTPS_PROXY` and `NO_PROXY`. The error does not repeat the URL, which may hold a
+    /// password.
     pub fn new(url: &str, exceptions: &str) -> Result<Self, String> {
         let (scheme, rest) = url.trim().split_once("://").unwrap_or(("http", url.trim()));
         // A proxy's URL has no path, so all before the last `@` is a user and a password: `DOMAIN\user`, say.
@@ -41,25 +44,24 @@ impl Proxy {
         (host_of(&self.url), self.url.port_or_known_default().unwrap_or_default())
     }
 
-    /// `host` is written as in a URL. Another machine's loopback addresses are never meant.
+    /// Whether connections to `host`, written as in a URL, go through this proxy.
     pub fn is_for(&self, host: &str) -> bool {
-        let is_loopback = |host: &str| {
-            host == "localhost"
-                || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
-        };
-        (!is_loopback(host) || is_loopback(host_of(&self.url)))
-            && format!("https://{host}").parse().is_ok_and(|uri| self.exceptions.intercept(&uri).is_some())
+        // Another machine's loopback addresses are never meant.
+        if is_loopback(host) && !is_loopback(host_of(&self.url)) {
+            return false;
+        }
+        format!("https://{host}").parse().is_ok_and(|uri| self.exceptions.intercept(&uri).is_some())
     }
 
-    /// `stream` leads to the proxy.
+    /// Opens a tunnel to `host`. `stream` leads to the proxy.
     pub async fn tunnel(
         &self,
         stream: Box<dyn Stream>,
         host: &str,
         port: u16,
     ) -> Result<Box<dyn Stream>, String> {
-        tunnel(stream, &self.url, &format!("{host}:{port}")).await.map_err(|(status, why)| {
-            let todo = match status {
+        tunnel(stream, &self.url, &format!("{host}:{port}")).await.map_err(|TunnelError { status, why }| {
+            let advice = match status {
                 Some(StatusCode::PROXY_AUTHENTICATION_REQUIRED) => {
                     ", so HTTPS_PROXY needs a right user and password: http://USER:PASSWORD@HOST:PORT"
                 }
@@ -71,9 +73,14 @@ impl Proxy {
                 ) => ", so it cannot reach that address: check that an agent listens there",
                 _ => "",
             };
-            format!("{why}{todo}")
+            format!("{why}{advice}")
         })
     }
+}
+
+fn is_loopback(host: &str) -> bool {
+    host == "localhost"
+        || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
 }
 
 impl std::fmt::Display for Proxy {

@@ -15,6 +15,7 @@ pub enum Secret {
 }
 
 impl Secret {
+    /// Parses the setting. A file's path is relative to `base`.
     pub fn new(written: &str, base: &Path) -> Self {
         match written.trim().strip_prefix("file:") {
             Some(path) => Self::File(base.join(path.trim())),
@@ -22,7 +23,7 @@ impl Secret {
         }
     }
 
-    /// A file is read each time, so that it can be replaced while the agent runs.
+    /// Returns the value. A file is read each time, so that it can be replaced while the agent runs.
     pub fn read(&self) -> Result<String, String> {
         let path = match self {
             Self::Text(text) => return Ok(text.clone()),

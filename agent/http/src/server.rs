@@ -25,9 +25,9 @@ use tower_service::Service;
 
 use crate::{Body, Stream};
 
-/// For answers that are under way when [`serve`] is stopped.
+/// How long answers that are under way may take once [`serve`] is stopped.
 const GRACE: Duration = Duration::from_secs(2);
-/// After a failed accept, for which usually no file descriptor was left.
+/// The pause after a failed accept, for which usually no file descriptor was left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Requests at once on one connection of HTTP/2.
@@ -35,13 +35,14 @@ const STREAMS_MAX: u32 = 1_000;
 /// A client of HTTP/2 is asked this often whether it is there, and has as long to answer.
 const PING_EVERY: Duration = Duration::from_secs(60);
 
+/// What a server allows its clients.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// At once. Further ones wait in the listener's queue.
+    /// How many connections are served at once. Further ones wait in the listener's queue.
     pub connections: usize,
     /// Bytes of a request's head, and of what is read or written at once.
     pub buffer: usize,
-    /// For a request's head, with the idle time before it.
+    /// How long a request's head may take, with the idle time before it.
     pub head_time: Duration,
     /// A TCP connection ends if its client takes nothing of an answer for that long, which frees the answer.
     pub unread_time: Option<Duration>,
@@ -115,6 +116,7 @@ pub type Place = OwnedSemaphorePermit;
 pub async fn serve(listener: impl Listener, limits: Limits, handler: Handler, stop: CancellationToken) {
     let mut connections = JoinSet::new();
     let accepting = accept(listener, limits, |stream, _, place| {
+        // Free the tasks of connections that have ended.
         while connections.try_join_next().is_some() {}
         let closing = stop.clone().cancelled_owned().boxed();
         let serving = serve_connection(Box::new(stream), limits, handler.clone(), closing);
@@ -139,7 +141,8 @@ pub async fn accept<L: Listener>(
                 take(stream, from, place);
             }
             Err(error) => {
-                if !std::mem::replace(&mut is_failing, true) {
+                if !is_failing {
+                    is_failing = true;
                     tracing::warn!("An HTTP connection cannot be accepted: {error}.");
                 }
                 sleep(ACCEPT_PAUSE).await;
@@ -168,7 +171,8 @@ pub fn serve_connection(
     })
 }
 
-/// The same for a client that begins with HTTP/2. When `closing` ends, it is told to send no further requests.
+/// Does what [`serve_connection`] does, for a client that begins with HTTP/2. When `closing` ends, the client is told
+/// to send no further requests.
 pub fn serve_http2(
     stream: Box<dyn Stream>,
     limits: Limits,

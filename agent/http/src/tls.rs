@@ -13,30 +13,39 @@ use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 
 use crate::Stream;
 
-/// Where distributions keep them: Debian and Alpine, Red Hat, SUSE.
+/// Where distributions keep their authorities: Debian and Alpine, Red Hat, SUSE.
 const SYSTEM_FILES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
 
+/// Returns the file of authorities that `SSL_CERT_FILE` names.
 pub fn file_of_environment() -> Option<PathBuf> {
     std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty()).map(PathBuf::from)
 }
 
-/// Those in `file`, or else the system's. Read each time, so that a new authority needs no restart.
+/// Reads the authorities in `file`, or else the system's. Nothing is cached, so a new authority needs no restart.
 pub fn authorities(file: Option<PathBuf>) -> Result<Vec<CertificateDer<'static>>, String> {
-    let file = file.or_else(|| SYSTEM_FILES.iter().map(Path::new).find(|file| file.exists()).map(Into::into));
-    let file = file.unwrap_or_else(|| SYSTEM_FILES[0].into());
-    let mut all: Vec<_> =
-        CertificateDer::pem_file_iter(&file).into_iter().flatten().map_while(Result::ok).collect();
-    all.retain(|one| RootCertStore::empty().add(one.clone()).is_ok());
-    match all.is_empty() {
-        true => Err(format!(
+    let file = file.unwrap_or_else(system_file);
+    let mut certificates = match CertificateDer::pem_file_iter(&file) {
+        Ok(sections) => sections.map_while(Result::ok).collect(),
+        Err(_) => Vec::new(),
+    };
+    // Keep those that rustls accepts as a root.
+    certificates.retain(|certificate| RootCertStore::empty().add(certificate.clone()).is_ok());
+    if certificates.is_empty() {
+        return Err(format!(
             "{} holds no certificates; install ca-certificates, or set SSL_CERT_FILE",
             file.display()
-        )),
-        false => Ok(all),
+        ));
     }
+    Ok(certificates)
 }
 
+fn system_file() -> PathBuf {
+    let existing = SYSTEM_FILES.into_iter().find(|file| Path::new(file).exists());
+    existing.unwrap_or(SYSTEM_FILES[0]).into()
+}
+
+/// Returns a TLS client that trusts the [`authorities`] of `file`.
 pub(crate) fn connector(file: Option<PathBuf>) -> Result<TlsConnector, String> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(authorities(file)?);
@@ -46,19 +55,21 @@ pub(crate) fn connector(file: Option<PathBuf>) -> Result<TlsConnector, String> {
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()).into())
 }
 
-/// Takes any certificate, so it protects nothing. It is for a protocol that authenticates and encrypts by itself, and
-/// must pass where only TLS does, whatever inspects it and whatever the clock says.
+/// Starts TLS on `stream`. Takes any certificate, so it protects nothing. It is for a protocol that authenticates and
+/// encrypts by itself, and must pass where only TLS does, whatever inspects it and whatever the clock says.
 pub async fn wrap_unverified(stream: Box<dyn Stream>, host: &str) -> Result<Box<dyn Stream>, String> {
     let mut provider = aws_lc_rs::default_provider();
     // A post-quantum share would add 2 kB to each handshake.
     provider.kx_groups =
         vec![aws_lc_rs::kx_group::X25519, aws_lc_rs::kx_group::SECP256R1, aws_lc_rs::kx_group::SECP384R1];
+
     let verifier = Arc::new(AnyCertificate(provider.signature_verification_algorithms.supported_schemes()));
     let builder =
         ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| format!("TLS cannot be set up: {error}"))?;
     let mut config = builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
+
     let name =
         ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).map_err(|error| error.to_string())?;
     let secured = TlsConnector::from(Arc::new(config)).connect(name, stream.compat()).await;
@@ -105,14 +116,13 @@ impl ServerCertVerifier for AnyCertificate {
 
 /// Adds what to do to the error of a handshake.
 pub fn describe_failure(error: &str) -> String {
-    match error.contains("CaUsedAsEndEntity") {
-        true => {
-            "TLS failed: the server shows an authority's certificate as its own; a self-signed one needs \
-                 basicConstraints=CA:FALSE"
-                .to_owned()
-        }
-        false => format!(
-            "TLS failed: {error}; it needs a certificate for this name, from an authority of the system or in SSL_CERT_FILE"
-        ),
+    // This is rustls's name for the fault.
+    if error.contains("CaUsedAsEndEntity") {
+        return "TLS failed: the server shows an authority's certificate as its own; a self-signed one needs \
+                basicConstraints=CA:FALSE"
+            .to_owned();
     }
+    format!(
+        "TLS failed: {error}; it needs a certificate for this name, from an authority of the system or in SSL_CERT_FILE"
+    )
 }

@@ -5,7 +5,7 @@ use std::fmt::Display;
 const DAY: u64 = 86_400;
 const TWO_DAYS: u64 = 2 * DAY;
 
-/// `1 node`, `2 nodes`.
+/// Writes a number with its noun: `1 node`, `2 nodes`.
 pub fn count(number: impl Into<u64>, thing: &str) -> String {
     let number = number.into();
     format!("{number} {thing}{}", if number == 1 { "" } else { "s" })
@@ -93,8 +93,9 @@ pub fn when(unix_seconds: u64, now: u64) -> String {
 }
 
 /// An ASCII progress bar with `width` cells.
-pub fn bar(done: u32, of: u32, width: u32) -> String {
-    let filled = if of == 0 { 0 } else { u64::from(done.min(of)) * u64::from(width) / u64::from(of) };
+pub fn bar(done: u32, total: u32, width: u32) -> String {
+    let filled =
+        if total == 0 { 0 } else { u64::from(done.min(total)) * u64::from(width) / u64::from(total) };
     let filled = usize::try_from(filled).unwrap_or(0);
     let width = usize::try_from(width).unwrap_or(0);
     format!("[{}{}]", "#".repeat(filled), ".".repeat(width - filled))
@@ -114,13 +115,13 @@ pub fn truncated_join(items: &[impl Display], separator: &str, most: usize) -> S
     }
 }
 
-/// `text` as one word of a shell's command line.
+/// Quotes `text` as one word of a shell's command line.
 pub fn shell_word(text: &str) -> String {
     let is_plain = |letter: char| letter.is_alphanumeric() || "-_./:@+,".contains(letter);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
+    if !text.is_empty() && text.chars().all(is_plain) {
+        return text.to_owned();
     }
+    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]

@@ -32,8 +32,9 @@ pub fn duration(text: &str) -> Option<Duration> {
         return Some(Duration::ZERO);
     }
     loop {
-        let unit_on = rest.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
-        let next = unit_on.trim_start_matches(|letter: char| !letter.is_ascii_digit());
+        // Each pass reads one number and its unit, up to the next digit.
+        let after_number = rest.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
+        let next = after_number.trim_start_matches(|letter: char| !letter.is_ascii_digit());
         let part = read_scaled(rest.strip_suffix(next)?, |unit| millionths_in(unit, Unit::Seconds))?;
         micros = micros.checked_add(part)?;
         if next.is_empty() {
@@ -52,8 +53,9 @@ fn bytes_in(unit: &str) -> Option<i128> {
     }
 }
 
+/// Returns the millionths of a second or byte in one `unit`, if it is a unit of that `kind`.
 fn millionths_in(unit: &str, kind: Unit) -> Option<i128> {
-    unit_factor(unit).filter(|(_, of)| *of == Some(kind)).map(|(factor, _)| factor)
+    unit_factor(unit).filter(|(_, unit_kind)| *unit_kind == Some(kind)).map(|(factor, _)| factor)
 }
 
 #[cfg(test)]
