@@ -1,44 +1,55 @@
 //! Reads the control group of a unit or a container, in version 2 or 1.
+//!
+//! Version 2 has one hierarchy of groups, and version 1 has one for each controller. Each figure is looked up in
+//! version 2 first.
 
 use std::path::{Path, PathBuf};
 
 use groundswell_protocol::measure::{ONE, Value};
 
-use crate::kernel_files::{field, read};
+use crate::kernel_files::{entries, field, read};
 
 const MOUNT: &str = "/sys/fs/cgroup";
+/// The hierarchy of version 2, which is the mount point itself.
+const V2: &str = "";
+const CONTAINER_ID_DIGITS: usize = 64;
 /// Where processes are grouped: version 2, version 2 beside 1, and version 1.
-const HIERARCHIES: [&str; 4] = ["", "unified", "systemd", "memory"];
+const HIERARCHIES: [&str; 4] = [V2, "unified", "systemd", "memory"];
 /// Groups that are searched below a unit's own.
 const SUBGROUPS_MAX: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Cgroup {
     mount: PathBuf,
-    /// Relative to each hierarchy.
+    /// The group's path, relative to each hierarchy.
     path: String,
 }
 
 impl Cgroup {
-    /// A unit that forks may have no main process.
+    /// Finds the group of a systemd unit. A unit that forks may have no main process.
     pub(super) fn of_unit(unit: &str, main: Option<u32>) -> Option<Self> {
         let Some(pid) = main else { return Self::existing(format!("system.slice/{unit}")) };
         Self::of_process(pid, |part| part.ends_with(".service"))
     }
 
-    /// Engines name the group after the container's id. Without cgroups, a container stays in that of its engine.
+    /// Finds the group of the container that a process is in. Engines name the group after the container's id.
+    /// Without cgroups, a container stays in that of its engine.
     pub(super) fn of_container(pid: u32) -> Option<Self> {
         Self::of_process(pid, |part| {
-            part.split(|letter: char| !letter.is_ascii_hexdigit()).any(|id| id.len() == 64)
+            part.split(|letter: char| !letter.is_ascii_hexdigit()).any(|id| id.len() == CONTAINER_ID_DIGITS)
         })
     }
 
     fn of_process(pid: u32, is_own: impl Fn(&str) -> bool) -> Option<Self> {
-        read(format!("/proc/{pid}/cgroup")).lines().rev().find_map(|line| Self::existing(cut(line, &is_own)?))
+        read(format!("/proc/{pid}/cgroup"))
+            .lines()
+            .rev()
+            .find_map(|line| Self::existing(group_path(line, &is_own)?))
     }
 
     fn existing(path: String) -> Option<Self> {
-        Some(Self { mount: MOUNT.into(), path }).filter(|group| group.folder().is_some())
+        let group = Self { mount: MOUNT.into(), path };
+        group.folder().is_some().then_some(group)
     }
 
     fn folder(&self) -> Option<PathBuf> {
@@ -49,6 +60,7 @@ impl Cgroup {
         read(self.mount.join(hierarchy).join(&self.path).join(file))
     }
 
+    /// Lists the processes of this group and of those below it.
     pub(super) fn members(&self) -> Vec<u32> {
         let mut folders = Vec::from_iter(self.folder());
         let mut members = Vec::new();
@@ -61,41 +73,51 @@ impl Cgroup {
         members
     }
 
-    /// Without the page cache, which the kernel can drop. `None` if memory is not accounted.
+    /// Returns the memory in use, without the page cache, which the kernel can drop. `None` if memory is not
+    /// accounted.
     pub(super) fn memory_bytes(&self) -> Option<u64> {
         let sum = |hierarchy, [own, shared]: [&str; 2]| {
             let text = self.read(hierarchy, "memory.stat");
             Some(field(&text, own)?.saturating_add(field(&text, shared).unwrap_or(0)))
         };
-        sum("", ["anon", "shmem"]).or_else(|| sum("memory", ["total_rss", "total_shmem"]))
+        sum(V2, ["anon", "shmem"]).or_else(|| sum("memory", ["total_rss", "total_shmem"]))
     }
 
     pub(super) fn memory_max(&self) -> Option<u64> {
         let limit = |hierarchy, file| self.read(hierarchy, file).trim().parse().ok();
-        limit("", "memory.max").or_else(|| limit("memory", "memory.limit_in_bytes"))
+        limit(V2, "memory.max").or_else(|| limit("memory", "memory.limit_in_bytes"))
     }
 
-    /// Inactive page cache counts as free. `None` without a limit.
+    /// Returns what is left of the limit. Inactive page cache counts as free. `None` without a limit.
     fn memory_free(&self) -> Option<u64> {
         let used = |hierarchy, file, cache| {
-            let all: u64 = self.read(hierarchy, file).trim().parse().ok()?;
-            Some(all.saturating_sub(field(&self.read(hierarchy, "memory.stat"), cache).unwrap_or(0)))
+            let usage: u64 = self.read(hierarchy, file).trim().parse().ok()?;
+            Some(usage.saturating_sub(field(&self.read(hierarchy, "memory.stat"), cache).unwrap_or(0)))
         };
-        let used = used("", "memory.current", "inactive_file")
+        let used = used(V2, "memory.current", "inactive_file")
             .or_else(|| used("memory", "memory.usage_in_bytes", "total_inactive_file"));
         Some(self.memory_max()?.saturating_sub(used.unwrap_or(0)))
     }
 
-    /// In millionths of a core.
+    /// Returns the CPU limit, in millionths of a core.
     pub(super) fn cpu_max(&self) -> Option<Value> {
-        let cores = |text: String| {
-            let mut numbers = text.split_ascii_whitespace().map(|word| word.parse::<Value>().ok());
-            let quota = numbers.next()?.filter(|quota| *quota > 0)?;
-            quota.saturating_mul(ONE).checked_div(numbers.next()??)
-        };
-        cores(self.read("", "cpu.max"))
-            .or_else(|| cores(self.read("cpu", "cpu.cfs_quota_us") + &self.read("cpu", "cpu.cfs_period_us")))
+        if let Some(cores) = parse_cpu_limit(&self.read(V2, "cpu.max")) {
+            return Some(cores);
+        }
+        let quota_and_period = self.read("cpu", "cpu.cfs_quota_us") + &self.read("cpu", "cpu.cfs_period_us");
+        parse_cpu_limit(&quota_and_period)
     }
+}
+
+/// Parses `QUOTA PERIOD` as millionths of a core. Without a limit, the quota is `max` or -1.
+fn parse_cpu_limit(text: &str) -> Option<Value> {
+    let mut words = text.split_ascii_whitespace();
+    let quota: Value = words.next()?.parse().ok()?;
+    let period: Value = words.next()?.parse().ok()?;
+    if quota <= 0 {
+        return None;
+    }
+    quota.saturating_mul(ONE).checked_div(period)
 }
 
 /// The limit and what is free of it, in bytes, if the agent itself runs in a container that has one.
@@ -105,12 +127,13 @@ pub fn container_memory() -> Option<(u64, u64)> {
 }
 
 fn subfolders(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let entries = folder.read_dir().into_iter().flatten().flatten();
-    entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path())
+    entries(folder)
+        .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+        .map(|entry| entry.path())
 }
 
 /// The path in a line of /proc/PID/cgroup, up to its last part that `is_own`. A program may make groups below that.
-fn cut(line: &str, is_own: impl Fn(&str) -> bool) -> Option<String> {
+fn group_path(line: &str, is_own: impl Fn(&str) -> bool) -> Option<String> {
     let parts: Vec<&str> = line.splitn(3, ':').nth(2)?.split('/').filter(|part| !part.is_empty()).collect();
     let last = parts.iter().rposition(|part| is_own(part))?;
     Some(parts[..=last].join("/"))
@@ -163,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_process_in_a_subgroup_belongs_to_its_unit() {
-        let unit = |line| cut(line, |part| part.ends_with(".service"));
+        let unit = |line| group_path(line, |part| part.ends_with(".service"));
         assert_eq!(unit("0::/system.slice/db.service/payload").as_deref(), Some("system.slice/db.service"));
         assert_eq!(unit("3:cpuset:/"), None);
     }

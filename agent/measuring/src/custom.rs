@@ -18,7 +18,8 @@ const OUTPUT_MAX: usize = 512;
 /// Characters of the output that a message shows.
 const SHOWN_MAX: usize = 60;
 
-/// `directory` is the component's folder for runtime files.
+/// Runs a metric's command, and takes the number that it prints. `directory` is the component's folder for runtime
+/// files.
 pub(super) async fn run_command(
     command: &[String],
     subject: &Subject,
@@ -26,21 +27,22 @@ pub(super) async fn run_command(
     stop: &CancellationToken,
 ) -> Outcome {
     let program = subject.program.clone();
-    let command: Vec<String> = match subject.is_released {
-        true => command.iter().map(|word| expand(word, &program.environment)).collect(),
-        false => command.to_vec(),
+    let command: Vec<String> = if subject.is_released {
+        command.iter().map(|word| expand(word, &program.environment)).collect()
+    } else {
+        command.to_vec()
     };
     let addresses = subject.own_ports.iter().map(|port| port.address).collect();
     let target = ProbeTarget { program, directory, addresses, service: None, shim: OWN_BINARY.into() };
+
     let output = read_output(&command, &target, TIMEOUT, stop).await.map_err(|failed| {
-        failure(
-            if failed.is_late { Missing::TooSlow } else { Missing::CommandFailed },
-            note(&failed.describe(1).to_string()),
-        )
+        let missing = if failed.is_late { Missing::TooSlow } else { Missing::CommandFailed };
+        failure(missing, note(&failed.describe(1).to_string()))
     })?;
     read_number(&output).map(Sample::Level)
 }
 
+/// Parses a command's output as one number, in millionths. The error says what the command should print.
 pub fn read_number(output: &[u8]) -> Result<Value, Failure> {
     let text = String::from_utf8_lossy(output);
     let text = text.trim_start_matches('\u{feff}').trim();
@@ -62,6 +64,7 @@ pub fn read_number(output: &[u8]) -> Result<Value, Failure> {
     Err(failure(Missing::NotANumber, format!("{why}; it printed {shown:?}")))
 }
 
+/// Asks this machine's Prometheus server for the value of a query.
 pub(super) async fn run_query(query: &str, machine: &Machine, component: &str, version: &str) -> Outcome {
     let server = machine.prometheus.borrow().clone().ok_or_else(|| {
         failure(
@@ -75,7 +78,8 @@ pub(super) async fn run_query(query: &str, machine: &Machine, component: &str, v
     groundswell_scrape::query(&server, &fill_in(query, &values), TIMEOUT).await.map(Sample::Level)
 }
 
-/// The escapes hold inside both double and single quotes.
+/// Replaces the `SWELL_` variables in a query by their escaped values. The escapes hold inside both double and single
+/// quotes.
 fn fill_in(query: &str, values: &[(&str, &str)]) -> String {
     let escape = |letter: char| match letter {
         '\\' | '"' | '\'' | '`' | '\0'..='\x1f' => format!("\\x{:02x}", u32::from(letter)),

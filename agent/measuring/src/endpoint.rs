@@ -1,4 +1,7 @@
 //! Decides where a component's metrics are fetched. A port that may not speak HTTP is left alone.
+//!
+//! If the definition names no endpoint, the likely ports are tried in turn, and the one that answers is remembered. A
+//! search that finds none is repeated with a growing pause.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -15,32 +18,36 @@ use crate::source::{Findings, TIMEOUT, failure};
 
 /// Names of ports that speak HTTP, the likeliest for metrics first.
 const HTTP_NAMES: [&str; 4] = ["metrics", "prometheus", "admin", "http"];
-/// The pause between searches doubles up to these.
+/// The pause between searches doubles from this up to one of the two limits below.
+const PAUSE_MIN: Duration = Duration::from_millis(400);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 const PAUSE_MAX_IF_REQUIRED: Duration = Duration::from_secs(30);
 const ADVICE: &str = "name its port and path in [metrics]";
 
+/// What to fetch in one round.
 pub(super) struct Request {
     pub(super) subject: Arc<Subject>,
     pub(super) metrics: Vec<Metric>,
     /// Somebody has asked for one of them by name.
     pub(super) is_required: bool,
-    /// Of the instances.
+    /// The main processes of the instances.
     pub(super) pids: Vec<u32>,
-    /// Of the whole machine.
+    /// The TCP listeners of the whole machine.
     pub(super) listeners: Vec<SocketAddr>,
 }
 
+/// Finds and scrapes the endpoint of one version.
 #[derive(Default)]
 pub(super) struct EndpointReader {
     scraper: Scraper,
     /// The name of the port that has answered, and the path.
     known: Option<(String, String)>,
-    failed_search: Option<Search>,
+    failed_search: Option<FailedSearch>,
 }
 
-struct Search {
-    among: Vec<Port>,
+/// A search that found no endpoint. Its pause holds only while the ports and processes stay the same.
+struct FailedSearch {
+    candidates: Vec<Port>,
     pids: Vec<u32>,
     at: Instant,
     pause: Duration,
@@ -50,6 +57,7 @@ struct Search {
 type Scraped = Result<Findings, Failure>;
 
 impl EndpointReader {
+    /// Fetches the metrics, and hands the reader back for the next round.
     pub(super) async fn read(mut self, request: Request) -> (Self, Findings) {
         let findings = self.try_read(&request).await;
         (self, findings.unwrap_or_else(|failure| Findings::failed(request.metrics, &failure)))
@@ -60,44 +68,43 @@ impl EndpointReader {
         if let Some(configured) = &subject.definition.metrics {
             return self.scrape(request, &configured_port(subject, configured)?, configured.path()).await;
         }
+
         let candidates = candidates(subject, request.is_required);
         let default = MetricsEndpoint::default();
         let is_known = |port: &&Port| self.known.as_ref().is_some_and(|(name, _)| *name == port.name);
         if let Some(port) = subject.own_ports.iter().chain(&candidates).find(is_known) {
             return self.scrape(request, port, default.path()).await;
         }
+        self.search(request, candidates, default.path()).await
+    }
+
+    /// Tries each candidate in turn, unless the same search has failed too recently.
+    async fn search(&mut self, request: &Request, candidates: Vec<Port>, path: &str) -> Scraped {
         let mut pause = Duration::ZERO;
         if let Some(last) = &self.failed_search
-            && (&last.among, &last.pids) == (&candidates, &request.pids)
+            && last.candidates == candidates
+            && last.pids == request.pids
         {
             pause = last.pause.min(if request.is_required { PAUSE_MAX_IF_REQUIRED } else { PAUSE_MAX });
             if last.at.elapsed() < pause {
                 return Err(last.failure.clone());
             }
         }
+
         let at = Instant::now();
         let mut failures = Vec::new();
         for port in &candidates {
-            match self.scrape(request, port, default.path()).await {
+            match self.scrape(request, port, path).await {
                 Ok(findings) => return Ok(findings),
                 Err(failure) => failures.push(failure),
             }
             self.known = None;
         }
-        // An answer that is too large says more than a 404 of the next port.
-        let telling = failures.into_iter().min_by_key(|failure| failure.missing == Missing::NoEndpoint);
-        let failure = match telling {
-            Some(Failure { missing: Missing::NoEndpoint | Missing::Malformed, why }) => {
-                failure(Missing::NoEndpoint, format!("no metrics were found ({why}): {ADVICE}"))
-            }
-            Some(failure) => failure,
-            None => {
-                failure(Missing::NoEndpoint, format!("no port of it is known to serve metrics: {ADVICE}"))
-            }
-        };
+
+        let failure = most_telling(failures);
         let pids = request.pids.clone();
-        let pause = (pause * 2).max(Duration::from_millis(400));
-        self.failed_search = Some(Search { among: candidates, pids, at, pause, failure: failure.clone() });
+        let pause = (pause * 2).max(PAUSE_MIN);
+        self.failed_search = Some(FailedSearch { candidates, pids, at, pause, failure: failure.clone() });
         Err(failure)
     }
 
@@ -107,6 +114,7 @@ impl EndpointReader {
             self.scraper = Scraper::default();
             self.known = place;
         }
+
         let address = address_of(port, &request.listeners);
         if !is_local(address.ip()) {
             return Err(failure(Missing::NoEndpoint, format!("{address} is not an address of this machine")));
@@ -119,6 +127,19 @@ impl EndpointReader {
     }
 }
 
+/// Chooses what to report of a search in which every port failed.
+fn most_telling(failures: Vec<Failure>) -> Failure {
+    // An answer that is too large says more than a 404 of the next port.
+    match failures.into_iter().min_by_key(|failure| failure.missing == Missing::NoEndpoint) {
+        Some(Failure { missing: Missing::NoEndpoint | Missing::Malformed, why }) => {
+            failure(Missing::NoEndpoint, format!("no metrics were found ({why}): {ADVICE}"))
+        }
+        Some(failure) => failure,
+        None => failure(Missing::NoEndpoint, format!("no port of it is known to serve metrics: {ADVICE}")),
+    }
+}
+
+/// Finds the port that the definition gives by name or number. The default is `metrics`, or else the first.
 fn configured_port(subject: &Subject, configured: &MetricsEndpoint) -> Result<Port, Failure> {
     let named = |name: &str| subject.own_ports.iter().find(|port| port.name.eq_ignore_ascii_case(name));
     let found = match &configured.port {
@@ -136,17 +157,20 @@ fn configured_port(subject: &Subject, configured: &MetricsEndpoint) -> Result<Po
 
 /// The port with this public number. Any other is one that the program opens.
 fn numbered(subject: &Subject, number: u16) -> Port {
-    let mut pairs = subject.ports.iter().zip(&subject.own_ports);
-    pairs.find(|(public, _)| public.address.port() == number).map_or_else(
-        || Port {
-            name: number.to_string(),
-            address: (Ipv4Addr::UNSPECIFIED, number).into(),
-            opened_by: OpenedBy::Program,
-        },
-        |(_, own)| own.clone(),
-    )
+    for (public, own) in subject.ports.iter().zip(&subject.own_ports) {
+        if public.address.port() == number {
+            return own.clone();
+        }
+    }
+    Port {
+        name: number.to_string(),
+        address: (Ipv4Addr::UNSPECIFIED, number).into(),
+        opened_by: OpenedBy::Program,
+    }
 }
 
+/// Lists the ports to try, the likeliest first: those with a name of HTTP, those of HTTP probes, and, if a metric is
+/// required, the component's only port.
 fn candidates(subject: &Subject, is_required: bool) -> Vec<Port> {
     let own = &subject.own_ports;
     let has_word =
@@ -156,30 +180,32 @@ fn candidates(subject: &Subject, is_required: bool) -> Vec<Port> {
         0 => own.first().cloned(),
         number => Some(numbered(subject, *number)),
     });
-    let only = own.first().filter(|_| is_required && own.len() == 1).cloned();
-    let mut all = Vec::new();
+    let only = if is_required && own.len() == 1 { own.first().cloned() } else { None };
+
+    let mut distinct = Vec::new();
     for port in named.cloned().chain(probed).chain(only) {
-        if !all.contains(&port) {
-            all.push(port);
+        if !distinct.contains(&port) {
+            distinct.push(port);
         }
     }
-    all
+    distinct
 }
 
-/// A program that is given only a number may listen on any one address.
+/// Returns the address at which to reach a port. A program that is given only a number may listen on any one address.
 fn address_of(port: &Port, listeners: &[SocketAddr]) -> SocketAddr {
     let default = connect_address(port.address);
-    let mut same = listeners.iter().filter(|listener| listener.port() == default.port());
-    let is_reached = same.clone().any(|listener| listener.ip().is_unspecified() || *listener == default);
+    let mut on_port = listeners.iter().filter(|listener| listener.port() == default.port());
+    let is_reached = on_port.clone().any(|listener| listener.ip().is_unspecified() || *listener == default);
     if port.opened_by == OpenedBy::Agent || !port.address.ip().is_unspecified() || is_reached {
         return default;
     }
-    same.next().copied().unwrap_or(default)
+    on_port.next().copied().unwrap_or(default)
 }
 
 fn is_local(ip: IpAddr) -> bool {
     let ip = ip.to_canonical();
-    ip.is_loopback() || if_addrs::get_if_addrs().is_ok_and(|all| all.iter().any(|own| own.ip() == ip))
+    ip.is_loopback()
+        || if_addrs::get_if_addrs().is_ok_and(|interfaces| interfaces.iter().any(|own| own.ip() == ip))
 }
 
 #[cfg(test)]

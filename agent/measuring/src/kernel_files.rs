@@ -1,16 +1,27 @@
 //! Reads the text files of /proc and /sys.
 
+use std::fs::DirEntry;
 use std::path::Path;
 
 use groundswell_running::service::proc;
 
-/// Empty if it cannot be read: processes and their groups end at any time.
+/// Returns a file's text, which is empty if it cannot be read: processes and their groups end at any time.
 pub fn read(path: impl AsRef<Path>) -> String {
     proc::read_bounded(path.as_ref()).unwrap_or_default()
 }
 
 /// The number after `key` in a file of lines like `anon 4096`.
 pub fn field(text: &str, key: &str) -> Option<u64> {
-    let mut lines = text.lines().map(str::split_ascii_whitespace);
-    lines.find_map(|mut words| (words.next()? == key).then(|| words.next()?.parse().ok())?)
+    text.lines().find_map(|line| {
+        let mut words = line.split_ascii_whitespace();
+        if words.next()? != key {
+            return None;
+        }
+        words.next()?.parse().ok()
+    })
+}
+
+/// Lists the entries of a folder, as far as it can be read.
+pub(crate) fn entries(folder: &Path) -> impl Iterator<Item = DirEntry> + use<> {
+    folder.read_dir().into_iter().flat_map(|listing| listing.filter_map(Result::ok))
 }

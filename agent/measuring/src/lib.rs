@@ -3,9 +3,10 @@
 //! | module | job |
 //! |---|---|
 //! | `task` | one task for each component: its rounds, and what follows from them |
+//! | `missing` | says why a metric could not be measured |
 //! | `source` | keeps a slow source from delaying a round |
 //! | `machine`, `sockets` | one scan of processes and sockets for all components |
-//! | `usage`, `cgroup` | memory, CPU, connections and disk |
+//! | `usage`, `cpu`, `cgroup` | memory, CPU, connections and disk |
 //! | `kernel_files` | reads /proc and /sys |
 //! | `endpoint` | finds the metrics endpoint; `scrape` reads it |
 //! | `custom` | commands and PromQL queries |
@@ -15,10 +16,12 @@
 #![cfg(target_os = "linux")]
 
 mod cgroup;
+mod cpu;
 mod custom;
 mod endpoint;
 pub mod kernel_files;
 mod machine;
+mod missing;
 mod proxy;
 mod served;
 mod sockets;
@@ -70,7 +73,7 @@ pub struct Subject {
     pub definition: Definition,
     pub is_released: bool,
     pub is_agent: bool,
-    /// If a proxy counts its requests.
+    /// The proxy's counts, if one stands before it.
     pub proxy: Option<ProxyLog>,
     pub uses_gpus: bool,
     /// Folder, user and environment of commands.

@@ -14,16 +14,19 @@ use crate::cgroup::container_memory;
 use crate::kernel_files::{field, read};
 use crate::sockets::Sockets;
 
+/// The state that the measuring tasks of all components share.
 pub struct Machine {
     pub(super) node: String,
     pub(super) prometheus: watch::Sender<Option<PrometheusServer>>,
     /// Rounds are counted from here, so that those of all components fall together.
     origin: Instant,
+    /// Held during a scan, so that other tasks wait for its result.
     scanning: Mutex<()>,
     was_linked: AtomicBool,
     latest: watch::Sender<Option<Arc<Scan>>>,
 }
 
+/// The machine's processes and sockets at one moment.
 #[derive(Debug)]
 pub(super) struct Scan {
     pub(super) at: Instant,
@@ -32,18 +35,19 @@ pub(super) struct Scan {
     pub(super) sockets: Sockets,
     pub(super) memory_bytes: u64,
     pub(super) cores: u32,
-    /// Since the boot, from which the starts of processes count too.
+    /// The time since the boot, from which the starts of processes count too.
     pub(super) uptime: Duration,
 }
 
-/// Times are in clock ticks.
+/// What /proc/PID/stat says of a process. Times are in clock ticks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Process {
     pub(super) parent: u32,
+    /// Whether it is `swell-keeper`, which watches over a program where systemd does not.
     pub(super) is_keeper: bool,
     pub(super) started: u64,
     pub(super) own_time: u64,
-    /// Of the children that it has reaped.
+    /// The CPU time of the children that it has reaped.
     pub(super) reaped_time: u64,
 }
 
@@ -126,7 +130,7 @@ impl Scan {
     }
 }
 
-/// If the agent itself runs in a container, that is its machine.
+/// Returns the machine's memory. If the agent itself runs in a container, that is its machine.
 fn memory_bytes() -> u64 {
     let total = field(&read("/proc/meminfo"), "MemTotal:").map_or(u64::MAX, |kib| kib.saturating_mul(1024));
     container_memory().map_or(total, |(limit, _)| limit.min(total))
@@ -137,16 +141,25 @@ fn uptime() -> Option<Duration> {
     Duration::try_from_secs_f64(seconds).ok()
 }
 
+/// Parses /proc/PID/stat.
 fn parse_stat(text: &str) -> Option<Process> {
+    // The fields of proc_pid_stat(5), counted from the first after the name.
+    const PPID: usize = 1;
+    const UTIME: usize = 11;
+    const STIME: usize = 12;
+    const CUTIME: usize = 13;
+    const CSTIME: usize = 14;
+    const STARTTIME: usize = 19;
+
     let (name, fields) = text.rsplit_once(')')?;
-    let fields: Vec<&str> = fields.split_ascii_whitespace().take(20).collect();
+    let fields: Vec<&str> = fields.split_ascii_whitespace().take(STARTTIME + 1).collect();
     let number = |index: usize| fields.get(index)?.parse::<u64>().ok();
     Some(Process {
-        parent: fields.get(1)?.parse().ok()?,
+        parent: fields.get(PPID)?.parse().ok()?,
         is_keeper: name.ends_with("(swell-keeper"),
-        started: number(19)?,
-        own_time: number(11)?.saturating_add(number(12)?),
-        reaped_time: number(13)?.saturating_add(number(14)?),
+        started: number(STARTTIME)?,
+        own_time: number(UTIME)?.saturating_add(number(STIME)?),
+        reaped_time: number(CUTIME)?.saturating_add(number(CSTIME)?),
     })
 }
 

@@ -1,4 +1,7 @@
 //! The metrics that a service has without an endpoint: what its proxies count, and a model's drift and GPUs.
+//!
+//! A driver adds the proxies' counts to a [`ProxyLog`], round by round. Each measuring task has a [`ProxyReader`],
+//! which turns what was added since its last reading into samples.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,8 +12,7 @@ use groundswell_protocol::measure::{Metric, Missing, Sample, Value};
 use groundswell_proxy::control::Served;
 use groundswell_running::gpu::{self, Gpu};
 
-use crate::source::{Findings, failure};
-use crate::usage::share;
+use crate::source::{Findings, failure, share};
 
 /// Rounds whose routes are kept for readers, which come at least every five seconds.
 const ROUNDS_KEPT: usize = 16;
@@ -33,8 +35,8 @@ pub(super) fn supplies(proxy: Option<&ProxyLog>, uses_gpus: bool, metric: &Metri
     }
 }
 
-/// From the driver that talks to the proxies. Clones share it. It only grows, so that a service and the settings that
-/// it reads can both be measured by it.
+/// The running totals of a service's proxies. Clones share them. They only grow, so that a service and the settings
+/// that it reads can both be measured by them.
 #[derive(Clone, Debug, Default)]
 pub struct ProxyLog {
     totals: Arc<Mutex<Totals>>,
@@ -46,7 +48,7 @@ pub struct ProxyLog {
 #[derive(Clone, Debug, Default)]
 struct Totals {
     served: Served,
-    /// What `served` covers.
+    /// The time that `served` covers.
     time: Duration,
     drift: Option<Value>,
     rounds: u64,
@@ -61,6 +63,7 @@ impl PartialEq for ProxyLog {
 impl Eq for ProxyLog {}
 
 impl ProxyLog {
+    /// Creates the log of a model's proxy, which also reports drift.
     pub fn of_model() -> Self {
         Self { of_model: true, ..Self::default() }
     }
@@ -69,13 +72,17 @@ impl ProxyLog {
         self.totals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Adds a round: what the proxies have served during `time`.
     pub fn add(&self, served: &Served, time: Duration, drift: Option<Value>) {
         let mut totals = self.lock();
         totals.served.merge(served);
         totals.time += time;
         totals.drift = drift;
         totals.rounds += 1;
-        if totals.served.take_traffic() != Traffic::default() {
+
+        // Counts by route do not stay in the totals. They are kept for the latest rounds only.
+        let traffic = totals.served.take_traffic();
+        if traffic != Traffic::default() {
             let mut rounds = self.rounds.lock().unwrap_or_else(PoisonError::into_inner);
             if rounds.len() >= ROUNDS_KEPT {
                 rounds.pop_front();
@@ -84,14 +91,15 @@ impl ProxyLog {
         }
     }
 
-    /// `None` if these rounds have no routes.
+    /// Adds up the traffic by route in a range of rounds. `None` if these rounds have no routes.
     fn traffic(&self, after: u64, through: u64) -> Option<Traffic> {
         let rounds = self.rounds.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut all = Served::default();
+        let mut sum = Served::default();
         for (_, served) in rounds.iter().filter(|(number, _)| (after + 1..=through).contains(number)) {
-            all.merge(served);
+            sum.merge(served);
         }
-        Some(all.take_traffic()).filter(|traffic| *traffic != Traffic::default())
+        let traffic = sum.take_traffic();
+        if traffic == Traffic::default() { None } else { Some(traffic) }
     }
 }
 
@@ -99,13 +107,14 @@ impl ProxyLog {
 #[derive(Default)]
 pub(super) struct ProxyReader {
     before: Option<Totals>,
-    /// In millionths of a request a second.
+    /// The latest rate, in millionths of a request a second.
     rate: Option<Value>,
-    /// Of the last reading.
+    /// The traffic by route in the last reading.
     pub(super) traffic: Option<Traffic>,
 }
 
 impl ProxyReader {
+    /// Returns samples of what was served since the last call.
     pub(super) fn read(&mut self, log: &ProxyLog, needed: &BTreeSet<Metric>) -> Findings {
         let now = log.lock().clone();
         let before = self.before.replace(now.clone()).unwrap_or_else(|| now.clone());
@@ -115,6 +124,7 @@ impl ProxyReader {
         if let Ok(milliseconds @ 1..) = u64::try_from(time.as_millis()) {
             self.rate = Some(share(served.requests.saturating_mul(1000), milliseconds));
         }
+
         let level = |value: Option<Value>, why| {
             value.map(Sample::Level).ok_or_else(|| failure(Missing::TooFewRequests, why))
         };
@@ -124,7 +134,8 @@ impl ProxyReader {
             (Metric::Requests, level(self.rate, "its proxy has not reported yet")),
         ];
         if log.of_model {
-            let drift = now.drift.filter(|_| now.time > before.time || self.rate.is_some());
+            let has_reported = now.time > before.time || self.rate.is_some();
+            let drift = if has_reported { now.drift } else { None };
             samples.push((named(DRIFT), level(drift, "it needs more answers with a `label` or `score`")));
         }
         let quantiles = needed.iter().filter(|metric| matches!(metric, Metric::Latency(_))).cloned();
@@ -134,15 +145,15 @@ impl ProxyReader {
     }
 }
 
+/// Samples the memory of the fullest GPU, and the temperature of the hottest.
 pub(super) async fn read_gpus() -> Findings {
-    let all = gpu::all().await;
+    let gpus = gpu::all().await;
     let highest = |name, value: fn(&Gpu) -> Option<Value>| {
-        let outcome = match &all {
-            Ok(all) => all
-                .iter()
-                .filter_map(value)
-                .max()
-                .ok_or_else(|| failure(Missing::NotExposed, "no GPU here reports it")),
+        let outcome = match &gpus {
+            Ok(gpus) => {
+                let highest = gpus.iter().filter_map(value).max();
+                highest.ok_or_else(|| failure(Missing::NotExposed, "no GPU here reports it"))
+            }
             Err(why) => Err(failure(Missing::CommandFailed, why)),
         };
         (named(name), outcome.map(Sample::Level))

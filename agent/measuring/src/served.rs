@@ -13,7 +13,7 @@ use groundswell_units::clock::unix_seconds;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// A span is at most this part of its age, or the least width.
+/// Spans are merged while their width stays within their age divided by this, or within [`WIDTH_MIN_S`].
 const PARTS: i64 = 32;
 const WIDTH_MIN_S: i64 = 2;
 /// The time between two writes is a tenth of the objective's period, within these.
@@ -21,7 +21,7 @@ const SAVE_MIN_S: i64 = 5;
 const SAVE_MAX_S: i64 = 300;
 const FILE_BYTES_MAX: usize = 256 << 10;
 
-/// In seconds of this run; those of earlier runs are negative.
+/// The requests in a span of time. Times are seconds of this run; those of earlier runs are negative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Span {
     from: i64,
@@ -30,12 +30,26 @@ struct Span {
     total: u64,
 }
 
-/// The oldest first.
+impl Span {
+    /// Parses a line that was written `away_s` seconds before this run began.
+    fn parse(line: &str, away_s: i64) -> Option<Self> {
+        let numbers: Vec<u64> = line.split(' ').map(|word| word.parse().ok()).collect::<Option<_>>()?;
+        let [age, width, bad, total] = numbers[..] else { return None };
+        if width == 0 || bad > total {
+            return None;
+        }
+        let to = -away_s - i64::from(u32::try_from(age).ok()?);
+        let from = to - i64::from(u32::try_from(width).ok()?);
+        Some(Self { from, to, bad, total })
+    }
+}
+
+/// All spans, the oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Spans(Vec<Span>);
 
 impl Spans {
-    /// For the second that ends `now`.
+    /// Counts requests for the second that ends `now`. Then drops expired spans, and merges old ones.
     fn add(&mut self, now: i64, bad: u64, total: u64) {
         self.0.push(Span { from: now - 1, to: now, bad: bad.min(total), total });
         self.0.retain(|span| now - span.to < i64::from(OVER_MAX_S));
@@ -50,12 +64,13 @@ impl Spans {
         });
     }
 
-    /// A span that began before the period counts in proportion.
+    /// Adds up the last `over_s` seconds. A span that began before the period counts in proportion.
     fn sum(&self, now: i64, over_s: u32) -> Served {
         let mut served = Served { over_s, bad: 0, total: 0 };
         let start = now - i64::from(over_s);
         for span in self.0.iter().filter(|span| span.to > start) {
-            let [inside, width] = [span.from.max(start), span.from].map(|from| i128::from(span.to - from));
+            let inside = i128::from(span.to - span.from.max(start));
+            let width = i128::from(span.to - span.from);
             let part = |count| u64::try_from(i128::from(count) * inside / width).unwrap_or(count);
             served.bad = served.bad.saturating_add(part(span.bad));
             served.total = served.total.saturating_add(part(span.total));
@@ -79,29 +94,29 @@ impl Spans {
             return Self::default();
         };
         let away = i64::from(u32::try_from(unix_s.saturating_sub(written)).unwrap_or(u32::MAX));
-        let mut latest = 0;
-        let mut spans: Vec<Span> = lines
-            .map_while(|line| {
-                let numbers: Vec<u64> =
-                    line.split(' ').map(|word| word.parse().ok()).collect::<Option<_>>()?;
-                let [age, width, bad, total] = numbers[..] else { return None };
-                let to = -away - i64::from(u32::try_from(age).ok()?);
-                let span = Span { from: to - i64::from(u32::try_from(width).ok()?), to, bad, total };
-                (width > 0 && bad <= total && to <= std::mem::replace(&mut latest, to)).then_some(span)
-            })
-            .collect();
+
+        let mut spans: Vec<Span> = Vec::new();
+        for line in lines {
+            let Some(span) = Span::parse(line, away) else { break };
+            let is_out_of_order = spans.last().is_some_and(|newer| span.to > newer.to);
+            if is_out_of_order {
+                break;
+            }
+            spans.push(span);
+        }
         spans.reverse();
         Self(spans)
     }
 }
 
+/// A component's counts of requests and errors, from which its error budget is computed.
 pub(super) struct ServedLog {
     path: PathBuf,
     opened: Instant,
     spans: Spans,
     saved_at: i64,
     is_changed: bool,
-    /// Answers whether the file was written.
+    /// The latest write, which returns whether it succeeded.
     saving: Option<JoinHandle<bool>>,
 }
 
@@ -129,7 +144,8 @@ impl ServedLog {
         self.spans.sum(self.now(), over_s)
     }
 
-    /// Does not wait for the disk. What could not be written stays in memory, and is written next time.
+    /// Starts a write if it is time for one. Does not wait for the disk. What could not be written stays in memory,
+    /// and is written next time.
     pub(super) async fn save_if_due(&mut self, over_s: Option<u32>) {
         let pause =
             over_s.map_or(SAVE_MAX_S, |over_s| (i64::from(over_s) / 10).clamp(SAVE_MIN_S, SAVE_MAX_S));
@@ -145,7 +161,8 @@ impl ServedLog {
 
     async fn save(&mut self) {
         let failed_before = !self.finish_saving().await;
-        if !std::mem::take(&mut self.is_changed) && !failed_before {
+        let is_changed = std::mem::take(&mut self.is_changed);
+        if !is_changed && !failed_before {
             return;
         }
         self.saved_at = self.now();
@@ -153,14 +170,14 @@ impl ServedLog {
         let text = self.spans.to_text(self.saved_at, unix_seconds());
         self.saving = Some(tokio::task::spawn_blocking(move || {
             let written = write_atomic(&path, text.as_bytes(), 0o600);
-            if let Some(problem) = written.as_ref().err().filter(|_| !failed_before) {
+            if !failed_before && let Err(problem) = &written {
                 tracing::warn!("The error budget is kept only in memory: {}: {}.", problem.what, problem.why);
             }
             written.is_ok()
         }));
     }
 
-    /// False if the last write failed.
+    /// Waits for the latest write. Returns false if it failed.
     async fn finish_saving(&mut self) -> bool {
         let Some(saving) = self.saving.take() else { return true };
         saving.await.unwrap_or(false)

@@ -11,8 +11,15 @@ use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, Socket
 
 /// Sockets that are read of each address family.
 const SOCKETS_MAX: usize = 500_000;
+// The kernel's numbers for TCP states.
 const ESTABLISHED: u8 = 1;
 const LISTEN: u8 = 10;
+/// The type of a netlink message that asks for sockets, or describes one.
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+/// The size of `nlmsghdr`, which begins with the message's length (`u32`) and its type (`u16`).
+const HEADER_BYTES: usize = 16;
+const MESSAGE_ALIGNMENT: usize = 4;
+const RECEIVE_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Sockets {
@@ -30,25 +37,24 @@ struct Socket {
 
 impl Sockets {
     pub(super) fn list() -> Self {
-        let mut all = Self::default();
+        let mut listing = Self::default();
         for (family, table) in [(libc::AF_INET, "/proc/net/tcp"), (libc::AF_INET6, "/proc/net/tcp6")] {
             let sockets = ask_kernel(family).unwrap_or_else(|| read_table(table));
             let listeners = sockets.iter().filter(|socket| socket.state == LISTEN).map(|socket| socket.local);
             let ports: BTreeSet<u16> = listeners.clone().map(|local| local.port()).collect();
-            all.listeners.extend(listeners);
-            for socket in
-                sockets.iter().filter(|one| one.state == ESTABLISHED && ports.contains(&one.local.port()))
-            {
-                all.connections.entry(socket.local).or_default().push(socket.inode);
+            listing.listeners.extend(listeners);
+            for socket in &sockets {
+                if socket.state == ESTABLISHED && ports.contains(&socket.local.port()) {
+                    listing.connections.entry(socket.local).or_default().push(socket.inode);
+                }
             }
         }
-        all
+        listing
     }
 }
 
-/// By sock_diag(7), which leaves out the many closed connections of a busy machine. `None` where that is not to be had.
-fn ask_kernel(family: i32) -> Option<Vec<Socket>> {
-    const SOCK_DIAG_BY_FAMILY: u16 = 20;
+/// Builds the netlink request for the listening and established TCP sockets of an address family.
+fn dump_request(family: i32) -> Option<Vec<u8>> {
     const REQUEST_BYTES: u32 = 72;
     let request = [
         // nlmsghdr, without sequence number and port.
@@ -61,56 +67,78 @@ fn ask_kernel(family: i32) -> Option<Vec<Socket>> {
         &(1_u32 << ESTABLISHED | 1 << LISTEN).to_ne_bytes(),
         &[0; 48],
     ];
+    Some(request.concat())
+}
+
+/// Lists sockets by sock_diag(7), which leaves out the many closed connections of a busy machine. Returns `None` where
+/// that is not to be had.
+fn ask_kernel(family: i32) -> Option<Vec<Socket>> {
+    let request = dump_request(family)?;
     let protocol = Some(netlink::SOCK_DIAG);
     let link =
         net::socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, protocol).ok()?;
-    net::send(&link, &request.concat(), SendFlags::DONTWAIT).ok()?;
+    net::send(&link, &request, SendFlags::DONTWAIT).ok()?;
+
     let mut sockets = Vec::new();
-    let mut buffer = vec![0; 64 << 10];
+    let mut buffer = vec![0; RECEIVE_BYTES];
     while sockets.len() < SOCKETS_MAX {
         // The kernel prepares each part while the one before is read.
         let (length, _) = net::recv(&link, &mut buffer[..], RecvFlags::DONTWAIT).ok()?;
         let mut rest = buffer.get(..length).filter(|part| !part.is_empty())?;
         while let Some(length) = bytes_at(rest, 0).map(|length| u32::from_ne_bytes(length) as usize) {
-            let kind = u16::from_ne_bytes(bytes_at(rest, 4)?);
-            let body = rest.get(16..length)?;
+            let kind = u16::from_ne_bytes(bytes_at(rest, size_of::<u32>())?);
+            let body = rest.get(HEADER_BYTES..length)?;
             if kind != SOCK_DIAG_BY_FAMILY {
-                return (i32::from(kind) == libc::NLMSG_DONE && bytes_at(body, 0) == Some([0; 4]))
-                    .then_some(sockets);
+                let error_code = bytes_at(body, 0).map(i32::from_ne_bytes);
+                let is_complete = i32::from(kind) == libc::NLMSG_DONE && error_code == Some(0);
+                return is_complete.then_some(sockets);
             }
-            // inet_diag_msg
-            let ip = match family {
-                libc::AF_INET => IpAddr::from(bytes_at::<4>(body, 8)?),
-                _ => IpAddr::from(bytes_at::<16>(body, 8)?).to_canonical(),
-            };
-            sockets.push(Socket {
-                local: SocketAddr::new(ip, u16::from_be_bytes(bytes_at(body, 4)?)),
-                state: *body.get(1)?,
-                inode: u32::from_ne_bytes(bytes_at(body, 68)?).into(),
-            });
-            rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+            sockets.push(parse_message(family, body)?);
+            rest = rest.get(length.next_multiple_of(MESSAGE_ALIGNMENT)..).unwrap_or_default();
         }
     }
     Some(sockets)
+}
+
+/// Parses an `inet_diag_msg`.
+fn parse_message(family: i32, body: &[u8]) -> Option<Socket> {
+    const STATE_AT: usize = 1;
+    const PORT_AT: usize = 4;
+    const ADDRESS_AT: usize = 8;
+    const INODE_AT: usize = 68;
+
+    let ip = match family {
+        libc::AF_INET => IpAddr::from(bytes_at::<4>(body, ADDRESS_AT)?),
+        _ => IpAddr::from(bytes_at::<16>(body, ADDRESS_AT)?).to_canonical(),
+    };
+    Some(Socket {
+        local: SocketAddr::new(ip, u16::from_be_bytes(bytes_at(body, PORT_AT)?)),
+        state: *body.get(STATE_AT)?,
+        inode: u32::from_ne_bytes(bytes_at(body, INODE_AT)?).into(),
+    })
 }
 
 fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
     bytes.get(at..)?.first_chunk().copied()
 }
 
+/// Lists sockets from a table such as /proc/net/tcp.
 fn read_table(path: &str) -> Vec<Socket> {
-    let parse = |line: String| {
-        let mut fields = line.split_ascii_whitespace();
-        let (ip, port) = fields.nth(1)?.split_once(':')?;
-        let state = u8::from_str_radix(fields.nth(1)?, 16)
-            .ok()
-            .filter(|state| [LISTEN, ESTABLISHED].contains(state))?;
-        let local = SocketAddr::new(parse_ip(ip)?.to_canonical(), u16::from_str_radix(port, 16).ok()?);
-        Some(Socket { local, state, inode: fields.nth(5)?.parse().ok()? })
-    };
-    let lines =
-        File::open(path).into_iter().flat_map(|file| BufReader::new(file).lines().map_while(Result::ok));
-    lines.take(SOCKETS_MAX).filter_map(parse).collect()
+    let Ok(file) = File::open(path) else { return Vec::new() };
+    let lines = BufReader::new(file).lines().map_while(Result::ok);
+    lines.take(SOCKETS_MAX).filter_map(|line| parse_row(&line)).collect()
+}
+
+/// Parses a row: number, local address, remote address, state, five other columns, inode.
+fn parse_row(line: &str) -> Option<Socket> {
+    let mut fields = line.split_ascii_whitespace();
+    let (ip, port) = fields.nth(1)?.split_once(':')?;
+    let state = u8::from_str_radix(fields.nth(1)?, 16).ok()?;
+    if state != LISTEN && state != ESTABLISHED {
+        return None;
+    }
+    let local = SocketAddr::new(parse_ip(ip)?.to_canonical(), u16::from_str_radix(port, 16).ok()?);
+    Some(Socket { local, state, inode: fields.nth(5)?.parse().ok()? })
 }
 
 #[cfg(test)]
@@ -131,12 +159,12 @@ mod tests {
             let address = SocketAddr::from(([127, 0, 0, 1], listener.local_addr().unwrap().port()));
             let _both_ends = (TcpStream::connect(address).unwrap(), listener.accept().unwrap());
             let [answer, table] = [ask_kernel(family).unwrap(), read_table(&format!("/proc/net/{table}"))]
-                .map(|mut all| {
-                    all.retain(|socket| {
+                .map(|mut listing| {
+                    listing.retain(|socket| {
                         socket.local == address || socket.local == listener.local_addr().unwrap()
                     });
-                    all.dedup();
-                    all
+                    listing.dedup();
+                    listing
                 });
             assert_eq!((answer.len(), answer[1].local, &answer), (2, address, &table));
         }

@@ -2,19 +2,21 @@
 
 use std::time::Duration;
 
-use groundswell_protocol::measure::{Histogram, Metric, Missing, Sample, Value};
+use groundswell_protocol::measure::{Histogram, Metric, Missing, ONE, Sample, Value};
 use groundswell_release::definition::LoadKind;
 use groundswell_scrape::Failure;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-/// For one request or command.
+/// How long one request or command may take.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// A source that is silent this long hangs, as on a network file system that is gone.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
+/// A metric's sample, or why there is none.
 pub(super) type Outcome = Result<Sample, Failure>;
 
+/// What one reading of a source has found.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Findings {
     pub(super) samples: Vec<(Metric, Outcome)>,
@@ -24,6 +26,11 @@ pub(super) struct Findings {
 
 pub(super) fn failure(missing: Missing, why: impl Into<String>) -> Failure {
     Failure { missing, why: why.into() }
+}
+
+/// Returns `part / whole` in millionths, the unit of all samples. With a `whole` of 1, it converts a count.
+pub(super) fn share(part: u64, whole: u64) -> Value {
+    Value::try_from(i128::from(part) * i128::from(ONE) / i128::from(whole.max(1))).unwrap_or(Value::MAX)
 }
 
 impl Findings {
@@ -50,17 +57,26 @@ impl Findings {
     }
 }
 
-/// `S` is what the source remembers between readings. Dropping this lets a reading run to its end.
+/// Something that is read once a round, such as an endpoint or a command. `S` is what the source remembers between
+/// readings. Dropping this lets a reading run to its end.
 #[derive(Default)]
 pub(super) struct Source<S> {
     state: S,
     reading: Option<Reading<S>>,
+    /// What is delivered while a reading is late.
     last: Findings,
 }
 
 struct Reading<S> {
     began: Instant,
-    task: JoinHandle<(S, Findings, Instant)>,
+    task: JoinHandle<Completed<S>>,
+}
+
+/// The result of a reading.
+struct Completed<S> {
+    state: S,
+    findings: Findings,
+    ended: Instant,
 }
 
 impl<S: Default + Send + 'static> Source<S> {
@@ -69,20 +85,26 @@ impl<S: Default + Send + 'static> Source<S> {
     where
         F: Future<Output = (S, Findings)> + Send + 'static,
     {
-        let mut read = Some(read);
-        // One that is late already holds up no further round.
-        let wait = if self.reading.is_none() { patience } else { Duration::ZERO };
+        let mut wait = patience;
+        let mut next_read = None;
         if self.reading.is_none() {
-            self.begin(read.take());
+            self.begin(read);
+        } else {
+            // One that is late already holds up no further round.
+            wait = Duration::ZERO;
+            next_read = Some(read);
         }
+
         let Some(Reading { began, task }) = &mut self.reading else { return self.unchanged() };
         let began = *began;
         match timeout(wait, task).await {
-            Ok(Ok((state, findings, ended))) => {
+            Ok(Ok(Completed { state, findings, ended })) => {
                 self.state = state;
                 self.reading = None;
                 self.last = findings.clone().without_counts();
-                if ended - began > patience {
+                if ended - began > patience
+                    && let Some(read) = next_read
+                {
                     // It is slow, so the next round's reading begins now.
                     self.begin(read);
                 }
@@ -101,19 +123,19 @@ impl<S: Default + Send + 'static> Source<S> {
         }
     }
 
+    /// Returns the last findings again, without their counts of requests.
     pub(super) fn unchanged(&self) -> Findings {
         self.last.clone()
     }
 
-    fn begin<F>(&mut self, read: Option<impl FnOnce(S) -> F>)
+    fn begin<F>(&mut self, read: impl FnOnce(S) -> F)
     where
         F: Future<Output = (S, Findings)> + Send + 'static,
     {
-        let Some(read) = read else { return };
         let reading = read(std::mem::take(&mut self.state));
         let task = tokio::spawn(async move {
             let (state, findings) = reading.await;
-            (state, findings, Instant::now())
+            Completed { state, findings, ended: Instant::now() }
         });
         self.reading = Some(Reading { began: Instant::now(), task });
     }

@@ -1,4 +1,7 @@
 //! The task that measures one component, round by round.
+//!
+//! A round reads all sources for the running version, the [`Subject`]. It hands the samples to the core, and
+//! publishes the load by which the component scales.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -20,17 +23,19 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::custom::{run_command, run_query};
 use crate::endpoint::{EndpointReader, Request};
+use crate::missing::MissingMetrics;
 use crate::proxy::{self, ProxyReader};
 use crate::served::ServedLog;
-use crate::source::{Findings, Outcome, Source, failure};
-use crate::usage::{self, Usage, share};
+use crate::source::{Findings, Outcome, Source, failure, share};
+use crate::usage::{self, Usage};
 use crate::{Demand, Load, Machine, Subject};
 
+/// The time between rounds, unless the core or scaling asks for another.
 const EVERY: Duration = Duration::from_secs(5);
 const EVERY_MIN: Duration = Duration::from_millis(100);
 /// How long a round waits for a source, if half its period is more.
 const PATIENCE_MAX: Duration = Duration::from_secs(1);
-/// Read along whenever the endpoint is.
+/// These metrics are read along whenever the endpoint is. The latency is the 95th percentile.
 const OF_EVERY_ENDPOINT: [Metric; 3] = [Metric::ErrorRatio, Metric::Latency(950), Metric::Requests];
 
 /// The component that is measured.
@@ -39,16 +44,17 @@ pub trait Owner: Send + Sync {
     fn overview_of(&self, reader: &ComponentName) -> Option<watch::Receiver<Overview>>;
     /// Hands a round to the core.
     fn report(&self, tree: Digest, measurement: Measurement, traffic: Option<Traffic>) -> BoxFuture<'_, ()>;
-    /// Why metrics are missing, a sentence each.
+    /// Shows why metrics are missing, a sentence each.
     fn show_missing(&self, sentences: Vec<String>);
 }
 
+/// The task's inputs and outputs.
 pub struct Channels {
     pub component: ComponentName,
     /// The component's folder for the agent's files.
     pub directory: PathBuf,
     pub machine: Arc<Machine>,
-    /// `None` during a switch. The task ends when the sender is dropped.
+    /// The version to measure, or `None` during a switch. The task ends when the sender is dropped.
     pub subject: watch::Receiver<Option<Arc<Subject>>>,
     pub demand: watch::Receiver<Demand>,
     pub overview: watch::Receiver<Overview>,
@@ -64,10 +70,12 @@ struct Needs {
     /// Somebody has asked for these by name, and is told why one is missing.
     required: BTreeSet<Metric>,
     every: Duration,
+    /// The period of the error budget, if the core wants one.
     served_over_s: Option<u32>,
 }
 
 impl Needs {
+    /// Combines what the core demands with what scaling needs.
     fn of(subject: &Subject, demand: &Demand) -> Self {
         let wanted = demand.wanted.as_ref();
         let scaling = subject.definition.load_targets();
@@ -79,6 +87,7 @@ impl Needs {
         if subject.definition.metrics.is_some() || metrics.iter().any(Metric::is_from_endpoint) {
             metrics.extend(OF_EVERY_ENDPOINT);
         }
+
         let mut every = wanted.map_or(EVERY, |wanted| Duration::from_millis(wanted.every.0));
         if let Some(scaling) = scaling {
             let half = scaling.up_after().min(scaling.down_after()) / 2;
@@ -89,7 +98,7 @@ impl Needs {
     }
 }
 
-/// CPU and memory come as totals, without a metric.
+/// Returns the metric that measures a kind of load. CPU and memory come as totals, without a metric.
 fn metric_of(kind: LoadKind, scaling: Option<&Scaling>) -> Option<Metric> {
     match kind {
         LoadKind::Requests => Some(Metric::Requests),
@@ -109,20 +118,22 @@ struct Session {
     custom: BTreeMap<Metric, Source<()>>,
     /// When the last round was due, and what it measured.
     last: Option<(Instant, BTreeSet<Metric>)>,
-    /// Kills commands.
-    stop: (CancellationToken, DropGuard),
+    /// Kills running commands when the session is dropped.
+    stop: CancellationToken,
+    _stop_on_drop: DropGuard,
 }
 
+/// Measures the component until the sender of its subject is dropped.
 pub async fn run(mut channels: Channels) {
     let mut served = ServedLog::open(channels.directory.join("served")).await;
     let mut session: Option<Session> = None;
-    let mut logged = BTreeMap::new();
+    let mut missing = MissingMetrics::default();
     let mut subjects = channels.subject.clone();
     let mut demands = channels.demand.clone();
     loop {
         let Some(subject) = subjects.borrow_and_update().clone() else {
             session = None;
-            channels.show(Vec::new());
+            channels.owner.show_missing(Vec::new());
             match subjects.changed().await {
                 Ok(()) => continue,
                 Err(_) => break,
@@ -130,25 +141,21 @@ pub async fn run(mut channels: Channels) {
         };
         session.take_if(|session| session.generation != subject.generation);
         let session = session.get_or_insert_with(|| {
-            // They may be of the version before.
+            // The probes so far may be of the version before.
             let earlier = channels.probes.take();
             served.add(earlier.failed, earlier.failed + earlier.passed);
             Session::new(subject.generation)
         });
+
         let needs = Needs::of(&subject, &demands.borrow_and_update());
-        // A counter says nothing before its second reading, so the first is taken at once.
-        let due = match &session.last {
-            Some((at, metrics)) if needs.metrics.is_subset(metrics) => {
-                channels.machine.next_round(*at, needs.every)
-            }
-            _ => Instant::now(),
-        };
+        let due = session.next_round(&channels.machine, &needs);
         tokio::select! {
             biased;
             changed = subjects.changed() => if changed.is_ok() { continue } else { break },
             Ok(()) = demands.changed() => continue,
             () = sleep_until(due) => {}
         }
+
         session.last = Some((Instant::now(), needs.metrics.clone()));
         let is_over =
             |now: &Option<Arc<Subject>>| now.as_ref().is_none_or(|now| now.generation != subject.generation);
@@ -157,15 +164,20 @@ pub async fn run(mut channels: Channels) {
             () = async { drop(subjects.wait_for(is_over).await) } => continue,
             findings = session.measure(&channels, &subject, &needs, due) => findings,
         };
+
         let probes = channels.probes.take();
         findings.samples.extend(probe_samples(&probes));
+        // The error budget counts requests, or probes where requests are not measured.
         match findings.samples.iter().find(|(metric, _)| *metric == Metric::ErrorRatio) {
             Some((_, Ok(Sample::Share { bad, count }))) => served.add(*bad, *count),
             _ => served.add(probes.failed, probes.failed + probes.passed),
         }
+
         let loads = without_negative_queue(&subject, findings.clone());
-        channels.explain(&subject, &needs, &loads, &mut logged);
+        let sentences = missing.explain(&channels.component, &subject, &needs.required, &loads);
+        channels.owner.show_missing(sentences);
         channels.publish_load(&subject, &loads);
+
         let measurement = Measurement {
             samples: samples(findings, &needs),
             served: needs.served_over_s.map(|over_s| served.served(over_s)),
@@ -189,10 +201,21 @@ impl Session {
             proxy: ProxyReader::default(),
             custom: BTreeMap::new(),
             last: None,
-            stop: (stop.clone(), stop.drop_guard()),
+            stop: stop.clone(),
+            _stop_on_drop: stop.drop_guard(),
         }
     }
 
+    /// Returns when the next round is due.
+    fn next_round(&self, machine: &Machine, needs: &Needs) -> Instant {
+        match &self.last {
+            Some((at, metrics)) if needs.metrics.is_subset(metrics) => machine.next_round(*at, needs.every),
+            // A counter says nothing before its second reading, so the first is taken at once.
+            _ => Instant::now(),
+        }
+    }
+
+    /// Reads all sources side by side, and gathers their findings.
     async fn measure(
         &mut self,
         channels: &Channels,
@@ -204,10 +227,8 @@ impl Session {
         let machine = &channels.machine;
         let reader = subject.reader.as_ref().and_then(|(name, _)| channels.owner.overview_of(name));
         let overview = reader.as_ref().unwrap_or(&channels.overview).borrow().clone();
-        let restarts = overview
-            .status()
-            .restarts
-            .saturating_sub(subject.reader.as_ref().map_or(0, |(_, before)| *before));
+        let restarts = count_restarts(subject, &overview);
+
         let usage = self.usage.sample(patience, |usage| {
             usage.read(Arc::clone(machine), Arc::clone(subject), overview.clone(), due)
         });
@@ -217,47 +238,70 @@ impl Session {
             ((), outcome.map(|outcome| Findings::one(Metric::Disk, outcome)).unwrap_or_default())
         });
         let endpoint = read_endpoint(&mut self.endpoint, machine, subject, needs, &overview, patience);
-        self.custom.retain(|metric, _| needs.metrics.contains(metric));
-        for metric in &needs.metrics {
-            if matches!(metric, Metric::Command { .. } | Metric::Query { .. }) {
-                self.custom.entry(metric.clone()).or_default();
-            }
-        }
-        let custom = join_all(self.custom.iter_mut().map(|(metric, source)| {
-            let metric = metric.clone();
-            let subject = Arc::clone(subject);
-            let machine = Arc::clone(machine);
-            let component = channels.component.clone();
-            let directory = channels.directory.clone();
-            let stop = self.stop.0.clone();
-            source.sample(patience, |()| async move {
-                let outcome = match &metric {
-                    Metric::Command { command, .. } => run_command(command, &subject, directory, &stop).await,
-                    Metric::Query { query, .. } => {
-                        run_query(query, &machine, component.as_str(), &subject.version).await
-                    }
-                    _ => Ok(Sample::Missing(Missing::NotMeasured)),
-                };
-                ((), Findings::one(metric, outcome))
-            })
-        }));
+        let custom = read_custom(&mut self.custom, channels, subject, needs, &self.stop, patience);
         let gpus = async {
             let read = |()| async { ((), proxy::read_gpus().await) };
             if subject.uses_gpus { self.gpus.sample(patience, read).await } else { Findings::default() }
         };
-        let (mut all, disk, endpoint, custom, gpus) = tokio::join!(usage, disk, endpoint, custom, gpus);
+        let (mut findings, disk, endpoint, custom, gpus) = tokio::join!(usage, disk, endpoint, custom, gpus);
+
         let of_proxy = subject.proxy.as_ref().map(|log| self.proxy.read(log, &needs.metrics));
         let more = [disk, endpoint, gpus].into_iter().chain(custom).chain(of_proxy);
-        all.samples.extend(more.flat_map(|findings| findings.samples));
-        let restarts = match subject.definition.has_process() {
-            true => Ok(Sample::Level(share(restarts.into(), 1))),
-            false => Err(failure(Missing::NoProcess, "no process of it runs")),
-        };
-        all.samples.push((Metric::Restarts, restarts));
-        all
+        findings.samples.extend(more.flat_map(|other| other.samples));
+        findings.samples.push((Metric::Restarts, restarts));
+        findings
     }
 }
 
+/// Counts the program's restarts. For settings, only those since they were applied count.
+fn count_restarts(subject: &Subject, overview: &Overview) -> Outcome {
+    if !subject.definition.has_process() {
+        return Err(failure(Missing::NoProcess, "no process of it runs"));
+    }
+    let before = subject.reader.as_ref().map_or(0, |(_, before)| *before);
+    let restarts = overview.status().restarts.saturating_sub(before);
+    Ok(Sample::Level(share(restarts.into(), 1)))
+}
+
+/// Reads the needed commands and queries, each as a source of its own.
+async fn read_custom(
+    sources: &mut BTreeMap<Metric, Source<()>>,
+    channels: &Channels,
+    subject: &Arc<Subject>,
+    needs: &Needs,
+    stop: &CancellationToken,
+    patience: Duration,
+) -> Vec<Findings> {
+    sources.retain(|metric, _| needs.metrics.contains(metric));
+    for metric in &needs.metrics {
+        if matches!(metric, Metric::Command { .. } | Metric::Query { .. }) {
+            sources.entry(metric.clone()).or_default();
+        }
+    }
+
+    let mut readings = Vec::new();
+    for (metric, source) in sources {
+        let metric = metric.clone();
+        let subject = Arc::clone(subject);
+        let machine = Arc::clone(&channels.machine);
+        let component = channels.component.clone();
+        let directory = channels.directory.clone();
+        let stop = stop.clone();
+        readings.push(source.sample(patience, |()| async move {
+            let outcome = match &metric {
+                Metric::Command { command, .. } => run_command(command, &subject, directory, &stop).await,
+                Metric::Query { query, .. } => {
+                    run_query(query, &machine, component.as_str(), &subject.version).await
+                }
+                _ => Ok(Sample::Missing(Missing::NotMeasured)),
+            };
+            ((), Findings::one(metric, outcome))
+        }));
+    }
+    join_all(readings).await
+}
+
+/// Reads the needed metrics that come from the program's own endpoint.
 async fn read_endpoint(
     source: &mut Source<EndpointReader>,
     machine: &Machine,
@@ -293,7 +337,8 @@ async fn read_endpoint(
     source.sample(patience, |reader| reader.read(request)).await
 }
 
-/// Exporters say -1 when they do not know the length. A rule still gets the number as it is.
+/// Marks a negative length of the queue as missing, for scaling. Exporters say -1 when they do not know the length. A
+/// rule still gets the number as it is.
 fn without_negative_queue(subject: &Subject, mut findings: Findings) -> Findings {
     let queue = subject.definition.load_targets().and_then(Scaling::queue);
     for (metric, outcome) in &mut findings.samples {
@@ -315,61 +360,18 @@ fn probe_samples(counts: &ProbeCounts) -> [(Metric, Outcome); 2] {
     ]
 }
 
-/// One for each metric that was found or is needed.
+/// Returns a sample for each metric that was found or is needed.
 fn samples(findings: Findings, needs: &Needs) -> Vec<(Metric, Sample)> {
-    let mut all: BTreeMap<Metric, Sample> =
+    let mut by_metric: BTreeMap<Metric, Sample> =
         needs.metrics.iter().map(|metric| (metric.clone(), Sample::Missing(Missing::NotMeasured))).collect();
     for (metric, outcome) in findings.samples {
-        all.insert(metric, outcome.unwrap_or_else(|failure| Sample::Missing(failure.missing)));
+        by_metric.insert(metric, outcome.unwrap_or_else(|failure| Sample::Missing(failure.missing)));
     }
-    all.into_iter().collect()
+    by_metric.into_iter().collect()
 }
 
 impl Channels {
-    /// Shows why metrics that somebody asked for are missing, and logs each reason when it arises.
-    fn explain(
-        &self,
-        subject: &Subject,
-        needs: &Needs,
-        findings: &Findings,
-        logged: &mut BTreeMap<Metric, Missing>,
-    ) {
-        let mut by_reason: BTreeMap<&str, (Vec<String>, bool, bool)> = BTreeMap::new();
-        for (metric, outcome) in &findings.samples {
-            let Err(failure) = outcome else {
-                logged.remove(metric);
-                continue;
-            };
-            // An endpoint may well have other metrics than those of HTTP.
-            let is_configured = subject.definition.metrics.is_some()
-                && metric.is_from_endpoint()
-                && !matches!(failure.missing, Missing::NotExposed | Missing::NoProcess);
-            let is_passing = matches!(failure.missing, Missing::NotMeasured | Missing::TooFewRequests);
-            let is_shown = !is_passing && (is_configured || needs.required.contains(metric));
-            let is_new = logged.insert(metric.clone(), failure.missing) != Some(failure.missing);
-            let (names, shown, new) = by_reason.entry(&failure.why).or_default();
-            names.push(metric.to_string());
-            *shown = *shown || is_shown;
-            *new = *new || is_new;
-        }
-        logged.retain(|metric, _| findings.samples.iter().any(|(found, _)| found == metric));
-        let mut sentences = Vec::new();
-        for (why, (names, is_shown, is_new)) in by_reason {
-            let sentence = format!("{} cannot be measured: {why}", names.join(", "));
-            match (is_new, is_shown) {
-                (true, true) => tracing::warn!(component = %self.component, "{sentence}."),
-                (true, false) => tracing::debug!(component = %self.component, "{sentence}."),
-                (false, _) => {}
-            }
-            sentences.extend(is_shown.then_some(sentence));
-        }
-        self.show(sentences);
-    }
-
-    fn show(&self, sentences: Vec<String>) {
-        self.owner.show_missing(sentences);
-    }
-
+    /// Tells the component's task its load, if it scales or has replicas.
     fn publish_load(&mut self, subject: &Subject, findings: &Findings) {
         let scaling = subject.definition.load_targets();
         if scaling.is_none() && !subject.definition.has_replicas() {

@@ -15,13 +15,13 @@ use rustix::fs::statvfs;
 use tokio::time::Instant;
 
 use crate::cgroup::Cgroup;
-use crate::machine::{Process, Scan};
-use crate::source::{Findings, Outcome, failure};
+use crate::cpu::CpuMeter;
+use crate::kernel_files::entries;
+use crate::machine::Scan;
+use crate::source::{Findings, Outcome, failure, share};
 use crate::{Machine, Subject};
 
 const METRICS: [Metric; 4] = [Metric::Memory, Metric::MemoryBytes, Metric::Cpu, Metric::Connections];
-/// The kernel counts CPU time in steps of 10 ms, so a shorter interval says nothing.
-const CPU_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// The pause after a walk of page tables is at least this multiple of its duration.
 const PAUSE_FACTOR: u32 = 200;
 /// Open files that are looked at to tell whose a connection is.
@@ -31,9 +31,9 @@ const DESCRIPTORS_MAX: usize = 200_000;
 #[derive(Default)]
 pub(super) struct Usage {
     cpu: CpuMeter,
-    /// By instance.
+    /// The shared memory of each instance, by its id.
     shared: BTreeMap<String, SharedMemory>,
-    /// The process that stands for the container, and the container's first.
+    /// The id of the process that stands for the container, and that of the first process inside it.
     container: Option<(u32, u32)>,
 }
 
@@ -44,6 +44,7 @@ struct SharedMemory {
     valid_until: Instant,
 }
 
+/// One running copy of the program, with all its processes.
 struct Instance {
     id: String,
     processes: BTreeSet<u32>,
@@ -51,6 +52,7 @@ struct Instance {
 }
 
 impl Usage {
+    /// Samples memory, CPU and connections, and hands the state back for the next round.
     pub(super) async fn read(
         mut self,
         machine: Arc<Machine>,
@@ -58,15 +60,12 @@ impl Usage {
         overview: Overview,
         due: Instant,
     ) -> (Self, Findings) {
-        let running = overview.serving().filter_map(|instance| {
-            let status = instance.status.borrow();
-            (status.pid.is_some() || status.state == InstanceState::Running)
-                .then(|| (instance.id.clone(), status.pid))
-        });
-        let mut mains: Vec<(String, Option<u32>)> = running.collect();
+        let mut mains = main_processes(&overview);
         if mains.is_empty() && !subject.is_agent {
             return (self, no_process("no process of it runs"));
         }
+
+        // A container is measured by its first process, not by the one that stands for it.
         if let (Some(program), Some((_, Some(pid)))) = (&subject.container, mains.first_mut()) {
             let first = match self.container.filter(|(wrapper, _)| wrapper == pid) {
                 Some((_, first)) => first,
@@ -78,6 +77,7 @@ impl Usage {
             self.container = Some((*pid, first));
             *pid = first;
         }
+
         let Some(scan) = machine.scan(due).await else { return (self, Findings::default()) };
         let summed = tokio::task::spawn_blocking(move || {
             let instances = find_instances(&subject, &overview, mains, &scan);
@@ -87,23 +87,23 @@ impl Usage {
         summed.await.unwrap_or_default()
     }
 
+    /// Adds up the instances' use: a sample for each of [`METRICS`], and the totals for scaling.
     fn sum_up(
         &mut self,
         subject: &Subject,
         instances: &[Instance],
-        is_shared: bool,
+        has_two_versions: bool,
         scan: &Scan,
     ) -> Findings {
         if instances.is_empty() {
             return no_process("its processes are not to be seen in /proc");
         }
+
         let resources = subject.definition.resources;
         self.shared.retain(|id, _| instances.iter().any(|instance| instance.id == *id));
         let mut total = 0_u64;
         let mut largest = 0;
         let mut fullest = 0;
-        let mut cores_max = 0 as Value;
-        let all_cores = Value::from(scan.cores) * ONE;
         for instance in instances {
             let bytes = self.memory_of(instance, scan);
             let cgroup = instance.cgroup.as_ref();
@@ -111,13 +111,14 @@ impl Usage {
             total = total.saturating_add(bytes);
             largest = largest.max(bytes);
             fullest = fullest.max(share(bytes, limit));
-            let limit = resources.cpu_max.map(|cpu| Value::from(cpu) * 1_000).or_else(|| cgroup?.cpu_max());
-            cores_max = cores_max.saturating_add(limit.unwrap_or(all_cores)).min(all_cores);
         }
+
+        let cores_max = cpu_limit(subject, instances, scan);
         let pids = || instances.iter().flat_map(|instance| instance.processes.iter().copied());
         let cores = self.cpu.cores(scan.at, pids().map(|pid| (pid, scan.processes[&pid])).collect());
         let addresses: Vec<SocketAddr> = subject.ports.iter().map(|port| port.address).collect();
-        let owned = (is_shared || addresses.is_empty()).then(|| sockets_of(pids()));
+        // Where the port does not tell whose a connection is, the processes' open files do.
+        let owned = (has_two_versions || addresses.is_empty()).then(|| sockets_of(pids()));
         let cpu = cores.map(|cores| share(cores.unsigned_abs(), cores_max.unsigned_abs()));
         let samples = [
             Sample::Level(fullest.max(share(total, scan.memory_bytes))),
@@ -125,13 +126,18 @@ impl Usage {
             cpu.map_or(Sample::Missing(Missing::NotMeasured), Sample::Level),
             Sample::Level(share(count_connections(scan, &addresses, owned.as_ref()) as u64, 1)),
         ];
+
         let mut totals = vec![(LoadKind::Memory, share(total, 1))];
         let warm_up = subject.definition.load_targets().map_or(Duration::ZERO, Scaling::warm_up);
         let is_warm = instances.iter().all(|instance| age_of(instance, scan) >= warm_up);
-        totals.extend(cores.filter(|_| is_warm).map(|cores| (LoadKind::Cpu, cores)));
+        if is_warm && let Some(cores) = cores {
+            totals.push((LoadKind::Cpu, cores));
+        }
         Findings { samples: METRICS.into_iter().zip(samples.map(Ok)).collect(), totals }
     }
 
+    /// Returns the bytes that an instance uses. Without a control group, its processes are added up. Finding the
+    /// pages that they share takes a walk of page tables, so that part is cached.
     fn memory_of(&mut self, instance: &Instance, scan: &Scan) -> u64 {
         if let Some(bytes) = instance.cgroup.as_ref().and_then(Cgroup::memory_bytes) {
             return bytes;
@@ -150,6 +156,7 @@ impl Usage {
         {
             return bytes.saturating_sub(shared.bytes);
         }
+
         let exact = sum(proportional);
         let valid_until = began + began.elapsed() * PAUSE_FACTOR;
         let shared = SharedMemory { bytes: bytes.saturating_sub(exact), processes: pids.len(), valid_until };
@@ -158,6 +165,31 @@ impl Usage {
     }
 }
 
+/// Lists the ids of the instances that run, each with its main process if it has one.
+fn main_processes(overview: &Overview) -> Vec<(String, Option<u32>)> {
+    let mut mains = Vec::new();
+    for instance in overview.serving() {
+        let status = instance.status.borrow();
+        if status.pid.is_some() || status.state == InstanceState::Running {
+            mains.push((instance.id.clone(), status.pid));
+        }
+    }
+    mains
+}
+
+/// Returns the millionths of a core that the instances may use together.
+fn cpu_limit(subject: &Subject, instances: &[Instance], scan: &Scan) -> Value {
+    let machine_cores = Value::from(scan.cores) * ONE;
+    let defined = subject.definition.resources.cpu_max.map(|millicores| Value::from(millicores) * 1_000);
+    let mut total: Value = 0;
+    for instance in instances {
+        let limit = defined.or_else(|| instance.cgroup.as_ref()?.cpu_max());
+        total = total.saturating_add(limit.unwrap_or(machine_cores)).min(machine_cores);
+    }
+    total
+}
+
+/// Finds all processes of each instance. Leaves out instances that have none.
 fn find_instances(
     subject: &Subject,
     overview: &Overview,
@@ -166,13 +198,13 @@ fn find_instances(
 ) -> Vec<Instance> {
     if subject.is_agent {
         // Its descendants are other components.
-        let own = Some(std::process::id()).filter(|pid| scan.processes.contains_key(pid));
-        return Vec::from_iter(own.map(|pid| Instance {
-            id: String::new(),
-            processes: [pid].into(),
-            cgroup: None,
-        }));
+        let pid = std::process::id();
+        if !scan.processes.contains_key(&pid) {
+            return Vec::new();
+        }
+        return vec![Instance { id: String::new(), processes: [pid].into(), cgroup: None }];
     }
+
     let find = |(id, main): (String, Option<u32>)| {
         let cgroup = match overview.runner {
             _ if subject.container.is_some() => main.and_then(Cgroup::of_container),
@@ -197,12 +229,7 @@ fn no_process(why: &str) -> Findings {
     Findings::failed(METRICS, &failure(Missing::NoProcess, why))
 }
 
-/// In millionths.
-pub(super) fn share(part: u64, whole: u64) -> Value {
-    Value::try_from(i128::from(part) * i128::from(ONE) / i128::from(whole.max(1))).unwrap_or(Value::MAX)
-}
-
-/// Without `addresses`, on whichever port. With `owned`, only those sockets.
+/// Counts the connections to `addresses`, or to any port if there are none. With `owned`, only those sockets count.
 fn count_connections(scan: &Scan, addresses: &[SocketAddr], owned: Option<&BTreeSet<u64>>) -> usize {
     let reaches = |local: &SocketAddr, port: &SocketAddr| {
         local.port() == port.port() && (port.ip().is_unspecified() || port.ip().to_canonical() == local.ip())
@@ -216,11 +243,11 @@ fn count_connections(scan: &Scan, addresses: &[SocketAddr], owned: Option<&BTree
         .count()
 }
 
+/// Returns the inodes of the sockets that the processes have open.
 fn sockets_of(pids: impl Iterator<Item = u32>) -> BTreeSet<u64> {
-    let entries =
-        pids.flat_map(|pid| std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten());
+    let descriptors = pids.flat_map(|pid| entries(Path::new(&format!("/proc/{pid}/fd"))));
     let inode = |target: PathBuf| target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok();
-    entries.take(DESCRIPTORS_MAX).filter_map(|entry| inode(entry.path().read_link().ok()?)).collect()
+    descriptors.take(DESCRIPTORS_MAX).filter_map(|entry| inode(entry.path().read_link().ok()?)).collect()
 }
 
 /// The fullest file system, as `df` shows it. A folder that does not exist yet counts as its parent.
@@ -234,73 +261,11 @@ pub(super) fn disk(folders: &[PathBuf]) -> Outcome {
     fullest.map(Sample::Level).ok_or_else(|| failure(Missing::NotMeasured, "its disk cannot be asked"))
 }
 
-/// Follows the CPU time of a set of processes that come and go.
-#[derive(Default)]
-struct CpuMeter {
-    last: Option<(Instant, BTreeMap<u32, Process>)>,
-    /// Time of ended processes that was counted, and has not shown up in a parent yet.
-    counted: u64,
-    cores: Option<Value>,
-}
-
-impl CpuMeter {
-    /// Millionths of a core since the last call.
-    fn cores(&mut self, at: Instant, now: BTreeMap<u32, Process>) -> Option<Value> {
-        if let Some((since, before)) = &self.last {
-            if at - *since < CPU_INTERVAL_MIN {
-                return self.cores;
-            }
-            let same = |among: &BTreeMap<u32, Process>, pid: &u32, process: &Process| {
-                among.get(pid).copied().filter(|other| other.started == process.started)
-            };
-            let mut own = 0;
-            let mut reaped = 0;
-            for (pid, process) in &now {
-                let earlier = same(before, pid, process).unwrap_or_default();
-                own += if process.is_keeper { 0 } else { process.own_time.saturating_sub(earlier.own_time) };
-                reaped += process.reaped_time.saturating_sub(earlier.reaped_time);
-            }
-            // A parent inherits a child's whole time. A scan may pass between the two, and some parents never do.
-            let ended = before.iter().filter(|(pid, process)| same(&now, pid, process).is_none());
-            let ended: u64 = ended.map(|(_, process)| process.own_time + process.reaped_time).sum();
-            let reaped = reaped.saturating_sub(self.counted);
-            self.counted = ended.saturating_sub(reaped);
-            let micros = share(own + reaped.saturating_sub(ended), rustix::param::clock_ticks_per_second());
-            let elapsed = u64::try_from((at - *since).as_micros()).unwrap_or(u64::MAX);
-            self.cores = Some(share(micros.unsigned_abs(), elapsed));
-        }
-        self.last = Some((at, now));
-        self.cores
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
-
-    #[test]
-    fn cpu_time_counts_once_however_processes_end() {
-        let second = rustix::param::clock_ticks_per_second();
-        let mut meter = CpuMeter::default();
-        let mut at = Instant::now();
-        let mut next = |processes: &[(u32, u64, u64)]| {
-            at += Duration::from_secs(1);
-            let process = |(pid, own, reaped): &(u32, u64, u64)| {
-                (*pid, Process { own_time: own * second, reaped_time: reaped * second, ..Process::default() })
-            };
-            meter.cores(at, processes.iter().map(process).collect()).map(|cores| cores / ONE)
-        };
-        assert_eq!(next(&[(1, 50, 0), (2, 100, 0), (3, 100, 0), (4, 100, 0)]), None);
-        assert_eq!(next(&[(1, 51, 0), (2, 101, 0), (3, 100, 0), (4, 100, 0)]), Some(2));
-        assert_eq!(next(&[(1, 51, 102), (3, 100, 0), (4, 100, 0)]), Some(1), "reaped");
-        assert_eq!(next(&[(1, 51, 105), (3, 100, 0), (4, 100, 0)]), Some(3), "lived between two scans");
-        assert_eq!(next(&[(1, 51, 105), (4, 100, 0)]), Some(0));
-        assert_eq!(next(&[(1, 52, 205), (4, 100, 0)]), Some(1), "reaped during the scan");
-        assert_eq!(next(&[(1, 53, 205)]), Some(1), "never reaped");
-        assert_eq!(next(&[(1, 54, 205)]), Some(1));
-    }
 
     #[test]
     fn only_accepted_connections_to_the_address_count() {
