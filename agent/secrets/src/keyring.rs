@@ -1,5 +1,6 @@
 //! Gets this machine the key of a secret or an encrypted release.
 //!
+//! An envelope holds that key once for each member of its audience, sealed (encrypted) for that member alone.
 //! A member that joined after the sealing asks others of the audience. They seal the key for it if their newest census
 //! puts it in that audience, and it keeps their answer in `keys/`.
 
@@ -22,12 +23,14 @@ use tokio::sync::watch;
 const ASKED_AT_ONCE: usize = 12;
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Opens envelopes with this machine's identity, and passes their keys on to members that may have them.
 pub struct Keyring {
     identity: KeyPair,
     documents: watch::Receiver<Option<Arc<FleetBundle>>>,
+    /// The labels of this machine if no census names it.
     guest: Option<Labels>,
     folder: PathBuf,
-    /// Set once the link is up.
+    /// The way to other members. It is set once the link is up.
     pub transport: OnceLock<Box<dyn Transport>>,
 }
 
@@ -45,7 +48,7 @@ impl Keyring {
         self.identity.public()
     }
 
-    /// By the newest census.
+    /// Returns this machine's labels by the newest census, or else those that it has as a guest.
     pub fn labels(&self) -> Option<Labels> {
         let bundle = self.documents.borrow().clone()?;
         let own = bundle.census().and_then(|census| census.enrolment(census.member(&self.node())?));
@@ -53,52 +56,76 @@ impl Keyring {
             .or_else(|| self.guest.clone())
     }
 
+    fn path_of(&self, binding: &Binding) -> PathBuf {
+        self.folder.join(binding.id().to_string())
+    }
+
+    /// Opens `sealed`, or else the answer that was kept from an earlier request.
     fn open(&self, binding: &Binding, sealed: Option<&[u8]>) -> Option<DataKey> {
-        let kept =
-            || binding.open(&std::fs::read(self.folder.join(binding.id().to_string())).ok()?, &self.identity);
+        let kept = || binding.open(&std::fs::read(self.path_of(binding)).ok()?, &self.identity);
         let key = sealed.and_then(|sealed| binding.open(sealed, &self.identity)).or_else(kept)?;
         // No core dump from now on. Programs that the agent starts do not inherit this.
         let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
         Some(key)
     }
 
+    /// Returns an envelope's key, and asks other members for it if need be.
+    ///
     /// The error goes on a sentence that begins with what is sealed.
     pub async fn key(&self, envelope: &Envelope<'_>) -> Result<DataKey, String> {
         let binding = &envelope.binding;
-        let own = self.node();
-        if let Some(key) = self.open(binding, envelope.sealed_for(&own)) {
+        if let Some(key) = self.open(binding, envelope.sealed_for(&self.node())) {
             return Ok(key);
         }
-        let bundle = self.documents.borrow().clone();
-        let audience = &binding.header.audience;
-        let census = bundle
-            .as_ref()
-            .and_then(|bundle| bundle.census())
-            .filter(|census| audience.includes(census, &own));
-        let census = census.ok_or("is only for other members of the census")?;
-        let mut others: Vec<NodeId> = audience.members(census).filter(|node| *node != own).collect();
-        let first = getrandom::u32().unwrap_or(0) as usize % others.len().max(1);
-        others.rotate_left(first);
-        // Some that it was sealed for, and some that may have asked for it before.
-        let (listed, later): (Vec<_>, Vec<_>) =
-            others.into_iter().partition(|node| envelope.sealed_for(node).is_some());
-        let asked = listed.into_iter().take(ASKED_AT_ONCE).chain(later.into_iter().take(ASKED_AT_ONCE));
-        let asking: Vec<_> = asked.map(|node| Box::pin(self.ask_for(envelope, node))).collect();
-        let answered = if asking.is_empty() {
-            None
-        } else {
-            tokio::time::timeout(ASK_TIMEOUT, select_ok(asking)).await.ok()
-        };
-        let ((key, sealed), _) = answered.and_then(Result::ok).ok_or(
+
+        let members = self.members_to_ask(envelope).ok_or("is only for other members of the census")?;
+        let (key, sealed) = self.first_answer(envelope, members).await.ok_or(
             "was sealed before this machine joined its audience, and no member that can open it answers: release it again",
         )?;
-        let path = self.folder.join(binding.id().to_string());
+
+        let path = self.path_of(binding);
         if std::fs::create_dir_all(&self.folder).is_err() || write_atomic(&path, &sealed, 0o600).is_err() {
             tracing::warn!("A key cannot be kept in {}, and will be asked for again.", self.folder.display());
         }
         Ok(key)
     }
 
+    /// Picks other members of the audience, from a random start. Returns `None` if this machine is not in it.
+    fn members_to_ask(&self, envelope: &Envelope<'_>) -> Option<Vec<NodeId>> {
+        let own = self.node();
+        let bundle = self.documents.borrow().clone()?;
+        let census = bundle.census()?;
+        let audience = &envelope.binding.header.audience;
+        if !audience.includes(census, &own) {
+            return None;
+        }
+
+        let mut others: Vec<NodeId> = audience.members(census).filter(|node| *node != own).collect();
+        let first = getrandom::u32().unwrap_or(0) as usize % others.len().max(1);
+        others.rotate_left(first);
+        // Some that it was sealed for, and some that may have asked for it before.
+        let (listed, later): (Vec<_>, Vec<_>) =
+            others.into_iter().partition(|node| envelope.sealed_for(node).is_some());
+        Some(listed.into_iter().take(ASKED_AT_ONCE).chain(later.into_iter().take(ASKED_AT_ONCE)).collect())
+    }
+
+    /// Asks all `members` at once, and returns the first good answer.
+    async fn first_answer(
+        &self,
+        envelope: &Envelope<'_>,
+        members: Vec<NodeId>,
+    ) -> Option<(DataKey, Vec<u8>)> {
+        if members.is_empty() {
+            return None;
+        }
+        let requests: Vec<_> =
+            members.into_iter().map(|node| Box::pin(self.ask_for(envelope, node))).collect();
+        let outcome = tokio::time::timeout(ASK_TIMEOUT, select_ok(requests)).await.ok()?;
+        let (answer, _pending) = outcome.ok()?;
+        Some(answer)
+    }
+
+    /// Asks one member. Returns the key, both open and as it was sealed for this machine.
     async fn ask_for(&self, envelope: &Envelope<'_>, node: NodeId) -> Result<(DataKey, Vec<u8>), ()> {
         let header = envelope.binding.text.clone();
         let sealed = envelope.sealed_for(&node).map(|key| BASE64.encode(key));
@@ -121,6 +148,8 @@ impl Keyring {
             return None;
         }
         let sealed = sealed.and_then(|text| BASE64.decode(text.as_bytes()).ok());
-        Some(BASE64.encode(&binding.seal(&self.open(&binding, sealed.as_deref())?, caller)?))
+        let key = self.open(&binding, sealed.as_deref())?;
+        let sealed_for_caller = binding.seal(&key, caller)?;
+        Some(BASE64.encode(&sealed_for_caller))
     }
 }

@@ -1,5 +1,7 @@
 //! Secrets on this machine: the [`keyring`] opens them, [`memory`] is where they lie, and [`mask`] keeps them out of
 //! all text that the agent passes on.
+//!
+//! [`mask`] knows the secrets that this process has opened. [`redact`] also removes what only looks like a secret.
 
 mod finder;
 #[cfg(target_os = "linux")]

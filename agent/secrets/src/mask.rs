@@ -13,7 +13,8 @@ use groundswell_release::disk::read_bounded;
 use crate::finder::Finder;
 
 const MASK: &str = "[secret]";
-/// Beyond either, the half that was opened longest ago is forgotten.
+/// The limits on the number and the size of known secrets. Beyond either, the half that was opened longest ago is
+/// forgotten.
 const KNOWN_MAX: usize = 4_096;
 const KNOWN_BYTES_MAX: usize = 8 << 20;
 pub const SECRET_BYTES_MAX: usize = 1 << 20;
@@ -22,9 +23,10 @@ static KNOWN: LazyLock<RwLock<Known>> = LazyLock::new(RwLock::default);
 /// The files of `secrets` in agent.toml, and when each was written as it was last read.
 static FILES: Mutex<BTreeMap<PathBuf, Option<SystemTime>>> = Mutex::new(BTreeMap::new());
 
+/// The secrets that this process has opened.
 #[derive(Default)]
 struct Known {
-    /// The oldest first.
+    /// Their values, the oldest first.
     secrets: VecDeque<Vec<u8>>,
     finder: Finder,
 }
@@ -32,16 +34,20 @@ struct Known {
 impl Known {
     fn learn(&mut self, secret: &[u8]) {
         match self.secrets.iter().position(|known| known == secret) {
-            Some(index) => drop(self.secrets.remove(index)),
+            Some(index) => {
+                self.secrets.remove(index);
+            }
             None => self.finder.add(secret),
         }
         self.secrets.push_back(secret.to_vec());
-        if self.secrets.len() > KNOWN_MAX
-            || self.secrets.iter().map(Vec::len).sum::<usize>() > KNOWN_BYTES_MAX
-        {
+
+        let bytes: usize = self.secrets.iter().map(Vec::len).sum();
+        if self.secrets.len() > KNOWN_MAX || bytes > KNOWN_BYTES_MAX {
             self.secrets.drain(..self.secrets.len() / 2);
             self.finder = Finder::default();
-            self.secrets.iter().for_each(|secret| self.finder.add(secret));
+            for secret in &self.secrets {
+                self.finder.add(secret);
+            }
         }
     }
 
@@ -57,6 +63,7 @@ impl Known {
         let mut done = 0;
         for secret in found {
             let start = text.floor_char_boundary(secret.start);
+            // Ranges that touch or overlap share one mask.
             if start > done || masked.is_empty() {
                 masked.extend([&text[done..start], MASK]);
             }
@@ -66,6 +73,7 @@ impl Known {
     }
 }
 
+/// Makes this process mask `secret` from now on.
 pub fn learn(secret: &[u8]) {
     KNOWN.write().unwrap_or_else(PoisonError::into_inner).learn(secret);
 }
@@ -88,11 +96,12 @@ fn read_changed_files() {
     }
 }
 
+/// Replaces each known secret in `text` by `[secret]`.
 pub fn mask(text: &str) -> Cow<'_, str> {
     mask_cut(text, false)
 }
 
-/// If the text `is_cut` from a longer one, it may begin or end within a secret.
+/// Does what [`mask`] does. If the text `is_cut` from a longer one, it may begin or end within a secret.
 pub fn mask_cut(text: &str, is_cut: bool) -> Cow<'_, str> {
     if text.is_empty() {
         return text.into();

@@ -2,8 +2,15 @@
 
 use std::ops::Range;
 
-/// JSON in JSON in a URL has three.
+/// How many layers of escapes are undone. JSON in JSON in a URL has three.
 pub(crate) const LAYERS_MAX: usize = 3;
+const HEX: u32 = 16;
+const DECIMAL: u32 = 10;
+const OCTAL: u32 = 8;
+/// The length of `\uXXXX`.
+const UTF16_ESCAPE_BYTES: usize = 6;
+/// How far the end of an escape such as `&#NNN;` is searched for.
+const TERMINATOR_REACH: usize = 8;
 const ENTITIES: [(&str, char); 5] =
     [("amp;", '&'), ("lt;", '<'), ("gt;", '>'), ("quot;", '"'), ("apos;", '\'')];
 
@@ -18,11 +25,13 @@ impl Plain {
     /// The text as it stands, then with one more layer of escapes undone for as long as there is one.
     pub(crate) fn layers(text: &[u8]) -> impl Iterator<Item = Self> {
         let mut first = Self { bytes: Vec::new(), origins: Vec::new() };
-        text.iter().enumerate().for_each(|(at, byte)| first.push(*byte, at..at + 1));
+        for (at, byte) in text.iter().enumerate() {
+            first.push(*byte, at..at + 1);
+        }
         std::iter::successors(Some(first), Self::unescaped).take(1 + LAYERS_MAX)
     }
 
-    /// `part` is not empty.
+    /// Returns where `part`, which must not be empty, stood in the first text.
     pub(crate) fn origin(&self, part: &Range<usize>) -> Range<usize> {
         self.origins[part.start].start..self.origins[part.end - 1].end
     }
@@ -34,6 +43,7 @@ impl Plain {
         }
     }
 
+    /// Undoes one layer of escapes. Returns `None` if there was none.
     fn unescaped(&self) -> Option<Self> {
         let mut next = Self { bytes: Vec::new(), origins: Vec::new() };
         let mut at = 0;
@@ -43,7 +53,9 @@ impl Plain {
             match meaning {
                 Meaning::Byte(byte) => next.push(byte, origin),
                 Meaning::Letter(letter) => {
-                    letter.encode_utf8(&mut [0; 4]).bytes().for_each(|byte| next.push(byte, origin.clone()));
+                    for byte in letter.encode_utf8(&mut [0; 4]).bytes() {
+                        next.push(byte, origin.clone());
+                    }
                 }
             }
             at += length;
@@ -52,6 +64,7 @@ impl Plain {
     }
 }
 
+/// What an escape stands for.
 enum Meaning {
     Byte(u8),
     Letter(char),
@@ -63,34 +76,47 @@ fn number(digits: &[u8], base: u32) -> Option<u32> {
 
 /// The escape that begins `text`, and its length: those of URLs, JSON, HTML, shells and most languages' literals.
 fn escape(text: &[u8]) -> Option<(Meaning, usize)> {
-    let byte = |digits: Range<usize>, base| {
-        Some((Meaning::Byte(number(text.get(digits.clone())?, base)?.try_into().ok()?), digits.end))
-    };
-    let closed = |from: usize, end: u8, base| {
-        let to = from + text[from..].iter().take(8).position(|byte| *byte == end)?;
-        Some((Meaning::Letter(char::from_u32(number(&text[from..to], base)?)?), to + 1))
-    };
     match text {
-        [b'%', ..] => byte(1..3, 16),
-        [b'\\', b'x', ..] => byte(2..4, 16),
-        [b'\\', b'0'..=b'3', ..] => byte(1..4, 8),
-        [b'\\', b'u', b'{', ..] => closed(3, b'}', 16),
-        [b'\\', b'u', ..] => {
-            let unit =
-                |at: usize| number(text.get(at..)?.strip_prefix(b"\\u")?.get(..4)?, 16)?.try_into().ok();
-            let letter = char::decode_utf16([unit(0)?].into_iter().chain(unit(6))).next()?.ok()?;
-            Some((Meaning::Letter(letter), 6 * letter.len_utf16()))
-        }
+        [b'%', ..] => byte_escape(text, 1..3, HEX),
+        [b'\\', b'x', ..] => byte_escape(text, 2..4, HEX),
+        [b'\\', b'0'..=b'3', ..] => byte_escape(text, 1..4, OCTAL),
+        [b'\\', b'u', b'{', ..] => terminated_escape(text, 3, b'}', HEX),
+        [b'\\', b'u', ..] => utf16_escape(text),
         [b'\\', b'n' | b'r', ..] => Some((Meaning::Byte(b'\n'), 2)),
         [b'\\', b't', ..] => Some((Meaning::Byte(b'\t'), 2)),
         [b'\\', sign, ..] if sign.is_ascii_punctuation() || *sign == b' ' => Some((Meaning::Byte(*sign), 2)),
         [b'\'', b'\\', b'\'', b'\'', ..] => Some((Meaning::Byte(b'\''), 4)),
-        [b'&', b'#', b'x' | b'X', ..] => closed(3, b';', 16),
-        [b'&', b'#', ..] => closed(2, b';', 10),
+        [b'&', b'#', b'x' | b'X', ..] => terminated_escape(text, 3, b';', HEX),
+        [b'&', b'#', ..] => terminated_escape(text, 2, b';', DECIMAL),
         [b'&', rest @ ..] => {
             let (name, letter) = ENTITIES.iter().find(|(name, _)| rest.starts_with(name.as_bytes()))?;
             Some((Meaning::Letter(*letter), 1 + name.len()))
         }
         _ => None,
     }
+}
+
+/// Reads an escape that gives one byte by the digits at a fixed place, such as `%2F`.
+fn byte_escape(text: &[u8], digits: Range<usize>, base: u32) -> Option<(Meaning, usize)> {
+    let length = digits.end;
+    let byte = number(text.get(digits)?, base)?.try_into().ok()?;
+    Some((Meaning::Byte(byte), length))
+}
+
+/// Reads an escape whose digits go from `start` to a `terminator`, such as `&#47;`.
+fn terminated_escape(text: &[u8], start: usize, terminator: u8, base: u32) -> Option<(Meaning, usize)> {
+    let end = start + text[start..].iter().take(TERMINATOR_REACH).position(|byte| *byte == terminator)?;
+    let letter = char::from_u32(number(&text[start..end], base)?)?;
+    Some((Meaning::Letter(letter), end + 1))
+}
+
+/// Reads `\uXXXX`, or two of them that form a surrogate pair.
+fn utf16_escape(text: &[u8]) -> Option<(Meaning, usize)> {
+    let unit_at = |at: usize| {
+        let digits = text.get(at..at + UTF16_ESCAPE_BYTES)?.strip_prefix(b"\\u")?;
+        u16::try_from(number(digits, HEX)?).ok()
+    };
+    let units = [unit_at(0)?].into_iter().chain(unit_at(UTF16_ESCAPE_BYTES));
+    let letter = char::decode_utf16(units).next()?.ok()?;
+    Some((Meaning::Letter(letter), UTF16_ESCAPE_BYTES * letter.len_utf16()))
 }
