@@ -16,6 +16,7 @@ pub mod archive;
 pub mod copies;
 pub mod join_record;
 pub mod leaving;
+mod listing;
 pub mod slots;
 pub mod snapshots;
 pub mod store;

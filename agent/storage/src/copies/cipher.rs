@@ -8,6 +8,7 @@ use std::io;
 use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, Nonce, UnboundKey};
 use groundswell_protocol::digest::Digest;
 
+/// The two keys that are derived from a copy's secret.
 #[derive(Clone)]
 pub struct Cipher {
     for_names: [u8; 32],
@@ -22,6 +23,7 @@ impl Cipher {
         }
     }
 
+    /// Returns the name under which the piece with this digest is stored.
     pub(super) fn name(&self, digest: &Digest) -> Digest {
         Digest(blake3::keyed_hash(&self.for_names, &digest.0).into())
     }
@@ -33,6 +35,7 @@ impl Cipher {
         Ok(piece)
     }
 
+    /// Returns the piece in an object, or `None` if it is damaged or belongs to another name.
     pub(super) fn decrypt(&self, name: &Digest, mut object: Vec<u8>) -> Option<Vec<u8>> {
         let length = self.key(name).open_in_place(nonce(), Aad::empty(), &mut object).ok()?.len();
         object.truncate(length);

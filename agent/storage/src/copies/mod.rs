@@ -26,6 +26,7 @@ pub use store::CopyStore;
 /// A machine in this ring waits for the state of the one that it replaces, and takes no release meanwhile.
 pub const RESTORING_RING: &str = "swell-restoring";
 
+/// Describes a copy: whose state it is, from when, and which objects belong to it.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize)]
 pub struct Head {
     pub owner: NodeId,
@@ -59,10 +60,11 @@ pub struct StateCopy {
 }
 
 impl StateCopy {
+    /// Decodes a head. Returns `None` unless its owner has signed it and its names are valid.
     pub fn open(signed: Signed) -> Option<Self> {
         let (head, signers) = signed.open::<Head>()?;
-        (signers.include(&head.owner) && head.component.is_valid() && is_label(&head.name))
-            .then_some(Self { head, signed })
+        let is_valid = signers.include(&head.owner) && head.component.is_valid() && is_label(&head.name);
+        is_valid.then_some(Self { head, signed })
     }
 }
 
@@ -72,15 +74,15 @@ pub fn holders_for(owner: NodeId, census: &Census) -> Vec<NodeId> {
     let zone = census.member(&owner).map(|member| member.zone);
     let mut others: Vec<_> = census.members.iter().filter(|member| member.node != owner).collect();
     others.sort_by_cached_key(|member| {
-        (
-            !member.elector,
-            Some(member.zone) == zone,
-            Digest::of_parts("groundswell 2026 holder", &[&owner.0, &member.node.0]),
-        )
+        let is_in_same_zone = Some(member.zone) == zone;
+        let rank = Digest::of_parts("groundswell 2026 holder", &[&owner.0, &member.node.0]);
+        // `false` sorts first.
+        (!member.elector, is_in_same_zone, rank)
     });
     others.into_iter().map(|member| member.node).collect()
 }
 
+/// Runs `work` on tokio's pool for blocking calls.
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> std::io::Result<T> {

@@ -33,11 +33,13 @@ pub struct Owner {
 /// A snapshot that is ready to be sent.
 pub struct Outgoing {
     pub(super) copy: StateCopy,
+    /// The names of its objects, beginning with the pieces of the index.
     names: Vec<Digest>,
     read: ReadObject,
 }
 
 impl Outgoing {
+    /// Names the snapshot's pieces and signs a head for them. Each piece is encrypted only when it is sent.
     pub async fn new(
         owner: Owner,
         component: ComponentName,
@@ -45,19 +47,27 @@ impl Outgoing {
         snapshot: Snapshot,
     ) -> io::Result<Self> {
         blocking(move || {
-            Self::of(&owner, component, snapshots.export(snapshot.id).map_err(io::Error::other)?, snapshot)
+            let export = snapshots.export(snapshot.id).map_err(io::Error::other)?;
+            Self::from_export(&owner, component, export, snapshot)
         })
         .await
     }
 
-    fn of(owner: &Owner, component: ComponentName, export: Export, snapshot: Snapshot) -> io::Result<Self> {
+    fn from_export(
+        owner: &Owner,
+        component: ComponentName,
+        export: Export,
+        snapshot: Snapshot,
+    ) -> io::Result<Self> {
         let Owner { identity, name, recovery_key } = owner.clone();
+        // The secret is the same for each snapshot of the component, so unchanged pieces keep their names.
         let secret = Digest::of_parts(
             "groundswell 2026 copy secret",
             &[&identity.seed(), &recovery_key.0, component.as_str().as_bytes()],
         )
         .0;
         let cipher = Cipher::new(&secret);
+
         let digests: BTreeMap<Digest, Digest> =
             export.digests().map(|digest| (cipher.name(&digest), digest)).collect();
         let names: Vec<Digest> =
@@ -65,6 +75,7 @@ impl Outgoing {
         if size_of_val(&names[..]) > PART_MAX {
             return Err(io::Error::other("it has more than two million files and chunks"));
         }
+
         let head = Head {
             owner: identity.public(),
             name,
@@ -79,10 +90,9 @@ impl Outgoing {
             index_pieces: u32::try_from(export.index.len()).map_err(io::Error::other)?,
         };
         let read = move |name: &Digest| {
-            cipher.encrypt(
-                name,
-                export.read(digests.get(name).ok_or(io::ErrorKind::NotFound)?).map_err(io::Error::other)?,
-            )
+            let digest = digests.get(name).ok_or(io::ErrorKind::NotFound)?;
+            let piece = export.read(digest).map_err(io::Error::other)?;
+            cipher.encrypt(name, piece)
         };
         Ok(Self {
             copy: StateCopy { signed: Signed::by(&head, &[&identity]), head },
@@ -99,15 +109,15 @@ impl Outgoing {
         wanted: usize,
         bytes_per_second: Option<u64>,
     ) -> CopyView {
-        let pause = |bytes: usize| {
-            tokio::time::sleep(Duration::from_millis(
-                bytes_per_second.map_or(0, |rate| bytes as u64 * 1_000 / rate.max(1)),
-            ))
+        let throttle = |bytes: usize| {
+            let milliseconds = bytes_per_second.map_or(0, |rate| bytes as u64 * 1_000 / rate.max(1));
+            tokio::time::sleep(Duration::from_millis(milliseconds))
         };
+
         let mut holders = Vec::new();
         let mut problem = None;
         for candidate in candidates.iter().take(wanted + SPARE_HOLDERS) {
-            match push(caller, *candidate, &self.copy, &self.names, &self.read, pause).await {
+            match push(caller, *candidate, &self.copy, &self.names, &self.read, throttle).await {
                 Ok(()) => holders.push(*candidate),
                 Err(error) => problem = Some(format!("{} took no copy: {error}", candidate.short())),
             }
@@ -116,6 +126,7 @@ impl Outgoing {
                 break;
             }
         }
+
         let Head { component, unix_ms, .. } = self.copy.head.clone();
         CopyView {
             component,

@@ -5,6 +5,9 @@
 //! | `TIME.list` | the names of a copy's objects |
 //! | `TIME.head` | written last and removed first |
 //! | `objects/NAME` | an object and its checksum |
+//!
+//! A copy arrives in three steps: [`CopyStore::begin`], [`CopyStore::put`] for each batch of objects, and
+//! [`CopyStore::commit`]. The copies of one component share their objects.
 
 use std::collections::{BTreeSet, HashSet};
 use std::os::unix::fs::DirBuilderExt;
@@ -20,14 +23,19 @@ use groundswell_protocol::wire::codec;
 use groundswell_release::disk::{write_atomic, write_many};
 
 use super::{Cipher, Head, StateCopy};
+use crate::listing::paths_in;
 
-/// Besides the newest two, the last copy of so many days is kept: damage to state is copied too.
+/// How many of a component's newest copies are kept.
+const NEWEST_KEPT: usize = 2;
+/// Besides those, the last copy of so many days is kept: damage to state is copied too.
 const DAYS_KEPT: usize = 3;
 const DAY_MS: u64 = 86_400_000;
+/// How long copies stay once their owner is no member any more.
 const KEEP_RETIRED: Duration = Duration::from_secs(30 * 86_400);
 /// Others' copies never take the last tenth of a disk, or if that is less, this much.
 const RESERVE_MAX: u64 = 2 << 30;
 
+/// A folder of copies, with an optional limit on its size.
 #[derive(Clone)]
 pub struct CopyStore {
     root: PathBuf,
@@ -41,16 +49,13 @@ impl CopyStore {
         Self { root, bytes_max, used: Arc::default() }
     }
 
-    /// The complete copies.
+    /// Lists the complete copies.
     pub fn copies(&self) -> Vec<StateCopy> {
-        entries(&self.root)
-            .iter()
-            .flat_map(|owner| entries(owner))
-            .flat_map(|folder| copies_in(&folder))
-            .collect()
+        self.component_folders().flat_map(|folder| copies_in(&folder)).collect()
     }
 
-    /// Returns the names that are missing. Objects of an unfinished copy stay if this one has them too.
+    /// Starts or resumes a copy, given the list of its objects' names. Returns the names that are missing. Objects of
+    /// an unfinished copy stay if this one has them too.
     pub fn begin(&self, head: &Head, list: &[u8]) -> io::Result<Vec<Digest>> {
         if Digest::of(list) != head.list {
             return Err(damaged("the list of a copy"));
@@ -63,21 +68,23 @@ impl CopyStore {
         Ok(names.into_iter().filter(|name| !self.object(head, name).exists()).collect())
     }
 
+    /// Stores a batch of objects. If space is short, this component's copies but the newest are removed first.
     pub fn put(&self, head: &Head, batch: &[u8]) -> io::Result<()> {
         let objects: Vec<_> = batch_items(batch)
             .map(|(name, bytes)| (name.to_string(), [bytes, &Digest::of(bytes).0].concat()))
             .collect();
         let bytes = objects.iter().map(|(_, bytes)| bytes.len() as u64).sum();
         let mut used = self.lock();
-        if self.check_room(bytes, &mut used).is_err() {
+        if self.check_space(bytes, &mut used).is_err() {
             self.prune(head, &mut used, |index, _| index == 0)?;
-            self.check_room(bytes, &mut used)?;
+            self.check_space(bytes, &mut used)?;
         }
         write_many(&self.folder(head).join("objects"), &objects)?;
         *used = used.map(|used| used + bytes);
         Ok(())
     }
 
+    /// Completes a copy whose objects are all here, and removes old copies.
     pub fn commit(&self, StateCopy { head, signed }: &StateCopy) -> io::Result<()> {
         let mut used = self.lock();
         if !self.names(head)?.iter().all(|name| self.object(head, name).exists()) {
@@ -86,23 +93,27 @@ impl CopyStore {
         write_atomic(&self.file(head, "head"), &codec::encode(signed), 0o600).map_err(io::Error::other)?;
         let mut days = BTreeSet::new();
         self.prune(head, &mut used, |index, other| {
-            (days.insert(other.unix_ms / DAY_MS) && days.len() <= DAYS_KEPT) || index < 2
+            let is_last_of_day = days.insert(other.unix_ms / DAY_MS);
+            (is_last_of_day && days.len() <= DAYS_KEPT) || index < NEWEST_KEPT
         })
     }
 
+    /// Reads the names of a copy's objects.
     pub fn names(&self, head: &Head) -> io::Result<Vec<Digest>> {
         let list = fs::read(self.file(head, "list")).ok().filter(|list| Digest::of(list) == head.list);
         Ok(decode_names(&list.ok_or_else(|| damaged("the list of a copy"))?))
     }
 
-    /// A damaged object is removed, so that it is sent again.
+    /// Reads an object, still encrypted. A damaged object is removed, so that it is sent again.
     pub fn get(&self, head: &Head, name: &Digest) -> io::Result<Vec<u8>> {
         let stored = match fs::read(self.object(head, name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             stored => stored?,
         };
-        let intact = stored.split_last_chunk().filter(|(bytes, sum)| Digest::of(bytes).0 == **sum);
-        intact.map(|(bytes, _)| bytes.to_vec()).ok_or_else(|| self.discard(head, name))
+        match stored.split_last_chunk() {
+            Some((bytes, checksum)) if Digest::of(bytes).0 == *checksum => Ok(bytes.to_vec()),
+            _ => Err(self.discard(head, name)),
+        }
     }
 
     pub(super) fn decrypt(&self, head: &Head, name: &Digest, cipher: &Cipher) -> io::Result<Vec<u8>> {
@@ -111,15 +122,20 @@ impl CopyStore {
 
     /// Decrypts every object. It goes on after damage, so that every bad one is removed.
     pub fn verify(&self, head: &Head, cipher: &Cipher) -> io::Result<()> {
-        let errors: Vec<_> =
-            self.names(head)?.iter().filter_map(|name| self.decrypt(head, name, cipher).err()).collect();
-        errors.into_iter().next().map_or(Ok(()), Err)
+        let mut first_error = None;
+        for name in self.names(head)? {
+            if let Err(error) = self.decrypt(head, &name, cipher) {
+                first_error.get_or_insert(error);
+            }
+        }
+        first_error.map_or(Ok(()), Err)
     }
 
     /// Removes the copies of machines that were retired long ago.
     pub fn remove_retired(&self, is_member: impl Fn(&NodeId) -> bool) -> io::Result<()> {
-        for folder in entries(&self.root) {
-            let Some(owner) = name_of(&folder) else { continue };
+        for folder in paths_in(&self.root) {
+            let Some(owner) = parse_stem(&folder) else { continue };
+            // The mark's time says when the owner was first found to be no member.
             let mark = folder.join(".retired");
             match mark.metadata().and_then(|found| found.modified()) {
                 Ok(_) if is_member(&owner) => fs::remove_file(mark)?,
@@ -150,29 +166,37 @@ impl CopyStore {
                 fs::remove_file(self.file(&other, "head"))?;
             }
         }
-        let needed: HashSet<Digest> =
-            kept.iter().flat_map(|head| self.names(head).unwrap_or_default()).collect();
-        for object in entries(&folder.join("objects"))
-            .iter()
-            .filter(|path| name_of(path).is_some_and(|name| !needed.contains(&name)))
-        {
-            *used = used.map(|used| used.saturating_sub(size(object)));
-            fs::remove_file(object)?;
-        }
-        let is_unused =
-            |path: &&PathBuf| path.is_file() && kept.iter().all(|head| name_of(path) != Some(head.unix_ms));
-        entries(&folder).iter().filter(is_unused).try_for_each(fs::remove_file)
+        self.remove_unused(&folder, &kept, used)
     }
 
-    fn check_room(&self, bytes: u64, used: &mut Option<u64>) -> io::Result<()> {
-        let Some(most) = self.bytes_max else { return Ok(()) };
-        let folders = || entries(&self.root).into_iter().flat_map(|owner| entries(&owner));
-        let used = *used.get_or_insert_with(|| {
-            folders().flat_map(|folder| entries(&folder.join("objects"))).map(|object| size(&object)).sum()
-        });
+    /// Removes the objects and lists in a component's folder that none of the `kept` copies needs.
+    fn remove_unused(&self, folder: &Path, kept: &[Head], used: &mut Option<u64>) -> io::Result<()> {
+        let needed: HashSet<Digest> =
+            kept.iter().flat_map(|head| self.names(head).unwrap_or_default()).collect();
+        for object in paths_in(&folder.join("objects")) {
+            if parse_stem(&object).is_some_and(|name| !needed.contains(&name)) {
+                *used = used.map(|used| used.saturating_sub(size(&object)));
+                fs::remove_file(object)?;
+            }
+        }
+
+        for path in paths_in(folder) {
+            let is_kept = kept.iter().any(|head| parse_stem(&path) == Some(head.unix_ms));
+            if path.is_file() && !is_kept {
+                fs::remove_file(path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that `bytes` more fit within the limit and on the disk. A store without a limit checks neither.
+    fn check_space(&self, bytes: u64, used: &mut Option<u64>) -> io::Result<()> {
+        let Some(limit) = self.bytes_max else { return Ok(()) };
+        let used = *used.get_or_insert_with(|| self.count_bytes());
         let disk = rustix::fs::statvfs(&self.root)?;
-        let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-        if used + bytes > most {
+        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+        let total = disk.f_blocks.saturating_mul(disk.f_frsize);
+        if used + bytes > limit {
             Err(io::Error::other("it keeps as much as its `copies_bytes_max` allows"))
         } else if free < bytes + RESERVE_MAX.min(total / 10) {
             Err(io::Error::other("its disk is nearly full"))
@@ -181,6 +205,16 @@ impl CopyStore {
         }
     }
 
+    fn count_bytes(&self) -> u64 {
+        let objects = self.component_folders().flat_map(|folder| paths_in(&folder.join("objects")));
+        objects.map(|object| size(&object)).sum()
+    }
+
+    fn component_folders(&self) -> impl Iterator<Item = PathBuf> {
+        paths_in(&self.root).into_iter().flat_map(|owner| paths_in(&owner))
+    }
+
+    /// Removes a damaged object, and returns the error to report.
     fn discard(&self, head: &Head, name: &Digest) -> io::Error {
         // A backup may be read-only.
         let _ = fs::remove_file(self.object(head, name));
@@ -204,21 +238,17 @@ impl CopyStore {
     }
 }
 
-/// The newest first.
+/// Reads the complete copies in a component's folder, the newest first.
 fn copies_in(folder: &Path) -> Vec<StateCopy> {
     let heads =
-        entries(folder).into_iter().filter(|path| path.extension().is_some_and(|kind| kind == "head"));
+        paths_in(folder).into_iter().filter(|path| path.extension().is_some_and(|kind| kind == "head"));
     let mut copies: Vec<_> =
         heads.filter_map(|path| StateCopy::open(codec::decode(&fs::read(path).ok()?).ok()?)).collect();
     copies.sort_by_key(|copy| std::cmp::Reverse(copy.head.unix_ms));
     copies
 }
 
-fn entries(folder: &Path) -> Vec<PathBuf> {
-    fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
-}
-
-fn name_of<T: std::str::FromStr>(path: &Path) -> Option<T> {
+fn parse_stem<T: std::str::FromStr>(path: &Path) -> Option<T> {
     path.file_stem()?.to_str()?.parse().ok()
 }
 

@@ -13,7 +13,7 @@ use super::{CopyStore, StateCopy, blocking};
 /// Returns the object of a name. It may block.
 pub type ReadObject = Arc<dyn Fn(&Digest) -> io::Result<Vec<u8>> + Send + Sync>;
 
-/// `sent` is awaited after each batch, with its size.
+/// Sends `holder` the objects of a copy that it lacks. `sent` is awaited after each batch, with its size.
 pub async fn push<F: Future<Output = ()>>(
     caller: &impl Caller,
     holder: NodeId,
@@ -36,7 +36,7 @@ pub async fn push<F: Future<Output = ()>>(
     call(caller, holder, copy, CopyStep::Commit, Vec::new()).await.map(drop)
 }
 
-/// `received` is told the size of each batch.
+/// Fetches from `holder` the objects of a copy that `store` lacks. `received` is told the size of each batch.
 pub async fn pull(
     caller: &impl Caller,
     holder: NodeId,
@@ -48,14 +48,13 @@ pub async fn pull(
     let missing = decode_names(&serve(store, copy, CopyStep::Begin, list).await?);
     let mut rest = &missing[..];
     while !rest.is_empty() {
-        let batch =
-            call(caller, holder, copy, CopyStep::Get, encode_names(&rest[..rest.len().min(BATCH_ITEMS)]))
-                .await?;
+        let wanted = &rest[..rest.len().min(BATCH_ITEMS)];
+        let batch = call(caller, holder, copy, CopyStep::Get, encode_names(wanted)).await?;
         let names: Vec<Digest> = batch_items(&batch).map(|(name, _)| name).collect();
-        rest = rest
-            .strip_prefix(&names[..])
-            .filter(|_| !names.is_empty())
-            .ok_or_else(|| io::Error::other("it sends other objects than those asked for"))?;
+        if names.is_empty() || !rest.starts_with(&names) {
+            return Err(io::Error::other("it sends other objects than those asked for"));
+        }
+        rest = &rest[names.len()..];
         received(batch.len());
         serve(store, copy, CopyStep::Put, batch).await?;
     }
@@ -81,6 +80,7 @@ pub async fn serve(
     .await
 }
 
+/// Asks `holder` to perform a step on its store.
 async fn call(
     caller: &impl Caller,
     holder: NodeId,

@@ -14,7 +14,7 @@ use wincode::{SchemaRead, SchemaWrite};
 
 /// The kernel's limit for a value, and for the list of names.
 const XATTR_MAX: usize = 64 * 1024;
-/// Of one entry, so that its record fits into the index.
+/// The limit on one entry's extended attributes, so that its record fits into the index.
 const EXTENDED_BYTES_MAX: usize = 3 << 20;
 
 #[derive(PartialEq, Eq, SchemaRead, SchemaWrite)]
@@ -22,7 +22,9 @@ pub(super) struct Attributes {
     user: u32,
     group: u32,
     mode: u32,
+    /// The time of the last modification, in seconds and nanoseconds.
     mtime: [i64; 2],
+    /// The names and values of the extended attributes.
     extended: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -50,7 +52,7 @@ impl Attributes {
         Err(format!("its extended attributes exceed {EXTENDED_BYTES_MAX} bytes; remove some"))
     }
 
-    /// Nobody else may be able to replace what is at `path`.
+    /// Gives an entry these attributes. Nobody else may be able to replace what is at `path`.
     pub(super) fn apply(&self, path: &Path) -> io::Result<()> {
         // First, because it clears set-id bits and file capabilities.
         lchown(path, Some(self.user), Some(self.group))?;

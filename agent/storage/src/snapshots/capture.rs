@@ -1,4 +1,7 @@
 //! Walks state folders and writes a snapshot's index and content.
+//!
+//! A file's content is stored in the cheapest way that works: shared with the previous snapshot if the file has not
+//! changed, else as a reflink (a copy-on-write clone), else in chunks. `shown` is always the path that errors name.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -15,21 +18,21 @@ use super::attributes::Attributes;
 use super::content::{Content, next_data};
 use super::error::{At, SnapshotError, optional};
 use super::flush::Flush;
-use super::folder::{Handle, check_length, names};
+use super::folder::{Handle, IfMissing, check_length, names};
 use super::index::{self, Kind, Part, Record, Stamp, to_bytes};
 use super::{Reason, Snapshot, Snapshots};
 
-/// Larger than a release's chunks, since each is a file to create while the service is down.
+/// Chunks are larger than a release's, since each is a file to create while the service is down.
 const CHUNK_MIN: usize = 64 * 1024;
 const CHUNK_AVERAGE: usize = 256 * 1024;
 const CHUNK_MAX: usize = 1024 * 1024;
 const BUFFER: usize = 4 * CHUNK_MAX;
-/// Of a path in a message.
+/// How many characters of a path a message shows.
 const SHOWN_MAX: usize = 120;
 /// ext4, XFS and btrfs, by their magic numbers. On others, such as tmpfs, a mapped file can change under its ctime.
 const RELIABLE_CTIME: [i128; 3] = [0xEF53, 0x5846_5342, 0x9123_683E];
 
-/// Makes everything but the summary durable, and adds the counts to `snapshot`.
+/// Records `folders` in a new snapshot. Makes everything but the summary durable, and adds the counts to `snapshot`.
 pub(super) fn capture(
     snapshots: &Snapshots,
     folders: &[PathBuf],
@@ -57,13 +60,18 @@ pub(super) fn capture(
     capture.flush.finish().at(&snapshots.root)
 }
 
+/// A state folder.
 struct Root {
+    /// The path under which it is recorded.
     named: PathBuf,
+    /// Its path with links resolved.
     real: PathBuf,
+    /// The open folder, or `None` if it is missing.
     handle: Option<Handle>,
 }
 
-/// What a service has put into its state must not keep the next version away. Other snapshots are whole, or fail.
+/// Notes that `path` cannot be saved, if the snapshot is made for a switch or a restore. What a service has put into
+/// its state must not keep the next version away. Other snapshots are whole, or fail.
 fn leave_out(snapshot: &mut Snapshot, path: &Path, why: String) -> Result<(), SnapshotError> {
     if !matches!(snapshot.reason, Reason::Switch | Reason::BeforeRestore) {
         return Err(io::Error::other(why)).at(path);
@@ -74,12 +82,12 @@ fn leave_out(snapshot: &mut Snapshot, path: &Path, why: String) -> Result<(), Sn
     Ok(())
 }
 
-/// Leaves out folders that are part of another.
+/// Opens the state folders. Leaves out folders that are part of another.
 fn distinct_roots(folders: &[PathBuf], snapshot: &mut Snapshot) -> Result<Vec<Root>, SnapshotError> {
     let mut roots = Vec::new();
     for folder in folders {
         let named = std::path::absolute(folder).at(folder)?;
-        let handle = match Handle::resolve(&named, false) {
+        let handle = match Handle::resolve(&named, IfMissing::Stop) {
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
                 leave_out(snapshot, folder, error.to_string())?;
                 continue;
@@ -93,7 +101,7 @@ fn distinct_roots(folders: &[PathBuf], snapshot: &mut Snapshot) -> Result<Vec<Ro
             roots.push(Root { named: if is_inner { real.clone() } else { named }, real, handle });
         }
     }
-    roots.sort_by(|one, other| one.real.cmp(&other.real));
+    roots.sort_by(|left, right| left.real.cmp(&right.real));
     roots.dedup_by(|inner, outer| inner.real.starts_with(&outer.real));
     Ok(roots)
 }
@@ -113,7 +121,11 @@ impl Previous {
                 Record::Entry { kind: Kind::File { stamp: Some(stamp), .. }, .. } => {
                     parts = Some(files.entry(stamp).insert_entry(Vec::with_capacity(1)).into_mut());
                 }
-                Record::Part(part) => parts.iter_mut().for_each(|parts| parts.push(part)),
+                Record::Part(part) => {
+                    if let Some(parts) = &mut parts {
+                        parts.push(part);
+                    }
+                }
                 _ => parts = None,
             }
         }
@@ -121,6 +133,7 @@ impl Previous {
     }
 }
 
+/// The state of the walk.
 struct Capture<'a> {
     snapshots: &'a Snapshots,
     snapshot: &'a mut Snapshot,
@@ -134,6 +147,7 @@ struct Capture<'a> {
 }
 
 impl Capture<'_> {
+    /// Records a state folder and all that is in it.
     fn add_root(&mut self, Root { named, handle, .. }: Root) -> Result<(), SnapshotError> {
         // Relative, so that a data directory can be moved or copied.
         let path = to_bytes(named.strip_prefix(&self.snapshots.data).unwrap_or(&named));
@@ -144,28 +158,32 @@ impl Capture<'_> {
         let mut attributes = Attributes::read(&folder.at("."), &found).at(&named)?;
         attributes.limit().or_else(|why| leave_out(self.snapshot, &named, why))?;
         self.index.push(&Record::Root { path, attributes: Some(attributes) })?;
+
         self.root = named;
         self.links.clear();
-        folder
-            .state_names()
-            .at(&self.root)?
-            .iter()
-            .try_for_each(|name| self.add(&folder, Path::new(""), name))
+        for name in folder.state_names().at(&self.root)? {
+            self.add(&folder, Path::new(""), &name)?;
+        }
+        Ok(())
     }
 
+    /// Records the entry `name` of `folder`, and all below it. `above` is the folder's path from the root. An entry
+    /// that vanishes meanwhile is skipped.
     fn add(&mut self, folder: &Handle, above: &Path, name: &OsStr) -> Result<(), SnapshotError> {
         let path = above.join(name);
         let shown = self.root.join(&path);
         if let Err(why) = check_length(&path) {
             return leave_out(self.snapshot, &shown, why);
         }
+
         let Some(entry) = optional(folder.child(name)).at(&shown)? else { return Ok(()) };
         let found = entry.metadata().at(&shown)?;
         let _unlocked = entry.unlock(&found);
         let attributes = optional(Attributes::read(&folder.at(name), &found)).at(&shown)?;
         let Some(mut attributes) = attributes else { return Ok(()) };
         attributes.limit().or_else(|why| leave_out(self.snapshot, &shown, why))?;
-        let Some(kind) = self.kind(&entry, &found, &path).at(&shown)? else { return Ok(()) };
+
+        let Some(kind) = self.classify(&entry, &found, &path).at(&shown)? else { return Ok(()) };
         let has_content = matches!(kind, Kind::File { .. });
         self.index.push(&Record::Entry { path: to_bytes(&path), attributes, kind })?;
         if has_content {
@@ -178,8 +196,8 @@ impl Capture<'_> {
         Ok(())
     }
 
-    /// `None` for sockets and devices.
-    fn kind(&mut self, entry: &Handle, found: &Metadata, path: &Path) -> io::Result<Option<Kind>> {
+    /// Classifies an entry, and remembers it if it has further hard links. Returns `None` for sockets and devices.
+    fn classify(&mut self, entry: &Handle, found: &Metadata, path: &Path) -> io::Result<Option<Kind>> {
         let stamp = Stamp::of(found);
         if let Some(first) = self.links.get(&stamp) {
             return Ok(Some(Kind::HardLink { first: first.clone() }));
@@ -199,6 +217,7 @@ impl Capture<'_> {
         Ok(Some(kind))
     }
 
+    /// Whether any later write to the file is sure to change its ctime.
     fn is_at_rest(&self, entry: &Handle, found: &Metadata) -> bool {
         let settled = (self.snapshot.unix_ms / 1000).saturating_sub(self.snapshots.settle_time.as_secs());
         found.ctime() <= settled.cast_signed()
@@ -208,9 +227,10 @@ impl Capture<'_> {
     fn add_content(&mut self, entry: &Handle, found: &Metadata, shown: &Path) -> Result<(), SnapshotError> {
         self.snapshot.files += 1;
         self.snapshot.bytes = self.snapshot.bytes.saturating_add(found.len());
-        if let Some(parts) = self.unchanged(found) {
+        if let Some(parts) = self.adopt_unchanged(found) {
             return parts.into_iter().try_for_each(|part| self.add_part(part));
         }
+
         let file = entry.open().at(shown)?;
         if found.len() > CHUNK_MIN as u64 {
             let reflink = self.content.add_reflink(&file, self.snapshot.files, &mut self.flush);
@@ -218,6 +238,7 @@ impl Capture<'_> {
                 return self.add_part(part);
             }
         }
+
         let mut offset = 0;
         while let Some(data) = next_data(&file, offset..found.len()).at(shown)? {
             offset = data.end;
@@ -226,7 +247,8 @@ impl Capture<'_> {
         Ok(())
     }
 
-    fn unchanged(&mut self, found: &Metadata) -> Option<Vec<Part>> {
+    /// Takes over a file's parts from the previous snapshot, if it has not changed since.
+    fn adopt_unchanged(&mut self, found: &Metadata) -> Option<Vec<Part>> {
         let previous = self.previous.as_mut()?;
         let parts = previous.files.remove(&Stamp::of(found))?;
         parts
@@ -235,7 +257,8 @@ impl Capture<'_> {
             .collect()
     }
 
-    /// `StreamCDC` would clear a buffer of the largest chunk's size for every small file.
+    /// Cuts a range of a file into chunks, and stores them. It has its own buffer, since `StreamCDC` would clear a
+    /// buffer of the largest chunk's size for every small file.
     fn add_range(&mut self, mut file: &File, range: Range<u64>, shown: &Path) -> Result<(), SnapshotError> {
         let mut offset = file.seek(SeekFrom::Start(range.start)).at(shown)?;
         let mut source = file.take(range.end - range.start);

@@ -11,6 +11,7 @@ use super::attributes::Attributes;
 use super::error::{At, SnapshotError, optional};
 use super::index::{self, Kind, Record, Stamp};
 
+/// Compares each entry of a snapshot with the disk. Returns false at the first difference, or at the `deadline`.
 pub(super) fn is_unchanged(snapshots: &Snapshots, id: u64, deadline: Instant) -> Result<bool, SnapshotError> {
     let mut root = PathBuf::new();
     for record in index::read(snapshots, id)? {

@@ -1,4 +1,7 @@
 //! The contents of a snapshot's files: chunks that snapshots share, and reflinks.
+//!
+//! A reflink is a copy-on-write clone of a whole file. It is made without reading the file, so its digest is computed
+//! later and kept beside it.
 
 use std::collections::HashSet;
 use std::fs::{self, File};
@@ -21,6 +24,7 @@ use super::{Snapshots, write_durably};
 const BLOCK: usize = 64 * 1024;
 static ZEROS: [u8; BLOCK] = [0; BLOCK];
 
+/// Stores and reads the parts of one snapshot.
 pub(super) struct Content {
     id: u64,
     folder: PathBuf,
@@ -43,6 +47,7 @@ impl Content {
         self.path(reflink).with_extension("sum")
     }
 
+    /// Whether the part's file exists with the right length. Its content is not checked.
     pub(super) fn has(&self, part: &Part) -> bool {
         let (Part::Chunk { length, .. } | Part::Reflink { length, .. }) = part;
         self.path(part).metadata().is_ok_and(|found| found.len() == *length)
@@ -64,7 +69,7 @@ impl Content {
         Ok(())
     }
 
-    /// `None` if the file system cannot do it.
+    /// Clones `source` into the snapshot. Returns `None` if the file system cannot do it.
     pub(super) fn add_reflink(
         &self,
         source: &File,
@@ -83,7 +88,9 @@ impl Content {
 
     /// Shares a part of an earlier snapshot, if it is still there.
     pub(super) fn adopt(&self, earlier: &Self, part: Part, number: u64) -> Option<Part> {
-        earlier.has(&part).then_some(())?;
+        if !earlier.has(&part) {
+            return None;
+        }
         let Part::Reflink { length, .. } = part else { return Some(part) };
         let own = Part::Reflink { number, length };
         fs::hard_link(earlier.path(&part), self.path(&own)).ok()?;
@@ -92,6 +99,7 @@ impl Content {
         Some(own)
     }
 
+    /// Verifies a part against its digest.
     pub(super) fn check(&self, part: &Part) -> Result<(), SnapshotError> {
         match part {
             Part::Chunk { digest, .. } => self.read_chunk(part, digest).map(drop),
@@ -115,10 +123,14 @@ impl Content {
         .at(shown)
     }
 
+    /// Opens a part, and checks only its length.
     pub(super) fn open(&self, part: &Part) -> Result<File, SnapshotError> {
         let path = self.path(part);
         let file = optional(File::open(&path)).at(&path)?;
-        file.filter(|_| self.has(part)).ok_or(SnapshotError::Damaged { id: self.id, path })
+        match file {
+            Some(file) if self.has(part) => Ok(file),
+            _ => Err(SnapshotError::Damaged { id: self.id, path }),
+        }
     }
 
     pub(super) fn read_chunk(&self, part: &Part, digest: &Digest) -> Result<Vec<u8>, SnapshotError> {
@@ -127,7 +139,7 @@ impl Content {
         if Digest::of(&bytes) == *digest { Ok(bytes) } else { Err(self.set_aside(part)) }
     }
 
-    /// The first reader records the digest.
+    /// Opens and verifies a reflink. The first reader records the digest.
     pub(super) fn open_reflink(&self, part: &Part) -> Result<File, SnapshotError> {
         let file = self.open(part)?;
         let path = self.digest_path(part);
@@ -141,7 +153,9 @@ impl Content {
             Some(stored) if hasher.finalize() != stored[..] => return Err(self.set_aside(part)),
             Some(_) => {}
             // On a full disk, the next reader does it.
-            None => drop(write_durably(&path, hasher.finalize().as_bytes())),
+            None => {
+                let _ = write_durably(&path, hasher.finalize().as_bytes());
+            }
         }
         Ok(file)
     }
@@ -154,6 +168,7 @@ impl Content {
     }
 }
 
+/// Removes the chunks that are not `used`.
 pub(super) fn retain_chunks(chunks: &Path, used: &HashSet<Digest>) -> io::Result<()> {
     for entry in fs::read_dir(chunks)? {
         let path = entry?.path();
@@ -172,12 +187,15 @@ pub(super) fn next_data(file: &File, rest: Range<u64>) -> io::Result<Option<Rang
     }
     let up_to_hole = |start| Ok(start..seek(file, SeekFrom::Hole(start))?.max(start + 1).min(rest.end));
     match seek(file, SeekFrom::Data(rest.start)).and_then(up_to_hole) {
+        // Only a hole is left.
         Err(Errno::NXIO) => Ok(None),
+        // The file system does not report holes.
         Err(Errno::INVAL | Errno::NOTSUP) => Ok(Some(rest)),
         data => Ok(Some(data?).filter(|data| !data.is_empty())),
     }
 }
 
+/// Calls `visit` with the offset and the bytes of each block that is not all zeros.
 pub(super) fn for_each_block(
     file: &File,
     mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>,

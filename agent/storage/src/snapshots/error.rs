@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-/// Paths are quoted, because a service chooses the names of its files.
+/// An error of a snapshot. Paths are quoted, because a service chooses the names of its files.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     #[error("there is no snapshot {id}; `swell snapshot list` shows those that exist")]
@@ -34,7 +34,7 @@ impl<T, E: Into<io::Error>> At<T> for Result<T, E> {
     }
 }
 
-/// `None` if the file does not exist.
+/// Turns the error that a file does not exist into `None`.
 pub(super) fn optional<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

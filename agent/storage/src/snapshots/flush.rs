@@ -6,6 +6,7 @@ use std::io;
 /// Up to here, files are synced one by one, since `syncfs` also waits for every other program's data.
 const SINGLY_MAX: usize = 32;
 
+/// The files to sync. One more than [`SINGLY_MAX`] means that the whole file system is synced, so no more are held.
 #[derive(Default)]
 pub(super) struct Flush(Vec<File>);
 
@@ -16,6 +17,7 @@ impl Flush {
         }
     }
 
+    /// Makes all added files durable.
     pub(super) fn finish(self) -> io::Result<()> {
         if self.0.len() > SINGLY_MAX {
             // Reports write errors since the descriptor was opened, so the oldest is used.

@@ -1,4 +1,7 @@
 //! Folders held by descriptor, so that the service that owns them cannot redirect the agent with a link.
+//!
+//! The agent may be root, and a service can change its state folder at any time. So paths are walked name by name,
+//! and each entry is then reached through its descriptor, as `/proc/self/fd/N`.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Permissions};
@@ -16,21 +19,31 @@ use super::index::{to_bytes, to_path};
 /// Where a restore is unpacked. It is inside the state folder, which may be a mount point.
 pub(super) const STAGE: &str = ".groundswell-restore";
 const DEPTH_MAX: usize = 128;
-/// Leaves room for a prefix within the kernel's limit.
+/// The longest path in a snapshot. It leaves space for a prefix within the kernel's limit.
 const PATH_MAX: usize = 4000;
+/// How deep symbolic links may nest.
 const LINKS_MAX: u32 = 16;
 const HANDLE: OFlags = OFlags::PATH.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+
+/// What to do about a missing folder on the way to a state folder.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfMissing {
+    Create,
+    Stop,
+}
 
 /// An entry as it was when it was opened, whatever happens to its name.
 pub(super) struct Handle(File);
 
 impl Handle {
     /// Opens a state folder, following only an administrator's links. `None` if it is missing and not to be created.
-    pub(super) fn resolve(path: &Path, create: bool) -> io::Result<Option<Self>> {
-        Self(rustix::fs::open("/", HANDLE, Mode::empty())?.into()).walk(path, create, LINKS_MAX)
+    pub(super) fn resolve(path: &Path, if_missing: IfMissing) -> io::Result<Option<Self>> {
+        Self(rustix::fs::open("/", HANDLE, Mode::empty())?.into()).walk(path, if_missing, LINKS_MAX)
     }
 
-    fn walk(mut self, path: &Path, create: bool, links: u32) -> io::Result<Option<Self>> {
+    /// Opens `path` from this folder, one name at a time.
+    fn walk(mut self, path: &Path, if_missing: IfMissing, links_left: u32) -> io::Result<Option<Self>> {
+        let create = if_missing == IfMissing::Create;
         for name in path {
             let next = match optional(self.child(name))? {
                 Some(next) if create && self.is_services_obstacle(&next)? => {
@@ -43,7 +56,7 @@ impl Handle {
             };
             self = match next.metadata()? {
                 found if found.is_dir() => next,
-                found if found.is_symlink() => self.follow(&next, links)?,
+                found if found.is_symlink() => self.follow(&next, links_left)?,
                 _ => {
                     let why = format!("{name:?} is not a folder; [state] names folders");
                     return Err(io::Error::new(io::ErrorKind::NotADirectory, why));
@@ -59,16 +72,18 @@ impl Handle {
         Ok(!found.is_dir() && !is_trusted(found.uid()) && self.metadata()?.uid() == found.uid())
     }
 
+    /// Returns the first free name `unsaved-N` in this folder.
     fn place_for_unsaved(&self) -> io::Result<PathBuf> {
         let mut places = (1..=u32::MAX).map(|number| self.at(format!("unsaved-{number}")));
         places.find(|place| place.symlink_metadata().is_err()).ok_or(io::ErrorKind::AlreadyExists.into())
     }
 
-    fn follow(self, link: &Self, links: u32) -> io::Result<Self> {
+    /// Follows a link in this folder, unless the service may have made or moved it.
+    fn follow(self, link: &Self, links_left: u32) -> io::Result<Self> {
         let found = link.metadata()?;
         let target = link.target()?;
         // A folder's owner can move root's link in it, which changes the meaning of a relative one.
-        let is_fixed = is_trusted(self.metadata()?.uid()) || target.is_absolute() && found.nlink() == 1;
+        let is_fixed = is_trusted(self.metadata()?.uid()) || (target.is_absolute() && found.nlink() == 1);
         if !is_trusted(found.uid()) || !is_fixed {
             let why = format!(
                 "{:?} is a symbolic link that the service may have put there; if it is yours, make it again as root, \
@@ -77,13 +92,14 @@ impl Handle {
             );
             return Err(io::Error::new(io::ErrorKind::NotADirectory, why));
         }
-        let links = links.checked_sub(1).ok_or(rustix::io::Errno::LOOP)?;
+        let links_left = links_left.checked_sub(1).ok_or(rustix::io::Errno::LOOP)?;
         // Not an empty folder: restoring that would delete the data once the disk is back.
         let dangling =
             || io::Error::other(format!("it links to {target:?}, which is missing; is its disk mounted?"));
-        self.walk(&target, false, links)?.ok_or_else(dangling)
+        self.walk(&target, IfMissing::Stop, links_left)?.ok_or_else(dangling)
     }
 
+    /// Creates a folder in this one, with the same owner.
     fn create_for_owner(&self, name: &OsStr) -> io::Result<Self> {
         fs::create_dir(self.at(name))?;
         let child = self.child(name)?;
@@ -95,6 +111,7 @@ impl Handle {
         Ok(child)
     }
 
+    /// Opens an entry of this folder, without following a link.
     pub(super) fn child(&self, name: &OsStr) -> io::Result<Self> {
         Ok(Self(openat(&self.0, name, HANDLE, Mode::empty())?.into()))
     }
@@ -103,6 +120,7 @@ impl Handle {
         self.0.metadata()
     }
 
+    /// Reads the target of this symbolic link.
     pub(super) fn target(&self) -> io::Result<PathBuf> {
         Ok(to_path(readlinkat(&self.0, "", Vec::new())?.as_bytes()).to_owned())
     }
@@ -111,11 +129,12 @@ impl Handle {
         File::open(self.path())
     }
 
-    /// Leads to this very entry while the handle lives.
+    /// Returns a path that leads to this very entry while the handle lives.
     pub(super) fn path(&self) -> PathBuf {
         format!("/proc/self/fd/{}", self.0.as_raw_fd()).into()
     }
 
+    /// Returns a path to something below this folder.
     pub(super) fn at(&self, below: impl AsRef<Path>) -> PathBuf {
         self.path().join(below)
     }
@@ -124,13 +143,16 @@ impl Handle {
         fs::read_link(self.path())
     }
 
-    /// An agent that is not root shares its user with its services, whose modes must not lock it out.
+    /// Makes the entry readable until the guard is dropped. An agent that is not root shares its user with its
+    /// services, whose modes must not lock it out.
     pub(super) fn unlock(&self, found: &fs::Metadata) -> Option<Unlocked<'_>> {
         let needed = if found.is_dir() { 0o500 } else { 0o400 };
         let is_locked = found.mode() & needed != needed && (found.is_dir() || found.is_file());
-        (is_locked && !geteuid().is_root()).then_some(())?;
+        if !is_locked || geteuid().is_root() {
+            return None;
+        }
         fs::set_permissions(self.path(), Permissions::from_mode(found.mode() | needed)).ok()?;
-        Some(Unlocked(self, found.permissions()))
+        Some(Unlocked { entry: self, original: found.permissions() })
     }
 
     /// Removes the stage of a restore. What no snapshot can hold stays in the state, as `unsaved-N`.
@@ -140,11 +162,14 @@ impl Handle {
             return fs::remove_file(self.at(STAGE));
         }
         stage.open_to_owner();
-        names(&stage.path())?.iter().try_for_each(|name| stage.remove(name, Path::new(""), self))?;
+        for name in names(&stage.path())? {
+            stage.remove(&name, Path::new(""), self)?;
+        }
         fs::remove_dir(self.at(STAGE))
     }
 
-    /// `path` is that of the entry in a snapshot.
+    /// Removes the entry `name` and all below it. `path` is what a snapshot would call it; if that is too long, the
+    /// entry is moved to the folder `state` instead.
     fn remove(&self, name: &OsStr, path: &Path, state: &Self) -> io::Result<()> {
         let entry = self.child(name)?;
         if check_length(path).is_err() {
@@ -154,7 +179,9 @@ impl Handle {
             return fs::remove_file(self.at(name));
         }
         entry.open_to_owner();
-        names(&entry.path())?.iter().try_for_each(|inner| entry.remove(inner, &path.join(inner), state))?;
+        for inner in names(&entry.path())? {
+            entry.remove(&inner, &path.join(&inner), state)?;
+        }
         fs::remove_dir(self.at(name))
     }
 
@@ -191,12 +218,15 @@ fn is_trusted(user: u32) -> bool {
 }
 
 /// Gives an entry its mode back.
-pub(super) struct Unlocked<'a>(&'a Handle, Permissions);
+pub(super) struct Unlocked<'a> {
+    entry: &'a Handle,
+    original: Permissions,
+}
 
 impl Drop for Unlocked<'_> {
     fn drop(&mut self) {
         // At worst its owner can read it.
-        let _ = fs::set_permissions(self.0.path(), self.1.clone());
+        let _ = fs::set_permissions(self.entry.path(), self.original.clone());
     }
 }
 
@@ -208,6 +238,7 @@ pub(super) fn check_length(path: &Path) -> Result<(), String> {
     Ok(())
 }
 
+/// Finds a mount point below `folder` in the text of /proc/self/mountinfo, where it is the fifth field of a line.
 pub(super) fn mount_below<'a>(mountinfo: &'a [u8], folder: &Path) -> Option<&'a Path> {
     let escape = |byte| match byte {
         b' ' | b'\t' | b'\n' | b'\\' => format!("\\{byte:03o}").into_bytes(),
@@ -219,7 +250,7 @@ pub(super) fn mount_below<'a>(mountinfo: &'a [u8], folder: &Path) -> Option<&'a 
     mounts.find(|mount| mount.starts_with(&prefix)).map(to_path)
 }
 
-/// Sorted, and each once even if the folder is changing.
+/// Lists a folder's names, sorted, and each once even if the folder is changing.
 pub(super) fn names(folder: &Path) -> io::Result<Vec<OsString>> {
     let mut names =
         fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
@@ -228,11 +259,13 @@ pub(super) fn names(folder: &Path) -> io::Result<Vec<OsString>> {
     Ok(names)
 }
 
-/// Read-only folders are in the way of an agent that is not root. Its services run as its own user.
+/// Whether a change of mode may help. Read-only folders are in the way of an agent that is not root. Its services run
+/// as its own user.
 fn is_denied_to_owner(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::PermissionDenied && !geteuid().is_root()
 }
 
+/// Renames an entry. A read-only folder is made writable for the move.
 pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     match fs::rename(from, to) {
         Err(error) if is_denied_to_owner(&error) && from.symlink_metadata()?.is_dir() => {

@@ -17,7 +17,8 @@ use super::index::{self, Kind, Part, Record, to_path};
 use super::{Reason, Snapshot, Snapshots};
 
 impl Snapshots {
-    /// `allowed` are absolute, or relative to the agent's data. `read` returns the piece with a digest.
+    /// Makes a snapshot of `owner`'s state from the pieces of its `index`. `read` returns the piece of content with a
+    /// digest. The `allowed` folders are absolute, or relative to the agent's data.
     pub fn import(
         &self,
         owner: NodeId,
@@ -34,6 +35,7 @@ impl Snapshots {
             let mut flush = Flush::default();
             let mut writer = index::Writer::create(self, snapshot.id)?;
             let mut folders = HashSet::new();
+
             for piece in index {
                 let mut rest = &piece.at(&self.root)?[..];
                 while !rest.is_empty() {
@@ -54,6 +56,7 @@ impl Snapshots {
                     writer.push(&record)?;
                 }
             }
+
             flush.add(writer.finish()?);
             flush.add(std::fs::File::open(self.chunks()).at(&self.root)?);
             flush.finish().at(&self.root)
@@ -61,18 +64,17 @@ impl Snapshots {
     }
 }
 
-/// `folders` are those of the present root. An entry whose parent is not among them could be below a link.
+/// Checks that a record stays within the `allowed` folders. `folders` are those of the present root. An entry whose
+/// parent is not among them could be below a link.
 fn check(record: &Record, allowed: &[PathBuf], folders: &mut HashSet<PathBuf>) -> Result<(), SnapshotError> {
     match record {
         Record::Root { path, .. } => {
             let path = to_path(path);
-            if path.components().any(|part| part == Component::ParentDir)
-                || !allowed.iter().any(|above| path.starts_with(above))
-            {
-                return Err(io::Error::other(
-                    "the copy has state there, which `allow.paths` in agent.toml does not allow",
-                ))
-                .at(path);
+            let leads_up = path.components().any(|part| part == Component::ParentDir);
+            let is_allowed = allowed.iter().any(|above| path.starts_with(above));
+            if leads_up || !is_allowed {
+                let why = "the copy has state there, which `allow.paths` in agent.toml does not allow";
+                return Err(io::Error::other(why)).at(path);
             }
             *folders = HashSet::from([PathBuf::new()]);
         }
@@ -81,7 +83,8 @@ fn check(record: &Record, allowed: &[PathBuf], folders: &mut HashSet<PathBuf>) -
                 path.file_name().is_some() && path.parent().is_some_and(|parent| folders.contains(parent))
             };
             let path = to_path(path);
-            if !is_inside(path) || matches!(kind, Kind::HardLink { first } if !is_inside(to_path(first))) {
+            let links_outside = matches!(kind, Kind::HardLink { first } if !is_inside(to_path(first)));
+            if !is_inside(path) || links_outside {
                 return Err(io::Error::other("the copy has an entry outside its state folder")).at(path);
             }
             if matches!(kind, Kind::Folder) {

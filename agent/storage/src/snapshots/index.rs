@@ -17,17 +17,18 @@ use super::error::{At, SnapshotError, optional};
 const FILE: &str = "index";
 const RECORD_MAX: u32 = 4 << 20;
 
-/// The stored form: add variants at the end, and change none.
+/// A record of the index. This is the stored form: add variants at the end, and change none.
 #[derive(SchemaRead, SchemaWrite)]
 pub(super) enum Record {
     /// A state folder, absolute or relative to the agent's data. Its entries follow. No attributes: it was missing.
     Root { path: Vec<u8>, attributes: Option<Attributes> },
-    /// Relative to the root. A folder comes before its entries.
+    /// An entry, with its path from the root. A folder comes before its entries.
     Entry { path: Vec<u8>, attributes: Attributes, kind: Kind },
     /// Content of the file before it. What no part covers is a hole.
     Part(Part),
 }
 
+/// The type of an entry.
 #[derive(SchemaRead, SchemaWrite)]
 pub(super) enum Kind {
     Folder,
@@ -45,6 +46,7 @@ pub(super) enum Kind {
     Pipe,
 }
 
+/// A part of a file's content: a chunk of it, or a copy-on-write clone of all of it.
 #[derive(Clone, Copy, SchemaRead, SchemaWrite)]
 pub(super) enum Part {
     Chunk { offset: u64, length: u64, digest: Digest },
@@ -79,6 +81,7 @@ pub(super) fn to_path(bytes: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(bytes))
 }
 
+/// Writes a new index, record by record.
 pub(super) struct Writer {
     path: PathBuf,
     file: BufWriter<File>,
@@ -101,14 +104,14 @@ impl Writer {
         self.file.write_all(&bytes).at(&self.path)
     }
 
-    /// Returns the file, not yet synced.
+    /// Appends the digest. Returns the file, not yet synced.
     pub(super) fn finish(mut self) -> Result<File, SnapshotError> {
         self.file.write_all(self.hasher.finalize().as_bytes()).at(&self.path)?;
         self.file.into_inner().at(&self.path)
     }
 }
 
-/// Checks the whole index before it yields a record.
+/// Reads a snapshot's records. Checks the whole index before it yields a record.
 pub(super) fn read(
     snapshots: &Snapshots,
     id: u64,
@@ -120,6 +123,7 @@ pub(super) fn read(
     Ok(std::iter::from_fn(move || (records.limit() > 0).then(|| read_record(&mut records).at(&path))))
 }
 
+/// Returns a reader of the records, or `None` if the index is missing or does not match its digest.
 fn open_intact(path: &Path) -> io::Result<Option<io::Take<BufReader<File>>>> {
     let Some(mut file) = optional(File::open(path))? else { return Ok(None) };
     let mut stored = [0; blake3::OUT_LEN];
@@ -130,7 +134,7 @@ fn open_intact(path: &Path) -> io::Result<Option<io::Take<BufReader<File>>>> {
     Ok((digest == stored).then(|| BufReader::new(file).take(length)))
 }
 
-/// With its length.
+/// Encodes a record, with its length before it.
 pub(super) fn encode(record: &Record) -> io::Result<Vec<u8>> {
     let bytes = wincode::serialize(record).map_err(io::Error::other)?;
     let length = u32::try_from(bytes.len()).ok().filter(|length| *length <= RECORD_MAX);

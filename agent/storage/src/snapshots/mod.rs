@@ -64,7 +64,7 @@ impl Snapshots {
         Self { root: data.join("snapshots").join(component), data, settle_time: SETTLE_TIME }
     }
 
-    /// Durable on return. A missing folder counts as empty. A failure leaves nothing behind.
+    /// Makes a durable snapshot of `folders`. A missing folder counts as empty. A failure leaves nothing behind.
     pub fn create(
         &self,
         folders: &[PathBuf],
@@ -74,6 +74,7 @@ impl Snapshots {
         self.add(version, reason, |previous, snapshot| capture::capture(self, folders, previous, snapshot))
     }
 
+    /// Does what [`Self::create`] does, for a scheduled maintenance job.
     pub fn create_for_job(
         &self,
         folders: &[PathBuf],
@@ -86,7 +87,8 @@ impl Snapshots {
         })
     }
 
-    /// `fill` writes the index and the content. It gets the id of the snapshot before.
+    /// Adds a snapshot under the lock. `fill` writes the index and the content. It gets the id of the snapshot
+    /// before.
     fn add(
         &self,
         version: &str,
@@ -107,7 +109,7 @@ impl Snapshots {
         Ok(snapshot)
     }
 
-    /// The oldest first.
+    /// Lists the complete snapshots, the oldest first.
     pub fn list(&self) -> Result<Vec<Snapshot>, SnapshotError> {
         self.ids()?.into_iter().filter_map(|id| self.summary(id).transpose()).collect()
     }
@@ -128,7 +130,7 @@ impl Snapshots {
         Ok(folders)
     }
 
-    /// What a restore writes: neither holes nor reflinks take room.
+    /// Returns how many bytes a restore writes. Neither holes nor reflinks take space.
     pub fn bytes_to_restore(&self, id: u64) -> Result<u64, SnapshotError> {
         index::read(self, id)?.try_fold(0_u64, |sum, record| match record? {
             Record::Part(Part::Chunk { length, .. }) => Ok(sum.saturating_add(length)),
@@ -174,7 +176,7 @@ impl Snapshots {
         Ok(ids)
     }
 
-    /// Keeps the newest two, since the older one may still be on its way to other members.
+    /// Keeps the newest two scheduled snapshots, since the older one may still be on its way to other members.
     pub fn prune_scheduled(&self) -> Result<(), SnapshotError> {
         self.prune_of_job(None, 2)
     }
@@ -211,12 +213,12 @@ impl Snapshots {
         sync_directory(&self.data)
     }
 
-    /// `None` if there never was a snapshot.
+    /// Locks out other writers until the file is dropped. Returns `None` if there never was a snapshot.
     fn lock(&self) -> Result<Option<File>, SnapshotError> {
         optional(File::open(&self.root).and_then(|root| root.lock().map(|()| root))).at(&self.root)
     }
 
-    /// Rising, with those that are unfinished or half removed.
+    /// Lists all ids in rising order, with those that are unfinished or half removed.
     fn ids(&self) -> Result<Vec<u64>, SnapshotError> {
         let names = optional(folder::names(&self.root)).at(&self.root)?.unwrap_or_default();
         let mut ids: Vec<u64> = names.iter().filter_map(|name| name.to_str()?.parse().ok()).collect();
@@ -224,13 +226,15 @@ impl Snapshots {
         Ok(ids)
     }
 
-    /// A snapshot with a damaged summary can still be restored, and counts as manual.
+    /// Reads a snapshot's summary, if it has one. A snapshot with a damaged summary can still be restored, and counts
+    /// as manual.
     fn summary(&self, id: u64) -> Result<Option<Snapshot>, SnapshotError> {
         let path = self.folder(id).join(SUMMARY);
         let bytes = optional(fs::read(&path)).at(&path)?;
         Ok(bytes.map(|bytes| Snapshot { id, ..serde_json::from_slice(&bytes).unwrap_or_default() }))
     }
 
+    /// Takes an id, lets `fill` write the snapshot, and completes it with its summary.
     fn write(
         &self,
         version: &str,
@@ -257,8 +261,9 @@ impl Snapshots {
         Ok(id)
     }
 
-    /// Reading the files would take far longer than linking them, and the service is waiting. Whatever this thread
-    /// does not get to is hashed when it is first read.
+    /// Computes the digests of a snapshot's reflinks on a new thread. Reading the files would take far longer than
+    /// linking them, and the service is waiting. Whatever this thread does not get to is hashed when it is first
+    /// read.
     fn hash_reflinks_later(&self, id: u64) {
         let snapshots = self.clone();
         let content = Content::of(self, id);
@@ -267,6 +272,7 @@ impl Snapshots {
             .spawn(move || snapshots.check_parts(id, |part| content.lacks_digest(part)));
     }
 
+    /// Verifies the `wanted` parts, and returns the first error.
     fn check_parts(&self, id: u64, wanted: impl Fn(&Part) -> bool) -> Result<(), SnapshotError> {
         let content = Content::of(self, id);
         let mut outcome = Ok(());
@@ -281,7 +287,7 @@ impl Snapshots {
         outcome
     }
 
-    /// Needs no free space.
+    /// Removes snapshots. Needs no free space.
     fn discard(&self, ids: &[u64]) -> Result<(), SnapshotError> {
         for folder in ids.iter().map(|id| self.folder(*id)) {
             fs::remove_file(folder.join(SUMMARY)).and_then(|()| sync_directory(&folder)).at(&folder)?;
@@ -289,6 +295,7 @@ impl Snapshots {
         self.collect_garbage()
     }
 
+    /// Removes the folders that have no summary, and the chunks that only they used.
     fn collect_garbage(&self) -> Result<(), SnapshotError> {
         let live: Vec<u64> = self.list()?.iter().map(|snapshot| snapshot.id).collect();
         let dead: Vec<u64> = self.ids()?.into_iter().filter(|id| !live.contains(id)).collect();
@@ -296,10 +303,12 @@ impl Snapshots {
             return Ok(());
         }
         self.remove_chunks_except_of(&live)?;
-        dead.iter().map(|id| self.folder(*id)).try_for_each(|folder| {
-            // A reader may add one last digest.
-            fs::remove_dir_all(&folder).or_else(|_| fs::remove_dir_all(&folder)).at(&folder)
-        })
+        for id in dead {
+            let folder = self.folder(id);
+            // A reader may add one last digest, so a failure is tried once more.
+            fs::remove_dir_all(&folder).or_else(|_| fs::remove_dir_all(&folder)).at(&folder)?;
+        }
+        Ok(())
     }
 
     fn remove_chunks_except_of(&self, live: &[u64]) -> Result<(), SnapshotError> {

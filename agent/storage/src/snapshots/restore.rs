@@ -2,6 +2,7 @@
 //!
 //! Nothing depends on what an earlier attempt left, so a restore can always begin again.
 
+use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
@@ -15,12 +16,15 @@ use super::attributes::{Attributes, clear_extended};
 use super::content::Content;
 use super::error::{At, SnapshotError};
 use super::flush::Flush;
-use super::folder::{self, Handle, STAGE};
+use super::folder::{self, Handle, IfMissing, STAGE};
 use super::index::{self, Kind, Record, to_path};
 
+/// The folder in a stage into which the snapshot is unpacked.
 const NEW: &str = "new";
+/// The folder in a stage to which the present state is moved.
 const OLD: &str = "old";
 
+/// Restores all state folders of a snapshot. If one cannot be swapped, the renames so far are undone.
 pub(super) fn restore(snapshots: &Snapshots, id: u64) -> Result<(), SnapshotError> {
     let mut stages = Vec::new();
     let mut moves = Vec::new();
@@ -30,23 +34,30 @@ pub(super) fn restore(snapshots: &Snapshots, id: u64) -> Result<(), SnapshotErro
         return stages.iter().try_for_each(|stage| stage.finish().at(&stage.shown));
     }
     // A stage that still holds some of the present state must stay.
-    if moves.iter().rev().all(|(from, to)| folder::rename(to, from).is_ok()) {
-        stages.iter().for_each(|stage| drop(stage.remove()));
+    if undo(&moves).is_ok() {
+        for stage in &stages {
+            let _ = stage.remove();
+        }
     }
     swapped
 }
 
+/// Takes renames back, the last one first.
+fn undo(moves: &[(PathBuf, PathBuf)]) -> io::Result<()> {
+    moves.iter().rev().try_for_each(|(from, to)| folder::rename(to, from))
+}
+
+/// Fills a stage for each state folder. After a failure, `stages` has those that were begun.
 fn unpack(snapshots: &Snapshots, id: u64, stages: &mut Vec<Stage>) -> Result<(), SnapshotError> {
     let content = Content::of(snapshots, id);
     for record in index::read(snapshots, id)? {
         match (record?, stages.last_mut()) {
             (Record::Root { path, attributes }, _) => {
                 let path = snapshots.data.join(to_path(&path));
-                if let Some(folder) = Handle::resolve(&path, attributes.is_some()).at(&path)? {
-                    folder
-                        .check_replaceable(&snapshots.root)
-                        .and_then(|()| check_apart(&folder, stages))
-                        .at(&path)?;
+                let if_missing = if attributes.is_some() { IfMissing::Create } else { IfMissing::Stop };
+                if let Some(folder) = Handle::resolve(&path, if_missing).at(&path)? {
+                    folder.check_replaceable(&snapshots.root).at(&path)?;
+                    check_apart(&folder, stages).at(&path)?;
                     stages.push(Stage::begin(folder, &path, attributes).at(&path)?);
                 }
             }
@@ -62,12 +73,12 @@ fn unpack(snapshots: &Snapshots, id: u64, stages: &mut Vec<Stage>) -> Result<(),
     stages.iter_mut().try_for_each(Stage::seal)
 }
 
-/// Links may have changed since the snapshot.
+/// Checks that `folder` overlaps with none that has a stage already. Links may have changed since the snapshot.
 fn check_apart(folder: &Handle, stages: &[Stage]) -> io::Result<()> {
     for stage in stages {
-        let one = folder.real_path()?;
+        let path = folder.real_path()?;
         let other = stage.folder.real_path()?;
-        if one.starts_with(&other) || other.starts_with(&one) {
+        if path.starts_with(&other) || other.starts_with(&path) {
             return Err(io::Error::other(format!(
                 "it now overlaps with {:?}; separate them again",
                 stage.shown
@@ -77,11 +88,13 @@ fn check_apart(folder: &Handle, stages: &[Stage]) -> io::Result<()> {
     Ok(())
 }
 
+/// The restore of one state folder.
 struct Stage {
+    /// The state folder's path, for errors.
     shown: PathBuf,
     folder: Handle,
     attributes: Option<Attributes>,
-    /// Only the agent can enter it, so paths below it are safe.
+    /// The stage's own folder. Only the agent can enter it, so paths below it are safe.
     private: Handle,
     /// The latest entry and the folders above it. They get their attributes when they are complete.
     unfinished: Vec<(PathBuf, Attributes)>,
@@ -124,6 +137,7 @@ impl Stage {
         }
     }
 
+    /// Gives the unfinished entries their attributes, except the folders above `next`.
     fn complete_all_but_above(&mut self, next: &Path) -> Result<(), SnapshotError> {
         if let Some(file) = self.file.take() {
             self.flush.add(file);
@@ -134,36 +148,34 @@ impl Stage {
         Ok(())
     }
 
+    /// Completes all entries, and makes them durable.
     fn seal(&mut self) -> Result<(), SnapshotError> {
         self.complete_all_but_above(Path::new(""))?;
         std::mem::take(&mut self.flush).finish().at(&self.shown)
     }
 
-    /// Notes every rename, so that it can be undone.
+    /// Moves the present entries out of the state folder, and the unpacked ones in. Notes every rename, so that it
+    /// can be undone.
     fn swap(&self, moves: &mut Vec<(PathBuf, PathBuf)>) -> io::Result<()> {
         let present = self.folder.path();
         let old = self.private.at(OLD);
         let new = self.private.at(NEW);
-        for (names, from, to) in
-            [(self.folder.state_names()?, &present, &old), (folder::names(&new)?, &new, &present)]
-        {
-            for (from, to) in names.iter().map(|name| (from.join(name), to.join(name))) {
-                folder::rename(&from, &to)?;
-                moves.push((from, to));
-            }
-        }
-        Ok(())
+        let present_names = self.folder.state_names()?;
+        let new_names = folder::names(&new)?;
+        move_entries(&present_names, &present, &old, moves)?;
+        move_entries(&new_names, &new, &present, moves)
     }
 
     fn remove(&self) -> io::Result<()> {
         self.folder.remove_stage()
     }
 
+    /// Removes the stage, and gives the state folder its own attributes back.
     fn finish(&self) -> io::Result<()> {
         self.remove()?;
         // An agent that is not root may have been given a folder that is not its own.
         let may_change = geteuid().is_root() || self.folder.metadata()?.uid() == geteuid().as_raw();
-        if let Some(attributes) = self.attributes.as_ref().filter(|_| may_change) {
+        if may_change && let Some(attributes) = &self.attributes {
             clear_extended(&self.folder.at("."))?;
             attributes.apply(&self.folder.at("."))?;
         }
@@ -171,6 +183,23 @@ impl Stage {
     }
 }
 
+/// Moves entries from one folder to another, and notes each rename in `moves`.
+fn move_entries(
+    names: &[OsString],
+    source: &Path,
+    target: &Path,
+    moves: &mut Vec<(PathBuf, PathBuf)>,
+) -> io::Result<()> {
+    for name in names {
+        let from = source.join(name);
+        let to = target.join(name);
+        folder::rename(&from, &to)?;
+        moves.push((from, to));
+    }
+    Ok(())
+}
+
+/// Creates the stage's folder, and checks that what was opened is the agent's alone.
 fn create_private(folder: &Handle) -> io::Result<Handle> {
     DirBuilder::new().mode(0o700).create(folder.at(STAGE))?;
     let private = folder.child(STAGE.as_ref())?;

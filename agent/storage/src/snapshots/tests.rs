@@ -99,7 +99,11 @@ fn every_kind_of_entry_comes_back_as_it_was() {
     assert_eq!(machine.snapshots.root.metadata().unwrap().mode() & 0o077, 0);
     // Its read-only folders would outlast a user who is not root.
     fs::rename(&machine.state, machine.data.path().join(folder::STAGE)).unwrap();
-    folder::Handle::resolve(machine.data.path(), false).unwrap().unwrap().remove_stage().unwrap();
+    folder::Handle::resolve(machine.data.path(), folder::IfMissing::Stop)
+        .unwrap()
+        .unwrap()
+        .remove_stage()
+        .unwrap();
 }
 
 #[test]
