@@ -6,10 +6,14 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use crate::listing::{entries_in, paths_in};
+
 /// Write permissions of the group and of others.
 const OTHERS_WRITE: u32 = 0o022;
 /// Folders managed by the agent. Sockets keep their permissions.
 const AGENT_FOLDERS: [&str; 3] = ["blobs", "components", "services"];
+/// How many levels of them are checked: down to the folders of versions and the records of processes.
+const AGENT_FOLDER_LEVELS: usize = 3;
 /// Folders that programs must traverse to reach their versions and their own data.
 const COMPONENT_FOLDERS: [&str; 5] = ["components", "services", "state", "cache", "logs"];
 /// Each has a folder for each component, which its programs write to.
@@ -22,35 +26,54 @@ const OTHERS_ENTER: u32 = 0o001;
 /// Entries of a folder that are looked at for one of another user.
 const WORKERS_SEARCH_MAX: usize = 1_000;
 
-/// Creates the data folder, or closes what others could write, and read of components, in an existing one.
+/// Creates the data folder. In an existing one, takes away others' rights to write, and to read components' data.
 pub fn ensure_data_folder(data: &Path) -> io::Result<()> {
     if let Some(parent) = data.parent() {
         fs::create_dir_all(parent)?;
     }
     match DirBuilder::new().mode(0o700).create(data) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && data.is_dir() => {
-            let outputs = entries(&data.join("services")).into_iter().map(|folder| folder.join("output"));
-            let of_programs = PROGRAMS_FOLDERS.into_iter().flat_map(|name| entries(&data.join(name)));
-            of_programs.chain(outputs).for_each(|folder| close_to_others(&folder));
-            // Down to the folders of versions and the records of processes.
-            let mut level = AGENT_FOLDERS.map(|name| data.join(name)).to_vec();
-            let mut inside = entries(data);
-            for _ in 0..3 {
-                level =
-                    level.iter().filter(|path| !path.is_symlink()).flat_map(|path| entries(path)).collect();
-                inside.extend_from_slice(&level);
-            }
-            let tightened =
-                [data.to_owned()].into_iter().chain(inside).filter(|path| revoke_others_write(path)).count();
-            if tightened > 0 {
-                tracing::warn!(
-                    "Others could write to {tightened} files and folders in {}: they no longer can.",
-                    data.display()
-                );
-            }
+            close_programs_folders(data);
+            write_protect_agent_files(data);
             Ok(())
         }
         result => result,
+    }
+}
+
+/// Closes each component's state, cache, logs and output to other users.
+fn close_programs_folders(data: &Path) {
+    for name in PROGRAMS_FOLDERS {
+        for folder in paths_in(&data.join(name)) {
+            close_to_others(&folder);
+        }
+    }
+    for service in paths_in(&data.join("services")) {
+        close_to_others(&service.join("output"));
+    }
+}
+
+/// Takes away others' right to write to the agent's own files, and warns if they had it.
+fn write_protect_agent_files(data: &Path) {
+    let mut paths = vec![data.to_owned()];
+    paths.extend(paths_in(data));
+    let mut level = AGENT_FOLDERS.map(|name| data.join(name)).to_vec();
+    for _ in 0..AGENT_FOLDER_LEVELS {
+        level = level.iter().filter(|path| !path.is_symlink()).flat_map(|path| paths_in(path)).collect();
+        paths.extend_from_slice(&level);
+    }
+
+    let mut tightened = 0_usize;
+    for path in &paths {
+        if revoke_others_write(path) {
+            tightened += 1;
+        }
+    }
+    if tightened > 0 {
+        tracing::warn!(
+            "Others could write to {tightened} files and folders in {}: they no longer can.",
+            data.display()
+        );
     }
 }
 
@@ -67,20 +90,21 @@ fn close_to_others(folder: &Path) {
     // An administrator may have moved it to another disk.
     let Ok(real) = folder.canonicalize() else { return };
     let Ok(found) = real.metadata() else { return };
-    if !found.is_dir() || found.mode() & 0o006 != 0o004 {
+    let is_read_only_for_others = found.mode() & 0o006 == 0o004;
+    if !found.is_dir() || !is_read_only_for_others {
         return;
     }
     change_mode(&real, |mode| mode & !OTHERS_ALL);
     let_workers_in(&real);
 }
 
-/// A program that runs as root may give a folder inside its own to the user of its workers, as nginx does. That user
-/// alone gets through.
+/// Opens a private folder of root's to the user of a program's workers. A program that runs as root may give a folder
+/// inside its own to the user of its workers, as nginx does. That user alone gets through.
 pub fn let_workers_in(folder: &Path) {
     if !folder.metadata().is_ok_and(|found| found.uid() == 0 && found.mode() & OTHERS_ALL == 0) {
         return;
     }
-    let inside = fs::read_dir(folder).into_iter().flatten().flatten().take(WORKERS_SEARCH_MAX);
+    let inside = entries_in(folder).take(WORKERS_SEARCH_MAX);
     let mut folders = inside.filter_map(|entry| entry.metadata().ok()).filter(fs::Metadata::is_dir);
     #[cfg(target_os = "linux")]
     if let Some(worker) = folders.find(|found| found.uid() != 0)
@@ -98,14 +122,21 @@ pub fn let_others_enter(data: &Path, component: &str) {
         let _ = fs::create_dir_all(data.join(folder));
     }
     let _ = create_private(&data.join("services").join(component).join("output"));
-    let is_of_components = |path: &&PathBuf| COMPONENT_FOLDERS.iter().any(|name| data.join(name) == **path);
-    let (passages, rest): (Vec<PathBuf>, Vec<PathBuf>) =
-        entries(data).into_iter().partition(|path| is_of_components(&path));
-    let private = rest.iter().filter(|path| !path.ends_with(OWN_COPY));
-    private.for_each(|path| change_mode(path, |mode| mode & !OTHERS_ALL));
-    let slots = data.join("components").join(component);
-    let own = [slots.join("slots"), slots, data.join("services").join(component), data.to_owned()];
-    passages.iter().chain(&own).for_each(|path| change_mode(path, |mode| mode | OTHERS_ENTER));
+
+    // Everything else is closed before the way in is opened.
+    let is_passage = |path: &PathBuf| COMPONENT_FOLDERS.iter().any(|name| data.join(name) == *path);
+    let (passages, private): (Vec<PathBuf>, Vec<PathBuf>) = paths_in(data).into_iter().partition(is_passage);
+    for path in private {
+        if !path.ends_with(OWN_COPY) {
+            change_mode(&path, |mode| mode & !OTHERS_ALL);
+        }
+    }
+
+    let versions = data.join("components").join(component);
+    let way_in = [versions.join("slots"), versions, data.join("services").join(component), data.to_owned()];
+    for folder in passages.iter().chain(&way_in) {
+        open_for_passage(folder);
+    }
 }
 
 /// Lets other users traverse a folder.
@@ -113,7 +144,7 @@ pub fn open_for_passage(folder: &Path) {
     change_mode(folder, |mode| mode | OTHERS_ENTER);
 }
 
-/// Atomic and durable. Writes nothing if the link is right already.
+/// Points a symbolic link at `target`, atomically and durably. Writes nothing if the link is right already.
 pub fn replace_link(link: &Path, target: &Path) -> io::Result<()> {
     if fs::read_link(link).is_ok_and(|found| found == target) {
         return Ok(());
@@ -125,7 +156,7 @@ pub fn replace_link(link: &Path, target: &Path) -> io::Result<()> {
     groundswell_release::disk::sync_directory(groundswell_release::disk::parent(link))
 }
 
-/// Ignores missing paths, links and sockets.
+/// Changes the mode of a file or folder. Ignores missing paths, links and sockets.
 fn change_mode(path: &Path, to: impl Fn(u32) -> u32) {
     let Ok(found) = fs::symlink_metadata(path) else { return };
     let mode = found.mode() & 0o7777;
@@ -137,18 +168,15 @@ fn change_mode(path: &Path, to: impl Fn(u32) -> u32) {
     }
 }
 
-fn entries(folder: &Path) -> Vec<PathBuf> {
-    fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
-}
-
-/// Returns whether the mode changed.
+/// Makes a file or folder writable for its owner at most. Returns whether the mode changed.
 fn revoke_others_write(path: &Path) -> bool {
     let Ok(found) = fs::symlink_metadata(path) else { return false };
-    let is_own = found.is_dir() || found.is_file();
+    let is_file_or_folder = found.is_dir() || found.is_file();
     let mode = found.mode() & 0o7777;
-    is_own
-        && mode & OTHERS_WRITE != 0
-        && fs::set_permissions(path, Permissions::from_mode(mode & !OTHERS_WRITE)).is_ok()
+    if !is_file_or_folder || mode & OTHERS_WRITE == 0 {
+        return false;
+    }
+    fs::set_permissions(path, Permissions::from_mode(mode & !OTHERS_WRITE)).is_ok()
 }
 
 #[cfg(test)]

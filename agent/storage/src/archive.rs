@@ -24,13 +24,15 @@ use groundswell_release::rollback::ArchivedRelease;
 
 /// For each component, this many completed releases are kept and as many others, which so never displace them.
 const KEPT_MAX: usize = 64;
-/// Beyond those, so many completed releases of each audience stay, so that a busy one displaces no other's way back.
+/// Beyond those, so many completed releases stay for each audience (the machines that a release selects), so that a
+/// busy audience displaces no other's way back.
 const KEPT_OF_AUDIENCE: usize = 4;
 const QUEUE_MAX: usize = 4_096;
 const RETRY_EVERY: Duration = Duration::from_secs(10);
 const MANIFEST: &str = "manifest";
 const COMPLETED: &str = "completed";
 
+/// A release to be written to the archive.
 #[derive(Clone, Debug)]
 struct Entry {
     path: PathBuf,
@@ -56,25 +58,38 @@ impl Archive {
         Ok(Self { data: data.to_owned(), queued: BTreeMap::new(), queue, thread })
     }
 
-    /// Never blocks.
+    /// Queues the releases that are new or have completed since the last call. Never blocks.
     pub fn update(&mut self, status: &Status, manifest: impl Fn(RolloutId) -> Option<SignedFact>) {
         let mut before = std::mem::take(&mut self.queued);
         for rollout in &status.rollouts {
             let id = rollout.rollout;
             let completed = rollout.ending == Some(Ending::Done);
-            let entry = before.remove(&id).filter(|entry| entry.completed == completed).or_else(|| {
-                let ReleaseOrder { epoch, sequence } = rollout.order;
-                let name = format!("{epoch:010}-{sequence:020}-{id}.{MANIFEST}");
-                let path = folder(&self.data, &rollout.component).join(name);
-                let entry = Entry { path, signed: manifest(id)?, completed };
-                self.queue.try_send(entry.clone()).ok().map(|()| entry)
-            });
-            self.queued.extend(entry.map(|entry| (id, entry)));
+            if let Some(entry) = before.remove(&id)
+                && entry.completed == completed
+            {
+                self.queued.insert(id, entry);
+                continue;
+            }
+
+            let Some(signed) = manifest(id) else { continue };
+            let ReleaseOrder { epoch, sequence } = rollout.order;
+            let name = format!("{epoch:010}-{sequence:020}-{id}.{MANIFEST}");
+            let path = folder(&self.data, &rollout.component).join(name);
+            let entry = Entry { path, signed, completed };
+            // If the queue is full, the next call tries again.
+            if self.queue.try_send(entry.clone()).is_ok() {
+                self.queued.insert(id, entry);
+            }
         }
+
         // A rollout can complete and be retired in one step.
-        let done = status.ended.iter().filter(|ended| ended.ending == Ending::Done);
-        for entry in done.filter_map(|ended| before.remove(&ended.rollout)).filter(|entry| !entry.completed) {
-            let _ = self.queue.try_send(Entry { completed: true, ..entry });
+        for ended in &status.ended {
+            if ended.ending == Ending::Done
+                && let Some(entry) = before.remove(&ended.rollout)
+                && !entry.completed
+            {
+                let _ = self.queue.try_send(Entry { completed: true, ..entry });
+            }
         }
     }
 
@@ -103,6 +118,7 @@ pub fn read(
     Ok(manifests(&folder(data, component))?.into_iter().filter_map(release).collect())
 }
 
+/// Returns an archived file's bytes, and the manifest in them.
 fn read_manifest(path: &Path) -> Option<(Vec<u8>, Arc<Manifest>)> {
     let signed = read_bounded(path, 2 * MANIFEST_MAX).ok()?;
     let fact: SignedFact = codec::decode(&signed).ok()?;
@@ -110,19 +126,24 @@ fn read_manifest(path: &Path) -> Option<(Vec<u8>, Arc<Manifest>)> {
     Some((signed, manifest))
 }
 
-/// Of the completed releases, which come newest first, those that may go.
+/// Chooses the completed releases that may be removed. `done` has the newest first.
 fn surplus(done: &[PathBuf]) -> Vec<&PathBuf> {
     if done.len() <= KEPT_MAX {
         return Vec::new();
     }
     let audiences: Vec<Option<Select>> =
         done.iter().map(|path| Some(read_manifest(path)?.1.select.clone())).collect();
-    let may_go = |index: &usize| {
-        let covers = |later: &&Select| audiences[*index].as_ref().is_none_or(|own| later.covers(own));
-        *index >= KEPT_MAX + AUDIENCES_MAX * KEPT_OF_AUDIENCE
-            || audiences[..*index].iter().flatten().filter(covers).count() >= KEPT_OF_AUDIENCE
-    };
-    (KEPT_MAX..done.len()).filter(may_go).map(|index| &done[index]).collect()
+
+    let hard_limit = KEPT_MAX + AUDIENCES_MAX * KEPT_OF_AUDIENCE;
+    let mut removable = Vec::new();
+    for (index, path) in done.iter().enumerate().skip(KEPT_MAX) {
+        let newer = audiences[..index].iter().flatten();
+        let covering = newer.filter(|newer| audiences[index].as_ref().is_none_or(|own| newer.covers(own)));
+        if index >= hard_limit || covering.count() >= KEPT_OF_AUDIENCE {
+            removable.push(path);
+        }
+    }
+    removable
 }
 
 fn folder(data: &Path, component: &ComponentName) -> PathBuf {
@@ -143,12 +164,17 @@ fn manifests(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
+/// Writes entries in their order until the queue is closed, and retries one that fails.
 fn write_loop(entries: &Receiver<Entry>) {
     let mut waiting = VecDeque::new();
     loop {
         let received = entries.recv_timeout(if waiting.is_empty() { Duration::MAX } else { RETRY_EVERY });
         let has_ended = matches!(received, Err(RecvTimeoutError::Disconnected));
-        waiting.extend(received.ok().filter(|_| waiting.len() < QUEUE_MAX));
+        if let Ok(entry) = received
+            && waiting.len() < QUEUE_MAX
+        {
+            waiting.push_back(entry);
+        }
         while let Some(entry) = waiting.front() {
             if let Err(error) = write(entry) {
                 tracing::warn!("A release is not yet archived for `swell rollback`: {error}.");
@@ -162,6 +188,7 @@ fn write_loop(entries: &Receiver<Entry>) {
     }
 }
 
+/// Writes what the disk lacks of an entry, and prunes its folder.
 fn write(Entry { path, signed, completed }: &Entry) -> io::Result<()> {
     let folder = parent(path);
     let bytes = codec::encode(signed);
@@ -175,6 +202,11 @@ fn write(Entry { path, signed, completed }: &Entry) -> io::Result<()> {
     if *completed && !is_completed(path) {
         write_atomic(&path.with_extension(COMPLETED), &[], 0o600).map_err(io::Error::other)?;
     }
+    prune(folder)
+}
+
+/// Removes a component's oldest releases beyond the limits.
+fn prune(folder: &Path) -> io::Result<()> {
     let (done, others): (Vec<_>, Vec<_>) =
         manifests(folder)?.into_iter().rev().partition(|path| is_completed(path));
     for old in surplus(&done) {

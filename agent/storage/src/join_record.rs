@@ -14,13 +14,13 @@ const FILE: &str = "join.json";
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct JoinRecord {
     pub token: Token,
-    /// `None` stands for the host name, which differs between clones.
+    /// The machine's name. `None` stands for the host name, which differs between clones.
     pub name: Option<String>,
     pub labels: Labels,
     pub elector: bool,
     #[serde(default)]
     pub device: bool,
-    /// Besides those in the token.
+    /// Addresses of members, besides those in the token.
     pub peers: Vec<String>,
     /// `HTTPS_PROXY` and `NO_PROXY` as they were set, since a unit does not inherit them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -46,6 +46,7 @@ impl JoinRecord {
     }
 }
 
+/// Returns the host name, or `unnamed` if that is no valid name for a member.
 pub fn host_name() -> String {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     if is_label(&name) { name } else { "unnamed".to_owned() }

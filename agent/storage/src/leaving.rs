@@ -13,10 +13,11 @@ use crate::access::{OWN_COPY, create_private};
 
 /// While this file exists, no agent starts on the folder.
 pub const MARK: &str = "left";
-/// Has a numbered folder for each membership that has ended.
+/// This folder has a numbered folder for each membership that has ended.
 const EARLIER: &str = "earlier";
-/// These outlast a membership.
+/// The entries that hold services' data, which outlasts a membership.
 const OF_SERVICES: [&str; 4] = ["state", "cache", "logs", "snapshots"];
+/// The entries that belong to one membership of a fleet.
 const OF_MEMBERSHIP: [&str; 29] = [
     "agent.json",
     "agent.sock",
@@ -48,6 +49,8 @@ const OF_MEMBERSHIP: [&str; 29] = [
     "stock.json",
     "usage.json",
 ];
+/// The entries of a membership that also occur with a further extension, such as `journal.new`.
+const WITH_VARIANTS: [&str; 4] = ["audit.jsonl", "journal", "memory", "neighbours"];
 /// Keys that were set aside, and files that were being written in a crash.
 const PREFIXES: [&str; 4] = ["identity-", ".groundswell-", ".swell-", OWN_COPY];
 
@@ -55,7 +58,7 @@ pub fn has_left(data: &Path) -> bool {
     data.join(MARK).exists()
 }
 
-/// The mark is empty, so that it also fits on a full disk.
+/// Durably creates the [`MARK`]. The mark is empty, so that it also fits on a full disk.
 pub fn mark_as_left(data: &Path) -> io::Result<()> {
     fs::File::create(data.join(MARK))?;
     sync_directory(data)
@@ -64,7 +67,7 @@ pub fn mark_as_left(data: &Path) -> io::Result<()> {
 fn is_of_membership(name: &str) -> bool {
     let is_variant = |own: &&str| name.strip_prefix(own).is_some_and(|rest| rest.starts_with('.'));
     OF_MEMBERSHIP.contains(&name)
-        || ["audit.jsonl", "journal", "memory", "neighbours"].iter().any(is_variant)
+        || WITH_VARIANTS.iter().any(is_variant)
         || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 

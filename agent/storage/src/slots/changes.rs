@@ -16,6 +16,7 @@ use groundswell_delta::{Entry, EntryKind, Private, ReadTree, Reading, Tree, Tree
 use groundswell_release::tree_files::released_mode;
 use rustix::fs::{AtFlags, Dir, FileType, Stat, readlinkat, statat};
 
+use crate::listing::entries_in;
 use crate::store::is_out_of_resources;
 use groundswell_release::tree_files::{Directory, is_executable};
 
@@ -47,20 +48,16 @@ impl Changes {
         self.altered.is_empty() && self.added.is_empty()
     }
 
+    /// Names the first changed and added paths, for a message.
     #[must_use]
     pub fn describe(&self) -> String {
-        let names = |names: &mut dyn Iterator<Item = String>, count: usize| {
-            let more = if count > LISTED_MAX { ", …" } else { "" };
-            format!("{}{more}", names.take(LISTED_MAX).collect::<Vec<_>>().join(", "))
-        };
         let mut parts = Vec::new();
         if !self.altered.is_empty() {
-            let changed = names(&mut self.altered.iter().map(ToString::to_string), self.altered.len());
+            let changed = list_first(self.altered.iter().map(ToString::to_string));
             parts.push(format!("changed {changed}"));
         }
         if !self.added.is_empty() {
-            let added =
-                names(&mut self.added.iter().map(|path| path.display().to_string()), self.added.len());
+            let added = list_first(self.added.iter().map(|path| path.display().to_string()));
             parts.push(format!("added {added} ({} files, {} bytes)", self.added_files, self.added_bytes));
         }
         parts.join("; ")
@@ -69,6 +66,12 @@ impl Changes {
 
 /// Paths listed per category in a description.
 const LISTED_MAX: usize = 4;
+
+fn list_first(names: impl ExactSizeIterator<Item = String>) -> String {
+    let more = if names.len() > LISTED_MAX { ", …" } else { "" };
+    let listed: Vec<String> = names.take(LISTED_MAX).collect();
+    format!("{}{more}", listed.join(", "))
+}
 
 /// Seconds and nanoseconds.
 pub(super) type FileTime = (i64, i64);
@@ -93,16 +96,17 @@ struct HashCheck {
 impl HashChecks {
     /// The files whose hash matched, with their `ctime` at that check.
     pub(super) fn intact_files(&self, tree: &Tree) -> BTreeMap<TreePath, FileTime> {
-        let right = self.0.iter().filter(|(_, proof)| proof.is_intact);
-        right
-            .filter_map(|(at, proof)| Some((tree.entries().get(*at)?.path.clone(), proof.changed_at)))
+        let intact = self.0.iter().filter(|(_, check)| check.is_intact);
+        intact
+            .filter_map(|(at, check)| Some((tree.entries().get(*at)?.path.clone(), check.changed_at)))
             .collect()
     }
 }
 
+/// The time in which a slot was built. A file that last changed within it is as the agent wrote it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BuildPeriod {
-    /// `None` if the file system has no creation times.
+    /// When the slot was created, or `None` if the file system has no creation times.
     begun: Option<FileTime>,
     complete: FileTime,
 }
@@ -139,6 +143,7 @@ pub(super) fn find_changes(
     let scanner = SlotScanner { files: Directory::open(slot)?, built: BuildPeriod::of(slot, index)?, tree };
     let mut changes = Changes::default();
     let mut is_intact = vec![false; tree.entries().len()];
+    // These directories are yet to be read. `None` is the slot itself.
     let mut unread = vec![None];
     while let Some(within) = unread.pop() {
         // If a directory vanishes during the scan, the next scan reports it.
@@ -159,14 +164,15 @@ pub(super) fn find_changes(
                 continue;
             };
             let mode = released_mode(&directory, name, &found);
-            is_intact[at] = scanner.is_intact(at, entry, &directory, (&found, mode), checks)?;
+            is_intact[at] = scanner.is_intact(at, entry, &directory, &found, mode, checks)?;
             if is_intact[at] && entry.kind == EntryKind::Directory {
                 unread.push(Some(entry.path.clone()));
             }
         }
     }
-    let wrong = tree.entries().iter().zip(&is_intact).filter(|(_, is_right)| !**is_right);
-    changes.altered = wrong.map(|(entry, _)| entry.path.clone()).collect();
+
+    let altered = tree.entries().iter().zip(&is_intact).filter(|(_, is_intact)| !**is_intact);
+    changes.altered = altered.map(|(entry, _)| entry.path.clone()).collect();
     changes.added.sort();
     Ok(changes)
 }
@@ -178,6 +184,7 @@ struct SlotScanner<'a> {
 }
 
 impl SlotScanner<'_> {
+    /// Finds the tree's entry for `name` in the directory `within`, and its position in the tree.
     fn expected(&self, within: Option<&TreePath>, name: &[u8]) -> Option<(usize, &Entry)> {
         let name = str::from_utf8(name).ok()?;
         let path = within.map_or_else(|| name.to_owned(), |within| format!("{}/{name}", within.as_str()));
@@ -186,12 +193,14 @@ impl SlotScanner<'_> {
         Some((at, &entries[at]))
     }
 
+    /// Whether what was `found` on the disk matches `entry`, which has the position `at` in the tree.
     fn is_intact(
         &self,
         at: usize,
         entry: &Entry,
         directory: &OwnedFd,
-        (found, mode): (&Stat, u32),
+        found: &Stat,
+        mode: u32,
         checks: &mut HashChecks,
     ) -> io::Result<bool> {
         let file_type = FileType::from_raw_mode(found.st_mode);
@@ -235,6 +244,7 @@ impl SlotScanner<'_> {
             Some(known) if (known.changed_at, known.inode) == (changed_at, inode) => return Ok(true),
             _ => {}
         }
+
         let mut hasher = blake3::Hasher::new();
         let read = self.files.open(&entry.path).and_then(|file| {
             hasher.update_reader(Reading::new(file))?;
@@ -261,16 +271,18 @@ impl Changes {
         let is_python = path.file_name().is_some_and(|name| name.as_bytes() == PYTHON_CACHE)
             || path.extension().is_some_and(|ending| ending == "pyc");
         if is_python || location.join(CACHE_TAG).is_file() {
-            return self.caches.push(path);
+            self.caches.push(path);
+            return;
         }
+
         let mut unread = vec![location];
-        while let Some(location) = unread.pop().filter(|_| self.added_files < COUNTED_MAX) {
+        while self.added_files < COUNTED_MAX
+            && let Some(location) = unread.pop()
+        {
             let Ok(found) = location.symlink_metadata() else { continue };
             if found.is_dir() {
-                let inside = std::fs::read_dir(&location).into_iter().flatten().filter_map(Result::ok);
-                unread.extend(
-                    inside.map(|entry| entry.path()).take(usize::try_from(COUNTED_MAX).unwrap_or(usize::MAX)),
-                );
+                let limit = usize::try_from(COUNTED_MAX).unwrap_or(usize::MAX);
+                unread.extend(entries_in(&location).take(limit).map(|entry| entry.path()));
             } else {
                 self.added_files += 1;
                 self.added_bytes = self.added_bytes.saturating_add(found.len());

@@ -1,5 +1,8 @@
 //! One component's slots: switches the `active`, `previous` and `anchor` links, removes unused slots and looks up
 //! chunks.
+//!
+//! A slot is a directory with the files of one version. It is named by the digest of its *tree*, the index of those
+//! files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -154,7 +157,11 @@ impl Component {
     pub fn remove_unused(&self, keep: &[Digest], listed_at: Instant) -> Result<u64, SlotError> {
         let unused = self.unused_slots(&self.lock(), keep, listed_at);
         // Outside the lock, since it reads files.
-        unused.iter().for_each(|inventory| self.salvage_changes(inventory));
+        for inventory in &unused {
+            self.salvage_changes(inventory);
+        }
+
+        // A slot may have come into use meanwhile, so only those go that are still unused.
         let mut state = self.lock();
         let mut trash = Vec::new();
         let mut bytes = 0;
@@ -245,6 +252,7 @@ impl Component {
         self.lock().get(tree).cloned()
     }
 
+    /// Returns the inventory of a complete slot whose directory still exists.
     pub(super) fn require_inventory(&self, tree: &Digest) -> Result<Arc<Inventory>, SlotError> {
         let found = self.inventory(tree).filter(|inventory| inventory.path.is_dir());
         found.ok_or_else(|| SlotError::NotHere { component: self.0.name.to_string(), tree: *tree })
@@ -260,6 +268,7 @@ impl Component {
         self.lock().complete.values().cloned().collect()
     }
 
+    /// Does what [`Self::require_inventory`] does, for a caller that holds the lock.
     fn require<'a>(&self, state: &'a SlotsState, tree: &Digest) -> Result<&'a Inventory, SlotError> {
         let found = state.get(tree).filter(|inventory| inventory.path.is_dir());
         found

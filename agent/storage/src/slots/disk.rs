@@ -90,20 +90,22 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
     fs::remove_dir(from)
 }
 
-/// Swaps two paths atomically. Where that is unsupported, as on NFS, `other` is briefly missing.
-pub(super) fn exchange(one: &Path, other: &Path) -> io::Result<()> {
-    step(DiskStep::Rename, other)?;
-    match renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE) {
-        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::XDEV) => exchange_by_renames(one, other),
+/// Swaps two paths atomically. Where that is unsupported, as on NFS, `second` is briefly missing.
+pub(super) fn exchange(first: &Path, second: &Path) -> io::Result<()> {
+    step(DiskStep::Rename, second)?;
+    match renameat_with(CWD, first, CWD, second, RenameFlags::EXCHANGE) {
+        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP | Errno::XDEV) => {
+            exchange_by_renames(first, second)
+        }
         done => Ok(done?),
     }
 }
 
-fn exchange_by_renames(one: &Path, other: &Path) -> io::Result<()> {
-    let aside = one.with_extension("aside");
-    move_to(other, &aside)?;
-    fs::rename(one, other)?;
-    fs::rename(&aside, one)
+fn exchange_by_renames(first: &Path, second: &Path) -> io::Result<()> {
+    let aside = first.with_extension("aside");
+    move_to(second, &aside)?;
+    fs::rename(first, second)?;
+    fs::rename(&aside, first)
 }
 
 pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
@@ -130,13 +132,14 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
 
 /// The first mount point below a directory, given the text of `/proc/self/mountinfo`.
 fn mounted_below(directory: &Path, mounts: &str) -> Option<PathBuf> {
-    let points = mounts.lines().filter_map(|line| line.split(' ').nth(4)).map(|point| {
-        let plain = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-        PathBuf::from(
-            plain.iter().fold(point.to_owned(), |text, (escaped, plain)| text.replace(escaped, plain)),
-        )
-    });
-    points.into_iter().find(|point| point != directory && point.starts_with(directory))
+    // The mount point is the fifth field of a line.
+    let points = mounts.lines().filter_map(|line| line.split(' ').nth(4));
+    points.map(unescape_mount_point).find(|point| point != directory && point.starts_with(directory))
+}
+
+/// Undoes the kernel's octal escapes of white space and backslashes.
+fn unescape_mount_point(point: &str) -> PathBuf {
+    point.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\").into()
 }
 
 /// A path's metadata, without following links; `None` if it does not exist.

@@ -9,8 +9,8 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::DriverError;
 use groundswell_protocol::trust::names::BadName;
 
-use super::building::BuildCancelled;
 use super::disk;
+use super::new_files::BuildCancelled;
 
 /// Why slots could not be opened, switched or freed. The active slot is unchanged, unless the sync after a switch
 /// failed: then either the old or the new one is active.
@@ -37,7 +37,7 @@ pub enum SlotError {
 }
 
 impl SlotError {
-    /// For `map_err`.
+    /// Returns a function for `map_err` that adds the action and the path to an I/O error.
     pub(super) fn disk<'a>(doing: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> Self + 'a {
         move |error| Self::Disk { doing, path: path.to_owned(), error }
     }
@@ -69,18 +69,18 @@ pub enum StageError {
     BaseMissing(Digest),
     #[error("the version could not be built: {0}")]
     Build(ApplyError),
-    /// Detected before anything is written.
+    /// The version does not fit. This is detected before anything is written.
     #[error(
         "the version needs {needed} bytes, and {} has {free} free: free some space",
         path.display()
     )]
     NoSpace {
-        /// In bytes, including the reserve for the agent.
+        /// The bytes needed, including the reserve for the agent.
         needed: u64,
         free: u64,
         path: PathBuf,
     },
-    /// Detected before anything is written.
+    /// The version does not fit. This is detected before anything is written.
     #[error("the version needs {needed} inodes, and {} has {free} free (`df -i`): remove some files", path.display())]
     NoInodes {
         /// Its files and folders, and the chunks to fetch.

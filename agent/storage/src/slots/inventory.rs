@@ -14,7 +14,7 @@ use super::layout::INDEX_EXTENSION;
 use crate::store::is_out_of_resources;
 use groundswell_release::tree_files::Directory;
 
-/// Takes about 48 bytes per chunk; the tree's encoding takes 36.
+/// Where each chunk of a slot lies. It takes about 48 bytes per chunk; the tree's encoding takes 36.
 #[derive(Debug)]
 pub(super) struct Inventory {
     pub(super) tree: Digest,
@@ -23,7 +23,7 @@ pub(super) struct Inventory {
     /// When this process learnt that it is complete.
     pub(super) since: Instant,
     files: Vec<TreePath>,
-    /// Sorted by digest, each once.
+    /// The chunks, sorted by digest, each once.
     chunks: Vec<ChunkEntry>,
     /// Chunks that failed verification when read.
     corrupt: Mutex<BTreeSet<Digest>>,
@@ -43,6 +43,7 @@ struct ScanResult {
 struct ChunkEntry {
     digest: Digest,
     bytes: u32,
+    /// The file's position in [`Inventory::files`].
     file: u32,
     offset: u64,
 }
@@ -104,20 +105,20 @@ impl Inventory {
         // Do not hold the lock during a long scan: peers ask for chunks meanwhile.
         let mut checks = std::mem::take(&mut self.last_scan().checks);
         let changes = find_changes(&self.path, index, tree, &mut checks).map(Arc::new);
-        let right = checks.intact_files(tree);
+        let intact = checks.intact_files(tree);
         let mut last_scan = self.last_scan();
         last_scan.checks = checks;
-        last_scan.intact = right;
+        last_scan.intact = intact;
         last_scan.changes = changes?;
         Ok(Arc::clone(&last_scan.changes))
     }
 
-    /// As of the last scan.
+    /// Returns the changes that the last scan found.
     pub(super) fn changes(&self) -> Arc<Changes> {
         Arc::clone(&self.last_scan().changes)
     }
 
-    /// Must be called after files were replaced.
+    /// Forgets which files and chunks were found intact or corrupt. Must be called after files were replaced.
     pub(super) fn clear_hash_checks(&self) {
         self.last_scan().checks = HashChecks::default();
         self.corrupt.lock().unwrap_or_else(PoisonError::into_inner).clear();
@@ -132,8 +133,8 @@ impl Inventory {
         let last_scan = self.last_scan();
         let Ok(changed_at) = changed_at(&self.path.join(file)) else { return true };
         let is_untouched = self.built.is_none_or(|built| built.may_cover(changed_at));
-        last_scan.changes.altered.binary_search(file).is_ok()
-            || !is_untouched && last_scan.intact.get(file) != Some(&changed_at)
+        let was_found_altered = last_scan.changes.altered.binary_search(file).is_ok();
+        was_found_altered || (!is_untouched && last_scan.intact.get(file) != Some(&changed_at))
     }
 
     /// Reads and verifies a chunk. A corrupt one is not offered again.

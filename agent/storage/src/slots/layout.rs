@@ -107,7 +107,7 @@ impl Layout {
         self.slots.join(format!("{STAGING_PREFIX}{short}{INDEX_SUFFIX}"))
     }
 
-    /// Picks an unused name, since an older leftover may still exist.
+    /// Returns where to move a slot for removal. Picks an unused name, since an older leftover may still exist.
     pub(super) fn trash(&self, short: &str) -> PathBuf {
         (0_u32..)
             .map(|number| self.slots.join(format!("{TRASH_PREFIX}{short}-{number}")))
@@ -123,7 +123,7 @@ impl Layout {
         self.directory.join(format!("{}{LINK_SUFFIX}", link.name()))
     }
 
-    /// Relative, so that the whole directory can be moved.
+    /// Returns what a link to a slot holds. It is relative, so that the whole directory can be moved.
     pub(super) fn link_target(short: &str) -> PathBuf {
         Path::new(SLOTS).join(short)
     }

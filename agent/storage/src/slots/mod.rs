@@ -18,13 +18,13 @@
 //! Every call may block, staging for a long time, but staging never delays a switch. The journal's lock, taken earlier,
 //! keeps other agents out of the directory. The core decides which version is active, and `service` runs it.
 
-mod building;
 mod changes;
 mod component;
 mod disk;
 mod error;
 mod inventory;
 mod layout;
+mod new_files;
 mod opening;
 mod restoring;
 mod salvage;
@@ -39,11 +39,11 @@ use groundswell_protocol::bounds::COMPONENTS_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
 
-pub use building::{NewFile, NewFiles, Progress};
 pub use changes::Changes;
 pub use component::{Component, Slot};
 pub use error::{SlotError, StageError};
 pub use inventory::ChunkLocation;
+pub use new_files::{NewFile, NewFiles, Progress};
 pub use staging::{DeltaSource, Staged, StagingSource};
 
 /// The slots of all components.
@@ -79,17 +79,19 @@ impl Slots {
 
     /// Scans the slots of all opened components.
     pub fn scan_for_changes(&self) {
-        self.opened().iter().for_each(|component| drop(component.scan_for_changes()));
+        for component in self.opened() {
+            component.scan_for_changes();
+        }
     }
 
     /// Changes in the active slots, as of the last scan.
     #[must_use]
     pub fn changes(&self) -> Vec<(ComponentName, Digest, Arc<Changes>)> {
-        let of = |component: &Component| {
+        let changes_of = |component: &Component| {
             let (tree, changes) = component.active_changes().filter(|(_, changes)| !changes.is_empty())?;
             Some((component.name().clone(), tree, changes))
         };
-        self.opened().iter().filter_map(of).collect()
+        self.opened().iter().filter_map(changes_of).collect()
     }
 
     /// Whether a chunk is in any slot of any component opened so far. May read files.

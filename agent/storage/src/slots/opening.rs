@@ -25,7 +25,7 @@ struct Contents {
     leftovers: Vec<PathBuf>,
 }
 
-/// Creates missing directories.
+/// Opens a component's slots, and creates missing directories.
 pub(super) fn open(name: &ComponentName, directory: PathBuf) -> Result<Component, SlotError> {
     let layout = Layout::new(directory);
     for path in [&layout.directory, &layout.slots] {
@@ -55,8 +55,12 @@ fn list(layout: &Layout) -> io::Result<Contents> {
     for entry in fs::read_dir(&layout.slots)? {
         let entry = entry?;
         match classify(&entry.file_name().to_string_lossy()) {
-            SlotsEntry::Slot(short) => _ = contents.slots.insert(short),
-            SlotsEntry::Index(short) => _ = contents.indexes.insert(short),
+            SlotsEntry::Slot(short) => {
+                contents.slots.insert(short);
+            }
+            SlotsEntry::Index(short) => {
+                contents.indexes.insert(short);
+            }
             SlotsEntry::Leftover => contents.leftovers.push(entry.path()),
             SlotsEntry::Foreign => {}
         }
@@ -89,7 +93,9 @@ fn find_complete(
             found => found,
         };
         match found {
-            Ok(inventory) => _ = complete.insert(short.clone(), Arc::new(inventory)),
+            Ok(inventory) => {
+                complete.insert(short.clone(), Arc::new(inventory));
+            }
             Err(error) => {
                 let is_linked = linked.contains(short);
                 tracing::warn!(component = %component.name(), slot = short, %error, kept = is_linked, "A slot is not complete and will not be used.");

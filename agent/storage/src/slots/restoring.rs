@@ -14,13 +14,13 @@ use std::sync::{Arc, PoisonError};
 use groundswell_delta::{ChunkRef, Entry, EntryKind, Private, Tree, TreePath, build_from_chunks};
 use groundswell_protocol::digest::Digest;
 
-use super::building::NewFiles;
 use super::changes::Changes;
 use super::component::Component;
 use super::disk::{self, DiskStep, step};
 use super::error::{SlotError, StageError};
 use super::inventory::Inventory;
 use super::layout::short_name;
+use super::new_files::NewFiles;
 use super::salvage::{self, SalvageFolder};
 use super::staging::check_space;
 use groundswell_release::tree_files::Directory;
@@ -38,7 +38,7 @@ impl Component {
         self.inventories().into_iter().filter_map(scan).collect()
     }
 
-    /// As of the last scan.
+    /// Returns the active tree, and the changes that the last scan found in its slot.
     #[must_use]
     pub fn active_changes(&self) -> Option<(Digest, Arc<Changes>)> {
         let active = self.active()?;
@@ -58,15 +58,17 @@ impl Component {
         let changes = self.scan_slot(&inventory)?;
         let index = self.tree(tree)?;
         let mut seen = BTreeSet::new();
-        let chunks = changes.altered.iter().filter_map(|path| match &index.get(path)?.kind {
-            EntryKind::File { chunks, .. } => Some(chunks),
-            _ => None,
-        });
-        let is_lost = |chunk: &&ChunkRef| {
-            let digest = Digest(*chunk.digest.as_bytes());
-            seen.insert(digest) && self.read_chunk(&digest).is_none()
-        };
-        Ok(chunks.flatten().filter(is_lost).copied().collect())
+        let mut lost = Vec::new();
+        for entry in changes.altered.iter().filter_map(|path| index.get(path)) {
+            let EntryKind::File { chunks, .. } = &entry.kind else { continue };
+            for chunk in chunks {
+                let digest = Digest(*chunk.digest.as_bytes());
+                if seen.insert(digest) && self.read_chunk(&digest).is_none() {
+                    lost.push(*chunk);
+                }
+            }
+        }
+        Ok(lost)
     }
 
     /// Ensures that a staged version has its released files when next activated. `blobs` supplies chunks that are in no
@@ -82,12 +84,12 @@ impl Component {
         if changes.is_empty() {
             return Ok(());
         }
-        let prepared = self.prepare(&inventory, &changes, blobs);
-        if prepared.is_err() {
+
+        if let Err(error) = self.prepare(&inventory, &changes, blobs) {
             // Report the original error. Leftovers are removed at the next start.
             let _ = disk::remove(&self.0.layout.staging(&short_name(tree)));
+            return Err(error);
         }
-        prepared?;
         if self.active().is_some_and(|active| active.tree == *tree) {
             self.lock().prepared = Some(*tree);
             return Ok(());
@@ -121,12 +123,13 @@ impl Component {
 
     pub(super) fn apply_pending_repair(&self, tree: &Digest) -> Result<(), SlotError> {
         let is_prepared = self.lock().prepared.take_if(|prepared| prepared == tree).is_some();
-        match self.inventory(tree).filter(|_| is_prepared) {
-            Some(inventory) => self.apply_repair(&inventory),
-            None => Ok(()),
+        if is_prepared && let Some(inventory) = self.inventory(tree) {
+            self.apply_repair(&inventory)?;
         }
+        Ok(())
     }
 
+    /// Moves the rebuilt files from the staging directory into the slot.
     fn apply_repair(&self, inventory: &Inventory) -> Result<(), SlotError> {
         let slot = &inventory.path;
         let changes = self.scan_slot(inventory)?;
@@ -137,11 +140,8 @@ impl Component {
             prepared: &self.0.layout.staging(&short),
             salvaged: SalvageFolder::of(&self.0.layout.kept(), &short),
         };
-        let done = exchange.remove_additions(&changes).and_then(|()| {
-            let altered = changes.altered.iter().filter_map(|path| tree.get(path));
-            altered.into_iter().try_for_each(|entry| exchange.restore_entry(entry))
-        });
-        done.and_then(|()| exchange.sync(&changes)).map_err(SlotError::disk("restore", slot))?;
+        exchange.undo(&changes, &tree).map_err(SlotError::disk("restore", slot))?;
+
         let kept = exchange.salvaged.folder().map(|folder| folder.display().to_string());
         tracing::warn!(
             component = %self.0.name,
@@ -211,6 +211,15 @@ struct Exchange<'a> {
 }
 
 impl Exchange<'_> {
+    /// Durably undoes all `changes`, so that the slot holds `tree` again.
+    fn undo(&mut self, changes: &Changes, tree: &Tree) -> io::Result<()> {
+        self.remove_additions(changes)?;
+        for entry in changes.altered.iter().filter_map(|path| tree.get(path)) {
+            self.restore_entry(entry)?;
+        }
+        self.sync(changes)
+    }
+
     /// Deletes added caches and salvages other additions.
     fn remove_additions(&mut self, changes: &Changes) -> io::Result<()> {
         changes.caches.iter().try_for_each(|path| disk::remove(&self.slot.join(path)))?;

@@ -15,11 +15,14 @@ use std::path::{Path, PathBuf};
 use groundswell_units::clock::unix_seconds;
 
 use super::disk;
+use crate::listing::entries_in;
 
-/// Per component. Only the newest folder may exceed it.
+/// How many bytes are kept for a component. Only the newest folder may exceed it.
 const KEPT_BYTES_MAX: u64 = 1 << 30;
-/// Per component.
+/// How many folders are kept for a component.
 const KEPT_FOLDERS_MAX: usize = 8;
+/// The unit of `st_blocks`.
+const STAT_BLOCK_BYTES: u64 = 512;
 
 /// The folder for files salvaged from one slot; created on first use.
 pub(super) struct SalvageFolder {
@@ -28,6 +31,7 @@ pub(super) struct SalvageFolder {
 }
 
 impl SalvageFolder {
+    /// Chooses an unused folder in `directory` for the slot named `short`.
     pub(super) fn of(directory: &Path, short: &str) -> Self {
         // The clock may have been set back, and the folder be there already.
         let free = (unix_seconds()..).map(|moment| directory.join(format!("{moment:013}-{short}")));
@@ -46,7 +50,7 @@ impl SalvageFolder {
         Ok(())
     }
 
-    /// `None` if nothing was salvaged.
+    /// Returns the folder, or `None` if nothing was salvaged.
     pub(super) fn folder(&self) -> Option<&Path> {
         (self.kept > 0).then_some(&self.folder)
     }
@@ -68,7 +72,7 @@ pub(super) fn prune(directory: &Path) {
     }
 }
 
-/// Returns whether a folder was removed.
+/// Frees space for a new version. Returns whether a folder was removed.
 pub(super) fn remove_oldest(directory: &Path) -> bool {
     let Some(oldest) = folders(directory).into_iter().next() else { return false };
     remove(&oldest, disk_usage(&oldest), "a new version needs the space")
@@ -94,7 +98,7 @@ fn free_bytes(path: &Path) -> Option<u64> {
 
 /// All folders, the oldest first: their names begin with the time.
 fn folders(directory: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(directory).into_iter().flatten().filter_map(Result::ok);
+    let entries = entries_in(directory);
     let mut folders: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(|path| path.is_dir()).collect();
     folders.sort();
     folders
@@ -104,12 +108,12 @@ fn disk_usage(folder: &Path) -> u64 {
     let mut bytes = 0_u64;
     let mut unread = vec![folder.to_owned()];
     while let Some(directory) = unread.pop() {
-        for entry in fs::read_dir(directory).into_iter().flatten().filter_map(Result::ok) {
+        for entry in entries_in(&directory) {
             let Ok(found) = entry.metadata() else { continue };
             if found.is_dir() {
                 unread.push(entry.path());
             } else {
-                bytes = bytes.saturating_add(found.blocks() * 512);
+                bytes = bytes.saturating_add(found.blocks() * STAT_BLOCK_BYTES);
             }
         }
     }

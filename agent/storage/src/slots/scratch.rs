@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use groundswell_delta::{ReadAt, Scratch, ScratchFile};
 use rustix::fs::{CWD, Mode, OFlags, openat};
 
-use super::building::BuildCancelled;
 use super::disk::{DiskStep, step};
 use super::layout::STAGING_PREFIX;
+use super::new_files::BuildCancelled;
 
 /// Creates scratch files on the file system of a directory.
 pub struct ScratchSpace {

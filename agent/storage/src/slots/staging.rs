@@ -12,22 +12,22 @@ use groundswell_delta::{
 use groundswell_protocol::digest::Digest;
 use rustix::fs::statvfs;
 
-use super::building::{NewFiles, Progress};
 use super::component::Component;
 use super::disk;
 use super::error::{SlotError, StageError};
 use super::inventory::Inventory;
 use super::layout::{SlotLink, short_name};
+use super::new_files::{NewFiles, Progress};
 use super::salvage;
 use super::scratch::ScratchSpace;
 use groundswell_release::tree_files::Directory;
 
-/// Must stay free after staging, for the journal, logs and other programs.
+/// This much must stay free after staging, for the journal, logs and other programs.
 const FREE_AFTER_BYTES: u64 = 64 << 20;
 /// Allows 1/32 of the files' size for partly filled blocks.
 const OVERHEAD_DIVISOR: u64 = 32;
 
-/// Assumed for every file system: ZFS and NFS report far larger blocks than a small file takes.
+/// The block size assumed for every file system: ZFS and NFS report far larger blocks than a small file takes.
 const BLOCK_BYTES: u64 = 4096;
 
 /// What a version is built from.
@@ -57,7 +57,7 @@ pub struct DeltaSource<'a> {
     pub tree: Digest,
     /// Size limit for that tree's files.
     pub tree_bytes: u64,
-    /// Its digest need not have been verified.
+    /// The delta's bytes. Its digest need not have been verified.
     pub delta: &'a dyn ReadAt,
     /// Size limit for the delta.
     pub delta_bytes: u64,
@@ -88,17 +88,27 @@ impl Component {
         if self.lock().complete.contains_key(&short_name(tree)) {
             return Err(StageError::NameTaken { short: short_name(tree) });
         }
-        while let Err(error) = check_space(&self.0.layout.slots, bytes) {
-            if !matches!(error, StageError::NoSpace { .. }) || !salvage::remove_oldest(&self.0.layout.kept())
-            {
-                return Err(error);
-            }
-        }
+        self.make_space(bytes)?;
+
         let staged = self.build(tree, bytes, source, progress).and_then(|index| self.publish(tree, &index));
         if staged.is_err() {
             self.clean_up(&short_name(tree));
         }
         staged
+    }
+
+    /// Deletes salvaged files, the oldest first, until `bytes` fit or none can be deleted.
+    fn make_space(&self, bytes: u64) -> Result<(), StageError> {
+        loop {
+            match self.check_space(bytes) {
+                Err(error @ StageError::NoSpace { .. }) => {
+                    if !salvage::remove_oldest(&self.0.layout.kept()) {
+                        return Err(error);
+                    }
+                }
+                outcome => return outcome,
+            }
+        }
     }
 
     /// Checks that `bytes` fit on the slots' disk, without reserving them.
@@ -249,17 +259,15 @@ impl Component {
         let failed = || SlotError::disk("complete", &path);
         if disk::existing(&path).map_err(failed())?.is_some() {
             // This replaces a damaged slot. A link may point to it, so it must never be missing.
-            disk::remove(&layout.index(&short))
-                .and_then(|()| disk::exchange(&staging, &path))
-                .map_err(failed())?;
+            disk::remove(&layout.index(&short)).map_err(failed())?;
+            disk::exchange(&staging, &path).map_err(failed())?;
         } else {
             disk::rename(&staging, &path).map_err(failed())?;
         }
-        disk::sync_directory(&layout.slots)
-            .and_then(|()| {
-                disk::write_atomic(&layout.index(&short), &layout.staging_index(&short), &index.encode())
-            })
+        disk::sync_directory(&layout.slots).map_err(failed())?;
+        disk::write_atomic(&layout.index(&short), &layout.staging_index(&short), &index.encode())
             .map_err(failed())?;
+
         let inventory = Inventory::new(index, *tree, path.clone());
         state.complete.insert(short, Arc::new(inventory));
         drop(state);
@@ -277,6 +285,7 @@ impl<'a> DeltaSource<'a> {
     }
 }
 
+/// Estimates the inodes and the bytes that a tree and its fetched chunks take on the disk.
 fn inodes_and_bytes(tree: &Tree, chunk_sizes: impl Iterator<Item = u64>) -> (u64, u64) {
     let sizes = tree.entries().iter().map(|entry| match entry.kind {
         EntryKind::File { bytes, .. } => bytes,

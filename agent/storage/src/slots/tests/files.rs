@@ -7,7 +7,7 @@ use std::os::unix::net::UnixListener;
 use groundswell_delta::{ListedKind, ReadTree, TreePath, WriteTree, scan};
 use tempfile::tempdir;
 
-use super::super::building::NewFiles;
+use super::super::new_files::NewFiles;
 use super::*;
 use groundswell_release::tree_files::Directory;
 

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::transfer::PieceHashesError;
 
-/// The store is unchanged after an error, except that [`StoreError::Damaged`] drops the damaged blob.
+/// Why a call of the store failed. The store is unchanged after an error, except that [`StoreError::Damaged`] drops
+/// the damaged blob.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The configured size limit would be exceeded.

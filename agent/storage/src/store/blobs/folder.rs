@@ -22,6 +22,17 @@ use tempfile::{NamedTempFile, TempPath};
 use super::SMALL_BYTES_MAX;
 use super::error::{IoContext, StoreError};
 
+/// The size of one piece's hash.
+const HASH_BYTES: usize = 32;
+
+/// A blob in a temporary file, which is yet to be published.
+pub(super) struct PendingBlob {
+    pub(super) file: TempPath,
+    pub(super) digest: Digest,
+    pub(super) bytes: u64,
+}
+
+/// The store's directory.
 pub(super) struct Folder {
     root: PathBuf,
 }
@@ -125,16 +136,16 @@ impl Folder {
         file.as_file().sync_all().during("sync", file.path())?;
         let path = self.complete_path(digest, bytes);
         let dir = self.ensure_parent(&path)?;
-        file.persist(&path).map_err(|refused| refused.error).during("rename to", &path)?;
+        file.persist(&path).map_err(|failure| failure.error).during("rename to", &path)?;
         sync_folder(&dir)
     }
 
-    /// Publishes many files, given with digest and size, using only two syncs.
-    pub(super) fn publish_all(&self, files: Vec<(TempPath, Digest, u64)>) -> Result<(), StoreError> {
+    /// Publishes many files, using only two syncs.
+    pub(super) fn publish_all(&self, files: Vec<PendingBlob>) -> Result<(), StoreError> {
         let root = File::open(&self.root).during("open", &self.root)?;
         let sync = || sync_file_system(&root).during("sync", &self.root);
         sync()?;
-        for (file, digest, bytes) in files {
+        for PendingBlob { file, digest, bytes } in files {
             let path = self.complete_path(&digest, bytes);
             with_parent(&path, || fs::rename(&file, &path)).during("rename to", &path)?;
         }
@@ -162,16 +173,17 @@ impl Folder {
         sync_folder(&dir)
     }
 
+    /// Reads a blob's cached piece hashes. Returns `None` if they are missing or do not match its digest.
     pub(super) fn load_piece_hashes(&self, digest: &Digest, bytes: u64) -> Option<PieceHashes> {
         if let Some(hashes) = PieceHashes::single(*digest, bytes) {
             return Some(hashes);
         }
         let path = self.piece_hashes_path(digest, bytes);
-        let expected = PieceHashes::values_needed(bytes) as u64 * 32;
+        let expected = PieceHashes::values_needed(bytes) as u64 * HASH_BYTES as u64;
         if bytes > BLOB_BYTES_MAX || fs::metadata(&path).ok()?.len() != expected {
             return None;
         }
-        let values = fs::read(&path).ok()?.as_chunks::<32>().0.to_vec();
+        let values = fs::read(&path).ok()?.as_chunks::<HASH_BYTES>().0.to_vec();
         PieceHashes::checked(*digest, bytes, values).ok()
     }
 
@@ -183,7 +195,7 @@ impl Folder {
         let path = self.piece_hashes_path(&hashes.blob(), hashes.bytes());
         let file = self.new_file()?;
         fs::write(file.path(), hashes.values().as_flattened()).during("write", &path)?;
-        file.persist(&path).map_err(|refused| refused.error).during("rename to", &path)?;
+        file.persist(&path).map_err(|failure| failure.error).during("rename to", &path)?;
         Ok(())
     }
 
@@ -199,7 +211,7 @@ impl Folder {
 
     fn remove(&self, path: &Path) -> Result<(), StoreError> {
         match fs::remove_file(path) {
-            Err(refused) if refused.kind() != io::ErrorKind::NotFound => Err(refused).during("remove", path),
+            Err(failure) if failure.kind() != io::ErrorKind::NotFound => Err(failure).during("remove", path),
             _ => Ok(()),
         }
     }

@@ -12,7 +12,7 @@ use super::error::StoreError;
 /// Blobs whose piece hashes are cached. An entry takes 10 KiB for a 20 MB blob, and 2 MiB at most.
 const CACHE_ENTRIES_MAX: usize = 64;
 
-/// 4 MiB over all entries.
+/// How many hashes all entries may hold together: 4 MiB of them.
 const CACHED_HASHES_MAX: usize = 4 * 1024 * 1024 / 32;
 
 /// Limits on remembered queries, sized for a large and slow publication.
@@ -30,12 +30,15 @@ struct CompleteBlob {
 
 pub(super) struct Index {
     limit: u64,
+    /// The bytes that are stored or reserved.
     total: u64,
     complete: BTreeMap<Digest, CompleteBlob>,
     partial: BTreeSet<(Digest, u64)>,
     /// Partial blobs that have a writer.
     open: BTreeSet<Digest>,
+    /// The cached piece hashes, each with the value of `uses` when it was last used.
     piece_hashes: BTreeMap<Digest, (u64, Arc<PieceHashes>)>,
+    /// Counts the uses of that cache.
     uses: u64,
     /// When a publisher last asked about each blob.
     queried: BTreeMap<Digest, Instant>,
@@ -103,14 +106,11 @@ impl Index {
         }
     }
 
+    /// Counts `bytes` against the limit, if they fit.
     pub(super) fn reserve(&mut self, bytes: u64) -> Result<(), StoreError> {
-        match self.total.checked_add(bytes).filter(|total| *total <= self.limit) {
-            Some(total) => {
-                self.total = total;
-                Ok(())
-            }
-            None => Err(StoreError::Quota { needed: bytes, total: self.total, limit: self.limit }),
-        }
+        self.check(bytes)?;
+        self.total += bytes;
+        Ok(())
     }
 
     /// Whether `bytes` more are within the limit.
@@ -127,11 +127,8 @@ impl Index {
     /// Adds a blob whose bytes were reserved. Releases the reservation if another writer added it first.
     pub(super) fn insert_complete(&mut self, digest: Digest, bytes: u64) {
         self.queried.remove(&digest);
-        if self
-            .complete
-            .insert(digest, CompleteBlob { bytes, checked: true, since: Instant::now() })
-            .is_some()
-        {
+        let blob = CompleteBlob { bytes, checked: true, since: Instant::now() };
+        if self.complete.insert(digest, blob).is_some() {
             self.release(bytes);
         }
     }
@@ -151,11 +148,17 @@ impl Index {
         self.partial.insert((digest, bytes));
     }
 
-    /// Also releases the reservation, unless the blob was completed.
-    pub(super) fn forget_partial(&mut self, digest: Digest, bytes: u64, completed: bool) {
-        if self.partial.remove(&(digest, bytes)) && !completed {
+    /// Forgets a partial blob, and releases its reservation.
+    pub(super) fn forget_partial(&mut self, digest: Digest, bytes: u64) {
+        if self.partial.remove(&(digest, bytes)) {
             self.release(bytes);
         }
+    }
+
+    /// Turns a partial blob into a complete one, which takes over its reservation.
+    pub(super) fn complete_partial(&mut self, digest: Digest, bytes: u64) {
+        self.partial.remove(&(digest, bytes));
+        self.insert_complete(digest, bytes);
     }
 
     pub(super) fn begin_write(&mut self, digest: Digest) -> Result<(), StoreError> {
@@ -172,8 +175,8 @@ impl Index {
         keep: &BTreeSet<Digest>,
         listed_at: Instant,
     ) -> (Vec<DigestAndSize>, Vec<DigestAndSize>) {
-        let complete = self.complete.iter().filter(|(_, whole)| whole.since <= listed_at);
-        let complete = complete.map(|(digest, whole)| (*digest, whole.bytes));
+        let complete = self.complete.iter().filter(|(_, blob)| blob.since <= listed_at);
+        let complete = complete.map(|(digest, blob)| (*digest, blob.bytes));
         let partial = self.partial.iter().copied().filter(|(digest, _)| !self.open.contains(digest));
         let unwanted = |(digest, _): &(Digest, u64)| !keep.contains(digest);
         (complete.filter(unwanted).collect(), partial.filter(unwanted).collect())
@@ -186,7 +189,7 @@ impl Index {
         Some(hashes.clone())
     }
 
-    /// Evicts the least recently used entries.
+    /// Adds piece hashes to the cache. Evicts the least recently used entries.
     pub(super) fn cache_piece_hashes(&mut self, hashes: &Arc<PieceHashes>) {
         self.uses += 1;
         self.piece_hashes.insert(hashes.blob(), (self.uses, hashes.clone()));

@@ -209,7 +209,7 @@ impl BlobStore {
             outcome = outcome.and(self.inner.folder.remove_complete(&digest, bytes));
         }
         for (digest, bytes) in partial {
-            self.inner.index().forget_partial(digest, bytes, false);
+            self.inner.index().forget_partial(digest, bytes);
             outcome = outcome.and(self.inner.folder.remove_partial(&digest, bytes));
         }
         outcome
@@ -237,13 +237,14 @@ impl BlobStore {
                 self.inner.try_save_piece_hashes(&hashes);
                 Ok(())
             }
-            Err(refused) => {
+            Err(error) => {
                 self.inner.index().release(bytes);
-                Err(refused)
+                Err(error)
             }
         }
     }
 
+    /// Opens a complete blob's file. One that cannot be opened counts as damaged, unless resources ran out.
     fn open_file(&self, digest: &Digest, bytes: u64) -> Result<File, StoreError> {
         let path = self.inner.folder.complete_path(digest, bytes);
         match File::open(&path) {
@@ -265,18 +266,18 @@ impl BlobStore {
     /// Removes a corrupt blob and returns the error to report.
     fn discard_damaged(&self, digest: &Digest, bytes: u64) -> StoreError {
         self.inner.index().forget_complete(digest);
-        if let Err(refused) = self.inner.folder.remove_complete(digest, bytes) {
-            tracing::warn!(blob = %digest.short(), error = %refused, "a damaged blob cannot be removed");
+        if let Err(error) = self.inner.folder.remove_complete(digest, bytes) {
+            tracing::warn!(blob = %digest.short(), error = %error, "a damaged blob cannot be removed");
         }
         StoreError::Damaged { digest: *digest }
     }
 }
 
 impl Inner {
-    /// The file is only a cache, so failure is harmless.
+    /// Saves piece hashes for later runs. The file is only a cache, so failure is harmless.
     fn try_save_piece_hashes(&self, hashes: &PieceHashes) {
-        if let Err(refused) = self.folder.save_piece_hashes(hashes) {
-            tracing::debug!(blob = %hashes.blob().short(), error = %refused, "could not save piece hashes");
+        if let Err(error) = self.folder.save_piece_hashes(hashes) {
+            tracing::debug!(blob = %hashes.blob().short(), error = %error, "could not save piece hashes");
         }
     }
 }
@@ -295,6 +296,7 @@ pub fn hash_file_range(file: &File, offset: u64, bytes: u64) -> Result<PieceHash
     Ok(builder.finish()?)
 }
 
+/// Copies a blob into `file`, checks its size and digest, and returns its piece hashes.
 fn copy_verified(
     reader: &mut impl Read,
     file: &mut File,

@@ -50,9 +50,9 @@ impl PartialBlob {
         store.index().begin_write(digest)?;
         match PartialState::open(&store, digest, bytes) {
             Ok(state) => Ok(Self { store, digest, bytes, state: Mutex::new(state) }),
-            Err(refused) => {
+            Err(error) => {
                 store.index().end_write(&digest);
-                Err(refused)
+                Err(error)
             }
         }
     }
@@ -71,7 +71,7 @@ impl PartialBlob {
         self.bytes
     }
 
-    /// `None` until they are known.
+    /// Returns the piece hashes, or `None` until they are known.
     pub fn piece_hashes(&self) -> Option<Arc<PieceHashes>> {
         self.state().piece_hashes.clone()
     }
@@ -100,6 +100,7 @@ impl PartialBlob {
         if !hashes.verify(piece, &data) {
             return Err(wrong(&format!("piece {piece} does not verify")));
         }
+        // The lock is not held while the disk is written.
         let target = match &self.state().storage {
             Storage::Disk { file, path } => Some((file.clone(), path.clone())),
             Storage::Memory(_) | Storage::Stored => None,
@@ -160,9 +161,7 @@ impl PartialBlob {
             }
             Storage::Disk { file, .. } => {
                 self.store.folder.promote(file, &self.digest, self.bytes)?;
-                let mut index = self.store.index();
-                index.forget_partial(self.digest, self.bytes, true);
-                index.insert_complete(self.digest, self.bytes);
+                self.store.index().complete_partial(self.digest, self.bytes);
             }
         }
         state.storage = Storage::Stored;
@@ -181,6 +180,7 @@ impl Drop for PartialBlob {
 }
 
 impl PartialState {
+    /// Reserves space for a new blob, or finds the pieces that an earlier run has left.
     fn open(store: &Inner, digest: Digest, bytes: u64) -> Result<Self, StoreError> {
         let held = PieceSet::none(piece_count(bytes));
         if let Some(hashes) = PieceHashes::single(digest, bytes) {
@@ -196,7 +196,7 @@ impl PartialState {
         }
         let file = open_sized(&path, bytes).inspect_err(|_| {
             if !path.exists() {
-                store.index().forget_partial(digest, bytes, false);
+                store.index().forget_partial(digest, bytes);
             }
         })?;
         let hashes = store.folder.load_piece_hashes(&digest, bytes).map(Arc::new);

@@ -8,9 +8,10 @@ use std::io::Write;
 use groundswell_protocol::digest::Digest;
 
 use super::error::IoContext;
+use super::folder::PendingBlob;
 use super::{BlobStore, StoreError};
 
-/// Every chunk counts as small.
+/// The size of the largest small blob. Every chunk counts as small.
 pub const SMALL_BYTES_MAX: u64 = groundswell_delta::CHUNK_BYTES_MAX as u64;
 /// Up to this many are synced individually, because `syncfs` also waits for other programs' writes.
 const SYNCED_SINGLY_MAX: usize = 16;
@@ -49,7 +50,11 @@ impl BlobStore {
         for (digest, content) in blobs {
             let mut file = self.inner.folder.new_file()?;
             file.write_all(content).during("write", file.path())?;
-            written.push((file.into_temp_path(), *digest, content.len() as u64));
+            written.push(PendingBlob {
+                file: file.into_temp_path(),
+                digest: *digest,
+                bytes: content.len() as u64,
+            });
         }
         self.inner.folder.publish_all(written)
     }
@@ -73,17 +78,20 @@ impl BlobStore {
     /// Like [`Self::read`], but on damage checks all unverified chunks. A power cut damages many at once, and one fetch
     /// can then replace them all.
     pub fn read_chunk(&self, digest: &Digest) -> Result<Option<Vec<u8>>, StoreError> {
-        self.read(digest).inspect_err(|error| {
-            if !matches!(error, StoreError::Damaged { .. }) {
-                return;
+        let outcome = self.read(digest);
+        if matches!(outcome, Err(StoreError::Damaged { .. })) {
+            self.verify_small_blobs();
+        }
+        outcome
+    }
+
+    fn verify_small_blobs(&self) {
+        for digest in self.digests() {
+            let is_small = self.bytes(&digest).is_some_and(|bytes| bytes <= SMALL_BYTES_MAX);
+            if is_small && !self.inner.index().is_checked(&digest) {
+                // Reading removes it if it is damaged.
+                let _ = self.read(&digest);
             }
-            for other in self.digests() {
-                let is_small = self.bytes(&other).is_some_and(|bytes| bytes <= SMALL_BYTES_MAX);
-                if is_small && !self.inner.index().is_checked(&other) {
-                    // Reading removes it if it is damaged.
-                    let _ = self.read(&other);
-                }
-            }
-        })
+        }
     }
 }

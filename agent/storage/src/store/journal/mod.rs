@@ -31,7 +31,7 @@ pub use error::JournalError;
 pub use writer::{Outcomes, QUEUE_BYTES_MAX, QUEUE_RECORDS_MAX, WriteOutcome, Writer};
 
 pub const KEY_BYTES_MAX: usize = 128;
-/// Enough for a full census and its envelope.
+/// The largest value. It is enough for a full census and its envelope.
 pub const VALUE_BYTES_MAX: usize = 5 << 20;
 
 /// The format that this program writes and reads.
@@ -87,8 +87,8 @@ impl Journal {
             let table = reading.open_table(RECORDS).map_err(|error| failed(error.into()))?;
             let mut records = Vec::new();
             for record in table.iter().map_err(|error| failed(error.into()))? {
-                let (key, sealed) = record.map_err(|error| failed(error.into()))?;
-                let value = verify_checksum(key.value(), sealed.value())
+                let (key, stored) = record.map_err(|error| failed(error.into()))?;
+                let value = verify_checksum(key.value(), stored.value())
                     .ok_or_else(|| JournalError::damaged(path, "a record fails its checksum"))?;
                 records.push((key.value().to_vec(), value.to_vec()));
             }
@@ -193,11 +193,15 @@ fn create(path: &Path) -> Result<(), JournalError> {
     }
     let filled = create_tables(&temporary);
     filled.map_err(|error| JournalError::redb("create", path, error))?;
-    fs::hard_link(&temporary, path)
-        .or_else(|error| if error.kind() == io::ErrorKind::AlreadyExists { Ok(()) } else { Err(error) })
-        .and_then(|()| fs::remove_file(&temporary))
-        .and_then(|()| sync_parent(path))
-        .map_err(failed)
+
+    // Unlike a rename, a link never replaces a journal that has appeared meanwhile.
+    if let Err(error) = fs::hard_link(&temporary, path)
+        && error.kind() != io::ErrorKind::AlreadyExists
+    {
+        return Err(failed(error));
+    }
+    fs::remove_file(&temporary).map_err(failed)?;
+    sync_parent(path).map_err(failed)
 }
 
 fn create_tables(path: &Path) -> Result<(), redb::Error> {
@@ -243,11 +247,11 @@ fn copy_to_memory(path: &Path) -> io::Result<InMemoryBackend> {
     let mut offset = 0;
     loop {
         let read = file.read(&mut part)?;
-        let Some(part @ [_, ..]) = part.get(..read) else {
+        if read == 0 {
             return Ok(copy);
-        };
-        copy.write(offset, part)?;
-        offset += part.len() as u64;
+        }
+        copy.write(offset, &part[..read])?;
+        offset += read as u64;
     }
 }
 
@@ -300,18 +304,18 @@ fn checksum(key: &[u8], value: &[u8]) -> [u8; CHECKSUM_BYTES] {
     hasher.update(&(key.len() as u64).to_le_bytes());
     hasher.update(key);
     hasher.update(value);
-    let mut seal = [0; CHECKSUM_BYTES];
-    hasher.finalize_xof().fill(&mut seal);
-    seal
+    let mut sum = [0; CHECKSUM_BYTES];
+    hasher.finalize_xof().fill(&mut sum);
+    sum
 }
 
 fn add_checksum(key: &[u8], value: &[u8]) -> Vec<u8> {
     [&checksum(key, value)[..], value].concat()
 }
 
-fn verify_checksum<'a>(key: &[u8], sealed: &'a [u8]) -> Option<&'a [u8]> {
-    let (seal, value) = sealed.split_first_chunk()?;
-    (*seal == checksum(key, value)).then_some(value)
+fn verify_checksum<'a>(key: &[u8], stored: &'a [u8]) -> Option<&'a [u8]> {
+    let (sum, value) = stored.split_first_chunk()?;
+    (*sum == checksum(key, value)).then_some(value)
 }
 
 #[cfg(test)]

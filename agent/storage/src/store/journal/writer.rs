@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use super::{Journal, JournalError, Write, check_bounds};
 
 pub const QUEUE_RECORDS_MAX: usize = 16_384;
-/// A single batch may exceed this if the queue is empty.
+/// How many bytes may wait for the disk. A single batch may exceed this if the queue is empty.
 pub const QUEUE_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Debug)]
@@ -63,10 +63,13 @@ struct WriterState {
     failed: Option<(WriteId, JournalError)>,
     /// Set from a failure until `Outcomes` returns it. Writes are dropped meanwhile.
     refusing: bool,
+    /// Whether the [`Writer`] was dropped.
     closed: bool,
+    /// Whether the thread has exited.
     ended: bool,
 }
 
+/// A batch that waits for the disk.
 #[derive(Debug)]
 struct Queued {
     /// First and last id; `None` for deletions, which nobody waits for.
@@ -211,9 +214,7 @@ impl WriterState {
             writes: left_over.map(|key| Write { key, value: None }).collect(),
         };
         for queued in self.take_queue() {
-            group.first = group.first.or(queued.ids.map(|ids| ids.0));
-            group.last = queued.ids.map(|ids| ids.1).or(group.last);
-            group.writes.extend(queued.writes);
+            group.add(queued);
         }
         group
     }
@@ -221,8 +222,7 @@ impl WriterState {
     /// Handles a failed commit: drops the queue except deletions, and reports the error if any write awaits an outcome.
     fn fail(&mut self, mut group: WriteGroup, error: JournalError) {
         for queued in self.take_queue() {
-            group.first = group.first.or(queued.ids.map(|ids| ids.0));
-            group.writes.extend(queued.writes);
+            group.add(queued);
         }
         for write in group.writes {
             if write.value.is_none() {
@@ -240,6 +240,16 @@ struct WriteGroup {
     first: Option<WriteId>,
     last: Option<WriteId>,
     writes: Vec<Write>,
+}
+
+impl WriteGroup {
+    fn add(&mut self, queued: Queued) {
+        if let Some((first, last)) = queued.ids {
+            self.first.get_or_insert(first);
+            self.last = Some(last);
+        }
+        self.writes.extend(queued.writes);
+    }
 }
 
 fn bytes_of(batch: &[Write]) -> usize {

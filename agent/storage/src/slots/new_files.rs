@@ -58,13 +58,14 @@ pub struct NewFiles<'a> {
     meter: Rc<Meter<'a>>,
 }
 
+/// Counts the bytes of all files, and reports them as progress.
 struct Meter<'a> {
     written: Cell<u64>,
     progress: &'a Progress<'a>,
 }
 
 impl<'a> NewFiles<'a> {
-    /// `root` must be empty.
+    /// Starts writing into `root`, which must be empty.
     pub fn new(root: Directory, progress: &'a Progress<'a>) -> Self {
         Self {
             root,
@@ -114,6 +115,7 @@ impl<'a> NewFiles<'a> {
         Ok(())
     }
 
+    /// Opens the directory that holds `path`, or takes it from the cache.
     fn parent_of(&mut self, path: &TreePath) -> io::Result<&OwnedFd> {
         let wanted = path.parent().map(str::to_owned);
         let last = match self.last_parent.take() {
@@ -182,16 +184,17 @@ fn mode_of(private: Private) -> Mode {
 
 /// Syncs files from several threads, so that the file system can serve many with one commit of its journal.
 fn sync_in_parallel(files: &[(TreePath, File)]) -> io::Result<()> {
-    let part = files.len().div_ceil(SYNCING_THREADS).max(1);
+    let files_per_thread = files.len().div_ceil(SYNCING_THREADS).max(1);
     thread::scope(|scope| {
-        let sync_part = |part: &[(TreePath, File)]| part.iter().try_for_each(|(_, file)| file.sync_all());
-        let threads: io::Result<Vec<_>> = files
-            .chunks(part)
-            .map(|part| thread::Builder::new().spawn_scoped(scope, move || sync_part(part)))
-            .collect();
-        threads?.into_iter().try_for_each(|thread| {
-            thread.join().unwrap_or_else(|_| Err(io::Error::other("BUG: a sync panicked")))
-        })
+        let mut threads = Vec::new();
+        for part in files.chunks(files_per_thread) {
+            let sync_part = move || part.iter().try_for_each(|(_, file)| file.sync_all());
+            threads.push(thread::Builder::new().spawn_scoped(scope, sync_part)?);
+        }
+        for thread in threads {
+            thread.join().unwrap_or_else(|_| Err(io::Error::other("BUG: a sync panicked")))?;
+        }
+        Ok(())
     })
 }
 
@@ -211,6 +214,7 @@ impl Write for NewFile<'_> {
     }
 }
 
+/// A file whose writes are counted, and fail once the build is cancelled.
 struct Metered<'a> {
     file: File,
     bytes: u64,
