@@ -11,6 +11,7 @@ use groundswell_release::joining::peer::parse_peer;
 use multiaddr::Protocol;
 pub use multiaddr::{Multiaddr, PeerId};
 
+/// Why a configured address cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum AddressError {
     #[error("\"{text}\" is not an address ({why}); {todo}")]
@@ -59,7 +60,11 @@ pub fn parse_address(text: &str) -> Result<Multiaddr, AddressError> {
         Some((prefix, id)) => (prefix, id.trim_end_matches('/').parse::<NodeId>().ok()),
         None => (text, None),
     };
-    if let Some(address) = prefix.contains("://").then(|| address_of_peer(prefix)).flatten() {
+
+    // A URL is turned into a multiaddr first.
+    if prefix.contains("://")
+        && let Some(address) = address_of_peer(prefix)
+    {
         return parse_address(&format!("{address}{}", &text[prefix.len()..]));
     }
     if let (Some(node), Ok(address)) = (node, prefix.parse::<Multiaddr>()) {
@@ -103,15 +108,16 @@ pub fn address_of_peer(text: &str) -> Option<Multiaddr> {
 /// The parts of a TCP or WebSocket address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamAddress {
-    /// As in a URL.
+    /// The host as it is written in a URL, so an IPv6 address has brackets.
     pub host: String,
     pub port: u16,
     pub has_tls: bool,
-    /// Of a WebSocket.
+    /// The WebSocket's path, or `None` for plain TCP.
     pub path: Option<String>,
 }
 
 impl StreamAddress {
+    /// Splits `address` into its parts. Returns `None` for other transports, such as QUIC.
     pub fn of(address: &Multiaddr) -> Option<Self> {
         let parts: Vec<_> = address.iter().collect();
         let [host, Protocol::Tcp(port), rest @ ..] = &parts[..] else { return None };
@@ -170,6 +176,7 @@ fn suggest_address(text: &str) -> String {
     )
 }
 
+/// How two peers connect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Transport {
     /// QUIC over UDP: preferred, one round trip less and no head-of-line blocking.
@@ -203,6 +210,7 @@ pub fn split_bootstrap(address: &Multiaddr) -> Option<(NodeId, Multiaddr)> {
     Some((node_of(&peer)?, rest))
 }
 
+/// Applies [`split_bootstrap`] to each address, and explains the first that it cannot split.
 pub fn parse_bootstrap(addresses: &[Multiaddr]) -> Result<BTreeSet<(NodeId, Multiaddr)>, AddressError> {
     addresses
         .iter()

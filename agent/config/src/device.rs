@@ -1,15 +1,16 @@
 //! The `[device]` section: how often a device checks in, and what it may spend.
-
-use std::time::Duration;
+//!
+//! A device is a machine that may be off or away. It keeps no links, and contacts the fleet ("checks in") from time to
+//! time.
 
 use groundswell_protocol::bounds::CHECK_IN_EVERY_RANGE_S;
 use groundswell_release::definition::values::Size;
 use groundswell_units::parse;
 use serde::Deserialize;
 
-const EVERY_S: u32 = 5 * 60;
-const METERED_EVERY_S: u32 = 30 * 60;
-/// Anything less, but 0, is a number without its unit.
+const DEFAULT_CHECK_IN_S: u32 = 5 * 60;
+const DEFAULT_METERED_CHECK_IN_S: u32 = 30 * 60;
+/// The smallest budget besides 0. Anything less is a number whose unit was forgotten.
 const BUDGET_BYTES_MIN: u64 = 100_000;
 
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
@@ -21,20 +22,27 @@ pub struct DeviceConfig {
     monthly_budget: Option<Budget>,
 }
 
+/// The seconds between check-ins.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(try_from = "String")]
 struct Interval(u32);
 
+/// The bytes of traffic in a month.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(try_from = "Size")]
 struct Budget(u64);
 
 impl DeviceConfig {
+    /// Returns the seconds between check-ins.
     pub fn check_in_every_s(self, is_metered: bool) -> u32 {
-        self.check_in.map_or(if is_metered { METERED_EVERY_S } else { EVERY_S }, |every| every.0)
+        match self.check_in {
+            Some(Interval(seconds)) => seconds,
+            None if is_metered => DEFAULT_METERED_CHECK_IN_S,
+            None => DEFAULT_CHECK_IN_S,
+        }
     }
 
-    /// For metered lines.
+    /// Returns the monthly limit on traffic, which applies only on a metered line.
     pub fn budget_bytes(self) -> Option<u64> {
         self.monthly_budget.map(|size| size.0)
     }
@@ -45,14 +53,11 @@ impl TryFrom<String> for Interval {
 
     fn try_from(text: String) -> Result<Self, String> {
         let (least, most) = CHECK_IN_EVERY_RANGE_S;
-        let seconds = parse::duration(&text)
-            .as_ref()
-            .map(Duration::as_secs)
-            .and_then(|seconds| u32::try_from(seconds).ok());
-        seconds
-            .filter(|seconds| (least..=most).contains(seconds))
-            .map(Self)
-            .ok_or_else(|| format!("`{text}` is not a time from 1 s to 7 days: write it like `30 min`"))
+        let seconds = parse::duration(&text).and_then(|time| u32::try_from(time.as_secs()).ok());
+        match seconds {
+            Some(seconds) if (least..=most).contains(&seconds) => Ok(Self(seconds)),
+            _ => Err(format!("`{text}` is not a time from 1 s to 7 days: write it like `30 min`")),
+        }
     }
 }
 

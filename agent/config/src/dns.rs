@@ -1,4 +1,4 @@
-//! The setting `dns`.
+//! The setting `dns`: where the agent's name server answers for the names under `swell.internal`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -9,14 +9,16 @@ use serde::Deserialize;
 pub enum Dns {
     /// The agent makes itself the machine's first name server, and passes other names on.
     System,
-    /// Only the fleet's names, for those who ask there.
+    /// The agent answers only the fleet's names, and only at this address.
     At(SocketAddr),
 }
 
 impl Dns {
-    /// Link-local, since containers cannot reach the machine's loopback addresses.
+    /// The address of [`Dns::System`]. It is link-local, since containers cannot reach the machine's loopback
+    /// addresses.
     pub const SYSTEM_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 53, 53));
 
+    /// Returns the address at which the name server listens.
     pub fn address(self) -> SocketAddr {
         match self {
             Self::System => SocketAddr::new(Self::SYSTEM_IP, 53),

@@ -28,27 +28,32 @@ const TOP_LEVEL_KEYS: [&str; 22] = [
 /// Settings that are valid only in a component.
 const COMPONENT_KEYS: [&str; 7] = ["name", "run", "environment", "grace_ms", "ready", "switch", "scaling"];
 
-/// Suggests where a misplaced setting belongs.
+/// Suggests what to do about the key `unknown`, found in a table that takes the keys `known`. `absent` has the required
+/// top-level keys that the file lacks.
 pub(super) fn misplaced_key_hint(unknown: &str, known: &[&str], absent: &[&str]) -> Option<String> {
-    let in_file = known.contains(&"fleet_id");
+    // A table is recognised by keys that no other table takes.
+    let at_top_level = known.contains(&"fleet_id");
     let in_component = known.contains(&"ready");
-    if let Some(todo) =
-        hint_for_job_field(unknown).filter(|_| known.contains(&"every") && known.contains(&"job"))
+    let in_job = known.contains(&"every") && known.contains(&"job");
+
+    if in_job && let Some(hint) = hint_for_job_field(unknown) {
+        return Some(hint.to_owned());
+    }
+    if in_component
+        && !absent.contains(&unknown)
+        && let Some(hint) = hint_for_foreign_field(unknown)
     {
-        return Some(todo.to_owned());
+        return Some(hint.to_owned());
     }
-    if let Some(todo) = hint_for_foreign_field(unknown).filter(|_| in_component && !absent.contains(&unknown))
-    {
-        return Some(todo.to_owned());
+    if at_top_level && COMPONENT_KEYS.contains(&unknown) {
+        return Some("it belongs below a heading [[component]]".to_owned());
     }
-    if in_file {
-        let of_component = COMPONENT_KEYS.contains(&unknown);
-        return of_component.then(|| "it belongs below a heading [[component]]".to_owned());
+    if !at_top_level && TOP_LEVEL_KEYS.contains(&unknown) {
+        let hint =
+            "it belongs above the first heading in brackets, since whatever follows a heading is part of it";
+        return Some(hint.to_owned());
     }
-    TOP_LEVEL_KEYS.contains(&unknown).then(|| {
-        "it belongs above the first heading in brackets, since whatever follows a heading is part of it"
-            .to_owned()
-    })
+    None
 }
 
 /// Suggests the equivalent of a setting from cron or a systemd timer.

@@ -1,8 +1,9 @@
-//! Public keys in the configuration.
+//! The settings that hold public keys: `recovery_key` and `log_readers`.
 
 use groundswell_protocol::identity::PublicKey;
 use serde::Deserialize;
 
+/// A public key, written in hexadecimal digits of either case.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(try_from = "String")]
 pub(super) struct Key(pub(super) PublicKey);

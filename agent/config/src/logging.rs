@@ -1,4 +1,6 @@
 //! The `[log]` section, and setting up the logs by it.
+//!
+//! Much of this file keeps old filters working: a filter names modules, and modules have moved since earlier versions.
 
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -73,7 +75,7 @@ pub fn filter(level: &str) -> Result<EnvFilter, LogSetupError> {
 
 /// Up to version 0.2 the agent was this one crate.
 const FORMER_CRATE: &str = "groundswell_agent";
-/// Those of its modules that log, and where they are now.
+/// The modules of [`FORMER_CRATE`] that log, and where they are now.
 const MOVED: [(&str, &str); 23] = [
     ("access", "groundswell_storage::access"),
     ("audit", "groundswell_history::audit"),
@@ -99,7 +101,7 @@ const MOVED: [(&str, &str); 23] = [
     ("telemetry", "groundswell_reporting::telemetry"),
     ("transfer", "groundswell_network::transfer"),
 ];
-/// Within that crate, after version 0.1.
+/// The modules that were renamed within [`FORMER_CRATE`] after version 0.1.
 const RENAMED: [(&str, &str); 8] = [
     ("::driver::keeping", "::driver::retention"),
     ("::driver::bytes", "::driver::fetch"),
@@ -135,23 +137,34 @@ const LEFT_EVENT_LOOP: [(&str, &str); 18] = [
     ("", "journal"),
 ];
 
-/// Filters that name a module of an earlier version keep working.
+/// Translates the module names of earlier versions in a filter, one move after the other.
 fn with_current_module_names(filter: &str) -> String {
-    let filter = RENAMED.iter().fold(filter.to_owned(), |filter, (old, new)| filter.replace(old, new));
-    let current = |directive: &str| -> Vec<String> {
-        let Some(rest) = directive.strip_prefix(FORMER_CRATE) else { return vec![directive.to_owned()] };
-        let moved = MOVED.iter().filter_map(|(old, new)| match rest.strip_prefix("::") {
-            // None of this module's parts kept its name, so each stands for the whole.
-            Some(path) if *old == "component" && path.starts_with("component::") => {
-                Some(format!("{new}{}", path.find(['[', '=']).map_or("", |end| &path[end..])))
-            }
-            Some(path) => Some(format!("{new}{}", path.strip_prefix(old)?)),
-            None => Some(format!("{new}{rest}")),
-        });
-        let moved: Vec<String> = moved.collect();
-        if moved.is_empty() { vec![directive.to_owned()] } else { moved }
+    let mut filter = filter.to_owned();
+    for (old, new) in RENAMED {
+        filter = filter.replace(old, new);
+    }
+    let directives = filter.split(',').flat_map(with_current_crates).flat_map(with_parts_of_event_loop);
+    directives.collect::<Vec<_>>().join(",")
+}
+
+/// Turns a directive for [`FORMER_CRATE`], or for one of its modules, into directives for today's crates.
+fn with_current_crates(directive: &str) -> Vec<String> {
+    let Some(rest) = directive.strip_prefix(FORMER_CRATE) else { return vec![directive.to_owned()] };
+    let Some(path) = rest.strip_prefix("::") else {
+        return MOVED.iter().map(|(_, new)| format!("{new}{rest}")).collect();
     };
-    filter.split(',').flat_map(current).flat_map(with_parts_of_event_loop).collect::<Vec<_>>().join(",")
+
+    let mut directives = Vec::new();
+    for (old, new) in MOVED {
+        if old == "component" && path.starts_with("component::") {
+            // None of this module's parts kept its name, so each stands for the whole.
+            let level = path.find(['[', '=']).map_or("", |end| &path[end..]);
+            directives.push(format!("{new}{level}"));
+        } else if let Some(tail) = path.strip_prefix(old) {
+            directives.push(format!("{new}{tail}"));
+        }
+    }
+    if directives.is_empty() { vec![directive.to_owned()] } else { directives }
 }
 
 /// Lets a directive for the event loop, or for one of its modules, cover what has moved out of there.
@@ -194,7 +207,7 @@ fn normalise_filter(filter: &str) -> Result<String, String> {
     Ok(directives.collect::<Result<Vec<_>, String>>()?.join(","))
 }
 
-/// Also accepts level names from other logging systems.
+/// Returns `tracing`'s name for a level. It also accepts the names of other logging systems.
 fn level_named(word: &str) -> Option<&'static str> {
     Some(match word.trim().to_ascii_lowercase().as_str() {
         "off" | "none" | "0" => "off",

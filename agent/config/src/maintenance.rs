@@ -1,4 +1,6 @@
-//! The `[[maintenance]]` sections of the configuration.
+//! The `[[maintenance]]` sections of the configuration: routine jobs such as backups, and when they run.
+//!
+//! [`check`] turns each written [`JobFile`] into a [`JobConfig`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,30 +21,34 @@ use crate::window::LocalWindow;
 const JOBS_MAX: usize = 64;
 const WINDOWS_MAX: usize = 16;
 const PATHS_MAX: usize = 64;
+/// How many components a job may name, unless the file lists more.
+const COMPONENTS_MAX: usize = 64;
 const KEEP_MAX: u16 = 1_000;
 const DEFAULT_KEEP: u16 = 7;
 const TIME_MAX: Duration = Duration::from_secs(366 * 86_400);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3_600);
 const KINDS: [&str; 4] = ["backup", "clean", "rotate-logs", "check-disks"];
 
+/// One validated job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobConfig {
     pub name: String,
     pub kind: JobKind,
-    /// `None` for all.
+    /// The components that the job works on, or `None` for all.
     pub components: Option<BTreeSet<ComponentName>>,
     pub timetable: Timetable,
-    /// `None` for systemd where there is one.
+    /// What starts the job. `None` means systemd where there is one.
     pub runner: Option<RunnerKind>,
 }
 
+/// What a job does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobKind {
-    /// `keep` counts this job's snapshots of each component.
+    /// Takes snapshots of the components' state. `keep` counts this job's snapshots of each component.
     Backup {
         keep: u16,
     },
-    /// A limit that is given replaces that of the component.
+    /// Removes old versions. A limit that is given replaces that of the component.
     Clean {
         keep: Option<u16>,
         age: Option<Duration>,
@@ -57,6 +63,7 @@ pub enum JobKind {
     Command(JobCommand),
 }
 
+/// A command of the operator's own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobCommand {
     pub run: Vec<String>,
@@ -66,6 +73,7 @@ pub struct JobCommand {
     pub timeout: Duration,
 }
 
+/// The least space that must be free on a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "Value")]
 pub enum FreeSpace {
@@ -100,6 +108,7 @@ impl JobKind {
         }
     }
 
+    /// Returns the keys that this kind takes, besides those that every job has.
     fn settings(&self) -> &'static [&'static str] {
         match self {
             Self::Backup { .. } | Self::RotateLogs { .. } => &["keep"],
@@ -154,11 +163,11 @@ pub(super) struct JobFile {
 /// A message, and the place in the file if it is narrower than the section.
 type Mistake = (Option<std::ops::Range<usize>>, String);
 
-fn at<T>(value: &Spanned<T>, what: impl Into<String>) -> Mistake {
+fn mistake_at<T>(value: &Spanned<T>, what: impl Into<String>) -> Mistake {
     (Some(value.span()), what.into())
 }
 
-/// Records the first mistake of each section, and returns the others.
+/// Records the first mistake of each section, and returns the jobs of the sections that have none.
 pub(super) fn check(
     sections: &[Spanned<JobFile>],
     components: Option<&BTreeSet<ComponentName>>,
@@ -173,7 +182,7 @@ pub(super) fn check(
     let written = diagnostics.table();
     for (index, section) in sections.iter().enumerate().take(JOBS_MAX) {
         // A `run` that could not be read has its own message.
-        let run = written.get("maintenance").and_then(|all| all.get(index)?.get("run"));
+        let run = written.get("maintenance").and_then(|tables| tables.get(index)?.get("run"));
         if run.is_some_and(|run| command_line(run.clone()).is_err()) {
             continue;
         }
@@ -190,8 +199,21 @@ pub(super) fn check(
 }
 
 impl JobFile {
+    /// Validates the section. `known` has this machine's components, or is `None` if it takes any.
     fn check(&self, known: Option<&BTreeSet<ComponentName>>, base: &Path) -> Result<JobConfig, Mistake> {
         let kind = self.kind(base)?;
+        self.check_keys_fit(&kind)?;
+        Ok(JobConfig {
+            name: self.name(&kind)?,
+            kind,
+            components: self.components(known)?,
+            timetable: self.timetable()?,
+            runner: self.runner,
+        })
+    }
+
+    /// Refuses keys that belong to another kind of job.
+    fn check_keys_fit(&self, kind: &JobKind) -> Result<(), Mistake> {
         let given = [
             ("keep", self.keep.is_some()),
             ("age", self.age.is_some()),
@@ -208,31 +230,33 @@ impl JobFile {
             let own = kind.settings().join(", ");
             return Err((None, format!("`{key}` means nothing to a {} job, which has: {own}", kind.name())));
         }
-        let windows =
-            self.window.as_ref().map(|written| texts(written, "window", WINDOWS_MAX, LocalWindow::read));
-        let components = self.components.as_ref().map(|written| {
-            texts(written, "components", known.map_or(0, BTreeSet::len).max(PATHS_MAX), |name| {
-                component(name, known)
-            })
-        });
-        Ok(JobConfig {
-            name: self.name(&kind)?,
-            kind,
-            components: components.transpose()?.map(BTreeSet::from_iter),
-            timetable: Timetable {
-                windows: windows.transpose()?.unwrap_or_default().concat(),
-                every: self
-                    .every
-                    .as_ref()
-                    .map(|every| time(every, "every"))
-                    .transpose()?
-                    .map(|every| every.as_secs()),
-            },
-            runner: self.runner,
-        })
+        Ok(())
     }
 
-    /// It becomes part of the names of a folder and of units, where a dot sets off another agent's tag.
+    fn components(
+        &self,
+        known: Option<&BTreeSet<ComponentName>>,
+    ) -> Result<Option<BTreeSet<ComponentName>>, Mistake> {
+        let Some(written) = &self.components else { return Ok(None) };
+        let most = known.map_or(0, BTreeSet::len).max(COMPONENTS_MAX);
+        let names = read_list(written, "components", most, |name| component(name, known))?;
+        Ok(Some(BTreeSet::from_iter(names)))
+    }
+
+    fn timetable(&self) -> Result<Timetable, Mistake> {
+        let windows = match &self.window {
+            Some(written) => read_list(written, "window", WINDOWS_MAX, LocalWindow::read)?.concat(),
+            None => Vec::new(),
+        };
+        let every = match &self.every {
+            Some(written) => Some(time(written, "every")?.as_secs()),
+            None => None,
+        };
+        Ok(Timetable { windows, every })
+    }
+
+    /// Returns the job's name. It becomes part of the names of a folder and of units, where a dot sets off another
+    /// agent's tag.
     fn name(&self, kind: &JobKind) -> Result<String, Mistake> {
         let Some(written) = &self.name else {
             return match kind {
@@ -242,7 +266,7 @@ impl JobFile {
         };
         let name = written.get_ref().trim().to_lowercase();
         if name.contains('.') || ComponentName::new(&name).is_err() {
-            return Err(at(
+            return Err(mistake_at(
                 written,
                 "a job's name is 1 to 64 of a-z, 0-9, '-' and '_', and begins with a letter or digit",
             ));
@@ -253,28 +277,22 @@ impl JobFile {
     fn kind(&self, base: &Path) -> Result<JobKind, Mistake> {
         let Some(written) = &self.job else { return self.command(base).map(JobKind::Command) };
         let name = written.get_ref().trim().to_lowercase().replace(['_', ' '], "-");
-        let keep = || match &self.keep {
-            Some(keep) if !(1..=KEEP_MAX).contains(keep.get_ref()) => {
-                Err(at(keep, format!("`keep` is a number from 1 to {KEEP_MAX}")))
-            }
-            keep => Ok(keep.as_ref().map_or(DEFAULT_KEEP, |keep| *keep.get_ref())),
-        };
         Ok(match name.as_str() {
             "command" => JobKind::Command(self.command(base)?),
             _ if !self.run.is_empty() => {
-                return Err(at(written, "a maintenance job has `job` or `run`: take one out"));
+                return Err(mistake_at(written, "a maintenance job has `job` or `run`: take one out"));
             }
-            "backup" | "back-up" => JobKind::Backup { keep: keep()? },
+            "backup" | "back-up" => JobKind::Backup { keep: self.keep_or_default()? },
             "clean" => JobKind::Clean {
                 keep: self.keep.as_ref().map(|keep| *keep.get_ref()),
                 age: self.age.map(|age| age.0),
             },
-            "rotate-logs" => JobKind::RotateLogs { keep: keep()? },
+            "rotate-logs" => JobKind::RotateLogs { keep: self.keep_or_default()? },
             "check-disks" => {
                 let paths = self
                     .paths
                     .as_ref()
-                    .map(|paths| texts(paths, "paths", PATHS_MAX, |path| Ok(base.join(path))));
+                    .map(|paths| read_list(paths, "paths", PATHS_MAX, |path| Ok(base.join(path))));
                 JobKind::CheckDisks { paths: paths.transpose()?.unwrap_or_default(), free: self.free }
             }
             _ => {
@@ -282,9 +300,17 @@ impl JobFile {
                     Some(near) => format!("did you mean \"{near}\"?"),
                     None => format!("there are {}; a command of your own goes in `run`", KINDS.join(", ")),
                 };
-                return Err(at(written, format!("{:?} is not a job: {todo}", written.get_ref())));
+                return Err(mistake_at(written, format!("{:?} is not a job: {todo}", written.get_ref())));
             }
         })
+    }
+
+    fn keep_or_default(&self) -> Result<u16, Mistake> {
+        let Some(keep) = &self.keep else { return Ok(DEFAULT_KEEP) };
+        if !(1..=KEEP_MAX).contains(keep.get_ref()) {
+            return Err(mistake_at(keep, format!("`keep` is a number from 1 to {KEEP_MAX}")));
+        }
+        Ok(*keep.get_ref())
     }
 
     fn command(&self, base: &Path) -> Result<JobCommand, Mistake> {
@@ -310,34 +336,36 @@ impl JobFile {
 
 fn time(written: &Spanned<Time>, key: &str) -> Result<Duration, Mistake> {
     let time = written.get_ref().0;
-    let fits = (Duration::from_secs(1)..=TIME_MAX).contains(&time);
-    fits.then_some(time).ok_or_else(|| at(written, format!("`{key}` is a time from 1 s to 366 days")))
+    if !(Duration::from_secs(1)..=TIME_MAX).contains(&time) {
+        return Err(mistake_at(written, format!("`{key}` is a time from 1 s to 366 days")));
+    }
+    Ok(time)
 }
 
 /// Reads a string, or a list of 1 to `most`.
-fn texts<T>(
+fn read_list<T>(
     written: &Spanned<Value>,
     key: &str,
     most: usize,
     read: impl Fn(&str) -> Result<T, String>,
 ) -> Result<Vec<T>, Mistake> {
-    let all = written.get_ref().as_array().map_or(std::slice::from_ref(written.get_ref()), Vec::as_slice);
+    let values = written.get_ref().as_array().map_or(std::slice::from_ref(written.get_ref()), Vec::as_slice);
     let wrong =
         || format!("`{key}` is a string or a list of 1 to {most} strings; leave it out for the default");
-    if !(1..=most).contains(&all.len()) {
-        return Err(at(written, wrong()));
+    if !(1..=most).contains(&values.len()) {
+        return Err(mistake_at(written, wrong()));
     }
     let read = |value: &Value| {
         read(value.as_str().map(str::trim).filter(|text| !text.is_empty()).ok_or_else(wrong)?)
     };
-    all.iter().map(read).collect::<Result<_, _>>().map_err(|what| at(written, what))
+    values.iter().map(read).collect::<Result<_, _>>().map_err(|what| mistake_at(written, what))
 }
 
-/// `known` is `None` on a machine that takes any.
+/// Finds the component that `written` names. `known` is `None` on a machine that takes any.
 fn component(written: &str, known: Option<&BTreeSet<ComponentName>>) -> Result<ComponentName, String> {
     let name = written.to_lowercase();
     let Some(known) = known else { return ComponentName::new(&name).map_err(|error| error.to_string()) };
-    known.iter().find(|one| one.as_str() == name).cloned().ok_or_else(|| {
+    known.iter().find(|component| component.as_str() == name).cloned().ok_or_else(|| {
         let names: Vec<&str> = known.iter().map(ComponentName::as_str).collect();
         let todo = nearest(&name, &names)
             .map_or_else(|| "add a [[component]] for it".to_owned(), |near| format!("did you mean {near}?"));

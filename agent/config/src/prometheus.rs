@@ -1,4 +1,4 @@
-//! The setting `prometheus`: a URL, or a section.
+//! The setting `prometheus`: the server that answers the queries of a plan's health rules. It is a URL, or a section.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,9 +9,9 @@ use groundswell_http::secret::Secret;
 use serde::Deserialize;
 use url::{Position, Url};
 
-use crate::receivers::endpoint;
-use crate::web::Short;
+use crate::values::{Short, endpoint};
 
+/// `[prometheus]` before validation.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PrometheusFile {
@@ -47,7 +47,7 @@ impl Short<PrometheusFile> {
     }
 }
 
-/// `http[s]://[user:password@]host[:port][/prefix]`. Neither `Display` nor `Debug` shows the password.
+/// A server at `http[s]://[user:password@]host[:port][/prefix]`. Neither `Display` nor `Debug` shows the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PrometheusServer {
     pub url: Url,
@@ -59,7 +59,7 @@ pub struct PrometheusServer {
 impl FromStr for PrometheusServer {
     type Err = String;
 
-    /// The error does not repeat the text, which may hold a password.
+    /// Parses the server's URL. The error does not repeat the text, which may hold a password.
     fn from_str(text: &str) -> Result<Self, String> {
         let refuse = |why: &str| {
             format!(
@@ -76,6 +76,8 @@ impl FromStr for PrometheusServer {
         if url[Position::BeforePath..].contains('@') {
             return Err(refuse("in a password, `/`, `?` and `#` must be written %2F, %3F and %23"));
         }
+
+        // Each query adds the API's path, so it is taken off if the URL has it already.
         let prefix = url.path().trim_end_matches('/');
         let prefix =
             ["/api/v1/query", "/api/v1"].iter().find_map(|api| prefix.strip_suffix(api)).unwrap_or(prefix);

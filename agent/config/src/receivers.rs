@@ -1,4 +1,7 @@
 //! The `[[receiver]]` sections of the configuration, and `[notifications]`.
+//!
+//! A receiver is a destination for notifications, such as a Slack channel, with a filter on what it gets. The validated
+//! types come first, then the sections as they are written, and their checks.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,10 +18,12 @@ use lettre::message::Mailbox;
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
+use crate::values::{Texts, endpoint};
 use crate::window::LocalWindow;
 
 const RECEIVERS_MAX: usize = 16;
-const LOST_AFTER: Duration = Duration::from_secs(300);
+const NAME_BYTES_MAX: usize = 64;
+const DEFAULT_LOST_AFTER: Duration = Duration::from_secs(300);
 const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
 pub const SMTP_SCHEMES: [&str; 3] = ["smtp", "smtps", "smtp+plain"];
 
@@ -42,6 +47,7 @@ impl Severity {
     }
 }
 
+/// What a notification is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EventKind {
@@ -56,12 +62,12 @@ pub enum EventKind {
     ReplicaMissing,
     MachineBehind,
     DiskLow,
-    /// From `swell notifications test`.
+    /// Somebody ran `swell notifications test`.
     Test,
 }
 
 impl EventKind {
-    /// Those that a receiver can choose from.
+    /// The events that a receiver can choose from.
     pub const ALL: [Self; 11] = [
         Self::Started,
         Self::Finished,
@@ -107,7 +113,7 @@ impl EventKind {
 #[derive(Clone, Debug)]
 pub struct NotificationsConfig {
     pub receivers: Vec<Receiver>,
-    /// How long a machine must be silent.
+    /// How long a machine must be silent before it is reported as lost.
     pub lost_after: Duration,
     /// The address of the web page, for links in messages.
     pub page: Option<String>,
@@ -115,20 +121,22 @@ pub struct NotificationsConfig {
 
 #[derive(Clone, Debug)]
 pub struct Receiver {
-    /// Machines take those of one name for the same.
+    /// Machines treat receivers with the same name as one.
     pub name: String,
     pub channel: Channel,
-    /// The least that it gets.
+    /// The least severity that it gets.
     pub severity: Severity,
-    /// Empty for all, as is `components`.
+    /// The events that it gets. Empty means all.
     pub events: Vec<EventKind>,
+    /// The components whose events it gets. Empty means all.
     pub components: Vec<ComponentName>,
-    /// As written, and as read.
+    /// The hours in which it gets only critical messages, each as written and as parsed.
     pub quiet: Vec<(String, Vec<LocalWindow>)>,
     /// It gets only what is still open after this time.
     pub after: Duration,
 }
 
+/// How a message reaches a receiver.
 #[derive(Clone, Debug)]
 pub enum Channel {
     Webhook(Endpoint),
@@ -163,28 +171,47 @@ impl Receiver {
         self.quiet.iter().flat_map(|(_, windows)| windows).any(|window| window.is_open(unix_s))
     }
 
-    /// Completes "It gets".
+    /// Describes the receiver's filter, in words that complete "It gets".
     pub fn describe(&self) -> String {
-        let list = |before: &str, names: Vec<&str>| {
-            (!names.is_empty()).then(|| format!("{before} {}", names.join(", ")))
-        };
         let level = match self.severity {
             Severity::Info => "every severity",
             Severity::Warning => "warning and critical",
             Severity::Critical => "critical",
         };
-        let parts = [
-            Some(level.to_owned()),
-            list("only", self.events.iter().map(|event| event.as_str()).collect()),
-            list("components", self.components.iter().map(ComponentName::as_str).collect()),
-            (!self.after.is_zero())
-                .then(|| format!("if still open after {}", span(self.after.as_secs().saturating_mul(1000)))),
-            list("quiet", self.quiet.iter().map(|(written, _)| written.as_str()).collect()),
-        ];
-        parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+        let mut parts = vec![level.to_owned()];
+        if !self.events.is_empty() {
+            let names: Vec<_> = self.events.iter().map(|event| event.as_str()).collect();
+            parts.push(format!("only {}", names.join(", ")));
+        }
+        if !self.components.is_empty() {
+            let names: Vec<_> = self.components.iter().map(ComponentName::as_str).collect();
+            parts.push(format!("components {}", names.join(", ")));
+        }
+        if !self.after.is_zero() {
+            let after_ms = self.after.as_secs().saturating_mul(1000);
+            parts.push(format!("if still open after {}", span(after_ms)));
+        }
+        if !self.quiet.is_empty() {
+            let windows: Vec<_> = self.quiet.iter().map(|(written, _)| written.as_str()).collect();
+            parts.push(format!("quiet {}", windows.join(", ")));
+        }
+        parts.join("; ")
     }
 
-    /// Says what this machine lacks for it. Blocks, and sends nothing.
+    /// Whether `severity` or `after` filters out every event of this kind.
+    fn never_gets(&self, event: EventKind) -> bool {
+        match event {
+            EventKind::Started | EventKind::Finished => {
+                self.severity > Severity::Info || !self.after.is_zero()
+            }
+            EventKind::Held | EventKind::ApprovalWanted | EventKind::MachineBehind | EventKind::DiskLow => {
+                self.severity > Severity::Warning
+            }
+            _ => false,
+        }
+    }
+
+    /// Checks that this machine has the receiver's program and secrets. Blocks, and sends nothing.
     pub fn check_machine(&self) -> Result<(), String> {
         if let Channel::Command(command) = &self.channel
             && command[0].contains('/')
@@ -196,34 +223,19 @@ impl Receiver {
     }
 }
 
-/// Whether its files can be read and make sense. Sends nothing.
+/// Checks that the channel's files can be read and make sense. Sends nothing.
 fn check_secrets(channel: &Channel) -> Result<(), String> {
     match channel {
         Channel::Webhook(endpoint) | Channel::Slack(endpoint) => endpoint.read().map(drop),
         Channel::PagerDuty { endpoint, key } => endpoint.read().and(key.read()).map(drop),
         Channel::Email(mail) => {
             parse_url(&mail.server.read()?, &SMTP_SCHEMES)?;
-            mail.password.iter().try_for_each(|password| password.read().map(drop))
+            if let Some(password) = &mail.password {
+                password.read()?;
+            }
+            Ok(())
         }
         Channel::Command(_) => Ok(()),
-    }
-}
-
-#[derive(Deserialize)]
-#[serde(untagged, expecting = "expected a string, or a list of strings")]
-pub(super) enum Texts {
-    One(String),
-    Many(Vec<String>),
-}
-
-impl Texts {
-    pub(super) fn all(texts: Option<&Self>) -> Vec<&str> {
-        let all = match texts {
-            None => &[],
-            Some(Self::One(one)) => std::slice::from_ref(one),
-            Some(Self::Many(many)) => many.as_slice(),
-        };
-        all.iter().map(|one| one.trim()).filter(|one| !one.is_empty()).collect()
     }
 }
 
@@ -286,6 +298,7 @@ pub(super) struct ReceiverFile {
     after: Option<Time>,
 }
 
+/// Validates `[notifications]` and the receivers. A receiver with a mistake is recorded and left out.
 pub(super) fn check(
     file: NotificationsFile,
     sections: &[Spanned<ReceiverFile>],
@@ -294,20 +307,22 @@ pub(super) fn check(
 ) -> NotificationsConfig {
     let mut receivers: Vec<Receiver> = Vec::new();
     for section in sections.iter().take(RECEIVERS_MAX + 1) {
-        let checked = section.get_ref().check(base).and_then(|one| match &one.name {
-            _ if receivers.len() == RECEIVERS_MAX => {
-                Err(format!("a machine has at most {RECEIVERS_MAX} receivers"))
+        let mistake = match section.get_ref().check(base) {
+            Err(what) => what,
+            Ok(_) if receivers.len() == RECEIVERS_MAX => {
+                format!("a machine has at most {RECEIVERS_MAX} receivers")
             }
-            name if receivers.iter().any(|other| other.name == *name) => {
-                Err(format!("two receivers are named {name}: give this one another `name`"))
+            Ok(receiver) if receivers.iter().any(|other| other.name == receiver.name) => {
+                format!("two receivers are named {}: give this one another `name`", receiver.name)
             }
-            _ => Ok(one),
-        });
-        match checked {
-            Ok(receiver) => receivers.push(receiver),
-            Err(what) => diagnostics.add_error(Some(section.span()), what),
-        }
+            Ok(receiver) => {
+                receivers.push(receiver);
+                continue;
+            }
+        };
+        diagnostics.add_error(Some(section.span()), mistake);
     }
+
     if let Some(time) = file.lost_after.as_ref().filter(|time| time.get_ref().0 < Duration::from_secs(1)) {
         diagnostics.add_error(
             Some(time.span()),
@@ -321,148 +336,130 @@ pub(super) fn check(
     }
     NotificationsConfig {
         receivers,
-        lost_after: file.lost_after.map_or(LOST_AFTER, |time| time.into_inner().0),
+        lost_after: file.lost_after.map_or(DEFAULT_LOST_AFTER, |time| time.into_inner().0),
         page: file.page.map(|page| page.get_ref().trim().to_owned()),
     }
 }
 
-/// Finds one of `all` by its name, in any case and with any separator.
-fn choose<T: Copy>(written: &str, all: &[T], name: fn(T) -> &'static str, what: &str) -> Result<T, String> {
+/// Finds one of `choices` by its name, in any case and with any separator.
+fn choose<T: Copy>(
+    written: &str,
+    choices: &[T],
+    name: fn(T) -> &'static str,
+    what: &str,
+) -> Result<T, String> {
     let wanted = written.trim().to_lowercase().replace([' ', '-'], "_");
-    all.iter().copied().find(|one| name(*one) == wanted).ok_or_else(|| {
-        let names: Vec<&str> = all.iter().copied().map(name).collect();
+    choices.iter().copied().find(|choice| name(*choice) == wanted).ok_or_else(|| {
+        let names: Vec<&str> = choices.iter().copied().map(name).collect();
         let near =
             nearest(&wanted, &names).map(|near| format!(" (did you mean {near}?)")).unwrap_or_default();
         format!("{written:?} is not {what}{near}: there are {}", names.join(", "))
     })
 }
 
-/// What is written in place is checked now, and files when they are used.
-pub(super) fn endpoint(
-    url: &str,
-    headers: Option<&BTreeMap<String, String>>,
-    proxy: Option<&str>,
-    base: &Path,
-) -> Result<Endpoint, String> {
-    let headers =
-        headers.into_iter().flatten().map(|(name, value)| (name.trim().to_owned(), Secret::new(value, base)));
-    let endpoint = Endpoint {
-        url: Secret::new(url, base),
-        headers: headers.collect(),
-        proxy: proxy.map(|one| Secret::new(one, base)),
-    };
-    let mut in_place = endpoint.clone();
-    for secret in in_place.headers.values_mut().chain(&mut in_place.proxy).chain([&mut in_place.url]) {
-        if matches!(secret, Secret::File(_)) {
-            *secret = Secret::Text("http://file".to_owned());
-        }
-    }
-    in_place.read().map(|_| endpoint)
-}
-
 impl ReceiverFile {
     fn check(&self, base: &Path) -> Result<Receiver, String> {
         let channel = self.channel(base)?;
-        let name = self.name.as_deref().unwrap_or(channel.kind()).trim().to_lowercase();
-        if name.is_empty()
-            || name.len() > 64
-            || !name.chars().all(|one| one.is_alphanumeric() || "-_.".contains(one))
-        {
-            return Err(format!(
-                "{name:?} cannot name a receiver: use up to 64 letters, digits, `-`, `_` and `.`"
-            ));
-        }
-        let usual =
-            if matches!(channel, Channel::PagerDuty { .. }) { Severity::Warning } else { Severity::Info };
-        let words = |texts| {
-            Texts::all(texts)
-                .into_iter()
-                .flat_map(|one: &str| one.split(','))
-                .map(str::trim)
-                .filter(|one| !one.is_empty())
-        };
-        let events = words(self.events.as_ref())
-            .map(|one| choose(one, &EventKind::ALL, EventKind::as_str, "an event"));
-        let events: Vec<EventKind> = events.collect::<Result<_, _>>()?;
-        let component = |one: &str| {
-            ComponentName::new(&one.to_lowercase()).map_err(|error| format!("components: {error}"))
-        };
-        let quiet = |one: &str| {
-            LocalWindow::read(one).map(|read| (one.to_owned(), read)).map_err(|why| format!("quiet: {why}"))
+        self.check_keys_fit(&channel)?;
+        let name = self.name(&channel)?;
+        let events = self.events()?;
+        let severity = match &self.severity {
+            Some(written) => choose(written, &Severity::ALL, Severity::as_str, "a severity")?,
+            None if events.is_empty() && matches!(channel, Channel::PagerDuty { .. }) => Severity::Warning,
+            None => Severity::Info,
         };
         let receiver = Receiver {
             name,
             channel,
-            severity: match &self.severity {
-                Some(written) => choose(written, &Severity::ALL, Severity::as_str, "a severity")?,
-                None if events.is_empty() => usual,
-                None => Severity::Info,
-            },
+            severity,
             events,
-            components: words(self.components.as_ref()).map(component).collect::<Result<_, _>>()?,
-            quiet: Texts::all(self.quiet.as_ref()).into_iter().map(quiet).collect::<Result<_, _>>()?,
+            components: self.components()?,
+            quiet: self.quiet_hours()?,
             after: self.after.map_or(Duration::ZERO, |time| time.0),
         };
-        let never_comes = |event: &&EventKind| match event {
-            EventKind::Started | EventKind::Finished => {
-                receiver.severity > Severity::Info || !receiver.after.is_zero()
-            }
-            EventKind::Held | EventKind::ApprovalWanted | EventKind::MachineBehind | EventKind::DiskLow => {
-                receiver.severity > Severity::Warning
-            }
-            _ => false,
-        };
-        match receiver.events.iter().find(never_comes) {
-            Some(event) => Err(format!(
+
+        if let Some(event) = receiver.events.iter().find(|event| receiver.never_gets(**event)) {
+            return Err(format!(
                 "`severity` or `after` keeps every `{}` from this receiver: leave one of them out",
                 event.as_str()
-            )),
-            None => Ok(receiver),
+            ));
         }
+        Ok(receiver)
+    }
+
+    fn name(&self, channel: &Channel) -> Result<String, String> {
+        let name = self.name.as_deref().unwrap_or(channel.kind()).trim().to_lowercase();
+        let is_allowed = |letter: char| letter.is_alphanumeric() || "-_.".contains(letter);
+        if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(is_allowed) {
+            return Err(format!(
+                "{name:?} cannot name a receiver: use up to {NAME_BYTES_MAX} letters, digits, `-`, `_` and `.`"
+            ));
+        }
+        Ok(name)
+    }
+
+    fn events(&self) -> Result<Vec<EventKind>, String> {
+        let names = Texts::split_at_commas(self.events.as_ref());
+        names.map(|name| choose(name, &EventKind::ALL, EventKind::as_str, "an event")).collect()
+    }
+
+    fn components(&self) -> Result<Vec<ComponentName>, String> {
+        let names = Texts::split_at_commas(self.components.as_ref());
+        let parsed: Result<_, _> = names.map(|name| ComponentName::new(&name.to_lowercase())).collect();
+        parsed.map_err(|error| format!("components: {error}"))
+    }
+
+    fn quiet_hours(&self) -> Result<Vec<(String, Vec<LocalWindow>)>, String> {
+        let mut quiet = Vec::new();
+        for written in Texts::all(self.quiet.as_ref()) {
+            let windows = LocalWindow::read(written).map_err(|why| format!("quiet: {why}"))?;
+            quiet.push((written.to_owned(), windows));
+        }
+        Ok(quiet)
     }
 
     fn channel(&self, base: &Path) -> Result<Channel, String> {
-        let endpoint = |url: &str| endpoint(url, self.headers.as_ref(), self.proxy.as_deref(), base);
-        let (channel, settings): (_, &[&str]) = match (
-            &self.webhook,
-            &self.slack,
-            &self.pagerduty,
-            &self.email,
-            &self.run[..],
-        ) {
-            (Some(url), None, None, None, []) => (Channel::Webhook(endpoint(url)?), &["headers", "proxy"]),
-            (None, Some(url), None, None, []) => (Channel::Slack(endpoint(url)?), &["headers", "proxy"]),
-            (None, None, Some(key), None, []) if key.trim().is_empty() || key.contains("://") => {
-                return Err(
-                    "`pagerduty` takes the integration key of Events API v2; an address goes into `url`"
-                        .to_owned(),
-                );
+        match (&self.webhook, &self.slack, &self.pagerduty, &self.email, &self.run[..]) {
+            (Some(url), None, None, None, []) => self.endpoint(url, base).map(Channel::Webhook),
+            (None, Some(url), None, None, []) => self.endpoint(url, base).map(Channel::Slack),
+            (None, None, Some(key), None, []) => self.pagerduty(key, base),
+            (None, None, None, Some(_), []) => self.mail(base).map(Channel::Email),
+            (None, None, None, None, [program, ..]) => {
+                let mut command = self.run.clone();
+                if program.contains('/') {
+                    command[0] = base.join(program).display().to_string();
+                }
+                Ok(Channel::Command(command))
             }
-            (None, None, Some(key), None, [])
-                if !key.trim().starts_with("file:") && key.contains(['/', '.']) =>
-            {
-                return Err("`pagerduty` is no key; for a file write pagerduty = \"file:PATH\"".to_owned());
-            }
-            (None, None, Some(key), None, []) => {
-                let endpoint = endpoint(self.url.as_deref().unwrap_or(PAGERDUTY_URL))?;
-                (Channel::PagerDuty { endpoint, key: Secret::new(key, base) }, &["url", "headers", "proxy"])
-            }
-            (None, None, None, Some(_), []) => {
-                (Channel::Email(self.mail(base)?), &["smtp", "from", "password"])
-            }
-            (None, None, None, None, [program, arguments @ ..]) => {
-                let program = if program.contains('/') {
-                    base.join(program).display().to_string()
-                } else {
-                    program.clone()
-                };
-                (Channel::Command([&[program], arguments].concat()), &[])
-            }
-            _ => {
-                return Err("a receiver needs exactly one of `webhook`, `slack`, `pagerduty`, `email` and `run`, as in \
-                            webhook = \"https://example.org/hook\""
-                    .to_owned());
-            }
+            _ => Err("a receiver needs exactly one of `webhook`, `slack`, `pagerduty`, `email` and `run`, \
+                      as in webhook = \"https://example.org/hook\""
+                .to_owned()),
+        }
+    }
+
+    fn endpoint(&self, url: &str, base: &Path) -> Result<Endpoint, String> {
+        endpoint(url, self.headers.as_ref(), self.proxy.as_deref(), base)
+    }
+
+    fn pagerduty(&self, key: &str, base: &Path) -> Result<Channel, String> {
+        if key.trim().is_empty() || key.contains("://") {
+            return Err("`pagerduty` takes the integration key of Events API v2; an address goes into `url`"
+                .to_owned());
+        }
+        if !key.trim().starts_with("file:") && key.contains(['/', '.']) {
+            return Err("`pagerduty` is no key; for a file write pagerduty = \"file:PATH\"".to_owned());
+        }
+        let endpoint = self.endpoint(self.url.as_deref().unwrap_or(PAGERDUTY_URL), base)?;
+        Ok(Channel::PagerDuty { endpoint, key: Secret::new(key, base) })
+    }
+
+    /// Refuses keys that belong to another kind of channel.
+    fn check_keys_fit(&self, channel: &Channel) -> Result<(), String> {
+        let settings: &[&str] = match channel {
+            Channel::Webhook(_) | Channel::Slack(_) => &["headers", "proxy"],
+            Channel::PagerDuty { .. } => &["url", "headers", "proxy"],
+            Channel::Email(_) => &["smtp", "from", "password"],
+            Channel::Command(_) => &[],
         };
         let given = [
             ("url", self.url.is_some()),
@@ -476,16 +473,16 @@ impl ReceiverFile {
             Some((name, _)) => {
                 Err(format!("`{name}` means nothing to a receiver of the kind {}: remove it", channel.kind()))
             }
-            None => Ok(channel),
+            None => Ok(()),
         }
     }
 
     fn mail(&self, base: &Path) -> Result<Mail, String> {
-        let not_one = |text: &str| format!("{text:?} is not a mail address such as ops@example.org");
+        let bad_address = |text: &str| format!("{text:?} is not a mail address such as ops@example.org");
         let mut to = Vec::new();
         for text in Texts::all(self.email.as_ref()) {
             let list = text.trim_end_matches([',', ';']).replace(';', ",");
-            to.extend(list.parse::<lettre::message::Mailboxes>().map_err(|_| not_one(text))?);
+            to.extend(list.parse::<lettre::message::Mailboxes>().map_err(|_| bad_address(text))?);
         }
         let from = self.from.as_deref().ok_or("a mail needs a sender, as in from = \"swell@example.org\"")?;
         let server = Secret::new(self.smtp.as_deref().unwrap_or("smtp+plain://localhost"), base);
@@ -501,7 +498,7 @@ impl ReceiverFile {
             return Err("`email` has no address".to_owned());
         }
         let password = self.password.as_deref().map(|password| Secret::new(password, base));
-        Ok(Mail { server, password, from: from.trim().parse().map_err(|_| not_one(from))?, to })
+        Ok(Mail { server, password, from: from.trim().parse().map_err(|_| bad_address(from))?, to })
     }
 }
 

@@ -1,8 +1,11 @@
-//! When this machine runs a job.
+//! When this machine runs a maintenance job, so that the fleet's machines take turns without talking to each other.
 //!
 //! Each opening of a window is a round, or several if `every` fits into it more than once. Without a window, all time
 //! is cut into rounds. A round is divided evenly among the census' zones, by name. A zone's machines begin one after
 //! the other in the first half of its part, by id, which leaves the second half for finishing and for late starts.
+//!
+//! A machine's turn in a round is its [`Slot`]. Times are Unix seconds, and a round is known by the time at which it
+//! starts.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,10 +21,11 @@ use crate::window::{DAY, LocalWindow};
 /// When the clocks go forward, a day is this much shorter.
 const CLOCK_CHANGE: u64 = 3_600;
 
+/// When and how often a job runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timetable {
     pub windows: Vec<LocalWindow>,
-    /// Seconds, at least one. Without it: once in each opening, or else daily.
+    /// The seconds between runs, at least one. Without it the job runs once in each opening, or else daily.
     pub every: Option<u64>,
 }
 
@@ -39,26 +43,31 @@ pub struct Place {
 pub struct Progress {
     /// Earlier slots do not count. So a new job waits for its slot, even if all machines get it at once.
     pub since: u64,
+    /// The last round in which the job was begun or missed.
     pub tried_round: Option<u64>,
+    /// The last round in which the job succeeded.
     pub done_round: Option<u64>,
 }
 
 impl Place {
+    /// Returns the place of `node` among the fleet's members.
     pub fn of(node: NodeId, members: &[Enrolment]) -> Self {
         let Some(own) = members.iter().find(|member| member.node == node) else {
+            // A machine that is not listed takes its rank from the first 16 bits of its id.
             let rank = u16::from_be_bytes([node.0[0], node.0[1]]).into();
             return Self { zone: 0, zones: 1, rank, machines: 1 << 16 };
         };
         let zones: BTreeSet<&String> = members.iter().map(|member| &member.zone).collect();
-        let near = || members.iter().filter(|member| member.zone == own.zone);
+        let same_zone = || members.iter().filter(|member| member.zone == own.zone);
         Self {
             zone: zones.iter().filter(|zone| ***zone < own.zone).count() as u64,
             zones: zones.len() as u64,
-            rank: near().filter(|member| member.node < node).count() as u64,
-            machines: near().count() as u64,
+            rank: same_zone().filter(|member| member.node < node).count() as u64,
+            machines: same_zone().count() as u64,
         }
     }
 
+    /// Returns this machine's turn in the round that lasts from `round` to `end`.
     fn slot(self, round: u64, end: u64) -> Slot {
         let [from, until] = [self.zone, self.zone + 1].map(|zone| round + (end - round) * zone / self.zones);
         let at = from + (until - from) * self.rank / self.machines / 2;
@@ -69,10 +78,12 @@ impl Place {
 impl Timetable {
     /// The first slot that is due by `progress` and not over at `now`.
     pub fn next(&self, place: Place, progress: Progress, now: u64) -> Option<Slot> {
+        // A round may come a little less than `every` after the last, as when the clocks go forward.
         let pause = self.every.map_or(0, |every| every - CLOCK_CHANGE.min(every / 12));
         let after_success = progress.done_round.map(|round| round.saturating_add(pause));
         let earliest =
             progress.tried_round.map(|round| round.saturating_add(1)).max(after_success).unwrap_or(0);
+
         let rounds = self.rounds(earliest.max(progress.since).max(now));
         let slots = rounds.into_iter().map(|(start, end)| place.slot(start, end));
         slots
@@ -87,31 +98,42 @@ impl Timetable {
             let start = from / every * every;
             return vec![(start, start + every), (start + every, start + 2 * every)];
         }
-        let cut = |(start, end): (u64, u64)| {
-            let every = self.every.unwrap_or(u64::MAX).min(end - start);
-            let count = (end - start) / every;
-            let first = from.saturating_sub(start) / every;
-            let first = first.min(count - 1);
-            (first..count.min(first + 2)).map(move |index| {
-                (start + index * every, if index + 1 == count { end } else { start + (index + 1) * every })
-            })
-        };
-        self.windows.iter().flat_map(|window| window.openings(from)).flat_map(cut).collect()
+
+        let mut rounds = Vec::new();
+        for (opens, closes) in self.windows.iter().flat_map(|window| window.openings(from)) {
+            let length = self.every.unwrap_or(u64::MAX).min(closes - opens);
+            let count = (closes - opens) / length;
+            let first = (from.saturating_sub(opens) / length).min(count - 1);
+            for index in first..count.min(first + 2) {
+                let start = opens + index * length;
+                // The last round takes the rest of the opening.
+                let end = if index + 1 == count { closes } else { start + length };
+                rounds.push((start, end));
+            }
+        }
+        rounds
     }
 }
 
 /// A job's record stores this text, and other words would make the job start afresh.
 impl fmt::Display for Timetable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let windows = self.windows.iter().map(|local| local.window.to_string());
-        let every = self.every.or(self.windows.is_empty().then_some(DAY));
-        let every = every.map(|every| {
-            let units = [(DAY, "day"), (3_600, "hour"), (60, "minute")];
-            let (unit, name) =
-                units.into_iter().find(|(unit, _)| every.is_multiple_of(*unit)).unwrap_or((1, "second"));
-            format!("every {}", count(every / unit, name).trim_start_matches("1 "))
-        });
-        f.write_str(&windows.chain(every).collect::<Vec<_>>().join(", "))
+        let mut parts: Vec<String> = self.windows.iter().map(|local| local.window.to_string()).collect();
+        if self.every.is_some() || self.windows.is_empty() {
+            parts.push(describe_interval(self.every.unwrap_or(DAY)));
+        }
+        f.write_str(&parts.join(", "))
+    }
+}
+
+/// Writes an interval in the largest unit that divides it, as in "every day" or "every 90 minutes".
+fn describe_interval(seconds: u64) -> String {
+    let units = [(DAY, "day"), (3_600, "hour"), (60, "minute")];
+    let (unit, name) =
+        units.into_iter().find(|(unit, _)| seconds.is_multiple_of(*unit)).unwrap_or((1, "second"));
+    match seconds / unit {
+        1 => format!("every {name}"),
+        number => format!("every {}", count(number, name)),
     }
 }
 

@@ -14,7 +14,7 @@ use crate::window::LocalWindow;
 const ENTRIES_MAX: usize = 64;
 const DAY: u32 = 86_400;
 const WEEK: u32 = 7 * DAY;
-/// Bytes/s. Below this a piece takes over a minute, and peers give up.
+/// The lowest cap, in bytes a second. Below this a piece takes over a minute, and peers give up.
 const RATE_MIN: u64 = 2_000;
 
 /// The caps, at every moment of the week.
@@ -101,7 +101,7 @@ impl TransferConfig {
         Self { default_caps: caps, ..Self::default() }
     }
 
-    /// `None` unless `yield_to_others` is set.
+    /// Returns how the agent yields to other programs' traffic, or `None` unless `yield_to_others` is set.
     pub fn yields(&self) -> Option<&YieldConfig> {
         self.yields.as_ref()
     }
@@ -111,27 +111,31 @@ impl TransferConfig {
         self.metered == Some(true)
     }
 
-    /// For a file that does not say.
+    /// Sets whether the line is metered, unless the file says so itself.
     #[must_use]
     pub fn or_metered(self, is_metered: bool) -> Self {
         Self { metered: self.metered.or(Some(is_metered)), ..self }
     }
 
     pub(super) fn check(file: &TransferFile) -> Result<Self, String> {
-        let yields = match (file.yield_to_others, file.interface.clone()) {
-            (true, interface) => Some(YieldConfig { interface }),
-            (false, None) => None,
-            (false, Some(interface)) => {
-                return Err(format!(
-                    "transfer.interface = \"{interface}\" says where to look for others' traffic, but nothing yields to \
-                     it: set yield_to_others = true, or leave it out"
-                ));
-            }
-        };
-        let metered = file.metered;
-        Self::check_caps(file).map(|caps| Self { yields, metered, ..caps })
+        if !file.yield_to_others
+            && let Some(interface) = &file.interface
+        {
+            return Err(format!(
+                "transfer.interface = \"{interface}\" says where to look for others' traffic, but nothing yields to \
+                 it: set yield_to_others = true, or leave it out"
+            ));
+        }
+
+        let mut config = Self::check_caps(file)?;
+        config.metered = file.metered;
+        if file.yield_to_others {
+            config.yields = Some(YieldConfig { interface: file.interface.clone() });
+        }
+        Ok(config)
     }
 
+    /// Reads the caps and their schedule. Its windows must share one time zone, and must not overlap.
     fn check_caps(file: &TransferFile) -> Result<Self, String> {
         let usual = Caps {
             upload_bytes_per_second: file.upload.and_then(|rate| rate.0),
@@ -142,13 +146,15 @@ impl TransferConfig {
             let count = file.schedule.len();
             return Err(format!("transfer.schedule has {count} windows; the limit is {ENTRIES_MAX}"));
         }
+
         let mut config = Self::always(usual);
         let mut taken: Vec<(Range<u32>, Window)> = Vec::new();
         for entry in &file.schedule {
             let windows = entry.windows().map_err(|why| format!("transfer.schedule: {why}"))?;
             for LocalWindow { window, time_zone } in windows {
                 let zone = time_zone.map_or_else(|| file.clock.time_zone(), Ok)?;
-                if *config.zone.get_or_insert_with(|| zone.clone()) != zone {
+                let first_zone = config.zone.get_or_insert_with(|| zone.clone());
+                if *first_zone != zone {
                     return Err(format!(
                         "transfer.schedule: the window {window} is in another time zone than those before it: name \
                          the same in all"
@@ -182,8 +188,8 @@ impl TransferConfig {
         let [day, hour, minute, second] =
             [local.weekday().to_monday_zero_offset(), local.hour(), local.minute(), local.second()]
                 .map(|number| u32::from(number.unsigned_abs()));
-        let of_week = day * DAY + hour * 3_600 + minute * 60 + second;
-        self.schedule.iter().find(|(seconds, _)| seconds.contains(&of_week)).map(|(_, caps)| *caps)
+        let second_of_week = day * DAY + hour * 3_600 + minute * 60 + second;
+        self.schedule.iter().find(|(seconds, _)| seconds.contains(&second_of_week)).map(|(_, caps)| *caps)
     }
 }
 
@@ -199,6 +205,7 @@ impl ScheduleClock {
 }
 
 impl ScheduleEntry {
+    /// Reads the entry's windows, from `window` or from the older keys.
     fn windows(&self) -> Result<Vec<LocalWindow>, String> {
         let written = match (&self.window, &self.from, &self.to) {
             (Some(window), None, None) if self.days.is_empty() => window.clone(),
@@ -220,6 +227,7 @@ impl ScheduleEntry {
         LocalWindow::read(written)
     }
 
+    /// Returns the `usual` caps, with those replaced that this entry sets.
     fn over(&self, usual: Caps) -> Caps {
         let over = |rate: Option<Rate>, usual: Option<u64>| rate.map_or(usual, |rate| rate.0);
         Caps {

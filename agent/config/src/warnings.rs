@@ -34,19 +34,27 @@ pub(super) fn check_run(component: &ComponentConfig, written: bool) -> Option<St
     if program.starts_with("~/") {
         return Some(format!("{} in `run` of the component {name}", tilde_warning(program)));
     }
+    check_shell_syntax(component, program)
+}
+
+/// Warns about a `run` that was written for a shell: a whole command line as its first word, or operators such as `&&`.
+fn check_shell_syntax(component: &ComponentConfig, program: &str) -> Option<String> {
+    let ComponentConfig { name, run, .. } = component;
     let words: Vec<&str> = program.split_whitespace().collect();
-    let for_shell = |word: &&str| SHELL_WORDS.contains(word) || word.ends_with(';');
+    let is_operator = |word: &&str| SHELL_WORDS.contains(word) || word.ends_with(';');
+    // A path may have spaces in it, so it is a command line only if an option or an operator follows.
     let is_path = program.starts_with(['/', '.']);
-    let is_line = words.len() > 1
-        && (!is_path || words[1..].iter().any(|word| word.starts_with('-') || for_shell(word)));
+    let is_command_line = words.len() > 1
+        && (!is_path || words[1..].iter().any(|word| word.starts_with('-') || is_operator(word)));
     let is_shell = Path::new(program).file_name().is_some_and(|name| name.to_string_lossy().ends_with("sh"));
-    if is_line && !words.iter().any(for_shell) {
+
+    if is_command_line && !words.iter().any(is_operator) {
         let words: Vec<&str> = words.into_iter().chain(run[1..].iter().map(String::as_str)).collect();
         return Some(format!(
             "the component {name} runs a program called {program:?}: write each word by itself, as in run = {words:?}"
         ));
     }
-    if is_line || (!is_shell && run.iter().any(|word| SHELL_WORDS.contains(&word.as_str()))) {
+    if is_command_line || (!is_shell && run.iter().any(|word| SHELL_WORDS.contains(&word.as_str()))) {
         return Some(format!(
             "no shell reads `run` of the component {name}: for a line of shell write run = {:?}",
             ["sh", "-c", &run.join(" ")]
@@ -74,13 +82,15 @@ fn tilde_warning(text: &str) -> String {
 }
 
 /// Warns about each address that two settings try to bind.
-pub(super) fn check_addresses(all: &[ListenSetting]) -> Vec<String> {
+pub(super) fn check_addresses(settings: &[ListenSetting]) -> Vec<String> {
     let mut warnings = Vec::new();
-    for (index, (setting, address)) in all.iter().enumerate() {
+    for (index, (setting, address)) in settings.iter().enumerate() {
         // One setting may name a port for IPv4 and for IPv6: each gets a socket of its own.
-        let is_pair = |(of, other): &&ListenSetting| of == setting && other.is_ipv4() != address.is_ipv4();
+        let is_pair = |(other_setting, other): &&ListenSetting| {
+            other_setting == setting && other.is_ipv4() != address.is_ipv4()
+        };
         if let Some((other, taken)) =
-            all[..index].iter().find(|one| !is_pair(one) && collide(one.1, *address))
+            settings[..index].iter().find(|earlier| !is_pair(earlier) && collide(earlier.1, *address))
         {
             let taken = if taken == address { String::new() } else { format!(" as {taken}") };
             warnings.push(format!(
@@ -92,14 +102,17 @@ pub(super) fn check_addresses(all: &[ListenSetting]) -> Vec<String> {
 }
 
 /// Whether the addresses overlap. Port 0 never does: the system picks a free port.
-fn collide(one: SocketAddr, other: SocketAddr) -> bool {
-    let covers = |all: IpAddr, one: IpAddr| all.is_unspecified() && (all.is_ipv6() || one.is_ipv4());
-    let a = one.ip();
-    let b = other.ip();
-    one.port() != 0 && one.port() == other.port() && (a == b || covers(a, b) || covers(b, a))
+fn collide(first: SocketAddr, second: SocketAddr) -> bool {
+    if first.port() == 0 || first.port() != second.port() {
+        return false;
+    }
+    // `0.0.0.0` covers every IPv4 address, and `::` those of both families.
+    let covers =
+        |wildcard: IpAddr, ip: IpAddr| wildcard.is_unspecified() && (wildcard.is_ipv6() || ip.is_ipv4());
+    first.ip() == second.ip() || covers(first.ip(), second.ip()) || covers(second.ip(), first.ip())
 }
 
-/// `None` unless the multiaddr is an IP address with a TCP port.
+/// Returns the IP address and TCP port with which a multiaddr begins, if it does.
 pub(super) fn tcp_address(address: &Multiaddr) -> Option<SocketAddr> {
     let mut parts = address.iter();
     let ip = match parts.next()? {

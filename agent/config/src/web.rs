@@ -1,15 +1,14 @@
-//! The settings `web` and `traces`. Each is one string, or a section.
+//! The settings `web`, for the page that shows the fleet, and `traces`, for the OpenTelemetry collector. Each is one
+//! string, or a section.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use groundswell_http::post::Endpoint;
-use serde::de::value::MapAccessDeserializer;
-use serde::de::{MapAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 
-use crate::receivers::{Texts, endpoint};
+use crate::values::{Short, Texts, endpoint};
 
 /// Where a web page is served, and to whom.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +18,7 @@ pub struct WebConfig {
     pub certificate_key: Option<PathBuf>,
     /// Tokens for reading, one a line.
     pub token_file: Option<PathBuf>,
-    /// Certificates from it may read.
+    /// The certificate authority whose clients may read the page.
     pub client_authority: Option<PathBuf>,
     /// These three are for `swell web` alone, since an agent cannot sign.
     pub operator_token_file: Option<PathBuf>,
@@ -30,6 +29,7 @@ pub struct WebConfig {
 }
 
 impl WebConfig {
+    /// Returns the settings of a page without TLS or credentials.
     pub fn at(listen: SocketAddr) -> Self {
         Self {
             listen,
@@ -57,14 +57,18 @@ impl WebConfig {
         .any(|file| file.is_some())
     }
 
-    /// `name` turns a setting's name into the form that the user writes.
+    /// Checks that the TLS settings are complete, and that a page which other machines can reach is protected. `name`
+    /// turns a setting's name into the form that the user writes.
     pub fn check(&self, name: impl Fn(&str) -> String) -> Result<(), String> {
         let [certificate, key, tokens, authority] =
             ["certificate", "certificate_key", "token_file", "client_authority"].map(name);
         let has_tls = self.certificate.is_some();
+        let is_local = self.listen.ip().to_canonical().is_loopback();
+        let is_protected = has_tls && self.has_credentials();
+
         if has_tls != self.certificate_key.is_some() {
             Err(format!("{certificate} and {key} go together; they may name the same file"))
-        } else if !(self.listen.ip().to_canonical().is_loopback() || has_tls && self.has_credentials()) {
+        } else if !is_local && !is_protected {
             Err(format!(
                 "other machines can reach {}, so it needs {certificate} and {key}, and {tokens} or {authority}; or use 127.0.0.1",
                 self.listen
@@ -77,7 +81,7 @@ impl WebConfig {
     }
 }
 
-/// Also takes `localhost:PORT`, a port alone, and what a browser shows.
+/// Parses the page's address. Besides `IP:PORT` it takes `localhost:PORT`, a port alone, and what a browser shows.
 pub fn parse_listen(text: &str) -> Result<SocketAddr, String> {
     let lower = text.trim().to_lowercase();
     let bare = lower.split_once("://").map_or(&*lower, |(_, rest)| rest).trim_end_matches('/');
@@ -86,35 +90,7 @@ pub fn parse_listen(text: &str) -> Result<SocketAddr, String> {
     address.map_err(|_| format!("{text:?} is not an IP address with a port, such as 127.0.0.1:9747"))
 }
 
-/// A section, or the one string that it needs.
-pub(super) enum Short<T> {
-    Text(String),
-    Section(T),
-}
-
-// Not `untagged`, which would hide the name of an unknown field.
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Short<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Either<T>(std::marker::PhantomData<T>);
-        impl<'de, T: Deserialize<'de>> Visitor<'de> for Either<T> {
-            type Value = Short<T>;
-
-            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str("an address in quotes, or a section")
-            }
-
-            fn visit_str<E>(self, text: &str) -> Result<Short<T>, E> {
-                Ok(Short::Text(text.to_owned()))
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Short<T>, A::Error> {
-                T::deserialize(MapAccessDeserializer::new(map)).map(Short::Section)
-            }
-        }
-        deserializer.deserialize_any(Either(std::marker::PhantomData))
-    }
-}
-
+/// `[web]` before validation.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct WebFile {
@@ -147,10 +123,12 @@ impl Short<WebFile> {
             hosts: Texts::all(file.hosts.as_ref()).into_iter().map(str::to_lowercase).collect(),
             ..WebConfig::at(parse_listen(file.listen.as_deref().unwrap_or("127.0.0.1:9747"))?)
         };
-        config.check(|name| format!("`{name}`")).map(|()| config)
+        config.check(|name| format!("`{name}`"))?;
+        Ok(config)
     }
 }
 
+/// `[traces]` before validation.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TracesFile {

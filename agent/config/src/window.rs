@@ -8,18 +8,19 @@ use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 use jiff::{SignedDuration, Timestamp};
 
 pub(crate) const DAY: u64 = 86_400;
-/// Enough for two openings of a weekly window.
+/// How many days are searched for openings: enough for two of a weekly window.
 const DAYS_SEARCHED: usize = 17;
 
+/// Hours on certain weekdays, with the time zone whose clocks they go by.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalWindow {
     pub window: Window,
-    /// `None` for the machine's.
+    /// `None` stands for the machine's own zone.
     pub time_zone: Option<TimeZone>,
 }
 
 impl LocalWindow {
-    /// One window for each range of hours in `Mon-Fri 09:00-12:00, 14:00-16:00 Europe/Paris`.
+    /// Parses one window for each range of hours in a text like `Mon-Fri 09:00-12:00, 14:00-16:00 Europe/Paris`.
     pub(crate) fn read(written: &str) -> Result<Vec<Self>, String> {
         let resolved = read_windows(written)?.into_iter().map(|window| {
             let time_zone = window.time_zone.as_deref().map(time_zone).transpose()?;
@@ -32,35 +33,58 @@ impl LocalWindow {
         self.openings(now).iter().any(|(start, end)| (*start..*end).contains(&now))
     }
 
-    /// From two days before `from`.
+    /// Returns when the window opens and closes, in Unix seconds, beginning two days before `from`.
     pub(crate) fn openings(&self, from: u64) -> Vec<(u64, u64)> {
         let zone = self.time_zone.clone().unwrap_or_else(TimeZone::system);
-        let first =
-            i64::try_from(from.saturating_sub(2 * DAY)).ok().and_then(|at| Timestamp::from_second(at).ok());
-        let Some(first) = first.map(|first| zone.to_datetime(first).date()) else { return Vec::new() };
-        let Window { days, from_s, to_s, .. } = self.window;
-        let moment = |day: Date, second: u64| {
-            let local =
-                day.at(0, 0, 0, 0).checked_add(SignedDuration::from_secs(second.try_into().ok()?)).ok()?;
-            // A time that the clocks skip becomes the moment at which they do.
-            let skipped = zone.to_ambiguous_timestamp(local);
-            let earlier = skipped.earlier().ok()?;
-            let at = skipped.compatible().ok()?;
-            let change = zone.following(earlier).next().map(|change| change.timestamp());
-            u64::try_from(change.map_or(at, |change| at.min(change)).as_second()).ok()
-        };
-        let to_s = u64::from(to_s) + if to_s > from_s { 0 } else { DAY };
-        std::iter::successors(Some(first), |day| day.tomorrow().ok())
-            .take(DAYS_SEARCHED)
-            .filter(|day| days >> day.weekday().to_monday_zero_offset() & 1 == 1)
-            .filter_map(|day| Some((moment(day, from_s.into())?, moment(day, to_s)?)))
+        let first_day = local_date(&zone, from.saturating_sub(2 * DAY));
+        let days = std::iter::successors(first_day, |day| day.tomorrow().ok()).take(DAYS_SEARCHED);
+        days.filter_map(|day| self.opening_on(day, &zone)).collect()
+    }
+
+    /// Returns the start and end of the opening that begins on `day`, if there is one.
+    fn opening_on(&self, day: Date, zone: &TimeZone) -> Option<(u64, u64)> {
+        let weekday_bit = 1 << day.weekday().to_monday_zero_offset();
+        if self.window.days & weekday_bit == 0 {
+            return None;
+        }
+
+        let from_s = u64::from(self.window.from_s);
+        let mut to_s = u64::from(self.window.to_s);
+        if to_s <= from_s {
+            // It closes on the next day.
+            to_s += DAY;
+        }
+
+        let start = unix_seconds(zone, day, from_s)?;
+        let end = unix_seconds(zone, day, to_s)?;
+        if end <= start {
             // A window that the clocks skip whole opens when they have, as with cron.
-            .map(|(start, end)| (start, if start < end { end } else { start + to_s - u64::from(from_s) }))
-            .collect()
+            return Some((start, start + to_s - from_s));
+        }
+        Some((start, end))
     }
 }
 
-/// Takes the same names as plans do.
+fn local_date(zone: &TimeZone, unix_s: u64) -> Option<Date> {
+    let moment = Timestamp::from_second(i64::try_from(unix_s).ok()?).ok()?;
+    Some(zone.to_datetime(moment).date())
+}
+
+/// Returns the moment at which the clocks of `zone` show `seconds` past the midnight that begins `day`.
+fn unix_seconds(zone: &TimeZone, day: Date, seconds: u64) -> Option<u64> {
+    let since_midnight = SignedDuration::from_secs(seconds.try_into().ok()?);
+    let local = day.at(0, 0, 0, 0).checked_add(since_midnight).ok()?;
+    let candidates = zone.to_ambiguous_timestamp(local);
+    let mut moment = candidates.compatible().ok()?;
+
+    // A time that the clocks skip becomes the moment at which they do.
+    if let Some(change) = zone.following(candidates.earlier().ok()?).next() {
+        moment = moment.min(change.timestamp());
+    }
+    u64::try_from(moment.as_second()).ok()
+}
+
+/// Looks up a time zone. It takes the same names as plans do.
 fn time_zone(written: &str) -> Result<TimeZone, String> {
     let zone = match read_fixed_zone(written) {
         Some(fixed) => Offset::from_seconds(fixed.offset_at(0)).map(TimeZone::fixed),

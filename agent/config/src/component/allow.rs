@@ -1,5 +1,9 @@
-//! What releases of a component may ask for on this machine.
+//! The `allow` tables, which say what releases may ask for on this machine, and the checks of a release against them.
+//!
+//! A `released` definition is the one in the release. A `resolved` one has this machine's overrides applied, by
+//! [`ComponentConfig::resolve`]. What the machine itself overrides needs no permission.
 
+use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
@@ -10,7 +14,8 @@ use serde::Deserialize;
 
 use super::ComponentConfig;
 
-/// Ports and users are free unless they are listed. The rest amounts to being root, and must be allowed.
+/// One `allow` table. Ports and users are free unless they are listed. The rest amounts to being root, and must be
+/// allowed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Allow {
@@ -79,6 +84,7 @@ impl Allow {
         }
     }
 
+    /// Returns the first entry of `paths` that is not absolute, which is a mistake.
     pub(crate) fn relative_path(&self) -> Option<&PathBuf> {
         self.paths.iter().find(|path| !path.is_absolute())
     }
@@ -89,6 +95,22 @@ impl Allow {
 
     pub fn excludes_root(&self) -> bool {
         self.root == Some(false)
+    }
+
+    fn grants_port(&self, port: u16) -> bool {
+        self.ports.as_ref().is_none_or(|ranges| ranges.iter().any(|range| range.0.contains(&port)))
+    }
+
+    fn grants_path(&self, path: &Path) -> bool {
+        !path.is_absolute() || self.paths.iter().any(|allowed| path.starts_with(allowed))
+    }
+
+    fn grants_capability(&self, name: &str) -> bool {
+        self.capabilities.iter().any(|allowed| allowed.0 == name)
+    }
+
+    fn lists_account(&self, name: &String) -> bool {
+        self.users.as_ref().is_some_and(|users| users.contains(name))
     }
 
     fn grants(&self, privilege: Privilege<'_>) -> bool {
@@ -128,161 +150,273 @@ impl TryFrom<toml::Value> for PortRange {
 }
 
 impl ComponentConfig {
-    /// Whether `allow` covers a release. What this machine overrides is not checked. `runs_more` says that commands run
-    /// besides those of the definition.
+    /// Checks that `allow` covers a release. `runs_more` says that commands run besides those of the definition.
     pub fn check_permitted(&self, released: Option<&Definition>, runs_more: bool) -> Result<(), String> {
-        let all = self.forbidden(released, runs_more);
-        match all.first() {
-            Some((what, "root")) => Err(format!(
-                "it asks for {what}, and `allow.root` in agent.toml is not true: write user = \"swell-{}\" in its \
+        let resolved = self.resolve(released);
+        let violations = self.violations(&resolved, runs_more);
+        let Some(first) = violations.first() else { return Ok(()) };
+
+        if matches!(first, Violation::Root(_)) {
+            return Err(format!(
+                "it asks for {first}, and `allow.root` in agent.toml is not true: write user = \"swell-{}\" in its \
                  definition, with no `group`",
                 self.name
-            )),
-            Some((what, key)) => {
-                let words = all.iter().filter_map(|(what, key)| word_for_join(what, key));
-                let mut words: Vec<String> =
-                    words.filter(|_| released.and_then(Definition::image).is_some()).collect();
-                words.dedup();
-                let todo = match &words[..] {
-                    [] => String::new(),
-                    words => format!(": run `swell join --allow {}` there", words.join(",")),
-                };
-                Err(format!("it asks for {what}, which `allow.{key}` in agent.toml does not allow{todo}"))
-            }
-            None => Ok(()),
+            ));
         }
+
+        let is_container = released.and_then(Definition::image).is_some();
+        let hint = if is_container { join_hint(&violations) } else { String::new() };
+        let key = first.allow_key();
+        Err(format!("it asks for {first}, which `allow.{key}` in agent.toml does not allow{hint}"))
     }
 
-    /// Whether the user of `all`, a resolved definition, gets to run or own anything.
-    pub fn uses_account(&self, all: &Definition, runs_more: bool) -> bool {
-        runs_more || runs_programs(all) || all.user.is_some() || all.group.is_some()
+    /// Whether the definition's user gets to run or own anything.
+    pub fn uses_account(&self, resolved: &Definition, runs_more: bool) -> bool {
+        runs_more || runs_programs(resolved) || resolved.user.is_some() || resolved.group.is_some()
     }
 
-    /// Whether the definition is permitted here, and fits this machine's settings.
+    /// Makes all checks of a definition: `allow` covers it, its secrets have a source, and the overrides fit it.
     pub fn check_allowed(&self, released: &Definition) -> Result<(), String> {
         self.check_permitted(Some(released), false)?;
-        let all = self.resolve(Some(released));
-        let mut missing = all.all_secrets().into_iter().filter(|name| !self.secrets.contains_key(*name));
-        if let Some(name) = missing.next().filter(|_| all.config.is_empty()) {
+        self.check_secrets(released)?;
+        self.check_overrides(released)
+    }
+
+    /// Checks that each secret has a file on this machine, unless the release names settings that may hold it.
+    fn check_secrets(&self, released: &Definition) -> Result<(), String> {
+        let resolved = self.resolve(Some(released));
+        if !resolved.config.is_empty() {
+            return Ok(());
+        }
+        if let Some(name) = resolved.all_secrets().into_iter().find(|name| !self.secrets.contains_key(*name))
+        {
             return Err(format!(
                 "it uses the secret {name}: name the settings that have it in `config`, or its file in `secrets` in agent.toml"
             ));
         }
-        self.check_overrides(released)
+        Ok(())
     }
 
-    /// An address for an unknown port may be meant for another version, unless a port is then left without one.
+    /// Checks that the definition still makes sense with this machine's overrides.
     pub fn check_overrides(&self, released: &Definition) -> Result<(), String> {
-        let all = self.resolve(Some(released));
-        if let Some(name) = self.ports.keys().find(|name| all.ports.iter().all(|port| port.name != **name))
-            && let Some(left) = all.ports.iter().find(|port| !self.ports.contains_key(&port.name))
+        let resolved = self.resolve(Some(released));
+
+        // An address for an unknown port may be meant for another version, unless a port is then left without one.
+        let unknown = self.ports.keys().find(|name| resolved.ports.iter().all(|port| port.name != **name));
+        if let Some(name) = unknown
+            && let Some(left) = resolved.ports.iter().find(|port| !self.ports.contains_key(&port.name))
         {
             return Err(format!(
                 "it has no port `{name}`, for which `ports` in agent.toml sets an address: set one for `{}`",
                 left.name
             ));
         }
-        all.contradictions()
-            .first()
-            .map_or(Ok(()), |(_, why)| Err(format!("with the settings of agent.toml, {why}")))
+
+        match resolved.contradictions().first() {
+            Some((_, why)) => Err(format!("with the settings of agent.toml, {why}")),
+            None => Ok(()),
+        }
     }
 
-    /// Each with its key in `allow`.
-    fn forbidden(&self, released: Option<&Definition>, runs_more: bool) -> Vec<(String, &'static str)> {
-        let allow = &self.allow;
-        let all = &self.resolve(released);
-        let asked = all
-            .ports
-            .iter()
-            .filter(|port| !self.ports.contains_key(&port.name) && !self.listen.contains(&port.address));
-        let is_closed = |port: &u16| {
-            allow.ports.as_ref().is_some_and(|ranges| !ranges.iter().any(|range| range.0.contains(port)))
-        };
-        let container = all.container();
-        let published = container.iter().flat_map(|one| one.published_ports()).flatten();
-        let port = asked.map(|port| port.address.port()).chain(published).find(is_closed);
-        let writable = all.sandbox.writable.iter().filter(|_| self.writable.is_none());
-        let mounted = container.iter().flat_map(|one| one.machine_paths());
-        let paths = writable.chain(all.state.iter().flat_map(|state| &state.folders)).chain(mounted);
-        let paths = paths.filter(|path| {
-            path.is_absolute() && !allow.paths.iter().any(|allowed| path.starts_with(allowed))
-        });
-        let capabilities = self.asked_capabilities(all).into_iter();
-        let capabilities =
-            capabilities.filter(|name| allow.capabilities.iter().all(|allowed| allowed.0 != *name));
-        let mut privileges: Vec<_> = all.privileges().filter(|privilege| !allow.grants(*privilege)).collect();
+    /// Lists what the release asks for and may not have, in the order in which it is reported.
+    fn violations<'a>(&self, resolved: &'a Definition, runs_more: bool) -> Vec<Violation<'a>> {
+        let mut violations = Vec::new();
+        if let Some(port) = self.forbidden_port(resolved) {
+            violations.push(Violation::Port(port));
+        }
+        if self.uses_account(resolved, runs_more) {
+            violations.extend(self.forbidden_account(resolved).map(Violation::Account));
+            violations.extend(self.forbidden_root(resolved).map(Violation::Root));
+        }
+        for path in self.asked_paths(resolved) {
+            if !self.allow.grants_path(path) {
+                violations.push(Violation::Path(path.display().to_string()));
+            }
+        }
+        for name in self.asked_capabilities(resolved) {
+            if !self.allow.grants_capability(&name) {
+                violations.push(Violation::Capability(name));
+            }
+        }
+
+        let mut privileges: Vec<_> =
+            resolved.privileges().filter(|privilege| !self.allow.grants(*privilege)).collect();
         privileges.sort();
-        let single = [
-            (port.map(|port| format!("port {port}")), "ports"),
-            (self.forbidden_account(all).filter(|_| self.uses_account(all, runs_more)), "users"),
-            (self.forbidden_root(all).filter(|_| self.uses_account(all, runs_more)), "root"),
-        ];
-        let mut found: Vec<_> = single.into_iter().filter_map(|(what, key)| Some((what?, key))).collect();
-        found.extend(paths.map(|path| (path.display().to_string(), "paths")));
-        found.extend(capabilities.map(|name| (name, "capabilities")));
-        found.extend(privileges.into_iter().map(|privilege| match privilege {
-            Privilege::Unit(unit) => (unit.to_owned(), "units"),
-            Privilege::Packages => ("a package".to_owned(), "packages"),
-            Privilege::Images => ("a container".to_owned(), "images"),
-            Privilege::Boot => ("a change of what boots".to_owned(), "boot"),
-            Privilege::Privileged => ("a privileged container".to_owned(), "privileged"),
-            Privilege::EngineSocket => ("the engine's socket".to_owned(), "engine_socket"),
-            Privilege::HostNamespace(name) => (format!("the machine's namespace {name}"), "host_namespaces"),
-            Privilege::Device(device) => (device.to_owned(), "devices"),
-            Privilege::Gpus => ("GPUs".to_owned(), "gpus"),
-        }));
-        // The first thing to allow, whatever else it asks for.
-        found.sort_by_key(|(_, key)| *key != "images");
-        found
+        violations.extend(privileges.into_iter().map(Violation::Privilege));
+
+        // Containers are the first thing to allow, whatever else it asks for.
+        violations.sort_by_key(|violation| !matches!(violation, Violation::Privilege(Privilege::Images)));
+        violations
     }
 
-    /// Those that a release asks for, and a container does not have anyway.
-    pub fn asked_capabilities(&self, all: &Definition) -> Vec<String> {
-        let exact =
-            all.sandbox.capabilities.as_deref().filter(|_| self.capabilities.is_none()).unwrap_or_default();
-        all.container().map_or_else(|| exact.to_vec(), |container| container.unusual_capabilities(exact))
+    /// Returns the first port that the release opens or publishes outside `allow.ports`.
+    fn forbidden_port(&self, resolved: &Definition) -> Option<u16> {
+        for port in &resolved.ports {
+            let is_overridden = self.ports.contains_key(&port.name) || self.listen.contains(&port.address);
+            if !is_overridden && !self.allow.grants_port(port.address.port()) {
+                return Some(port.address.port());
+            }
+        }
+        let published = resolved.container()?.published_ports();
+        published.into_iter().flatten().find(|port| !self.allow.grants_port(*port))
     }
 
-    /// A group such as `disk` or `docker` is as good as root, and so is `sudo`. The root of a container is not the machine's.
-    fn forbidden_root(&self, all: &Definition) -> Option<String> {
-        if !self.allow.excludes_root() || self.user.is_some() || all.container().is_some() {
+    /// Returns the paths that a release wants to write to, keep state in, or mount.
+    fn asked_paths<'a>(&self, resolved: &'a Definition) -> Vec<&'a PathBuf> {
+        let mut paths = Vec::new();
+        if self.writable.is_none() {
+            paths.extend(&resolved.sandbox.writable);
+        }
+        if let Some(state) = &resolved.state {
+            paths.extend(&state.folders);
+        }
+        if let Some(container) = resolved.container() {
+            paths.extend(container.machine_paths());
+        }
+        paths
+    }
+
+    /// Returns the capabilities that a release asks for, without those that a container has anyway.
+    pub fn asked_capabilities(&self, resolved: &Definition) -> Vec<String> {
+        let listed = if self.capabilities.is_some() {
+            &[]
+        } else {
+            resolved.sandbox.capabilities.as_deref().unwrap_or_default()
+        };
+        match resolved.container() {
+            Some(container) => container.unusual_capabilities(listed),
+            None => listed.to_vec(),
+        }
+    }
+
+    /// Describes how the release would become root, if `allow.root` forbids that.
+    fn forbidden_root(&self, resolved: &Definition) -> Option<String> {
+        // The root of a container is not the machine's.
+        if !self.allow.excludes_root() || self.user.is_some() || resolved.container().is_some() {
             return None;
         }
-        let is_listed = |name: &String| self.allow.users.iter().flatten().any(|listed| listed == name);
-        let user = all.user.clone().unwrap_or_else(own_user);
-        let id = nix::unistd::User::from_name(&user).ok().flatten().map(|found| found.uid.as_raw());
-        match &all.group {
-            _ if id.or(user.parse().ok()) == Some(0) && !is_listed(&user) => Some("root".to_owned()),
-            Some(group) if self.group.is_none() && !is_listed(group) => Some(format!("the group {group}")),
-            _ => (all.no_new_privileges == Some(false) && self.no_new_privileges.is_none())
-                .then(|| "new privileges".to_owned()),
+        let user = resolved.user.clone().unwrap_or_else(own_user);
+        if is_root(&user) && !self.allow.lists_account(&user) {
+            return Some("root".to_owned());
+        }
+        self.forbidden_escalation(resolved)
+    }
+
+    /// Describes how the release would go beyond the accounts in `allow.users`, if there is such a list.
+    fn forbidden_account(&self, resolved: &Definition) -> Option<String> {
+        if self.allow.users.is_none() || self.user.is_some() {
+            return None;
+        }
+        let user = resolved.user.clone().unwrap_or_else(own_user);
+        if !self.allow.lists_account(&user) {
+            return Some(format!("the user {user}"));
+        }
+        self.forbidden_escalation(resolved)
+    }
+
+    /// Describes how the release would get more rights than its user has. A group such as `disk` or `docker` is as good
+    /// as root, and so is `sudo`.
+    fn forbidden_escalation(&self, resolved: &Definition) -> Option<String> {
+        if let Some(group) = &resolved.group
+            && self.group.is_none()
+            && !self.allow.lists_account(group)
+        {
+            return Some(format!("the group {group}"));
+        }
+        if resolved.no_new_privileges == Some(false) && self.no_new_privileges.is_none() {
+            return Some("new privileges".to_owned());
+        }
+        None
+    }
+}
+
+/// Something that a release asks for, and that `allow` does not cover. Its text completes "it asks for".
+enum Violation<'a> {
+    Port(u16),
+    Account(String),
+    Root(String),
+    Path(String),
+    Capability(String),
+    Privilege(Privilege<'a>),
+}
+
+impl Violation<'_> {
+    /// Returns the key of `allow` that would cover it.
+    fn allow_key(&self) -> &'static str {
+        match self {
+            Self::Port(_) => "ports",
+            Self::Account(_) => "users",
+            Self::Root(_) => "root",
+            Self::Path(_) => "paths",
+            Self::Capability(_) => "capabilities",
+            Self::Privilege(Privilege::Unit(_)) => "units",
+            Self::Privilege(Privilege::Packages) => "packages",
+            Self::Privilege(Privilege::Images) => "images",
+            Self::Privilege(Privilege::Boot) => "boot",
+            Self::Privilege(Privilege::Privileged) => "privileged",
+            Self::Privilege(Privilege::EngineSocket) => "engine_socket",
+            Self::Privilege(Privilege::HostNamespace(_)) => "host_namespaces",
+            Self::Privilege(Privilege::Device(_)) => "devices",
+            Self::Privilege(Privilege::Gpus) => "gpus",
         }
     }
 
-    fn forbidden_account(&self, all: &Definition) -> Option<String> {
-        let users = self.allow.users.as_ref().filter(|_| self.user.is_none())?;
-        let user = all.user.clone().unwrap_or_else(own_user);
-        match &all.group {
-            _ if !users.contains(&user) => Some(format!("the user {user}")),
-            Some(group) if self.group.is_none() && !users.contains(group) => {
-                Some(format!("the group {group}"))
+    /// Returns the word with which `swell join --allow` would allow it, if there is one.
+    fn word_for_join(&self) -> Option<String> {
+        let word = match self {
+            Self::Privilege(Privilege::Images) => "containers",
+            Self::Privilege(Privilege::Privileged) => "privileged",
+            Self::Privilege(Privilege::EngineSocket) => "engine-socket",
+            Self::Privilege(Privilege::Gpus) => "gpus",
+            Self::Privilege(Privilege::HostNamespace(name)) => return Some(format!("host-{name}")),
+            Self::Privilege(Privilege::Device(device)) => device,
+            // `--allow` would take it for a device.
+            Self::Path(path) if path.starts_with("/dev/") => return None,
+            Self::Path(word) | Self::Capability(word) => word,
+            _ => return None,
+        };
+        if word.contains([' ', ',', ';']) {
+            return None;
+        }
+        Some(word.to_owned())
+    }
+}
+
+impl fmt::Display for Violation<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Port(port) => write!(f, "port {port}"),
+            Self::Account(text) | Self::Root(text) | Self::Path(text) | Self::Capability(text) => {
+                f.write_str(text)
             }
-            _ => (all.no_new_privileges == Some(false) && self.no_new_privileges.is_none())
-                .then(|| "new privileges".to_owned()),
+            Self::Privilege(Privilege::Unit(name) | Privilege::Device(name)) => f.write_str(name),
+            Self::Privilege(Privilege::Packages) => f.write_str("a package"),
+            Self::Privilege(Privilege::Images) => f.write_str("a container"),
+            Self::Privilege(Privilege::Boot) => f.write_str("a change of what boots"),
+            Self::Privilege(Privilege::Privileged) => f.write_str("a privileged container"),
+            Self::Privilege(Privilege::EngineSocket) => f.write_str("the engine's socket"),
+            Self::Privilege(Privilege::HostNamespace(name)) => write!(f, "the machine's namespace {name}"),
+            Self::Privilege(Privilege::Gpus) => f.write_str("GPUs"),
         }
     }
 }
 
-/// What `swell join --allow` calls it.
-fn word_for_join(what: &str, key: &str) -> Option<String> {
-    Some(match key {
-        "images" => "containers".to_owned(),
-        "privileged" | "engine_socket" | "gpus" => key.replace('_', "-"),
-        "host_namespaces" => format!("host-{}", what.rsplit(' ').next()?),
-        "paths" if what.starts_with("/dev/") => return None,
-        "paths" | "devices" | "capabilities" if !what.contains([' ', ',', ';']) => what.to_owned(),
-        _ => return None,
-    })
+/// Suggests the `swell join --allow` that covers these violations. Returns an empty text if it covers none.
+fn join_hint(violations: &[Violation<'_>]) -> String {
+    let mut words: Vec<String> = violations.iter().filter_map(Violation::word_for_join).collect();
+    words.dedup();
+    if words.is_empty() {
+        return String::new();
+    }
+    format!(": run `swell join --allow {}` there", words.join(","))
+}
+
+/// Whether `user`, a name or a number, has the user id 0.
+fn is_root(user: &str) -> bool {
+    match nix::unistd::User::from_name(user) {
+        Ok(Some(found)) => found.uid.is_root(),
+        _ => user.parse::<u32>() == Ok(0),
+    }
 }
 
 /// The name of the agent's user.

@@ -1,4 +1,4 @@
-//! The `[[component]]` section of the configuration.
+//! The `[[component]]` sections of the configuration, and how each overrides the definition that comes with a release.
 
 mod allow;
 
@@ -98,6 +98,7 @@ pub struct ComponentConfig {
     pub allow: Allow,
 }
 
+/// The `boot` table of a component whose releases change what the machine boots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BootConfig {
@@ -109,6 +110,7 @@ pub struct BootConfig {
     pub root: Option<PathBuf>,
 }
 
+/// How the agent knows that a new process can take clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum ReadyConfig {
@@ -118,6 +120,7 @@ pub enum ReadyConfig {
     SettleMs(u64),
 }
 
+/// Reads the `keep` table. A key that is left out sets no limit.
 fn keep_rule<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Keep>, D::Error> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
@@ -137,6 +140,19 @@ fn keep_rule<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Keep>, D::Erro
     }))
 }
 
+/// Points each probe of one of `released_ports` at the number that the port of that name has now.
+fn retarget_probes(definition: &mut Definition, released_ports: &[Port]) {
+    let ready = if let Ready::Probe { probe, .. } = &mut definition.ready { Some(probe) } else { None };
+    for probe in ready.into_iter().chain(&mut definition.live) {
+        if let ProbeAction::Http { port, .. } | ProbeAction::Tcp { port } = &mut probe.action
+            && let Some(before) = released_ports.iter().find(|before| before.address.port() == *port)
+            && let Some(now) = definition.ports.iter().find(|now| now.name == before.name)
+        {
+            *port = now.address.port();
+        }
+    }
+}
+
 impl ComponentConfig {
     /// A section with nothing but the name.
     pub(super) fn named(name: &ComponentName) -> Self {
@@ -144,82 +160,93 @@ impl ComponentConfig {
         section.try_into().expect("BUG: a name is a whole section")
     }
 
+    /// Whether this section itself names a program to run.
     pub fn has_process(&self) -> bool {
         !self.run.is_empty()
     }
 
-    /// The definition that applies on this machine.
+    /// Returns the definition that applies on this machine: the released one, with this section's overrides.
     pub fn resolve(&self, released: Option<&Definition>) -> Definition {
-        let mut all = match self.agent {
-            true => Definition { installs: Installs::Agent, ..Definition::default() },
-            false => released.cloned().unwrap_or_default(),
+        let mut resolved = if self.agent {
+            Definition { installs: Installs::Agent, ..Definition::default() }
+        } else {
+            released.cloned().unwrap_or_default()
         };
-        if all.is_removal() {
-            return all;
+        if resolved.is_removal() {
+            return resolved;
         }
+
         if self.has_process() {
-            all.override_command(self.run.clone());
+            resolved.override_command(self.run.clone());
         }
-        all.environment.extend(self.environment.clone());
-        self.override_ports(&mut all);
+        resolved.environment.extend(self.environment.clone());
+        self.override_ports(&mut resolved);
+
         if self.user.is_some() {
             // The release's group and privileges were meant for its own user.
-            all.user = self.user.clone();
-            all.group = None;
-            all.no_new_privileges = None;
+            resolved.user = self.user.clone();
+            resolved.group = None;
+            resolved.no_new_privileges = None;
         }
-        all.group = self.group.clone().or(all.group);
-        all.no_new_privileges = self.no_new_privileges.or(all.no_new_privileges);
-        all.grace = self.grace_ms.map(Duration::from_millis).or(all.grace);
-        all.switch = self.switch.or(all.switch);
-        all.ready = match self.ready {
+        resolved.group = self.group.clone().or(resolved.group);
+        resolved.no_new_privileges = self.no_new_privileges.or(resolved.no_new_privileges);
+
+        resolved.grace = self.grace_ms.map(Duration::from_millis).or(resolved.grace);
+        resolved.switch = self.switch.or(resolved.switch);
+        resolved.ready = match self.ready {
             Some(ReadyConfig::NotifyWithinMs(within)) => {
                 Ready::Notify { within: Duration::from_millis(within) }
             }
             Some(ReadyConfig::SettleMs(time)) => Ready::Settle(Duration::from_millis(time)),
-            None => all.ready,
+            None => resolved.ready,
         };
-        all.instances = self.instances.map_or(all.instances, |count| count.0);
-        all.resources = self.resources.over(all.resources);
-        all.sandbox.capabilities =
-            self.capabilities.clone().map(Capability::names).or(all.sandbox.capabilities);
-        all.sandbox.read_only_root = self.read_only_root.unwrap_or(all.sandbox.read_only_root);
-        all.sandbox.writable = self.writable.clone().unwrap_or(all.sandbox.writable);
+        resolved.instances = self.instances.map_or(resolved.instances, |count| count.0);
+
+        resolved.resources = self.resources.over(resolved.resources);
+        resolved.sandbox.capabilities =
+            self.capabilities.clone().map(Capability::names).or(resolved.sandbox.capabilities);
+        resolved.sandbox.read_only_root = self.read_only_root.unwrap_or(resolved.sandbox.read_only_root);
+        resolved.sandbox.writable = self.writable.clone().unwrap_or(resolved.sandbox.writable);
+
         if let Some(metrics) = &self.metrics {
-            all.metrics = Some(metrics.over(all.metrics.unwrap_or_default()));
+            resolved.metrics = Some(metrics.over(resolved.metrics.unwrap_or_default()));
         }
         if let Some(scaling) = &self.scaling {
-            all.scaling = Some(scaling.over(all.scaling.unwrap_or_default()));
+            resolved.scaling = Some(scaling.over(resolved.scaling.unwrap_or_default()));
         }
-        all
+        resolved
     }
 
-    /// `listen` replaces the ports that the agent opens, in their order. Probes follow their ports.
-    fn override_ports(&self, all: &mut Definition) {
-        let released = all.ports.clone();
-        let mut listen = self.listen.iter().enumerate();
-        all.ports.retain_mut(|port| {
-            self.listen.is_empty()
-                || port.opened_by == OpenedBy::Program
-                || listen.next().map(|(_, address)| port.address = *address).is_some()
-        });
-        all.ports.extend(listen.map(|(index, address)| Port {
-            name: format!("{}-{index}", self.name),
-            address: *address,
-            opened_by: OpenedBy::Agent,
-        }));
-        for port in &mut all.ports {
-            port.address = self.ports.get(&port.name).map_or(port.address, |address| address.0);
+    /// Applies `listen` and `ports`. Probes follow their ports.
+    fn override_ports(&self, definition: &mut Definition) {
+        let released_ports = definition.ports.clone();
+        if !self.listen.is_empty() {
+            definition.ports = self.ports_with_listen(&released_ports);
         }
-        let ready = if let Ready::Probe { probe, .. } = &mut all.ready { Some(probe) } else { None };
-        for probe in ready.into_iter().chain(&mut all.live) {
-            if let ProbeAction::Http { port, .. } | ProbeAction::Tcp { port } = &mut probe.action
-                && let Some(before) = released.iter().find(|before| before.address.port() == *port)
-                && let Some(now) = all.ports.iter().find(|now| now.name == before.name)
-            {
-                *port = now.address.port();
+        for port in &mut definition.ports {
+            if let Some(address) = self.ports.get(&port.name) {
+                port.address = address.0;
             }
         }
+        retarget_probes(definition, &released_ports);
+    }
+
+    /// Gives the addresses of `listen`, in order, to the ports that the agent opens. Surplus ports are dropped, and
+    /// surplus addresses become new ports.
+    fn ports_with_listen(&self, released_ports: &[Port]) -> Vec<Port> {
+        let mut addresses = self.listen.iter().copied().enumerate();
+        let mut ports = Vec::new();
+        for port in released_ports {
+            if port.opened_by == OpenedBy::Program {
+                ports.push(port.clone());
+            } else if let Some((_, address)) = addresses.next() {
+                ports.push(Port { address, ..port.clone() });
+            }
+        }
+        for (index, address) in addresses {
+            ports.push(Port { name: format!("{}-{index}", self.name), address, opened_by: OpenedBy::Agent });
+        }
+        ports
     }
 
     /// Folders outside the agent's data in which it may have state.
@@ -227,6 +254,7 @@ impl ComponentConfig {
         &self.allow.paths
     }
 
+    /// Checks the section by itself, without a release.
     pub(super) fn check(&self) -> Result<(), String> {
         if self.agent && (self.has_process() || !self.listen.is_empty() || self.user.is_some()) {
             return Err(format!(
@@ -234,15 +262,10 @@ impl ComponentConfig {
                 self.name
             ));
         }
-        let of_boot = self.boot.partition.iter().chain(&self.boot.root);
-        match self
-            .writable
-            .iter()
-            .flatten()
-            .chain(&self.allow.paths)
-            .chain(of_boot)
-            .find(|path| !path.is_absolute())
-        {
+
+        let writable = self.writable.iter().flatten();
+        let mut paths = writable.chain(&self.allow.paths).chain(&self.boot.partition).chain(&self.boot.root);
+        match paths.find(|path| !path.is_absolute()) {
             Some(path) => Err(format!("{} in the component {} must begin with /", path.display(), self.name)),
             None => Ok(()),
         }
