@@ -1,9 +1,13 @@
 //! The names and labels under which HTTP servers publish the requests that they answer.
+//!
+//! With these tables, request rates, errors and latency can be read from a page without anybody naming its metrics.
 
 use crate::line::Label;
 
-/// In a name that is published under any namespace.
+/// Begins a name in [`FAMILIES`] that may be published under any namespace.
 const ANY_PREFIX: char = '*';
+
+// The values of `Convention::seconds`.
 const MILLISECONDS: Option<f64> = Some(0.001);
 const SECONDS: Option<f64> = Some(1.0);
 const COUNTER: Option<f64> = None;
@@ -11,7 +15,7 @@ const COUNTER: Option<f64> = None;
 /// FastAPI's second histogram, which has finer buckets and no labels.
 pub(super) const FINE_BUCKETS: &str = "http_request_duration_highr_seconds";
 
-/// Best first. Counters are without their `_total`.
+/// The known metric families with their units, best first. Counters are without their `_total`.
 const FAMILIES: &[(&str, Option<f64>)] = &[
     // OpenTelemetry, today and before version 1.21 of its conventions; Ruby's Rack middleware.
     ("http_server_request_duration_seconds", SECONDS),
@@ -60,10 +64,11 @@ const FAMILIES: &[(&str, Option<f64>)] = &[
     ("*_http_requests", COUNTER),
 ];
 
-/// A namespace with one of these words counts what the program sends, or what its side doors answer.
+/// A namespace with one of these words counts what the program sends, or what its admin port answers.
 const FOREIGN_WORDS: &[&str] =
     &["client", "outgoing", "outbound", "upstream", "backend", "egress", "external", "send", "sent", "admin"];
 
+/// The labels that may hold the HTTP status, in the order in which they are tried.
 const STATUS_LABELS: &[&str] = &[
     "http_response_status_code",
     "http_status_code",
@@ -77,6 +82,7 @@ const STATUS_LABELS: &[&str] = &[
     "envoy_response_code_class",
 ];
 
+/// The labels that may hold a request's path or handler.
 const ROUTE_LABELS: &[&str] = &[
     "http_route",
     "http_target",
@@ -98,16 +104,18 @@ const OWN_REQUESTS: &[(&str, &str)] = &[
     ("entrypoint", "traefik"),
 ];
 
+/// What is known about a family from its name.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Convention {
-    /// Lower is better.
+    /// The position in [`FAMILIES`]. Lower is better.
     pub(super) rank: usize,
-    /// The unit of a duration; `None` for a counter.
+    /// How many seconds one unit of a duration is; `None` for a counter.
     pub(super) seconds: Option<f64>,
-    /// The name alone does not show that a server publishes it.
+    /// Only series with a route label count, since the name alone does not show that a server publishes it.
     pub(super) needs_route: bool,
 }
 
+/// How the requests of a series ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Outcome {
     #[default]
@@ -116,17 +124,25 @@ pub(super) enum Outcome {
     ServerError,
 }
 
+/// Returns the best convention that a family's name matches.
 pub(super) fn find(family: &str) -> Option<Convention> {
-    FAMILIES.iter().enumerate().find_map(|(rank, &(name, seconds))| {
-        let Some(ending) = name.strip_prefix(ANY_PREFIX) else {
-            return (name == family).then_some(Convention { rank, seconds, needs_route: false });
-        };
-        let namespace = family.strip_suffix(ending)?;
-        let is_foreign = namespace.split('_').any(|word| FOREIGN_WORDS.iter().any(|end| word.ends_with(end)));
-        (!is_foreign).then(|| Convention { rank, seconds, needs_route: !ending.contains("_server_") })
-    })
+    for (rank, &(name, seconds)) in FAMILIES.iter().enumerate() {
+        match name.strip_prefix(ANY_PREFIX) {
+            None if name == family => return Some(Convention { rank, seconds, needs_route: false }),
+            Some(ending) if family.strip_suffix(ending).is_some_and(|namespace| !is_foreign(namespace)) => {
+                return Some(Convention { rank, seconds, needs_route: !ending.contains("_server_") });
+            }
+            _ => {}
+        }
+    }
+    None
 }
 
+fn is_foreign(namespace: &str) -> bool {
+    namespace.split('_').any(|word| FOREIGN_WORDS.iter().any(|foreign| word.ends_with(foreign)))
+}
+
+/// Reads the outcome from a status label, which may be written `5`, `503` or `5xx`.
 pub(super) fn outcome(labels: &[Label<'_>]) -> Outcome {
     let value = |name: &str| labels.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_bytes());
     let class = STATUS_LABELS.iter().find_map(|name| match value(name)? {

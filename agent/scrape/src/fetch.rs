@@ -1,4 +1,5 @@
-//! Gets the page behind an endpoint. It connects only to the component's own addresses.
+//! Fetches a component's metrics page over HTTP, and feeds it to a [`Reader`]. It connects only to the component's own
+//! addresses.
 
 use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -33,7 +34,7 @@ const ACCEPT_WAIT_MAX: Duration = Duration::from_millis(200);
 const ACCEPT_POLL: Duration = Duration::from_millis(2);
 const GZIP_MAGIC: [u8; 2] = [0x1F, 0x8B];
 
-/// Also returns the process that answered, if that can be told.
+/// Fetches and parses the page. Also returns the process that answered, if that can be told.
 pub(super) async fn page(
     endpoint: &Endpoint,
     pids: &[u32],
@@ -58,6 +59,7 @@ fn no_endpoint(cause: &str) -> Failure {
     Failure::new(Missing::NoEndpoint, format!("{cause}; check the port and path of the component's metrics"))
 }
 
+/// Requests `url`, and follows redirects while they stay within the component.
 async fn follow(
     endpoint: &Endpoint,
     mut url: Url,
@@ -95,18 +97,23 @@ async fn follow(
 
 /// Where to connect for a URL, if that is the component. Names are not resolved.
 fn own_address(endpoint: &Endpoint, url: &Url) -> Option<SocketAddr> {
-    let port = url.port_or_known_default().filter(|_| url.scheme() == "http")?;
+    if url.scheme() != "http" {
+        return None;
+    }
+    let port = url.port_or_known_default()?;
     let named: Option<IpAddr> = match url.host()? {
         Host::Ipv4(ip) => Some(ip.into()),
         Host::Ipv6(ip) => Some(ip.into()),
         Host::Domain("localhost") => None,
         Host::Domain(_) => return None,
     };
+
     let own = std::iter::once(&endpoint.address).chain(&endpoint.own).filter(|own| own.port() == port);
     own.copied().find_map(|own| {
         if !own.ip().is_unspecified() {
             return named.map_or(own.ip().is_loopback(), |ip| ip == own.ip()).then_some(own);
         }
+        // The component listens on all of this machine's addresses, of which two are known here.
         let loopback: IpAddr =
             if own.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
         let ip = named.unwrap_or(loopback);
@@ -114,6 +121,7 @@ fn own_address(endpoint: &Endpoint, url: &Url) -> Option<SocketAddr> {
     })
 }
 
+/// Sends one request on a new connection, and finds out which of `processes` accepted it.
 async fn ask(
     address: SocketAddr,
     url: &Url,
@@ -122,9 +130,11 @@ async fn ask(
 ) -> Result<(Answer, Option<Process>), Failure> {
     let refused = |error: io::Error| no_endpoint(&format!("no connection: {error}"));
     let stream = TcpStream::connect(address).await.map_err(refused)?;
-    let ends = (stream.peer_addr().map_err(refused)?, stream.local_addr().map_err(refused)?);
+    let server_end = stream.peer_addr().map_err(refused)?;
+    let client_end = stream.local_addr().map_err(refused)?;
     // Before the request, because a server closes its end as soon as it has answered.
-    let mut process = find_process(processes, ends, accept_wait).await;
+    let mut process = find_process(processes, server_end, client_end, accept_wait).await;
+
     let request = Request::get(&url[Position::BeforePath..Position::AfterQuery])
         .header(HOST, &url[Position::BeforeHost..Position::AfterPort])
         .header(USER_AGENT, "groundswell-metrics")
@@ -135,16 +145,19 @@ async fn ask(
         .map_err(|error| no_endpoint(&format!("it is no URL: {error}")))?;
     let answer = client::send(Box::new(stream), request, BUFFER_MAX).await;
     let answer = answer.map_err(|error| no_endpoint(&format!("no HTTP answer: {error}")))?;
+
     if process.is_none() {
         // Some servers accept only when the request is there.
-        process = find_process(processes, ends, Duration::ZERO).await;
+        process = find_process(processes, server_end, client_end, Duration::ZERO).await;
     }
     Ok((answer, process))
 }
 
+/// Finds the process that holds the server's end of a connection. Waits up to `wait` for it to be accepted.
 async fn find_process(
     processes: &Arc<[Process]>,
-    (server, client): (SocketAddr, SocketAddr),
+    server: SocketAddr,
+    client: SocketAddr,
     wait: Duration,
 ) -> Option<Process> {
     if processes.len() < 2 {
@@ -153,8 +166,8 @@ async fn find_process(
     let began = Instant::now();
     let inode = loop {
         match owner::server_inode(server, client)? {
-            0 if began.elapsed() >= wait => return None,
-            0 => tokio::time::sleep(ACCEPT_POLL).await,
+            owner::NOT_ACCEPTED if began.elapsed() >= wait => return None,
+            owner::NOT_ACCEPTED => tokio::time::sleep(ACCEPT_POLL).await,
             inode => break inode,
         }
     };
@@ -162,6 +175,7 @@ async fn find_process(
     off_runtime(move || owner::holder(&processes, inode)).await.ok()?
 }
 
+/// Passes a body on to the reader, and decompresses it if necessary.
 enum Decoder {
     Plain(Box<Reader>),
     Gzip(Box<MultiGzDecoder<Reader>>),
@@ -183,6 +197,7 @@ impl Decoder {
     }
 }
 
+/// Reads the body in batches, and parses each on a blocking thread.
 async fn read(mut answer: Answer, reader: Reader) -> Result<Page, Failure> {
     let at = Instant::now();
     // Other types say little: many applications send metrics as their framework's default, text/html.
@@ -191,14 +206,11 @@ async fn read(mut answer: Answer, reader: Reader) -> Result<Page, Failure> {
         let why = "the answer is protobuf; let the exporter send Prometheus or OpenMetrics text";
         return Err(Failure::new(Missing::Malformed, why));
     }
-    if answer
-        .header(&CONTENT_LENGTH)
-        .unwrap_or_default()
-        .parse()
-        .is_ok_and(|length: u64| length > PAGE_MAX as u64)
-    {
+    let length = answer.header(&CONTENT_LENGTH).unwrap_or_default().parse::<u64>();
+    if length.is_ok_and(|length| length > PAGE_MAX as u64) {
         return Err(too_large());
     }
+
     let broke_off =
         |error| Failure::new(Missing::Malformed, format!("the page broke off: {error}; see its log"));
     let undecodable = |error: io::Error| {
@@ -206,6 +218,7 @@ async fn read(mut answer: Answer, reader: Reader) -> Result<Page, Failure> {
             Failure::new(Missing::Malformed, format!("its gzip is damaged: {error}; send it uncompressed"))
         })
     };
+
     let mut batch = answer.read(BATCH).await.map_err(broke_off)?;
     let mut decoder = if batch.starts_with(&GZIP_MAGIC) {
         Decoder::Gzip(Box::new(MultiGzDecoder::new(reader)))
@@ -213,6 +226,7 @@ async fn read(mut answer: Answer, reader: Reader) -> Result<Page, Failure> {
         Decoder::Plain(Box::new(reader))
     };
     let mut received = batch.len();
+    // `read` stops early only once it has more than it was asked for, so any other batch is the last.
     while batch.len() > BATCH {
         decoder = off_runtime(move || decoder.write(&batch).map(|()| decoder)).await?.map_err(undecodable)?;
         batch = answer.read(BATCH).await.map_err(broke_off)?;

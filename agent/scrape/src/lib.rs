@@ -1,16 +1,20 @@
 //! Reads a component's Prometheus or OpenMetrics endpoint, and asks a Prometheus server.
 //!
+//! [`Scraper::scrape`] does the first, and [`query`] the second. A *page* is the text that an endpoint serves. As in
+//! Prometheus, a *family* is a metric's name, and has one *series* for each combination of labels.
+//!
 //! | module | job |
 //! |---|---|
 //! | `fetch` | the page behind an endpoint |
 //! | `line`, `selector` | the syntax of a page's line, and of a selector |
 //! | `conventions` | the names under which HTTP servers publish their requests |
-//! | `reader`, `page` | keep the series of a page that matter |
+//! | `reader`, `draft`, `page` | keep the series of a page that matter |
 //! | `owner`, `responders` | which process answered, and what it said before |
 //! | `samples` | the difference of two pages, as the core's samples |
 //! | `server` | PromQL |
 
 mod conventions;
+mod draft;
 mod fetch;
 mod line;
 mod owner;
@@ -32,23 +36,26 @@ use owner::Process;
 use page::Page;
 use reader::Reader;
 use responders::Responders;
-use samples::Taken;
+use samples::Reading;
 use selector::Selector;
 pub use server::query;
 
-/// Bytes of [`Failure::why`].
+/// The most bytes in [`Failure::why`].
 const WHY_MAX: usize = 400;
-/// Bytes of foreign text within it.
+/// The most bytes of foreign text that a failure quotes.
 const QUOTE_MAX: usize = 120;
+const ELLIPSIS: &str = "\u{2026}";
 
+/// Where a component serves its metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     pub address: SocketAddr,
     pub path: String,
-    /// A redirect is followed only to these, or to `address`.
+    /// The component's other addresses. A redirect is followed only to these, or to `address`.
     pub own: Vec<SocketAddr>,
 }
 
+/// Why a metric has no value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
 pub struct Failure {
@@ -66,7 +73,7 @@ impl Failure {
 /// Turns the counters of one running version into samples.
 #[derive(Clone, Default)]
 pub struct Scraper {
-    /// By their text, so that a regular expression is compiled once.
+    /// The parsed selectors, cached by their text so that a regular expression is compiled once.
     selectors: BTreeMap<String, Result<Arc<Selector>, String>>,
     responders: Responders,
 }
@@ -97,6 +104,7 @@ impl Scraper {
         Ok(results)
     }
 
+    /// Makes a reader for the wanted metrics, and leaves exactly their selectors in the cache.
     fn reader(&mut self, wanted: &[Metric], path: &str, timeout: Duration) -> Reader {
         let mut known = std::mem::take(&mut self.selectors);
         for metric in wanted {
@@ -108,6 +116,7 @@ impl Scraper {
         Reader::new(self.selectors.values().flatten().cloned(), path, timeout)
     }
 
+    /// Remembers the page, and computes each wanted metric from it and the earlier page that it continues.
     fn evaluate(
         &mut self,
         page: &Page,
@@ -122,9 +131,9 @@ impl Scraper {
             {
                 return Err(Failure::new(Missing::Malformed, why));
             }
-            Ok(match samples::take(metric, page, earlier.as_deref())? {
-                Taken::Sample(sample) => sample,
-                Taken::Rate(rate) => Sample::Level(to_value(self.responders.add_up(metric, rate))),
+            Ok(match samples::compute(metric, page, earlier.as_deref())? {
+                Reading::Sample(sample) => sample,
+                Reading::Rate(rate) => Sample::Level(to_value(self.responders.total_rate(metric, rate))),
             })
         };
         let wanted = wanted.iter().filter(|metric| metric.is_from_endpoint());
@@ -140,12 +149,13 @@ pub fn check_selector(text: &str) -> Result<(), String> {
     Selector::parse(text).map(drop)
 }
 
+/// Runs `work` on a blocking thread.
 async fn off_runtime<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
     let result = tokio::task::spawn_blocking(work).await;
     result.map_err(|error| Failure::new(Missing::NotMeasured, format!("reading metrics broke off: {error}")))
 }
 
-/// Stays below [`Value::MAX`], which stands for infinity.
+/// Converts to the core's fixed point. The result stays below [`Value::MAX`], which stands for infinity.
 #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
 fn to_value(number: f64) -> Value {
     ((number * ONE as f64).round() as Value).min(Value::MAX - 1)
@@ -155,12 +165,13 @@ fn quote(text: &str) -> String {
     one_line(text, QUOTE_MAX)
 }
 
+/// Masks secrets, shortens the text to `bytes`, and replaces control characters.
 fn one_line(text: &str, bytes: usize) -> String {
     let text = &*groundswell_secrets::mask::mask(text);
     let (kept, rest) = if text.len() <= bytes {
         (text, "")
     } else {
-        (&text[..text.floor_char_boundary(bytes - 3)], "\u{2026}")
+        (&text[..text.floor_char_boundary(bytes - ELLIPSIS.len())], ELLIPSIS)
     };
     kept.replace(char::is_control, " ") + rest
 }

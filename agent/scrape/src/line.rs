@@ -1,12 +1,17 @@
 //! The syntax of one line, in the Prometheus text format 0.0.4 and in OpenMetrics.
+//!
+//! Selectors share the syntax of names and labels, so [`head`] parses those too. Each `take…` function consumes a token
+//! from the front of `rest`.
 
 use std::borrow::Cow;
 
-/// Labels of one series.
+/// The most labels that one series may have.
 pub(super) const LABELS_MAX: usize = 64;
 
+/// A label's name and value.
 pub(super) type Label<'a> = (Cow<'a, str>, Cow<'a, str>);
 
+/// The type of a metric family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Counter,
@@ -15,6 +20,7 @@ pub(super) enum Kind {
     Summary,
 }
 
+/// What stands between a label's name and its value. A page has only `=`; the others are for selectors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operator {
     Equal,
@@ -38,11 +44,18 @@ pub(super) struct Head<'a> {
     pub(super) rest: &'a str,
 }
 
+/// The labels and the value of a sample line.
 #[derive(Debug, PartialEq)]
 pub(super) struct Line<'a> {
-    /// Without those that are empty, which Prometheus treats as absent.
+    /// Empty labels are left out, since Prometheus treats them as absent.
     pub(super) labels: Vec<Label<'a>>,
     pub(super) value: f64,
+}
+
+impl Line<'_> {
+    pub(super) fn has_label(&self, name: &str) -> bool {
+        self.labels.iter().any(|(key, _)| key == name)
+    }
 }
 
 /// The name and kind in `# TYPE name kind`. The kind is `None` if the page calls it unknown.
@@ -59,12 +72,12 @@ pub(super) fn declaration(line: &str) -> Option<(Cow<'_, str>, Option<Kind>)> {
     Some((name, kind))
 }
 
-/// The name alone. Most lines are of no interest, and this skips their labels.
+/// Parses only the name of a sample line. Most lines are of no interest, and this skips their labels.
 pub(super) fn name(mut line: &str) -> Option<Cow<'_, str>> {
     if line.starts_with('{') { head(line).map(|head| head.name).ok() } else { take_name(&mut line).ok() }
 }
 
-/// Ignores the timestamp and the exemplar.
+/// Parses a sample line, and ignores its timestamp and exemplar.
 pub(super) fn sample(line: &str) -> Result<Line<'_>, SyntaxError> {
     let Head { labels, rest, .. } = head(line)?;
     if labels.iter().any(|(operator, _)| *operator != Operator::Equal) {
@@ -100,8 +113,11 @@ pub(super) fn head(mut rest: &str) -> Result<Head<'_>, SyntaxError> {
     Ok(Head { name: name.ok_or(SyntaxError::Expected("a name"))?, labels, rest })
 }
 
+/// Consumes `token` if it comes next, and returns whether it did.
 fn take(rest: &mut &str, token: &str) -> bool {
-    rest.trim_ascii_start().strip_prefix(token).map(|after| *rest = after).is_some()
+    let Some(after) = rest.trim_ascii_start().strip_prefix(token) else { return false };
+    *rest = after;
+    true
 }
 
 fn take_operator(rest: &mut &str) -> Option<Operator> {
@@ -114,7 +130,8 @@ fn take_operator(rest: &mut &str) -> Option<Operator> {
     operators.into_iter().find(|(token, _)| take(rest, token)).map(|(_, operator)| operator)
 }
 
-/// Dots become underscores: exporters write the same name either way, depending on their version and on who asks.
+/// Consumes a bare or quoted name. Dots become underscores: exporters write the same name either way, depending on
+/// their version and on who asks.
 fn take_name<'a>(rest: &mut &'a str) -> Result<Cow<'a, str>, SyntaxError> {
     *rest = rest.trim_ascii_start();
     let name = if rest.starts_with(['"', '\'']) {
@@ -131,7 +148,8 @@ fn take_name<'a>(rest: &mut &'a str) -> Result<Cow<'a, str>, SyntaxError> {
     Ok(if name.contains('.') { name.replace('.', "_").into() } else { name })
 }
 
-/// An unknown escape stays as it is, so `\d` in a regular expression needs no second backslash.
+/// Consumes a quoted string. An unknown escape stays as it is, so `\d` in a regular expression needs no second
+/// backslash.
 fn take_quoted<'a>(rest: &mut &'a str) -> Result<Cow<'a, str>, SyntaxError> {
     let text = rest.trim_ascii_start();
     let quote = text.chars().next().filter(|first| matches!(first, '"' | '\''));

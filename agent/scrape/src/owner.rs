@@ -1,10 +1,17 @@
 //! Finds the process that accepted a connection, as far as the kernel shows it to this user.
+//!
+//! Workers that share a port may each have counters of their own, so a scrape must know which one it reached.
+//! [`server_inode`] finds the socket, and [`holder`] looks for it among the open files of the component's
+//! [`processes`].
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
 
-/// Limits of one search.
+/// What [`server_inode`] returns for a connection that no process has accepted yet.
+pub(super) const NOT_ACCEPTED: u32 = 0;
+
+// These limit one search through `/proc`.
 const PROCESSES_MAX: usize = 512;
 const THREADS_MAX: usize = 2_048;
 const DESCRIPTORS_MAX: usize = 50_000;
@@ -41,7 +48,8 @@ pub(super) fn processes(pids: &[u32]) -> Vec<Process> {
     found
 }
 
-/// Children come first: a parent that accepts for its workers holds the socket only briefly.
+/// Finds the process that has the socket `inode` open. Children come first: a parent that accepts for its workers holds
+/// the socket only briefly.
 pub(super) fn holder(processes: &[Process], inode: u32) -> Option<Process> {
     let socket = format!("socket:[{inode}]");
     let descriptors = processes
@@ -53,8 +61,10 @@ pub(super) fn holder(processes: &[Process], inode: u32) -> Option<Process> {
     descriptors.take(DESCRIPTORS_MAX).find(|(_, entry)| is_socket(entry)).map(|(process, _)| process)
 }
 
+/// Lists a folder of `/proc/PID`, and skips whatever cannot be read.
 fn entries(pid: u32, folder: &str) -> impl Iterator<Item = fs::DirEntry> + use<> {
-    fs::read_dir(format!("/proc/{pid}/{folder}")).into_iter().flatten().flatten()
+    let listing = fs::read_dir(format!("/proc/{pid}/{folder}"));
+    listing.into_iter().flat_map(|entries| entries.filter_map(Result::ok))
 }
 
 /// The inode of the server's end of a connection; 0 until it is accepted, `None` if the kernel does not tell.
@@ -68,7 +78,8 @@ pub(super) fn server_inode(server: SocketAddr, client: SocketAddr) -> Option<u32
 
     const SOCK_DIAG_BY_FAMILY: u16 = 20;
     const REQUEST_BYTES: u32 = 72;
-    /// Where the answer has `idiag_state` and `idiag_inode`.
+    /// Where the answer has `nlmsg_type`, `idiag_state` and `idiag_inode`.
+    const TYPE_AT: usize = 4;
     const STATE_AT: usize = 17;
     const INODE_AT: usize = 84;
     const TCP_LISTEN: u8 = 10;
@@ -95,16 +106,22 @@ pub(super) fn server_inode(server: SocketAddr, client: SocketAddr) -> Option<u32
         &[0; 4],
         &[0xFF; 8],
     ];
+
     let protocol = Some(netlink::SOCK_DIAG);
     let socket =
         net::socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, protocol).ok()?;
     net::send(&socket, &request.concat(), SendFlags::DONTWAIT).ok()?;
+
     // The kernel has answered by the time `send` returns.
     let mut answer = [0; 512];
     let (length, _) = net::recv(&socket, &mut answer[..], RecvFlags::DONTWAIT).ok()?;
     let inode = u32::from_ne_bytes(answer[..length].get(INODE_AT..INODE_AT + 4)?.try_into().ok()?);
-    // Where it has no such connection, it describes the listener.
-    (answer[4..6] == SOCK_DIAG_BY_FAMILY.to_ne_bytes() && answer[STATE_AT] != TCP_LISTEN).then_some(inode)
+    let describes_socket = answer[TYPE_AT..TYPE_AT + 2] == SOCK_DIAG_BY_FAMILY.to_ne_bytes();
+    // Where the kernel has no such connection, it describes the listener.
+    if !describes_socket || answer[STATE_AT] == TCP_LISTEN {
+        return None;
+    }
+    Some(inode)
 }
 
 #[cfg(not(target_os = "linux"))]

@@ -1,4 +1,7 @@
-//! Turns the difference between two pages into the core's samples.
+//! Turns the difference between two metrics pages into the samples by which the core judges a version.
+//!
+//! [`compute`] picks the family that answers a metric. [`Source`] derives a rate, a share of errors, a mean or a
+//! quantile from it.
 
 use std::collections::BTreeSet;
 
@@ -10,9 +13,10 @@ use crate::line::Kind;
 use crate::page::{Family, Page, Series, baseline};
 use crate::{Failure, quote, to_value};
 
-pub(super) enum Taken {
+/// What a page says about one metric.
+pub(super) enum Reading {
     Sample(Sample),
-    /// Per second, of the process that answered.
+    /// The rate per second of the one process that answered. Those of the others must still be added.
     Rate(f64),
 }
 
@@ -21,65 +25,52 @@ struct Source<'a> {
     name: &'a str,
     family: &'a Family,
     earlier: Option<&'a Family>,
-    /// Since the earlier page; `None` if there is nothing to count from.
+    /// The time since the earlier page; `None` if there is nothing to count from.
     seconds: Option<f64>,
     /// Converts its numbers to the metric's unit.
     scale: f64,
 }
 
+/// One series on both pages, and by how much its count rose.
 struct Change<'a> {
     now: &'a Series,
     before: Option<&'a Series>,
     count: f64,
 }
 
-pub(super) fn take(metric: &Metric, page: &Page, earlier: Option<&Page>) -> Result<Taken, Failure> {
+/// Computes a metric from `page`. Counters are counted from the `earlier` page.
+pub(super) fn compute(metric: &Metric, page: &Page, earlier: Option<&Page>) -> Result<Reading, Failure> {
     let seconds = earlier.map(|earlier| page.at.duration_since(earlier.at).as_secs_f64());
     if let Metric::Exposed { selector, quantile } = metric {
         let absent = Family::default();
         let family = page.selected.get(selector).unwrap_or(&absent);
         // A selector that is new has not been zero until now: nobody looked.
         let earlier = earlier.and_then(|earlier| earlier.selected.get(selector));
-        let seconds = seconds.filter(|_| earlier.is_some());
+        let seconds = if earlier.is_some() { seconds } else { None };
         return Source { name: &quote(selector), family, earlier, seconds, scale: 1.0 }.exposed(*quantile);
     }
+
     let (name, (convention, family)) = choose(metric, page)?;
     let earlier = earlier.and_then(|earlier| earlier.conventional.get(name)).map(|(_, family)| family);
     let source = Source { name, family, earlier, seconds, scale: convention.seconds.unwrap_or(1.0) };
     source.check()?;
     match metric {
-        Metric::ErrorRatio => source.error_share().map(Taken::Sample),
-        Metric::Latency(quantile) => source.quantile(*quantile).map(Taken::Sample),
-        Metric::LatencyMean => source.mean().map(Taken::Sample),
+        Metric::ErrorRatio => source.error_share().map(Reading::Sample),
+        Metric::Latency(quantile) => source.quantile(*quantile).map(Reading::Sample),
+        Metric::LatencyMean => source.mean().map(Reading::Sample),
         _ => source.rate(),
     }
 }
 
-/// One family alone is read, because libraries publish the same requests under several names.
+/// Chooses the conventional family that suits a metric best. One alone is read, because libraries publish the same
+/// requests under several names.
 fn choose<'a>(metric: &Metric, page: &'a Page) -> Result<(&'a String, &'a (Convention, Family)), Failure> {
     let is_latency = matches!(metric, Metric::Latency(_) | Metric::LatencyMean);
     let candidates = page.conventional.iter();
     let candidates = candidates.filter(|(_, (convention, _))| !is_latency || convention.seconds.is_some());
     let best = candidates.min_by_key(|(name, (convention, family))| {
-        let any = |test: &dyn Fn(&Series) -> bool| family.series.values().any(test);
-        let (is_fit, is_second_best) = match metric {
-            Metric::Latency(quantile) => (
-                any(&|series| !series.buckets.is_empty()),
-                any(&|series| published(series, *quantile).is_some()),
-            ),
-            Metric::LatencyMean => (any(&|series| series.sum.is_some()), false),
-            _ => (any(&|series| series.outcome != Outcome::Unknown), *metric == Metric::Requests),
-        };
-        let is_fine = *name == FINE_BUCKETS;
-        let fitness = match () {
-            // Without labels it includes the scrapes, and only its buckets make up for that.
-            () if is_fine && metric.quantile().is_none() => 4,
-            () if is_fit || family.problem.is_some() => 0,
-            () if is_second_best && !family.series.is_empty() => 1,
-            () if family.series.is_empty() => 2,
-            () => 3,
-        };
-        (fitness, !is_fine, convention.rank, name.len())
+        let is_coarse = *name != FINE_BUCKETS;
+        (fitness(metric, name, family), is_coarse, convention.rank, name.len())
     });
     best.ok_or_else(|| {
         let example = if is_latency { "http_server_request_duration_seconds" } else { "http_requests_total" };
@@ -91,7 +82,48 @@ fn choose<'a>(metric: &Metric, page: &'a Page) -> Result<(&'a String, &'a (Conve
     })
 }
 
-fn published(series: &Series, thousandths: u16) -> Option<f64> {
+/// How well a family suits a metric, best first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Fitness {
+    /// It has what the metric needs, or a fault, which is then reported.
+    Full,
+    /// It has a summary's quantile instead of buckets, or counts requests without their status.
+    Partial,
+    Empty,
+    Unfit,
+    /// It has no labels, so the requests for the metrics page cannot be left out.
+    IncludesScrapes,
+}
+
+fn fitness(metric: &Metric, name: &str, family: &Family) -> Fitness {
+    // Only its finer buckets make up for the scrapes in it.
+    if name == FINE_BUCKETS && metric.quantile().is_none() {
+        return Fitness::IncludesScrapes;
+    }
+
+    let fits_fully = |series: &Series| match metric {
+        Metric::Latency(_) => !series.buckets.is_empty(),
+        Metric::LatencyMean => series.sum.is_some(),
+        _ => series.outcome != Outcome::Unknown,
+    };
+    let fits_partly = |series: &Series| match metric {
+        Metric::Latency(quantile) => published_quantile(series, *quantile).is_some(),
+        Metric::Requests => true,
+        _ => false,
+    };
+    if family.problem.is_some() || family.series.values().any(fits_fully) {
+        Fitness::Full
+    } else if family.series.values().any(fits_partly) {
+        Fitness::Partial
+    } else if family.series.is_empty() {
+        Fitness::Empty
+    } else {
+        Fitness::Unfit
+    }
+}
+
+/// Returns the value that a summary publishes for a quantile, if it does.
+fn published_quantile(series: &Series, thousandths: u16) -> Option<f64> {
     let is_wanted = |quantile: f64| (quantile * 1000.0 - f64::from(thousandths)).abs() < 0.01;
     series.quantiles.iter().find(|(quantile, _)| is_wanted(*quantile)).map(|(_, value)| *value)
 }
@@ -110,7 +142,9 @@ impl Source<'_> {
         Failure::new(missing, format!("{} {why}", self.name))
     }
 
-    fn exposed(&self, quantile: Option<u16>) -> Result<Taken, Failure> {
+    /// Reads a family that a selector names: a gauge as its level, a counter as its rate, and others as a mean or
+    /// quantile.
+    fn exposed(&self, quantile: Option<u16>) -> Result<Reading, Failure> {
         self.check()?;
         match (self.family.kind, quantile) {
             (None, _) => Err(self.failure(Missing::NotExposed, "is not on the page; check its name")),
@@ -123,14 +157,15 @@ impl Source<'_> {
             }
             (Some(Kind::Gauge), None) => {
                 let level = self.family.series.values().map(|series| series.value).sum();
-                Ok(Taken::Sample(Sample::Level(to_value(level))))
+                Ok(Reading::Sample(Sample::Level(to_value(level))))
             }
             (Some(Kind::Counter), None) => self.rate(),
-            (_, None) => self.mean().map(Taken::Sample),
-            (_, Some(quantile)) => self.quantile(quantile).map(Taken::Sample),
+            (_, None) => self.mean().map(Reading::Sample),
+            (_, Some(quantile)) => self.quantile(quantile).map(Reading::Sample),
         }
     }
 
+    /// Returns how each series has changed. Fails if there is nothing to count from, or a counter was reset.
     fn changes(&self) -> Result<Vec<Change<'_>>, Failure> {
         if self.seconds.is_none() || self.earlier.is_some_and(|earlier| earlier.problem.is_some()) {
             let why = "was read from this process for the first time; the next scrape gives a value";
@@ -148,9 +183,9 @@ impl Source<'_> {
         changes.collect()
     }
 
-    fn rate(&self) -> Result<Taken, Failure> {
+    fn rate(&self) -> Result<Reading, Failure> {
         let count: f64 = self.changes()?.iter().map(|change| change.count).sum();
-        Ok(Taken::Rate(count / self.seconds.unwrap_or_default().max(0.001)))
+        Ok(Reading::Rate(count / self.seconds.unwrap_or_default().max(0.001)))
     }
 
     /// Whether it has series, and none of them passes the test.
@@ -177,11 +212,8 @@ impl Source<'_> {
         let mut sum = 0.0;
         let mut count = 0.0;
         for change in self.changes()?.iter().filter(|change| change.count > 0.0) {
-            let (Some(now), Some(before)) =
-                (change.now.sum, change.before.map_or(Some(0.0), |before| before.sum))
-            else {
-                continue;
-            };
+            let Some(now) = change.now.sum else { continue };
+            let Some(before) = change.before.map_or(Some(0.0), |before| before.sum) else { continue };
             // A sum that can fall, by negative observations, shows that by going below zero.
             if now < before && now >= 0.0 {
                 return Err(self.failure(Missing::NotMeasured, "was reset; the next scrape gives a value"));
@@ -197,12 +229,13 @@ impl Source<'_> {
         Ok(Sample::Mean { sum: to_value(sum * self.scale), count: to_count(count) })
     }
 
+    /// Returns a histogram if the family has buckets, and otherwise the quantile that its summaries publish.
     fn quantile(&self, thousandths: u16) -> Result<Sample, Failure> {
         let bounds = self.bounds();
         if !bounds.is_empty() || self.family.series.is_empty() && self.family.kind == Some(Kind::Histogram) {
             return self.histogram(&bounds);
         }
-        if self.lacks(|series| published(series, thousandths).is_some()) {
+        if self.lacks(|series| published_quantile(series, thousandths).is_some()) {
             let quantile = f64::from(thousandths) / 1000.0;
             let why = format!(
                 "has neither buckets nor the quantile {quantile}; publish a histogram, or use the mean"
@@ -213,7 +246,8 @@ impl Source<'_> {
         let mut sum = 0.0;
         let mut count = 0.0;
         for change in self.changes()? {
-            if let Some(value) = published(change.now, thousandths).filter(|value| value.is_finite()) {
+            if let Some(value) = published_quantile(change.now, thousandths).filter(|value| value.is_finite())
+            {
                 sum += value * change.count;
                 count += change.count;
             }
@@ -227,29 +261,34 @@ impl Source<'_> {
     /// The finite bounds of all series, evenly thinned to what the core takes.
     fn bounds(&self) -> Vec<Value> {
         let buckets = self.family.series.values().flat_map(|series| &series.buckets);
-        let all: BTreeSet<Value> = buckets.map(|(bound, _)| to_value(bound * self.scale)).collect();
-        let all = Vec::from_iter(all);
-        let kept = all.len().min(BUCKETS_MAX - 1);
-        (1..=kept).map(|index| all[index * all.len() / kept - 1]).collect()
+        let bounds: BTreeSet<Value> = buckets.map(|(bound, _)| to_value(bound * self.scale)).collect();
+        let bounds = Vec::from_iter(bounds);
+        let kept = bounds.len().min(BUCKETS_MAX - 1);
+        (1..=kept).map(|index| bounds[index * bounds.len() / kept - 1]).collect()
     }
 
+    /// Merges the new observations of all series into one histogram with these bounds.
     fn histogram(&self, bounds: &[Value]) -> Result<Sample, Failure> {
         let mut cumulative = vec![0.0; bounds.len()];
         let mut total = 0.0;
         let changes = self.changes()?;
         for change in changes.iter().filter(|change| change.count > 0.0 && !change.now.buckets.is_empty()) {
             let own = self.new_counts(change);
-            cumulative.iter_mut().zip(bounds).for_each(|(sum, bound)| *sum += count_up_to(&own, *bound));
+            for (sum, bound) in cumulative.iter_mut().zip(bounds) {
+                *sum += count_up_to(&own, *bound);
+            }
             total += change.count;
         }
+
+        // The core's buckets are not cumulative, and the last one has no bound.
+        let mut buckets = Vec::with_capacity(bounds.len() + 1);
         let mut below = 0;
-        let buckets =
-            bounds.iter().copied().zip(cumulative).chain([(Value::MAX, total)]).map(|(bound, count)| {
-                let count = to_count(count).saturating_sub(below);
-                below += count;
-                (bound, count)
-            });
-        let buckets = buckets.collect();
+        for (bound, count) in bounds.iter().copied().zip(cumulative).chain([(Value::MAX, total)]) {
+            let count = to_count(count).saturating_sub(below);
+            below += count;
+            buckets.push((bound, count));
+        }
+
         let sum = match self.mean() {
             Ok(Sample::Mean { sum, count }) if count == to_count(total) => Some(sum),
             _ => None,
@@ -257,7 +296,7 @@ impl Source<'_> {
         Ok(Sample::Histogram(Histogram { buckets, sum }))
     }
 
-    /// Cumulative, by the series' own bounds.
+    /// Returns a series' new observations as cumulative counts, by its own bounds.
     fn new_counts(&self, change: &Change<'_>) -> Vec<(Value, f64)> {
         let before = change.before.map_or(&[][..], |before| &before.buckets);
         let mut highest = 0.0_f64;
@@ -271,7 +310,7 @@ impl Source<'_> {
     }
 }
 
-/// Interpolates where the series lacks this bound.
+/// Returns how many observations are at most `bound`. Interpolates where the series lacks this bound.
 fn count_up_to(cumulative: &[(Value, f64)], bound: Value) -> f64 {
     let (lower, upper) = cumulative.split_at(cumulative.partition_point(|(own, _)| *own <= bound));
     let (from, below) = lower.last().copied().unwrap_or((bound.min(0), 0.0));

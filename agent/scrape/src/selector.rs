@@ -5,7 +5,7 @@ use regex::{Regex, RegexBuilder};
 use crate::line::{self, Label, Operator};
 use crate::quote;
 
-/// Memory of one compiled regular expression.
+/// The most memory that one compiled regular expression may take.
 const REGEX_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct Selector {
@@ -14,6 +14,7 @@ pub(super) struct Selector {
     matchers: Vec<Matcher>,
 }
 
+/// A condition on one label.
 struct Matcher {
     label: String,
     pattern: Pattern,
@@ -58,6 +59,7 @@ impl Selector {
         Ok(Self { text: text.to_owned(), name: head.name.into_owned(), matchers })
     }
 
+    /// Whether a series' labels meet every condition. A missing label counts as empty.
     pub(super) fn accepts(&self, labels: &[Label<'_>]) -> bool {
         self.matchers.iter().all(|matcher| {
             let value = labels.iter().find(|(key, _)| *key == matcher.label).map(|(_, value)| value);
@@ -76,6 +78,7 @@ impl Selector {
     }
 }
 
+/// Compiles a pattern that must match the whole value, as in PromQL.
 fn anchored(pattern: &str) -> Result<Regex, String> {
     RegexBuilder::new(&format!("^(?s:{pattern})$")).size_limit(REGEX_BYTES_MAX).build().map_err(|error| {
         // The lines before the last one draw the position.

@@ -15,7 +15,7 @@ use url::Url;
 
 use crate::{Failure, quote, to_value};
 
-/// Bytes of an answer. One series needs a few hundred.
+/// The most bytes of an answer. One series needs a few hundred.
 const ANSWER_MAX: usize = 64 << 10;
 /// Begins advice on style, which servers before `infos` existed put among their warnings.
 const ADVICE: &str = "PromQL info";
@@ -28,7 +28,7 @@ pub async fn query(server: &PrometheusServer, promql: &str, timeout: Duration) -
     query_trusting(server, promql, timeout, tls::file_of_environment()).await
 }
 
-/// Without a file of `authorities`, those of the system are trusted.
+/// Works like [`query`], and trusts the certificate authorities in the file `authorities`, or else those of the system.
 pub(crate) async fn query_trusting(
     server: &PrometheusServer,
     promql: &str,
@@ -40,6 +40,7 @@ pub(crate) async fn query_trusting(
     // With the timeout the server stops working on an answer that nobody waits for.
     let seconds = timeout.as_secs_f64().to_string();
     url.query_pairs_mut().append_pair("query", promql).append_pair("timeout", &seconds);
+
     let ask = async {
         let target = target(server, &url, authorities).map_err(|why| misconfigured(&why))?;
         let asked = target.ask(Method::GET, (ACCEPT, "application/json"), Vec::new()).await;
@@ -54,7 +55,7 @@ pub(crate) async fn query_trusting(
     })
 }
 
-/// Reads the files anew, since tokens expire.
+/// Resolves the request's headers, token and proxy. It reads their files anew, since tokens expire.
 fn target(server: &PrometheusServer, url: &Url, authorities: Option<PathBuf>) -> Result<Target, String> {
     let mut headers = server.headers.clone();
     if let Some(token) = server.token.as_ref().map(Secret::read).transpose()? {
@@ -76,8 +77,9 @@ fn misconfigured(cause: &str) -> Failure {
     failed(&format!("{cause}; check `prometheus` in agent.toml"))
 }
 
+/// Reads the number from the server's answer, or explains why it has none.
 async fn read(mut answer: Answer, target: &Target) -> Result<Value, Failure> {
-    let said = |text: &str| quote(&target.without_secrets(text));
+    let quote_safely = |text: &str| quote(&target.without_secrets(text));
     let status = answer.status();
     if status.is_redirection() {
         let to = quote(&answer.header(&LOCATION).unwrap_or_default());
@@ -89,6 +91,7 @@ async fn read(mut answer: Answer, target: &Target) -> Result<Value, Failure> {
             "it answered {status}; check user:password@, `token` or the tenant in `headers` of `prometheus` in agent.toml"
         )));
     }
+
     let body =
         answer.read(ANSWER_MAX).await.map_err(|error| failed(&format!("the answer broke off: {error}")))?;
     if body.len() > ANSWER_MAX && status.is_success() {
@@ -96,33 +99,37 @@ async fn read(mut answer: Answer, target: &Target) -> Result<Value, Failure> {
             format!("the answer is larger than {} KiB; make it one number with sum()", ANSWER_MAX >> 10);
         return Err(Failure::new(Missing::TooLarge, why));
     }
+
     let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
     match json["status"].as_str() {
-        Some("success") => match doubt(&json) {
-            Some(doubt) => {
-                Err(failed(&format!("the answer may lack data, and does not count: {}", said(doubt))))
-            }
+        Some("success") => match partial_result_warning(&json) {
+            Some(warning) => Err(failed(&format!(
+                "the answer may lack data, and does not count: {}",
+                quote_safely(warning)
+            ))),
             None => number(&json["data"]),
         },
         Some("error") if json["errorType"] == "timeout" => {
             Err(Failure::new(Missing::TooSlow, "the query timed out; make it cheaper"))
         }
         Some("error") => {
-            let error = said(json["error"].as_str().unwrap_or_default());
+            let error = quote_safely(json["error"].as_str().unwrap_or_default());
             Err(failed(&format!("the query failed: {error}; correct it in the plan")))
         }
         _ => Err(misconfigured(&format!("it answered {status}, and not as Prometheus does"))),
     }
 }
 
-/// A server that could not reach all of its stores answers with the rest, and says so beside the result.
-fn doubt(answer: &serde_json::Value) -> Option<&str> {
+/// Returns the server's warning that the result may lack data. A server that could not reach all of its stores answers
+/// with the rest, and says so beside the result.
+fn partial_result_warning(answer: &serde_json::Value) -> Option<&str> {
     let warnings = answer["warnings"].as_array().into_iter().flatten();
     let mut warnings = warnings.map(|warning| warning.as_str().unwrap_or("a warning"));
     let partial = (answer["isPartial"] == true).then_some("the server calls it partial");
     warnings.find(|warning| !warning.starts_with(ADVICE)).or(partial)
 }
 
+/// Extracts the one finite number from the `data` of a successful answer.
 fn number(data: &serde_json::Value) -> Result<Value, Failure> {
     let result = &data["result"];
     let point = match (data["resultType"].as_str(), result.as_array().map(Vec::as_slice)) {
@@ -132,8 +139,8 @@ fn number(data: &serde_json::Value) -> Result<Value, Failure> {
             let why = "the query selects no series; check its labels, or append `or vector(0)`";
             return Err(Failure::new(Missing::NotExposed, why));
         }
-        (Some("vector"), Some(all)) => {
-            let why = format!("the query gives {} series; make them one with sum() or max()", all.len());
+        (Some("vector"), Some(series)) => {
+            let why = format!("the query gives {} series; make them one with sum() or max()", series.len());
             return Err(Failure::new(Missing::TooManySeries, why));
         }
         _ => &serde_json::Value::Null,

@@ -3,8 +3,9 @@
 use groundswell_protocol::bounds::BUCKETS_MAX;
 
 use super::*;
+use crate::draft::{BOUNDS_MAX, SERIES_MAX};
 use crate::line::LABELS_MAX;
-use crate::reader::{BOUNDS_MAX, LINE_MAX, SERIES_MAX};
+use crate::reader::LINE_MAX;
 
 const USUAL: [Metric; 4] = [Metric::ErrorRatio, Metric::Requests, Metric::LatencyMean, P95];
 
