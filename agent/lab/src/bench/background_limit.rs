@@ -1,5 +1,8 @@
 //! Measures how a transfer affects other traffic on the publisher's uplink. Request latency is taken in three phases:
 //! no transfer, an unlimited transfer, and a transfer under the background limit.
+//!
+//! The background limit is what `transfer.yield_to_others` turns on: the agent uses only the bandwidth that others
+//! leave free.
 
 use std::fs;
 use std::path::Path;
@@ -14,10 +17,12 @@ use serde::Serialize;
 use super::foreground::REQUEST_INTERVAL;
 use super::network::Network;
 use super::node::{NodeTask, Role};
-use super::processes::{NodeProcess, OutputLine, POLL_INTERVAL, STEP_TIMEOUT, spawn, wait_for_lines};
+use super::processes::{
+    Message, NodeProcess, OutputLine, POLL_INTERVAL, STEP_TIMEOUT, spawn, wait_for_lines,
+};
 use super::{CAP, Case, write_blob};
 
-/// One further node makes the foreground requests.
+/// How many nodes download the blob. One further node makes the foreground requests.
 const RECEIVERS: usize = 3;
 /// Large enough to outlast the longest measurement at the publisher's cap.
 const BLOB_BYTES: u64 = 320 << 20;
@@ -109,6 +114,7 @@ fn measure(
     Ok(BackgroundLimitReport { cap: CAP, alone, greedy, yielding })
 }
 
+/// One of the three phases, each of which gets a network of its own.
 struct Phase<'a> {
     options: &'a BackgroundLimitOptions<'a>,
     work: &'a Path,
@@ -122,22 +128,25 @@ impl Phase<'_> {
         let network = Network::build(&case)?;
         let (sender, lines) = channel();
         let _server = self.start(&network, 0, Role::Answers, &sender)?;
-        wait_for_lines(&lines, "ready", 1, self.options.stop)?;
+        wait_for_lines(&lines, &Message::Ready, 1, self.options.stop)?;
+
         let mut swarm = Vec::new();
         if self.transfer != TransferMode::None {
             for number in 0..=RECEIVERS {
                 swarm.push(self.start(&network, number, Role::Swarm, &sender)?);
             }
-            wait_for_lines(&lines, "ready", RECEIVERS + 1, self.options.stop)?;
+            wait_for_lines(&lines, &Message::Ready, RECEIVERS + 1, self.options.stop)?;
             swarm.iter_mut().for_each(NodeProcess::send_line);
             self.wait(WARM_UP)?;
         }
+
         let (took_us, line_bytes_per_second) = with_upload_rate(&network, || {
             let _client = self.start(&network, RECEIVERS + 1, Role::Asks, &sender)?;
             self.receive_latencies(&lines)
         })?;
         self.wait(RECOVERY_TIME)?;
         let ((), afterwards_bytes_per_second) = with_upload_rate(&network, || self.wait(THROUGHPUT_WINDOW))?;
+
         let mut sorted = took_us.clone();
         sorted.sort_unstable();
         let quantile =
@@ -190,13 +199,11 @@ impl Phase<'_> {
                 return Err("requests took too long".to_owned());
             }
             match lines.recv_timeout(POLL_INTERVAL) {
-                Ok((_, line)) if line.starts_with("took ") => {
-                    return Ok(line[5..].split(' ').filter_map(|us| us.parse().ok()).collect());
-                }
-                Ok((number, line)) if line.starts_with("failed") => {
+                Ok((_, Message::Latencies(took_us))) => return Ok(took_us),
+                Ok((number, Message::Failed(line))) => {
                     return Err(format!("node {number}: {line}"));
                 }
-                Ok((_, line)) if line.starts_with("stored") => {
+                Ok((_, Message::Stored { .. })) => {
                     return Err(
                         "the transfer ended before the requests: measure for fewer seconds".to_owned()
                     );

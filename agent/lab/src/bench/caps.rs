@@ -14,7 +14,7 @@ const SECONDS: u64 = 6;
 /// Range of window start times. Excludes ramp-up and the tail.
 const FIRST_MILLISECOND: u64 = 200;
 const LAST_MILLISECOND: u64 = SECONDS * 1_000 - 1_200;
-/// Per stream. Large enough never to be the bottleneck.
+/// The buffer of each stream, large enough never to be the bottleneck.
 const BUFFER_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -32,8 +32,8 @@ impl CapAccuracy {
     #[must_use]
     pub fn is_within(&self, permille: u64) -> bool {
         let cap = self.bytes_per_second;
-        let off = self.bytes_per_second / 1_000 * permille;
-        self.least_bytes >= cap.saturating_sub(off) && self.most_bytes <= cap.saturating_add(off)
+        let tolerance = self.bytes_per_second / 1_000 * permille;
+        self.least_bytes >= cap.saturating_sub(tolerance) && self.most_bytes <= cap.saturating_add(tolerance)
     }
 }
 
@@ -47,6 +47,7 @@ pub async fn measure_cap_accuracy(bytes_per_second: u64) -> io::Result<CapAccura
     };
     let pacing = Pacing::new(&caps, clock);
     let piece = usize::try_from(bytes_per_second.saturating_mul(SECONDS)).unwrap_or(usize::MAX) / STREAMS;
+
     let mut readers = tokio::task::JoinSet::new();
     for _ in 0..STREAMS {
         let (mut writer, mut reader) = tokio::io::duplex(BUFFER_BYTES);
@@ -70,6 +71,7 @@ pub async fn measure_cap_accuracy(bytes_per_second: u64) -> io::Result<CapAccura
     while let Some(read) = readers.join_next().await {
         arrivals.extend(read.map_err(io::Error::other)??);
     }
+
     let window_bytes = |from: u64| -> u64 {
         arrivals.iter().filter(|(at, _)| (from..from + 1_000).contains(at)).map(|(_, bytes)| bytes).sum()
     };

@@ -17,7 +17,7 @@ pub const CAP: u64 = 4 << 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Case {
     text: String,
-    /// Excludes the publisher.
+    /// How many nodes download the blob.
     pub receivers: usize,
     /// Size of the blob.
     pub bytes: u64,
@@ -56,9 +56,9 @@ impl Case {
     #[expect(clippy::cast_precision_loss, reason = "only displayed")]
     pub fn bound_seconds(&self) -> Option<f64> {
         let publisher = self.publisher_cap? as f64;
-        let all = publisher + self.cap? as f64 * self.receivers as f64;
+        let total_rate = publisher + self.cap? as f64 * self.receivers as f64;
         let bytes = self.bytes as f64;
-        Some((bytes / publisher).max(self.receivers as f64 * bytes / all))
+        Some((bytes / publisher).max(self.receivers as f64 * bytes / total_rate))
     }
 }
 
@@ -74,6 +74,7 @@ impl FromStr for Case {
         let receivers = parse_number(receivers, 1, RECEIVERS_MAX)?;
         let bytes = size(bytes).filter(|bytes| (1..=BYTES_MAX).contains(bytes));
         let bytes = bytes.ok_or_else(|| format!("`{head}` needs a size from 1B to 4GiB"))?;
+
         let mut cap = Some(CAP);
         let mut publisher = None;
         let mut killed = 0;
@@ -91,6 +92,7 @@ impl FromStr for Case {
                 }
             }
         }
+
         if killed + slowed >= receivers {
             return Err("at least one receiver must be neither killed nor slowed".to_owned());
         }

@@ -96,6 +96,7 @@ fn check_runs(program: &str, arguments: &[&str]) -> Result<(), String> {
     }
 }
 
+/// The files and folders of one run.
 pub(super) struct RunPaths<'a> {
     /// The `swell` executable.
     pub(super) swell: &'a Path,
@@ -181,9 +182,11 @@ impl RunPaths<'_> {
             .arg(format!("--on-bt-download-complete={}", self.hook().display()))
             .arg(format!("--interface={}", address_of(number)))
             .args(["--no-conf", "--quiet", "--enable-dht=false", "--bt-enable-lpd=false", "--seed-ratio=0"])
-            .args(["--file-allocation=none", "--listen-port=6881", "--bt-tracker-interval=1"])
-            .args((number == 0).then_some("--bt-seed-unverified=true"))
-            .arg(self.torrent);
+            .args(["--file-allocation=none", "--listen-port=6881", "--bt-tracker-interval=1"]);
+        if number == 0 {
+            command.arg("--bt-seed-unverified=true");
+        }
+        command.arg(self.torrent);
         command
     }
 }

@@ -83,6 +83,7 @@ pub struct ContenderResult {
     pub failures: Vec<String>,
 }
 
+/// How one figure varied over the runs.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spread {
     pub min: f64,
@@ -150,9 +151,10 @@ fn ratio(part: u64, whole: u64) -> f64 {
 fn spread(figures: impl Iterator<Item = f64>) -> Option<Spread> {
     let mut figures: Vec<f64> = figures.collect();
     figures.sort_by(f64::total_cmp);
-    let median = figures.get(figures.len() / 2).zip(figures.get(figures.len().checked_sub(1)? / 2));
-    let (high, low) = median?;
-    Some(Spread { min: *figures.first()?, median: f64::midpoint(*high, *low), max: *figures.last()? })
+    let min = *figures.first()?;
+    let max = *figures.last()?;
+    let median = f64::midpoint(figures[figures.len() / 2], figures[(figures.len() - 1) / 2]);
+    Some(Spread { min, median, max })
 }
 
 /// Measures every contender on every case. Runs are interleaved so that noise affects all contenders alike.
@@ -168,7 +170,8 @@ pub fn run(
         work.map_err(|error| format!("cannot create a folder in {}: {error}", options.directory.display()))?;
     let contenders: Vec<Contender> =
         [Contender::Swell].into_iter().chain(options.against.iter().copied()).collect();
-    let mut all = Vec::new();
+
+    let mut results = Vec::new();
     for case in &options.cases {
         let file = work.path().join("blob");
         let torrent = work.path().join("blob.torrent");
@@ -176,8 +179,9 @@ pub fn run(
             write_blob(&file, case.bytes).map_err(|error| format!("cannot write the blob: {error}"))?;
         let metainfo = torrent::metainfo(&file).and_then(|metainfo| fs::write(&torrent, metainfo));
         metainfo.map_err(|error| format!("cannot write the metainfo: {error}"))?;
-        let begin = all.len();
-        all.extend(contenders.iter().map(|contender| ContenderResult {
+
+        let first_of_case = results.len();
+        results.extend(contenders.iter().map(|contender| ContenderResult {
             case: case.clone(),
             contender: *contender,
             bound_seconds: case.bound_seconds(),
@@ -185,14 +189,21 @@ pub fn run(
             runs: Vec::new(),
             failures: Vec::new(),
         }));
+
         for number in 1..=options.runs {
-            for measured in &mut all[begin..] {
+            for measured in &mut results[first_of_case..] {
                 progress(&format!("{case}: {}, run {number} of {}", measured.contender.name(), options.runs));
                 let nodes = work.path().join("nodes");
                 let paths = RunPaths { swell: &options.swell, work: &nodes, file: &file, torrent: &torrent };
-                let tcp = options.tcp;
-                let warm = options.warm;
-                let runner = Runner { case, contender: measured.contender, paths, blob, tcp, warm, stop };
+                let runner = Runner {
+                    case,
+                    contender: measured.contender,
+                    paths,
+                    blob,
+                    tcp: options.tcp,
+                    warm: options.warm,
+                    stop,
+                };
                 match runner.run() {
                     Ok(run) => measured.runs.push(run),
                     Err(_) if stop.load(std::sync::atomic::Ordering::Relaxed) => {
@@ -203,7 +214,7 @@ pub fn run(
             }
         }
     }
-    Ok(all)
+    Ok(results)
 }
 
 /// Writes deterministic, incompressible data.

@@ -23,7 +23,7 @@ pub(super) struct Network {
     nodes: usize,
 }
 
-/// Node 0 is the publisher.
+/// Returns a node's IP address. Node 0 is the publisher.
 pub(super) fn address_of(number: usize) -> Ipv4Addr {
     let [high, low] = u16::try_from(number + 1).unwrap_or(u16::MAX).to_be_bytes();
     Ipv4Addr::new(10, 213, high, low)
@@ -52,24 +52,25 @@ impl Network {
     }
 
     fn add_node(&self, number: usize, cap: Option<u64>) -> Result<(), String> {
-        let space = self.namespace(number);
+        let namespace = self.namespace(number);
         let switch = self.switch();
         let port = format!("port{number}");
-        ip(&["netns", "add", &space])?;
+        ip(&["netns", "add", &namespace])?;
         ip(&[
-            "link", "add", "eth0", "netns", &space, "type", "veth", "peer", "name", &port, "netns", &switch,
+            "link", "add", "eth0", "netns", &namespace, "type", "veth", "peer", "name", &port, "netns",
+            &switch,
         ])?;
         ip(&["-n", &switch, "link", "set", &port, "master", "bridge", "up"])?;
-        ip(&["-n", &space, "address", "add", &format!("{}/16", address_of(number)), "dev", "eth0"])?;
+        ip(&["-n", &namespace, "address", "add", &format!("{}/16", address_of(number)), "dev", "eth0"])?;
         for link in ["lo", "eth0"] {
-            ip(&["-n", &space, "link", "set", link, "up"])?;
+            ip(&["-n", &namespace, "link", "set", link, "up"])?;
         }
         if let Some(cap) = cap {
             let rate = format!("{}bit", cap * 8);
             let burst = BURST_BYTES.to_string();
             let latency = format!("{QUEUE_MS}ms");
             let bucket = ["rate", &rate, "burst", &burst, "latency", &latency];
-            let command = ["-n", &space, "qdisc", "add", "dev", "eth0", "root", "tbf"];
+            let command = ["-n", &namespace, "qdisc", "add", "dev", "eth0", "root", "tbf"];
             run("tc", &[&command[..], &bucket].concat())?;
         }
         Ok(())
@@ -96,14 +97,14 @@ impl Network {
 
     /// Packets dropped by the caps' queues, summed over all nodes.
     pub(super) fn dropped_packets(&self) -> u64 {
-        let of = |number| {
-            let space = self.namespace(number);
-            let command = ["-n", &space, "-s", "qdisc", "show", "dev", "eth0"];
+        let dropped_by = |number| {
+            let namespace = self.namespace(number);
+            let command = ["-n", &namespace, "-s", "qdisc", "show", "dev", "eth0"];
             let output = Command::new("tc").args(command).stdin(Stdio::null()).output().ok()?;
             let output = String::from_utf8_lossy(&output.stdout).into_owned();
             output.split_once("dropped ")?.1.split(',').next()?.trim().parse::<u64>().ok()
         };
-        (0..self.nodes).filter_map(of).sum()
+        (0..self.nodes).filter_map(dropped_by).sum()
     }
 
     fn namespace(&self, number: usize) -> String {
@@ -117,10 +118,10 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        (0..self.nodes)
-            .map(|number| self.namespace(number))
-            .chain([self.switch()])
-            .for_each(|space| remove(&space));
+        for number in 0..self.nodes {
+            remove(&self.namespace(number));
+        }
+        remove(&self.switch());
     }
 }
 
@@ -129,22 +130,23 @@ fn remove_stale_namespaces() {
     let Ok(listed) = Command::new("ip").args(["netns", "list"]).stdin(Stdio::null()).output() else { return };
     for line in String::from_utf8_lossy(&listed.stdout).lines() {
         let name = line.split_whitespace().next().unwrap_or_default();
-        let maker = name.strip_prefix(PREFIX).and_then(|rest| rest.split_once('-')).map(|(maker, _)| maker);
-        let gone = maker.is_some_and(|maker| {
-            maker.parse::<u32>().is_ok_and(|maker| {
-                maker == std::process::id() || !Path::new(&format!("/proc/{maker}")).exists()
-            })
-        });
-        if gone {
+        let Some(creator) = creator_pid(name) else { continue };
+        if creator == std::process::id() || !Path::new(&format!("/proc/{creator}")).exists() {
             remove(name);
         }
     }
 }
 
+/// Returns the process that made a namespace, or `None` if it is not one of the benchmark's.
+fn creator_pid(namespace: &str) -> Option<u32> {
+    let (pid, _) = namespace.strip_prefix(PREFIX)?.split_once('-')?;
+    pid.parse().ok()
+}
+
 /// Kills the namespace's processes and deletes it. After a failure, the next run tries again.
-fn remove(space: &str) {
+fn remove(namespace: &str) {
     let quiet = |arguments: &[&str]| Command::new("ip").args(arguments).stdin(Stdio::null()).output();
-    if let Ok(listed) = quiet(&["netns", "pids", space]) {
+    if let Ok(listed) = quiet(&["netns", "pids", namespace]) {
         for process in String::from_utf8_lossy(&listed.stdout).split_whitespace() {
             let process = process.parse().ok().and_then(rustix::process::Pid::from_raw);
             if let Some(process) = process {
@@ -152,12 +154,12 @@ fn remove(space: &str) {
             }
         }
     }
-    let _ = quiet(&["netns", "del", space]);
+    let _ = quiet(&["netns", "del", namespace]);
 }
 
-fn namespace_command(space: &str, program: &OsStr) -> Command {
+fn namespace_command(namespace: &str, program: &OsStr) -> Command {
     let mut command = Command::new("ip");
-    command.args(["netns", "exec", space, "setpriv", "--pdeathsig", "KILL"]).arg(program);
+    command.args(["netns", "exec", namespace, "setpriv", "--pdeathsig", "KILL"]).arg(program);
     command
 }
 

@@ -37,7 +37,7 @@ pub(super) struct NodeTask {
     pub(super) role: Role,
     /// 0 is the publisher.
     pub(super) number: usize,
-    /// Includes the publisher.
+    /// How many nodes there are, with the publisher.
     pub(super) nodes: usize,
     pub(super) blob: Digest,
     pub(super) bytes: u64,
@@ -83,6 +83,7 @@ pub async fn run(task: &str) -> Result<(), String> {
     result.map_err(|error| error.to_string())
 }
 
+/// Serves the blob, or fetches it, as an agent would.
 async fn swarm(task: &NodeTask) -> Result<(), BoxError> {
     let store = BlobStore::open(&task.directory, StoreLimits { total_bytes: u64::MAX })?;
     if task.number == 0 {
@@ -182,7 +183,10 @@ async fn drain(from: &mut (impl AsyncReadExt + Unpin), task: &NodeTask) -> Resul
     let mut left = task.bytes;
     while left > 0 {
         let read = from.read(&mut buffer).await? as u64;
-        left = left.checked_sub(read).filter(|_| read > 0).ok_or("the stream ended early")?;
+        if read == 0 || read > left {
+            return Err("the stream ended early".into());
+        }
+        left -= read;
     }
     report_stored();
     Ok(())
@@ -192,7 +196,7 @@ fn report_stored() {
     println!("stored {}", unix_time().as_nanos());
 }
 
-/// Fails at the end of stdin, which means that the parent has exited.
+/// Waits for the parent's signal to go on. Fails at the end of stdin, which means that the parent has exited.
 async fn wait_for_line() -> Result<(), BoxError> {
     let read = tokio::task::spawn_blocking(|| io::stdin().lock().read_line(&mut String::new())).await??;
     if read == 0 { Err("standard input was closed".into()) } else { Ok(()) }

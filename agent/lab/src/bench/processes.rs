@@ -1,6 +1,6 @@
 //! Child processes of a benchmark: spawning, line-based control and resource usage.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender};
@@ -9,11 +9,11 @@ use std::{fs, thread};
 
 use groundswell_network::courtesy::Uplink;
 
-/// For steps that are normally instant.
+/// The timeout of steps that are normally instant.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Killed on drop.
+/// A node's process, which is killed on drop.
 pub(super) struct NodeProcess {
     child: Child,
     pub(super) number: usize,
@@ -28,9 +28,12 @@ impl Drop for NodeProcess {
 }
 
 impl NodeProcess {
+    /// Tells the node to take its next step.
     pub(super) fn send_line(&mut self) {
-        // A dead node is detected by its missing output.
-        let _ = self.child.stdin.as_mut().map(|stdin| stdin.write_all(b"\n"));
+        if let Some(stdin) = &mut self.child.stdin {
+            // A dead node is detected by its missing output.
+            let _ = stdin.write_all(b"\n");
+        }
     }
 
     /// Bytes that have left its namespace, headers included.
@@ -42,18 +45,56 @@ impl NodeProcess {
     pub(super) fn cpu_seconds(&self) -> f64 {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.child.id())).unwrap_or_default();
         let after_name = stat.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default();
-        let ticks: u32 = after_name
-            .split_whitespace()
-            .skip(11)
-            .take(2)
-            .filter_map(|ticks| ticks.parse::<u32>().ok())
-            .sum();
+        // `utime` and `stime` are fields 14 and 15 in proc(5), and the name is field 2.
+        let user_and_system = after_name.split_whitespace().skip(11).take(2);
+        let ticks: u32 = user_and_system.filter_map(|ticks| ticks.parse::<u32>().ok()).sum();
         f64::from(ticks) / 100.0
     }
 }
 
 /// A node's number and a line that it printed.
-pub(super) type OutputLine = (usize, String);
+pub(super) type OutputLine = (usize, Message);
+
+/// A line from one of the benchmark's processes: `node`, `foreground`, `tracker` or `libtorrent.py`.
+#[derive(PartialEq, Eq)]
+pub(super) enum Message {
+    Ready,
+    /// The tracker has heard from a new peer.
+    Announced,
+    /// A receiver has the whole blob.
+    Stored {
+        unix_ns: u128,
+    },
+    /// A node reports its bytes of payload.
+    Moved {
+        sent: u64,
+        received: u64,
+    },
+    /// The foreground client reports each request's microseconds.
+    Latencies(Vec<u64>),
+    /// A node has failed, and printed this line.
+    Failed(String),
+}
+
+impl Message {
+    /// Decodes a line. Returns `None` for anything else that a process prints.
+    fn parse(line: &str) -> Option<Self> {
+        if line.starts_with("failed") {
+            return Some(Self::Failed(line.to_owned()));
+        }
+        let mut words = line.split(' ');
+        Some(match words.next()? {
+            "ready" => Self::Ready,
+            "announced" => Self::Announced,
+            "stored" => Self::Stored { unix_ns: words.next()?.parse().ok()? },
+            "moved" => {
+                Self::Moved { sent: words.next()?.parse().ok()?, received: words.next()?.parse().ok()? }
+            }
+            "took" => Self::Latencies(words.filter_map(|micros| micros.parse().ok()).collect()),
+            _ => return None,
+        })
+    }
+}
 
 /// Starts a process and forwards its stdout and stderr lines to `sender`.
 pub(super) fn spawn(
@@ -63,27 +104,31 @@ pub(super) fn spawn(
 ) -> Result<NodeProcess, String> {
     let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut child = spawned.map_err(|error| format!("node {number} cannot be started: {error}"))?;
-    let output = child.stdout.take();
-    let errors = child.stderr.take();
-    let outputs =
-        [output.map(|it| Box::new(it) as Box<dyn std::io::Read + Send>), errors.map(|it| Box::new(it) as _)];
-    for output in outputs.into_iter().flatten() {
-        let sender = sender.clone();
-        thread::spawn(move || {
-            for line in BufReader::new(output).lines().map_while(Result::ok) {
-                if sender.send((number, line)).is_err() {
-                    return;
-                }
-            }
-        });
+    if let Some(stdout) = child.stdout.take() {
+        forward_lines(stdout, number, sender.clone());
+    }
+    if let Some(stderr) = child.stderr.take() {
+        forward_lines(stderr, number, sender.clone());
     }
     Ok(NodeProcess { child, number })
 }
 
-/// Waits for `times` lines that start with `word`. Fails if a node fails, on timeout, or when `stop` is set.
+fn forward_lines(output: impl Read + Send + 'static, number: usize, sender: Sender<OutputLine>) {
+    thread::spawn(move || {
+        for line in BufReader::new(output).lines().map_while(Result::ok) {
+            let Some(message) = Message::parse(&line) else { continue };
+            if sender.send((number, message)).is_err() {
+                return;
+            }
+        }
+    });
+}
+
+/// Waits until `awaited`, which is `Ready` or `Announced`, has come `times` times. Fails if a node fails, on timeout,
+/// or when `stop` is set.
 pub(super) fn wait_for_lines(
     lines: &Receiver<OutputLine>,
-    word: &str,
+    awaited: &Message,
     times: usize,
     stop: &AtomicBool,
 ) -> Result<(), String> {
@@ -91,10 +136,11 @@ pub(super) fn wait_for_lines(
     let mut received = 0;
     while received < times {
         match lines.recv_timeout(POLL_INTERVAL) {
-            Ok((_, line)) if line.starts_with(word) => received += 1,
-            Ok((number, line)) if line.starts_with("failed") => return Err(format!("node {number}: {line}")),
+            Ok((_, message)) if message == *awaited => received += 1,
+            Ok((number, Message::Failed(line))) => return Err(format!("node {number}: {line}")),
             _ if stop.load(Ordering::Relaxed) => return Err("interrupted".to_owned()),
             _ if Instant::now() > deadline => {
+                let word = if *awaited == Message::Ready { "ready" } else { "announced" };
                 return Err(format!("took too long: {received} of {times} nodes were {word}"));
             }
             _ => {}

@@ -15,7 +15,9 @@ use super::case::Case;
 use super::contender::{Contender, RunPaths};
 use super::network::Network;
 use super::node::{NodeTask, Role};
-use super::processes::{NodeProcess, OutputLine, POLL_INTERVAL, STEP_TIMEOUT, spawn, wait_for_lines};
+use super::processes::{
+    Message, NodeProcess, OutputLine, POLL_INTERVAL, STEP_TIMEOUT, spawn, wait_for_lines,
+};
 
 /// How often download progress is sampled for the chart.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
@@ -67,6 +69,7 @@ impl BenchRun {
     }
 }
 
+/// The inputs of one run.
 pub(super) struct Runner<'a> {
     pub(super) case: &'a Case,
     pub(super) contender: Contender,
@@ -78,7 +81,7 @@ pub(super) struct Runner<'a> {
 }
 
 impl Runner<'_> {
-    /// Removes its files even on failure.
+    /// Makes the run, and removes its files even on failure.
     pub(super) fn run(&self) -> Result<BenchRun, String> {
         let _ = fs::remove_dir_all(self.paths.work);
         let outcome = self.run_once();
@@ -92,28 +95,36 @@ impl Runner<'_> {
         let network = Network::build(self.case)?;
         let (sender, lines) = channel();
         let mut running = Vec::new();
-        let _tracker =
-            self.contender.is_torrent().then(|| self.start_tracker(&network, &sender)).transpose()?;
-        if self.contender.is_torrent() {
-            wait_for_lines(&lines, "ready", 1, self.stop)?;
-        }
-        let first = if self.contender.uses_line_protocol() { nodes } else { 1 };
-        for number in 0..first {
+        let _tracker = if self.contender.is_torrent() {
+            let tracker = self.start_tracker(&network, &sender)?;
+            wait_for_lines(&lines, &Message::Ready, 1, self.stop)?;
+            Some(tracker)
+        } else {
+            None
+        };
+
+        // Nodes that can wait for a signal start before the clock does. Otherwise only the publisher does.
+        let started_early = if self.contender.uses_line_protocol() { nodes } else { 1 };
+        for number in 0..started_early {
             running.push(self.start(&network, number, &sender)?);
         }
         if self.contender.uses_line_protocol() {
-            wait_for_lines(&lines, "ready", nodes, self.stop)?;
+            wait_for_lines(&lines, &Message::Ready, nodes, self.stop)?;
         } else {
             // The publisher is seeding once it has announced itself.
-            wait_for_lines(&lines, "announced", 1, self.stop)?;
+            wait_for_lines(&lines, &Message::Announced, 1, self.stop)?;
         }
+
         let began = unix_time().as_nanos();
-        for number in first..nodes {
+        for number in started_early..nodes {
             running.push(self.start(&network, number, &sender)?);
         }
-        running.iter_mut().filter(|_| self.contender.uses_line_protocol()).for_each(NodeProcess::send_line);
+        if self.contender.uses_line_protocol() {
+            running.iter_mut().for_each(NodeProcess::send_line);
+        }
         let ticks = machine_ticks();
         let mut run = self.wait_for_completion(&lines, &mut running, began)?;
+
         run.machine_busy = ticks.zip(machine_ticks()).map(|(before, after)| busy_between(before, after));
         run.cpu_seconds = running.iter().map(NodeProcess::cpu_seconds).sum();
         run.publisher_wire_bytes = network.sent_bytes(0)?;
@@ -122,6 +133,7 @@ impl Runner<'_> {
             running.iter_mut().for_each(NodeProcess::send_line);
             self.collect_byte_counts(&lines, &mut run, running.len());
         }
+
         drop(running);
         self.verify_downloads()?;
         Ok(run)
@@ -170,6 +182,8 @@ impl Runner<'_> {
         Ok(())
     }
 
+    /// Samples progress until every healthy receiver has the blob, and kills the others on time. `began` is in Unix
+    /// nanoseconds. The result has only times and samples.
     fn wait_for_completion(
         &self,
         lines: &Receiver<OutputLine>,
@@ -183,30 +197,24 @@ impl Runner<'_> {
         let mut stored: Vec<Option<f64>> = vec![None; self.case.receivers + 1];
         let mut samples = Vec::new();
         let mut sample_at = started;
+
         while (1..=self.case.healthy_receivers()).any(|number| stored[number].is_none()) {
             self.check_stop_and_deadline(deadline, || {
                 format!("{} of {} nodes had finished", stored.iter().flatten().count(), self.case.receivers)
             })?;
             match lines.recv_timeout(POLL_INTERVAL) {
-                Ok((number, line)) if line.starts_with("stored ") => {
-                    stored[number] = seconds_of(&line[7..], began);
+                Ok((number, Message::Stored { unix_ns })) => {
+                    stored[number] = Some(seconds_between(began, unix_ns));
                 }
-                Ok((number, line))
-                    if line.starts_with("failed") && number <= self.case.healthy_receivers() =>
-                {
+                Ok((number, Message::Failed(line))) if number <= self.case.healthy_receivers() => {
                     return Err(format!("node {number}: {line}"));
                 }
                 _ => {}
             }
             if !self.contender.uses_line_protocol() {
-                for number in (1..=self.case.healthy_receivers())
-                    .filter(|number| stored[*number].is_none())
-                    .collect::<Vec<_>>()
-                {
-                    let written = fs::read_to_string(self.paths.hook_file(number)).unwrap_or_default();
-                    stored[number] = seconds_of(written.trim(), began);
-                }
+                self.read_hook_files(&mut stored, began);
             }
+
             if Instant::now() >= kill_at {
                 let alive = self.case.receivers - self.case.killed;
                 running.retain(|node| node.number <= alive);
@@ -217,6 +225,7 @@ impl Runner<'_> {
             }
         }
         samples.push(self.sample(started, running));
+
         let node_seconds: Vec<f64> =
             stored[1..=self.case.healthy_receivers()].iter().copied().flatten().collect();
         let seconds = node_seconds.iter().copied().fold(0.0, f64::max);
@@ -233,6 +242,16 @@ impl Runner<'_> {
         })
     }
 
+    /// Fills in the times of the healthy receivers whose aria2 has finished. `stored` is indexed by node number.
+    fn read_hook_files(&self, stored: &mut [Option<f64>], began: u128) {
+        for (number, seconds) in (1..=self.case.healthy_receivers()).zip(&mut stored[1..]) {
+            if seconds.is_none() {
+                let written = fs::read_to_string(self.paths.hook_file(number)).unwrap_or_default();
+                *seconds = written.trim().parse().ok().map(|unix_ns| seconds_between(began, unix_ns));
+            }
+        }
+    }
+
     fn sample(&self, started: Instant, running: &[NodeProcess]) -> ProgressSample {
         let held = |number| allocated_bytes(&self.paths.directory(number)).min(self.case.bytes);
         let mut sent = vec![0; self.case.receivers + 1];
@@ -245,15 +264,15 @@ impl Runner<'_> {
         ProgressSample { seconds, held: (1..=self.case.receivers).map(held).collect(), sent }
     }
 
+    /// Adds the payload that the nodes report to `run`.
     fn collect_byte_counts(&self, lines: &Receiver<OutputLine>, run: &mut BenchRun, nodes: usize) {
         let mut reports = 0;
         let mut downloaded = 0_u64;
         let deadline = Instant::now() + STEP_TIMEOUT;
         while reports < nodes && Instant::now() < deadline {
-            let Ok((number, line)) = lines.recv_timeout(POLL_INTERVAL) else { continue };
-            let Some(figures) = line.strip_prefix("moved ") else { continue };
-            let figures: Vec<u64> = figures.split(' ').filter_map(|figure| figure.parse().ok()).collect();
-            let [sent, received] = figures[..] else { continue };
+            let Ok((number, Message::Moved { sent, received })) = lines.recv_timeout(POLL_INTERVAL) else {
+                continue;
+            };
             reports += 1;
             match number {
                 0 => run.publisher_payload_bytes = Some(sent),
@@ -269,7 +288,10 @@ impl Runner<'_> {
 
     /// Checks every healthy receiver's copy against the blob's digest.
     fn verify_downloads(&self) -> Result<(), String> {
-        for number in (1..=self.case.healthy_receivers()).filter(|_| self.contender.stores_blob()) {
+        if !self.contender.stores_blob() {
+            return Ok(());
+        }
+        for number in 1..=self.case.healthy_receivers() {
             let directory = self.paths.directory(number);
             let mut has_blob = false;
             each_file(&directory, &mut |path, metadata| {
@@ -283,30 +305,32 @@ impl Runner<'_> {
     }
 }
 
-/// Total and idle ticks of all CPUs.
-fn machine_ticks() -> Option<(u64, u64)> {
+/// The time that all CPUs have spent since boot.
+#[derive(Clone, Copy)]
+struct CpuTicks {
+    total: u64,
+    idle: u64,
+}
+
+fn machine_ticks() -> Option<CpuTicks> {
     let stat = fs::read_to_string("/proc/stat").ok()?;
-    let ticks: Vec<u64> = stat
-        .lines()
-        .next()?
-        .split_whitespace()
-        .skip(1)
-        .take(8)
-        .filter_map(|ticks| ticks.parse().ok())
-        .collect();
-    Some((ticks.iter().sum(), ticks.get(3)? + ticks.get(4)?))
+    // After `cpu` come user, nice, system, idle, iowait, irq, softirq and steal.
+    let fields = stat.lines().next()?.split_whitespace().skip(1).take(8);
+    let ticks: Vec<u64> = fields.filter_map(|field| field.parse().ok()).collect();
+    let [_, _, _, idle, iowait, ..] = ticks[..] else { return None };
+    Some(CpuTicks { total: ticks.iter().sum(), idle: idle + iowait })
 }
 
 #[expect(clippy::cast_precision_loss, reason = "only displayed")]
-fn busy_between(before: (u64, u64), after: (u64, u64)) -> f64 {
-    let all = after.0.saturating_sub(before.0).max(1);
-    let idle = after.1.saturating_sub(before.1);
-    1.0 - idle as f64 / all as f64
+fn busy_between(before: CpuTicks, after: CpuTicks) -> f64 {
+    let total = after.total.saturating_sub(before.total).max(1);
+    let idle = after.idle.saturating_sub(before.idle);
+    1.0 - idle as f64 / total as f64
 }
 
 #[expect(clippy::cast_precision_loss, reason = "only displayed")]
-fn seconds_of(nanoseconds: &str, began: u128) -> Option<f64> {
-    Some(nanoseconds.parse::<u128>().ok()?.saturating_sub(began) as f64 / 1e9)
+fn seconds_between(from_ns: u128, to_ns: u128) -> f64 {
+    to_ns.saturating_sub(from_ns) as f64 / 1e9
 }
 
 /// Allocated size of the directory's largest file. Clients write into a sparse file.

@@ -26,13 +26,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SETTLE_TIME: Duration = Duration::from_secs(12);
 const FILES_PER_FOLDER: u64 = 100;
 
+/// The size of a fleet, and of what is released to it.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Workload {
     /// At least two. Releases are published to the first, and the last is measured.
     pub machines: usize,
     /// All are released at once.
     pub components: usize,
-    /// Per component.
+    /// How many files each component has.
     pub files: u64,
     pub file_bytes: u64,
 }
@@ -48,6 +49,7 @@ impl Workload {
     }
 }
 
+/// What releasing a workload took.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Cost {
     pub build_cpu_ms: u128,
@@ -114,21 +116,26 @@ fn check_stop(stop: &AtomicBool) -> Result<(), Problem> {
     if stop.load(Ordering::Relaxed) { Err(super::interrupted()) } else { Ok(()) }
 }
 
-/// Polls the disk, because querying the agents would add to their measured cost.
+/// Waits until every machine has switched every component. It polls the disk, because querying the agents would add to
+/// their measured cost.
 async fn wait_until_active(fleet: &mut Fleet, names: &[String], stop: &AtomicBool) -> Result<(), Problem> {
     let began = Instant::now();
     let folders = fleet.machines().iter().map(|machine| machine.data().join("components"));
-    let mut links: Vec<_> =
+    let mut missing_links: Vec<_> =
         folders.flat_map(|folder| names.iter().map(move |name| folder.join(name).join("active"))).collect();
-    while !links.is_empty() {
+    while !missing_links.is_empty() {
         fleet.check_running()?;
         check_stop(stop)?;
         if began.elapsed() > TIMEOUT {
-            let why = format!("{} switches were missing after {} s", links.len(), began.elapsed().as_secs());
+            let why = format!(
+                "{} switches were missing after {} s",
+                missing_links.len(),
+                began.elapsed().as_secs()
+            );
             return Err(Problem::local("the measurement timed out", why, "try a smaller one with --percent"));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        links.retain(|link| !link.exists());
+        missing_links.retain(|link| !link.exists());
     }
     Ok(())
 }

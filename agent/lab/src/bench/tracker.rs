@@ -25,6 +25,7 @@ pub(super) fn serve(address: Ipv4Addr) -> io::Result<()> {
     Ok(())
 }
 
+/// Reads one announce, adds its sender to `peers`, and sends it the others.
 fn answer(mut stream: TcpStream, peers: &mut BTreeSet<SocketAddrV4>) -> io::Result<()> {
     stream.set_read_timeout(Some(Duration::from_secs(1)))?;
     let SocketAddr::V4(from) = stream.peer_addr()? else { return Err(io::ErrorKind::Unsupported.into()) };
@@ -32,15 +33,16 @@ fn answer(mut stream: TcpStream, peers: &mut BTreeSet<SocketAddrV4>) -> io::Resu
     let mut reader = BufReader::new(io::Read::take(stream.try_clone()?, LINE_BYTES_MAX));
     reader.read_line(&mut line)?;
     let mut header = String::new();
-    while reader.read_line(&mut header)? > 2 {
+    while reader.read_line(&mut header)? > "\r\n".len() {
         header.clear();
     }
+
     let port = port_of(&line).ok_or(io::ErrorKind::InvalidInput)?;
-    let me = SocketAddrV4::new(*from.ip(), port);
-    if peers.insert(me) {
-        println!("announced {me}");
+    let client = SocketAddrV4::new(*from.ip(), port);
+    if peers.insert(client) {
+        println!("announced {client}");
     }
-    let body = reply(peers.iter().filter(|peer| **peer != me));
+    let body = reply(peers.iter().filter(|peer| **peer != client));
     let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len());
     stream.write_all(&[head.as_bytes(), &body].concat())
 }
@@ -50,6 +52,7 @@ fn port_of(line: &str) -> Option<u16> {
     query.split('&').find_map(|pair| pair.strip_prefix("port="))?.parse().ok()
 }
 
+/// Bencodes the peers in the compact form.
 fn reply<'a>(peers: impl Iterator<Item = &'a SocketAddrV4>) -> Vec<u8> {
     let compact: Vec<u8> =
         peers.flat_map(|peer| [&peer.ip().octets()[..], &peer.port().to_be_bytes()].concat()).collect();

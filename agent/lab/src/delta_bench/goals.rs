@@ -7,14 +7,22 @@ use super::kind::FileKind;
 use super::measure::Measurement;
 use super::tools::Tool;
 
-/// Maximum size relative to the best other tool, by file kind: for the geometric mean, and for any single pair.
-const SIZE_GOALS: [(FileKind, Option<f64>, Option<f64>); 6] = [
-    (FileKind::Elf, Some(0.45), Some(0.72)),
-    (FileKind::Wasm, Some(0.60), None),
-    (FileKind::Text, None, Some(1.00)),
-    (FileKind::Container, None, Some(0.10)),
-    (FileKind::Kernel, None, Some(0.20)),
-    (FileKind::Weights, None, Some(0.87)),
+/// The largest size of our deltas for one kind of file, relative to the best other tool's.
+struct SizeGoal {
+    kind: FileKind,
+    /// The limit for the geometric mean of all pairs.
+    mean: Option<f64>,
+    /// The limit for any single pair.
+    each: Option<f64>,
+}
+
+const SIZE_GOALS: [SizeGoal; 6] = [
+    SizeGoal { kind: FileKind::Elf, mean: Some(0.45), each: Some(0.72) },
+    SizeGoal { kind: FileKind::Wasm, mean: Some(0.60), each: None },
+    SizeGoal { kind: FileKind::Text, mean: None, each: Some(1.00) },
+    SizeGoal { kind: FileKind::Container, mean: None, each: Some(0.10) },
+    SizeGoal { kind: FileKind::Kernel, mean: None, each: Some(0.20) },
+    SizeGoal { kind: FileKind::Weights, mean: None, each: Some(0.87) },
 ];
 /// Minimum apply speed (output bytes per CPU second) relative to other tools.
 const APPLY_AGAINST_HDIFFPATCH: f64 = 0.7;
@@ -50,12 +58,15 @@ pub struct Goal {
 /// A pair's name and its value for one metric.
 type PairValue<'a> = (&'a str, f64);
 
-/// `idle_bytes` is the memory of an idle `swell` process.
+/// Judges every goal. `idle_bytes` is the memory of an idle `swell` process.
 pub(super) fn evaluate(pairs: &[PairReport], idle_bytes: u64) -> Vec<Goal> {
+    [size_goals(pairs), apply_goals(pairs, idle_bytes), make_goals(pairs, idle_bytes)].concat()
+}
+
+fn size_goals(pairs: &[PairReport]) -> Vec<Goal> {
     let mut goals = Vec::new();
-    for (kind, mean, each) in SIZE_GOALS {
-        let ratios: Vec<PairValue<'_>> =
-            pair_values(pairs, |pair| pair.ratio().filter(|_| pair.kind == kind));
+    for SizeGoal { kind, mean, each } in SIZE_GOALS {
+        let ratios = pair_values(pairs, |pair| if pair.kind == kind { pair.ratio() } else { None });
         if let Some(promised) = mean {
             goals.push(mean_goal(format!("size, {}, geometric mean", kind.name()), promised, &ratios));
         }
@@ -63,39 +74,42 @@ pub(super) fn evaluate(pairs: &[PairReport], idle_bytes: u64) -> Vec<Goal> {
             goals.push(at_most_goal(format!("size, {}, each", kind.name()), promised, &ratios));
         }
     }
-    let faster =
-        |peer| pair_values(pairs, move |pair| tool_ratio(pair, peer, Tool::SwellBest, |it| it.apply_seconds));
-    goals.push(at_least_goal(
-        "apply speed against hpatchz",
-        APPLY_AGAINST_HDIFFPATCH,
-        &faster(Tool::Hdiffpatch),
-    ));
-    goals.push(at_least_goal("apply speed against bspatch", APPLY_AGAINST_BSDIFF, &faster(Tool::Bsdiff)));
-    let apply_memory = pair_values(pairs, |pair| {
+    goals
+}
+
+fn apply_goals(pairs: &[PairReport], idle_bytes: u64) -> Vec<Goal> {
+    let speed_against = |peer| {
+        pair_values(pairs, move |pair| tool_ratio(pair, peer, Tool::SwellBest, |run| run.apply_seconds))
+    };
+    let memory = pair_values(pairs, |pair| {
         let taken = pair.figures(Tool::SwellBest)?.apply_memory_bytes.saturating_sub(idle_bytes);
         Some(fraction(taken, APPLY_MEMORY_BYTES))
     });
-    goals.push(at_most_goal("apply memory, of 64 MiB", 1.0, &apply_memory));
-    let make =
-        |tool| pair_values(pairs, move |pair| tool_ratio(pair, tool, Tool::Bsdiff, |it| it.make_seconds));
-    goals.push(at_most_goal(
-        "make time, best, against bsdiff",
-        MAKE_BEST_AGAINST_BSDIFF,
-        &make(Tool::SwellBest),
-    ));
-    goals.push(at_most_goal(
-        "make time, fast, against bsdiff",
-        MAKE_FAST_AGAINST_BSDIFF,
-        &make(Tool::SwellFast),
-    ));
+    vec![
+        at_least_goal(
+            "apply speed against hpatchz",
+            APPLY_AGAINST_HDIFFPATCH,
+            &speed_against(Tool::Hdiffpatch),
+        ),
+        at_least_goal("apply speed against bspatch", APPLY_AGAINST_BSDIFF, &speed_against(Tool::Bsdiff)),
+        at_most_goal("apply memory, of 64 MiB", 1.0, &memory),
+    ]
+}
+
+fn make_goals(pairs: &[PairReport], idle_bytes: u64) -> Vec<Goal> {
+    let time_of =
+        |tool| pair_values(pairs, move |pair| tool_ratio(pair, tool, Tool::Bsdiff, |run| run.make_seconds));
     let fast_size = pair_values(pairs, |pair| {
         let fast = pair.figures(Tool::SwellFast)?.bytes;
         Some(fraction(fast, pair.figures(Tool::Bsdiff)?.bytes))
     });
-    goals.push(at_most_goal("size, fast, against bsdiff", 1.0, &fast_size));
-    let make_memory = pair_values(pairs, |pair| make_memory(pair, idle_bytes));
-    goals.push(at_most_goal("make memory, of its bound", 1.0, &make_memory));
-    goals
+    let memory = pair_values(pairs, |pair| make_memory(pair, idle_bytes));
+    vec![
+        at_most_goal("make time, best, against bsdiff", MAKE_BEST_AGAINST_BSDIFF, &time_of(Tool::SwellBest)),
+        at_most_goal("make time, fast, against bsdiff", MAKE_FAST_AGAINST_BSDIFF, &time_of(Tool::SwellFast)),
+        at_most_goal("size, fast, against bsdiff", 1.0, &fast_size),
+        at_most_goal("make memory, of its bound", 1.0, &memory),
+    ]
 }
 
 fn pair_values<'a>(
@@ -108,15 +122,16 @@ fn pair_values<'a>(
 /// One tool's figure divided by another's.
 fn tool_ratio(
     pair: &PairReport,
-    one: Tool,
-    other: Tool,
+    numerator: Tool,
+    denominator: Tool,
     figure: impl Fn(&Measurement) -> f64,
 ) -> Option<f64> {
-    let one = figure(pair.figures(one)?);
-    let other = figure(pair.figures(other)?);
-    (other > 0.0).then(|| one / other)
+    let numerator = figure(pair.figures(numerator)?);
+    let denominator = figure(pair.figures(denominator)?);
+    (denominator > 0.0).then(|| numerator / denominator)
 }
 
+/// Returns the memory that making the delta took, as a share of what is allowed for files of that size.
 fn make_memory(pair: &PairReport, idle_bytes: u64) -> Option<f64> {
     let larger = pair.old_bytes.max(pair.new_bytes);
     let bound = if larger <= MAKE_MEMORY_SMALL_BYTES {
@@ -128,8 +143,8 @@ fn make_memory(pair: &PairReport, idle_bytes: u64) -> Option<f64> {
     Some(fraction(taken, bound))
 }
 
-pub(super) fn fraction(bytes: u64, of: u64) -> f64 {
-    float(bytes) / float(of.max(1))
+pub(super) fn fraction(bytes: u64, whole: u64) -> f64 {
+    float(bytes) / float(whole.max(1))
 }
 
 #[expect(clippy::cast_precision_loss, reason = "approximate ratios suffice")]
@@ -137,35 +152,26 @@ fn float(bytes: u64) -> f64 {
     bytes as f64
 }
 
+/// Judges an upper limit on the geometric mean.
 fn mean_goal(what: String, promised: f64, cases: &[PairValue<'_>]) -> Goal {
-    let worst = cases.iter().max_by(|one, other| one.1.total_cmp(&other.1));
-    let goal =
-        Goal { worst: worst.map(|(name, _)| (*name).to_owned()), ..unmeasured_goal(what, promised, false) };
-    with_measurement(goal, geometric_mean(cases))
+    let measured = geometric_mean(cases);
+    Goal { measured, kept: measured.map(|mean| mean <= promised), ..at_most_goal(what, promised, cases) }
 }
 
+/// Judges an upper limit on each pair.
 fn at_most_goal(what: impl Into<String>, promised: f64, cases: &[PairValue<'_>]) -> Goal {
-    let worst = cases.iter().max_by(|one, other| one.1.total_cmp(&other.1));
-    worst_goal(unmeasured_goal(what.into(), promised, false), worst)
+    let (worst, measured) =
+        cases.iter().copied().max_by(|(_, left), (_, right)| left.total_cmp(right)).unzip();
+    let kept = measured.map(|highest| highest <= promised);
+    Goal { what: what.into(), promised, at_least: false, measured, worst: worst.map(str::to_owned), kept }
 }
 
+/// Judges a lower limit on each pair.
 fn at_least_goal(what: impl Into<String>, promised: f64, cases: &[PairValue<'_>]) -> Goal {
-    let worst = cases.iter().min_by(|one, other| one.1.total_cmp(&other.1));
-    worst_goal(unmeasured_goal(what.into(), promised, true), worst)
-}
-
-fn worst_goal(goal: Goal, worst: Option<&PairValue<'_>>) -> Goal {
-    let named = Goal { worst: worst.map(|(name, _)| (*name).to_owned()), ..goal };
-    with_measurement(named, worst.map(|(_, figure)| *figure))
-}
-
-fn unmeasured_goal(what: String, promised: f64, at_least: bool) -> Goal {
-    Goal { what, promised, at_least, measured: None, worst: None, kept: None }
-}
-
-fn with_measurement(goal: Goal, measured: Option<f64>) -> Goal {
-    let kept = measured.map(|it| if goal.at_least { it >= goal.promised } else { it <= goal.promised });
-    Goal { measured, kept, ..goal }
+    let (worst, measured) =
+        cases.iter().copied().min_by(|(_, left), (_, right)| left.total_cmp(right)).unzip();
+    let kept = measured.map(|lowest| lowest >= promised);
+    Goal { what: what.into(), promised, at_least: true, measured, worst: worst.map(str::to_owned), kept }
 }
 
 fn geometric_mean(cases: &[PairValue<'_>]) -> Option<f64> {

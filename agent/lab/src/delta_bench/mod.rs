@@ -112,6 +112,13 @@ pub struct MissingTool {
     pub why: String,
 }
 
+/// Where the two files of a pair come from.
+enum PairSource<'a> {
+    Corpus(&'a ReleasePair),
+    Local(FilePair),
+}
+
+/// A pair whose files are on the disk.
 struct FilePair {
     name: String,
     what: Option<String>,
@@ -145,23 +152,24 @@ impl PairReport {
 /// Fails if a requested pair does not exist or the cache is not writable.
 pub fn run(options: &BenchOptions, progress: &dyn Fn(BenchEvent<'_>)) -> Result<BenchReport, Problem> {
     let corpus = if options.corpus { corpus::pairs(&options.only)? } else { Vec::new() };
-    let given =
+    let local =
         options.pairs.iter().map(|(old, new)| pair_from_paths(old, new)).collect::<Result<Vec<_>, _>>()?;
     fs::create_dir_all(&options.cache).map_err(|error| Problem::writing(&options.cache, &error))?;
     let (work, _lock) = groundswell_release::unfinished::folder(&options.cache)
         .map_err(|error| Problem::writing(&options.cache, &error))?;
     let (tools, missing) = find_tools(options);
-    let total = corpus.len() + given.len();
+
+    let total = corpus.len() + local.len();
     let mut report =
         BenchReport { pairs: Vec::new(), skipped: Vec::new(), missing, goals: Vec::new(), ok: false };
-    let from_corpus = corpus.iter().map(Ok);
-    for (number, next) in from_corpus.chain(given.into_iter().map(Err)).enumerate() {
-        let doing = |what: &str| progress(BenchEvent::Step(what, number, total));
-        let case = match next {
-            Ok(pair) => fetch_pair(&options.cache, pair, &doing),
-            Err(case) => Ok(case),
+    let sources = corpus.iter().map(PairSource::Corpus).chain(local.into_iter().map(PairSource::Local));
+    for (number, source) in sources.enumerate() {
+        let on_step = |what: &str| progress(BenchEvent::Step(what, number, total));
+        let case = match source {
+            PairSource::Corpus(pair) => fetch_pair(&options.cache, pair, &on_step),
+            PairSource::Local(pair) => Ok(pair),
         };
-        match case.and_then(|case| measure_pair(&case, &tools, work.path(), options, &doing)) {
+        match case.and_then(|case| measure_pair(&case, &tools, work.path(), options, &on_step)) {
             Ok(pair) => {
                 progress(BenchEvent::Measured(&pair));
                 report.pairs.push(pair);
@@ -172,9 +180,10 @@ pub fn run(options: &BenchOptions, progress: &dyn Fn(BenchEvent<'_>)) -> Result<
             }
         }
     }
+
     report.goals = goals::evaluate(&report.pairs, idle_memory(&options.swell));
-    let ours = report.pairs.iter().flat_map(|pair| &pair.tools).filter(|report| report.tool.is_ours());
-    let all_right = ours.clone().all(|report| report.failure.is_none());
+    let mut ours = report.pairs.iter().flat_map(|pair| &pair.tools).filter(|report| report.tool.is_ours());
+    let all_right = ours.all(|report| report.failure.is_none());
     report.ok = all_right && report.goals.iter().all(|goal| goal.kept != Some(false));
     Ok(report)
 }

@@ -39,6 +39,7 @@ pub(super) fn run(command: &mut Command, output: Option<File>, limit: Duration) 
         .stderr(errors)
         .spawn()
         .map_err(|error| format!("{name} cannot be run: {error}"))?;
+
     let began = Instant::now();
     let cannot_wait = |error: io::Error| format!("cannot wait for {name}: {error}");
     while !has_ended(&child).map_err(cannot_wait)? {
@@ -50,6 +51,7 @@ pub(super) fn run(command: &mut Command, output: Option<File>, limit: Duration) 
         }
         thread::sleep(POLL_INTERVAL);
     }
+
     let ended = child.wait4().map_err(cannot_wait)?;
     if !ended.status.success() {
         return Err(format!("{name} {}{}", describe_exit(ended.status), last_line(&mut stderr)));
@@ -57,7 +59,7 @@ pub(super) fn run(command: &mut Command, output: Option<File>, limit: Duration) 
     Ok(Usage { cpu: ended.rusage.utime + ended.rusage.stime, memory_bytes: ended.rusage.maxrss })
 }
 
-/// Leaves it to be waited for.
+/// Whether the child has exited. It is not reaped, so that `wait4` can still get its resource usage.
 fn has_ended(child: &Child) -> io::Result<bool> {
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     Ok(waitid(WaitId::Pid(Pid::from_child(child)), options)?.is_some())
@@ -97,21 +99,22 @@ pub(super) fn command(program: &Path, arguments: &[&OsStr]) -> Command {
 }
 
 /// Whether two files hold the same bytes.
-pub(super) fn are_equal(one: &Path, other: &Path) -> io::Result<bool> {
+pub(super) fn are_equal(first: &Path, second: &Path) -> io::Result<bool> {
     const BUFFER_BYTES: usize = 256 << 10;
-    let mut one = File::open(one)?;
-    let mut other = File::open(other)?;
-    let mut left = one.metadata()?.len();
-    if left != other.metadata()?.len() {
+    let mut first = File::open(first)?;
+    let mut second = File::open(second)?;
+    let mut left = first.metadata()?.len();
+    if left != second.metadata()?.len() {
         return Ok(false);
     }
-    let mut buffers = (vec![0; BUFFER_BYTES], vec![0; BUFFER_BYTES]);
+    let mut first_buffer = vec![0; BUFFER_BYTES];
+    let mut second_buffer = vec![0; BUFFER_BYTES];
     while left > 0 {
         let length = usize::try_from(left).map_or(BUFFER_BYTES, |left| left.min(BUFFER_BYTES));
-        let these = &mut buffers.0[..length];
-        let those = &mut buffers.1[..length];
-        one.read_exact(these)?;
-        other.read_exact(those)?;
+        let these = &mut first_buffer[..length];
+        let those = &mut second_buffer[..length];
+        first.read_exact(these)?;
+        second.read_exact(those)?;
         if these != those {
             return Ok(false);
         }

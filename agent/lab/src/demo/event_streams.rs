@@ -16,12 +16,12 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 pub(super) struct MachineEvent {
     /// The machine's index in the fleet.
     pub(super) index: usize,
-    /// All machines share one clock.
+    /// When it happened. All machines share one clock.
     pub(super) unix_ms: u64,
     pub(super) event: Event,
 }
 
-/// The streams are closed on drop.
+/// The subscriptions to all agents, which are closed on drop.
 #[derive(Debug)]
 pub(super) struct EventStreams {
     inbox: mpsc::Receiver<MachineEvent>,
@@ -37,7 +37,7 @@ impl EventStreams {
         Self { watchers: watchers.collect(), inbox }
     }
 
-    /// `None` if no event arrives before `deadline`.
+    /// Returns the next event, or `None` if none arrives before `deadline`.
     pub(super) async fn next(&mut self, deadline: Instant) -> Option<MachineEvent> {
         timeout_at(deadline, self.inbox.recv()).await.ok().flatten()
     }
@@ -51,6 +51,7 @@ impl Drop for EventStreams {
     }
 }
 
+/// Forwards one agent's events, and after a lost connection goes on where it left off.
 async fn watch(index: usize, client: Client, sender: mpsc::Sender<MachineEvent>) {
     let mut boot = 0;
     let mut last = 0;

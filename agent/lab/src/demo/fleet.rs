@@ -24,7 +24,7 @@ const BOOTSTRAP_NODES: usize = 3;
 const READY_LINKS: usize = 8;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Dropping it shuts down all agents and kills any services left over.
+/// The fleet's documents and machines. Dropping it shuts down all agents and kills any services left over.
 #[derive(Debug)]
 pub struct Fleet {
     binary: PathBuf,

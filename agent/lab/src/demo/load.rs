@@ -41,7 +41,7 @@ pub struct Requests {
     pub failed: u64,
 }
 
-/// The clients stop on drop.
+/// The running clients and their counts. They stop on drop.
 #[derive(Debug)]
 pub struct Load {
     counts: Vec<Arc<ClientStats>>,

@@ -16,6 +16,7 @@ use super::process::AgentProcess;
 /// Longest path of a Unix socket: sun_path of unix(7), with its final zero.
 const SOCKET_PATH_MAX: usize = 107;
 
+/// The longest machine name that [`check_socket_path`] allows for.
 const LONGEST_NAME: &str = "stranger";
 
 /// The subset of the agent's configuration file that a loopback fleet needs.
@@ -90,7 +91,7 @@ struct ReservedPorts {
     _service: TcpListener,
 }
 
-/// Dropping it kills its agent and the agent's services.
+/// One machine. Dropping it kills its agent and the agent's services.
 #[derive(Debug)]
 pub struct Machine {
     name: String,

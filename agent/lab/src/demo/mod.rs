@@ -57,6 +57,8 @@ pub const NODES_MAX: usize = 64;
 /// Time allowed for the agents to connect to each other.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const READY_TIMEOUT_PER_NODE: Duration = Duration::from_secs(1);
+/// How many releases follow the first installation: 2.0, 3.0 and 4.0.
+const UPDATES: usize = 3;
 
 #[derive(Clone, Debug)]
 pub struct DemoOptions {
@@ -154,7 +156,8 @@ impl WorkDirectory {
     }
 }
 
-/// Stores the testbed in `testbed`, so that the caller can shut it down even if this future is cancelled.
+/// Starts the fleet, builds the releases meanwhile, and runs the scenario. It stores the testbed in `testbed`, so that
+/// the caller can shut it down even if this future is cancelled.
 async fn set_up_and_run(
     root: &WorkDirectory,
     options: &DemoOptions,
@@ -176,9 +179,11 @@ async fn set_up_and_run(
         }
         None => None,
     };
+
     let testbed = testbed.insert(Testbed::start(root.path(), &binary, options)?);
     let building =
         tokio::spawn(prepare_releases(root.path().to_owned(), testbed.fleet.directory().clone(), own));
+
     let mut report = DemoReport { nodes: options.nodes, ..DemoReport::default() };
     let timeout = READY_TIMEOUT + READY_TIMEOUT_PER_NODE * u32::try_from(options.nodes).unwrap_or(u32::MAX);
     let nodes = options.nodes;
@@ -190,11 +195,13 @@ async fn set_up_and_run(
     testbed.snapshot().await;
     report.agent_idle_rss_bytes_max = testbed.peak_bytes();
     report.agent_idle_private_bytes_max = testbed.private_bytes();
+
     narrator.line("the publisher builds four releases and signs them");
     let releases = building.await.map_err(|panic| {
         Problem::local("the releases were not built", format!("BUG: {panic}"), "report this, with the output")
     })??;
     narrator.line("they are 1.0, 2.0, 3.0 and 4.0");
+
     let outcome =
         run_scenario(&mut DemoScenario { testbed, narrator, report: &mut report }, &releases, options).await;
     finish_report(&mut report, testbed, narrator, options, outcome).await;
@@ -224,6 +231,7 @@ async fn run_scenario(
     scenario.run_leader_failover(&releases.fixed).await
 }
 
+/// Adds the totals to the report, and judges its promises.
 async fn finish_report(
     report: &mut DemoReport,
     testbed: &mut Testbed,
@@ -243,6 +251,7 @@ async fn finish_report(
     };
     narrator.clear_live_line();
     report.seconds = narrator.seconds();
+
     let quorum = groundswell_protocol::rollout::quorum::Quorum::of(u32::try_from(report.nodes).unwrap_or(1));
     let conditions = RunConditions {
         exposed_max: if quorum.faulty == 0 { 1 } else { 2 },
@@ -251,7 +260,7 @@ async fn finish_report(
     };
     report.promises = evaluate(report, conditions);
     report.ok = report.trouble.is_none()
-        && report.releases.len() == 3
+        && report.releases.len() == UPDATES
         && report.promises.iter().all(|promise| promise.kept);
 }
 

@@ -3,6 +3,7 @@
 //! If the user gave no bad version, files of the new one are damaged, likeliest first, until the check fails. The check
 //! runs as it would on a node, but in copies, so the user's files are never modified.
 
+use std::cmp::Reverse;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -55,15 +56,28 @@ pub(super) async fn find_bad_version(
             )),
         };
     }
+    make_bad_version(own, scratch, narrator).await
+}
+
+/// Damages a copy of the new version until the check fails: one file at a time, and in the end all together.
+async fn make_bad_version(
+    own: &UserVersions,
+    scratch: &Path,
+    narrator: &mut Narrator,
+) -> Result<PathBuf, Problem> {
     let files = likeliest_first(&own.new, &own.trial)?;
     let deadline = Instant::now() + SEARCH_TIMEOUT;
-    for file in files.iter().take(FILES_MAX).map(std::slice::from_ref).chain([files.as_slice()]) {
+    let single_files = files.chunks(1).take(FILES_MAX);
+    for targets in single_files.chain([files.as_slice()]) {
         for damage in [Damage::Truncated, Damage::Replaced] {
             let bad = scratch.join("bad");
             replace_with_copy(&own.new, &bad).await?;
-            file.iter().try_for_each(|file| damage.apply(&bad.join(file)))?;
+            for file in targets {
+                damage.apply(&bad.join(file))?;
+            }
             if try_check(own, &bad, scratch).await?.is_err() {
-                let what = if let [one] = file { one.display().to_string() } else { "every file".to_owned() };
+                let what =
+                    if let [file] = targets { file.display().to_string() } else { "every file".to_owned() };
                 narrator.line(&format!("3.0 will be the new version with {what} {}", damage.describe()));
                 return Ok(bad);
             }
@@ -114,7 +128,7 @@ async fn replace_with_copy(from: &Path, to: &Path) -> Result<(), Problem> {
 
 /// Relative paths of the non-empty files: first those that the check mentions, then by descending size.
 fn likeliest_first(tree: &Path, trial: &str) -> Result<Vec<PathBuf>, Problem> {
-    let mut files: Vec<(bool, u64, PathBuf)> = Vec::new();
+    let mut files = Vec::new();
     let mut pending = vec![tree.to_owned()];
     while let Some(directory) = pending.pop() {
         for entry in fs::read_dir(&directory).map_err(|error| Problem::reading(&directory, &error))? {
@@ -126,12 +140,14 @@ fn likeliest_first(tree: &Path, trial: &str) -> Result<Vec<PathBuf>, Problem> {
                 pending.push(path);
             } else if meta.is_file() && meta.len() > 0 {
                 let inside = path.strip_prefix(tree).unwrap_or(&path).to_owned();
-                files.push((trial.contains(&*entry.file_name().to_string_lossy()), meta.len(), inside));
+                let is_mentioned = trial.contains(&*entry.file_name().to_string_lossy());
+                let likelihood = (is_mentioned, meta.len());
+                files.push((Reverse(likelihood), inside));
             }
         }
     }
-    files.sort_by(|one, other| (other.0, other.1, &one.2).cmp(&(one.0, one.1, &other.2)));
-    Ok(files.into_iter().map(|(_, _, path)| path).collect())
+    files.sort();
+    Ok(files.into_iter().map(|(_, path)| path).collect())
 }
 
 #[derive(Clone, Copy)]

@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Read limit for process records and `/proc` files.
 const RECORD_BYTES_MAX: u64 = 4 * 1024;
 
-/// Dropping it kills the agent and its services.
+/// A running agent. Dropping it kills the agent and its services.
 #[derive(Debug)]
 pub struct AgentProcess {
     child: Child,
@@ -60,7 +60,7 @@ impl AgentProcess {
         self.child.id()
     }
 
-    /// `None` while it is running.
+    /// Returns how the agent ended, or `None` while it is running.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         // If waiting fails, the child is gone and its status is unknown.
         self.child.try_wait().ok().flatten()
@@ -68,6 +68,7 @@ impl AgentProcess {
 
     /// Sends SIGKILL and waits for the exit. The services keep running.
     pub fn kill(mut self) {
+        // Dropping `self` does the killing.
         self.spare_services = true;
     }
 
@@ -83,7 +84,8 @@ impl AgentProcess {
         let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
         while self.exit_status().is_none() {
             if Instant::now() >= deadline {
-                return self.kill_now();
+                self.kill_now();
+                return;
             }
             thread::sleep(POLL_INTERVAL);
         }
@@ -114,18 +116,26 @@ fn pid_of(number: u32) -> Option<Pid> {
 pub fn kill_services(data: &Path) {
     let services = entries(&data.join("services")).into_iter();
     let records: Vec<PathBuf> = services.flat_map(|service| entries(&service.join("processes"))).collect();
-    let signal_all = |signal| {
-        let running = records.iter().filter_map(|record| live_recorded_pid(record));
-        running.filter(|pid| kill_process(*pid, signal).is_ok()).count()
-    };
+
     // Let each keeper kill its service's processes first. Killing the keeper would orphan them.
     let deadline = Instant::now() + KEEPER_TIMEOUT;
-    let mut running = signal_all(KILL_NOW);
+    let mut running = signal_recorded(&records, KILL_NOW);
     while running > 0 && Instant::now() < deadline {
         thread::sleep(POLL_INTERVAL);
         running = records.iter().filter_map(|record| live_recorded_pid(record)).count();
     }
-    signal_all(Signal::KILL);
+    signal_recorded(&records, Signal::KILL);
+}
+
+/// Signals each recorded process that is alive, and returns how many were reached.
+fn signal_recorded(records: &[PathBuf], signal: Signal) -> usize {
+    let mut reached = 0;
+    for pid in records.iter().filter_map(|record| live_recorded_pid(record)) {
+        if kill_process(pid, signal).is_ok() {
+            reached += 1;
+        }
+    }
+    reached
 }
 
 fn entries(directory: &Path) -> Vec<PathBuf> {
@@ -138,7 +148,10 @@ fn live_recorded_pid(path: &Path) -> Option<Pid> {
     let number: u32 = path.file_name()?.to_str()?.parse().ok()?;
     let text = read_bounded(path).ok()?;
     let (_boot, started) = text.trim_end().split_once(' ')?;
-    (started_ticks(number)? == started).then(|| pid_of(number))?
+    if started_ticks(number)? != started {
+        return None;
+    }
+    pid_of(number)
 }
 
 /// Start time of a process; `None` once it has exited, reaped or not. In proc(5) `stat`, field 22 is the start time,
@@ -147,16 +160,19 @@ fn started_ticks(pid: u32) -> Option<String> {
     let stat = read_bounded(Path::new(&format!("/proc/{pid}/stat"))).ok()?;
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_ascii_whitespace();
-    fields.next().filter(|state| !matches!(*state, "Z" | "X"))?;
+    let state = fields.next()?;
+    if matches!(state, "Z" | "X") {
+        return None;
+    }
     fields.nth(18).map(ToOwned::to_owned)
 }
 
-/// `None` if the process is gone.
+/// Returns the most memory that a process has had resident, or `None` if it is gone.
 pub fn peak_resident_bytes(pid: u32) -> Option<u64> {
     status_bytes(pid, "VmHWM:")
 }
 
-/// Without the program's code, which all agents share and whose size depends on the build.
+/// Returns a process's memory without the program's code, which all agents share and whose size depends on the build.
 pub(super) fn private_bytes(pid: u32) -> Option<u64> {
     status_bytes(pid, "RssAnon:")
 }

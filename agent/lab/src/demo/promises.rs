@@ -43,6 +43,7 @@ pub(super) struct RunConditions {
     pub(super) builtin_trees: bool,
 }
 
+/// Judges each promise that applies to this run. Version 3.0 is the bad release.
 pub(super) fn evaluate(report: &DemoReport, conditions: RunConditions) -> Vec<Promise> {
     let mut promises = Vec::new();
     let timed = conditions.builtin_trees && report.nodes <= SMALL_FLEET;
@@ -141,10 +142,10 @@ fn describe_outcome(outcome: ReleaseOutcome) -> &'static str {
 }
 
 fn describe_failures(failed: u64, release: &ReleaseReport) -> String {
-    let of = release.requests_served + release.requests_failed;
+    let total = release.requests_served + release.requests_failed;
     match &release.request_failure {
-        Some(why) if failed > 0 => format!("{failed} of {of}: {why}"),
-        _ => format!("{failed} of {of}"),
+        Some(why) if failed > 0 => format!("{failed} of {total}: {why}"),
+        _ => format!("{failed} of {total}"),
     }
 }
 

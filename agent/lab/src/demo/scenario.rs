@@ -1,4 +1,8 @@
 //! The demo scenario: a first installation, a good release, a bad release, and a release whose leader is killed.
+//!
+//! Each step publishes a release, follows the agents' events until it has ended, and adds it to the report. In a
+//! rollout, every node has a rank. A leader proposes to open further ranks, and a jury of nodes agrees or votes to
+//! stop.
 
 use std::time::Duration;
 
@@ -28,12 +32,22 @@ pub(super) struct DemoScenario<'a> {
     pub(super) report: &'a mut DemoReport,
 }
 
+/// A release that has been published, and is being followed.
 struct ActiveRelease<'a> {
     release: &'a ReleaseDirectory,
     timeline: Timeline,
+    /// The index of the machine that it was published to.
     publisher: usize,
     before: CounterSnapshot,
     deadline: Instant,
+}
+
+/// The leader of a rollout in one term.
+struct Leader {
+    term: u32,
+    node: NodeId,
+    /// Its machine's index in the fleet.
+    index: usize,
 }
 
 impl DemoScenario<'_> {
@@ -104,7 +118,7 @@ impl DemoScenario<'_> {
     async fn kill_leader_and_finish(&mut self, active: &mut ActiveRelease<'_>) -> Result<(), Problem> {
         let machines = self.testbed.fleet.machines().len();
         if self.can_lose_one() {
-            let (term, leader, index) = self.find_leader_to_kill(active).await?;
+            let Leader { term, node: leader, index } = self.find_leader_to_kill(active).await?;
             // Read the leader's counters before they are lost.
             self.testbed.snapshot().await;
             let killed_at = unix_ms();
@@ -125,12 +139,8 @@ impl DemoScenario<'_> {
         self.watch_until(active, |timeline| timeline.confirmed() == machines).await
     }
 
-    /// Waits until the rollout is in progress and its leader is not in a trial. Returns the term, the leader and its
-    /// machine index.
-    async fn find_leader_to_kill(
-        &mut self,
-        active: &mut ActiveRelease<'_>,
-    ) -> Result<(u32, NodeId, usize), Problem> {
+    /// Waits until the rollout is in progress and its leader is not in a trial.
+    async fn find_leader_to_kill(&mut self, active: &mut ActiveRelease<'_>) -> Result<Leader, Problem> {
         let members = u32::try_from(self.testbed.fleet.machines().len()).unwrap_or(u32::MAX);
         let mut seen = 0;
         loop {
@@ -138,14 +148,17 @@ impl DemoScenario<'_> {
             seen = active.timeline.progress();
             let status =
                 self.testbed.fleet.client(active.publisher).status().await.map_err(client_problem)?;
-            let rollout = status.node.rollouts.into_iter().find(|r| r.rollout == active.timeline.rollout());
+            let rollout =
+                status.node.rollouts.into_iter().find(|view| view.rollout == active.timeline.rollout());
             let Some(rollout) = rollout else { continue };
+
             let rank = rollout.votes.iter().find(|vote| vote.node == rollout.leader).map(|vote| vote.rank);
-            let waits = rank.is_none_or(|rank| rank >= active.timeline.open());
-            let over = active.timeline.is_healthy(&rollout.leader) && active.timeline.open() < members;
+            let is_before_trial = rank.is_none_or(|rank| rank >= active.timeline.open());
+            let is_past_trial =
+                active.timeline.is_healthy(&rollout.leader) && active.timeline.open() < members;
             let Some(index) = self.testbed.fleet.index_of(&rollout.leader) else { continue };
-            if waits || over || active.timeline.has_ended() {
-                return Ok((rollout.term, rollout.leader, index));
+            if is_before_trial || is_past_trial || active.timeline.has_ended() {
+                return Ok(Leader { term: rollout.term, node: rollout.leader, index });
             }
         }
     }
@@ -157,6 +170,7 @@ impl DemoScenario<'_> {
         let members = u32::try_from(self.testbed.fleet.machines().len()).unwrap_or(u32::MAX);
         let published_at = unix_ms();
         let published = publish_to_agent(release, &self.testbed.fleet.client(publisher)).await?;
+
         let delta = manifest.deltas.first().map(|delta| bytes(delta.bytes));
         let delta = delta.map_or(String::new(), |delta| format!(", {delta} as a delta from what runs"));
         self.narrator.line(&format!(
@@ -165,6 +179,7 @@ impl DemoScenario<'_> {
             bytes(manifest.bytes),
             published.blobs
         ));
+
         let megabytes = u32::try_from(manifest.bytes / 1_000_000).unwrap_or(u32::MAX);
         let timeout = RELEASE_TIMEOUT + TIMEOUT_PER_MEGABYTE * megabytes;
         Ok(ActiveRelease {
@@ -256,7 +271,7 @@ impl DemoScenario<'_> {
         let timeline = &active.timeline;
         let status = self.testbed.fleet.client(active.publisher).status().await.ok();
         let hold = status.and_then(|status| {
-            let rollout = status.node.rollouts.into_iter().find(|r| r.rollout == timeline.rollout())?;
+            let rollout = status.node.rollouts.into_iter().find(|view| view.rollout == timeline.rollout())?;
             Some(format!("; {} waits because of {:?}", active.release.manifest().version, rollout.hold))
         });
         Problem::local(
@@ -273,32 +288,39 @@ impl DemoScenario<'_> {
     }
 
     async fn release_report(&mut self, active: ActiveRelease<'_>) -> ReleaseReport {
-        let ActiveRelease { release, timeline: course, publisher, before, .. } = active;
+        let ActiveRelease { release, timeline, publisher, before, .. } = active;
         let after = self.testbed.snapshot().await;
         let manifest = release.manifest();
-        let exposed = course.exposed();
+        let exposed = timeline.exposed();
         let sent = |index: usize| after.sent[index].saturating_sub(before.sent[index]);
         let nodes = 0..after.sent.len();
         let failed = |index: usize| after.requests[index].failed - before.requests[index].failed;
-        let outcome = match (course.confirmed() == nodes.len(), course.is_rolled_back(nodes.len())) {
-            (true, false) => ReleaseOutcome::Completed,
-            (_, true) => ReleaseOutcome::RolledBack,
-            (false, false) => ReleaseOutcome::Unfinished,
+
+        let outcome = if timeline.is_rolled_back(nodes.len()) {
+            ReleaseOutcome::RolledBack
+        } else if timeline.confirmed() == nodes.len() {
+            ReleaseOutcome::Completed
+        } else {
+            ReleaseOutcome::Unfinished
         };
+        let seconds =
+            if outcome == ReleaseOutcome::Completed { timeline.seconds_to_last_confirmed() } else { None };
+
+        // Failures are expected where a stopped release ran, so one from elsewhere is quoted first.
         let with_failures = nodes.clone().filter(|index| failed(*index) > 0);
-        let worst = with_failures.min_by_key(|index| exposed.contains(index) && course.was_stopped());
+        let worst = with_failures.min_by_key(|index| exposed.contains(index) && timeline.was_stopped());
         ReleaseReport {
             version: manifest.version.clone(),
             outcome,
-            waves: course.waves(),
-            seconds: course.seconds_to_last_confirmed().filter(|_| outcome == ReleaseOutcome::Completed),
+            waves: timeline.waves(),
+            seconds,
             full_bytes: manifest.bytes,
             delta_bytes: manifest.deltas.first().map(|delta| delta.bytes),
             publisher_bytes: sent(publisher),
             peer_bytes: nodes.clone().filter(|index| *index != publisher).map(sent).sum(),
             nodes_exposed: exposed.len(),
-            revert_seconds: course.revert_seconds(),
-            rollback_seconds: course.rollback_seconds(),
+            revert_seconds: timeline.revert_seconds(),
+            rollback_seconds: timeline.rollback_seconds(),
             requests_served: nodes
                 .clone()
                 .map(|index| after.requests[index].served - before.requests[index].served)

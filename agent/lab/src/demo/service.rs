@@ -116,6 +116,7 @@ fn notify_ready() -> io::Result<()> {
     Ok(())
 }
 
+/// Serves connections until SIGTERM, and then waits for those that are open.
 async fn accept_until(terminate: &mut Signal, listener: TcpListener, service: Arc<Service>) {
     let handler = Handler::new(move |request| {
         let service = Arc::clone(&service);
@@ -197,6 +198,7 @@ impl Service {
         response
     }
 
+    /// Answers `/`, with the delay, leak and failures that the settings ask for.
     async fn work(&self) -> (StatusCode, String) {
         let began = Instant::now();
         let number = self.requests.fetch_add(1, Ordering::Relaxed) + 1;

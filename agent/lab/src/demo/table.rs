@@ -30,6 +30,7 @@ pub(super) fn render(report: &DemoReport, style: Style) -> String {
     rows.extend(report.installed.iter().chain(&report.releases).map(row));
     text.push_str(&columns(&rows));
     text.push('\n');
+
     if report.requests_total > 0 {
         let _ = writeln!(
             text,
@@ -43,6 +44,7 @@ pub(super) fn render(report: &DemoReport, style: Style) -> String {
         bytes(report.agent_rss_bytes_max)
     );
     text.push('\n');
+
     let mut rows = vec![["", "promise", "promised", "measured"].map(str::to_owned)];
     for promise in &report.promises {
         let mark = if promise.kept { "✓" } else { "✗" };
@@ -54,6 +56,7 @@ pub(super) fn render(report: &DemoReport, style: Style) -> String {
         ]);
     }
     text.push_str(&columns(&rows));
+
     if let Some(error) = &report.trouble {
         let _ = writeln!(text, "\nit ended early: {error}");
     }

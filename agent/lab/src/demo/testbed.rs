@@ -28,6 +28,7 @@ const READY_WITHIN_MS: u64 = 10_000;
 /// Time between asking the old version to end and killing it.
 const GRACE_MS: u64 = 3_000;
 
+/// The four signed releases of the demo.
 #[derive(Debug)]
 pub(super) struct Releases {
     /// 1.0
@@ -93,6 +94,7 @@ impl Testbed {
         self.load = Load::start(&services);
     }
 
+    /// Reads the agents' counters, and updates the totals that must outlast an agent's restart.
     pub(super) async fn snapshot(&mut self) -> CounterSnapshot {
         let requests = self.load.requests();
         let statuses = self.fleet.statuses().await;
@@ -111,8 +113,9 @@ impl Testbed {
 
     /// Stops the clients, then the agents. Dropping does the same, but blocks.
     pub(super) async fn shut_down(self) {
-        let Self { load, events: chronicle, fleet, .. } = self;
-        drop((load, chronicle));
+        let Self { load, events, fleet, .. } = self;
+        drop(load);
+        drop(events);
         // Nothing useful can be done about a panic during shutdown.
         let _ = tokio::task::spawn_blocking(move || drop(fleet)).await;
     }

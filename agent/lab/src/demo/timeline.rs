@@ -1,4 +1,6 @@
 //! Builds the timeline of one rollout from all nodes' events, in any order, and derives the demo's measurements.
+//!
+//! Every node has a rank in the rollout, and may try the release once that many ranks are open.
 
 use std::collections::BTreeMap;
 
@@ -49,14 +51,25 @@ pub(super) struct Wave {
     pub(super) seconds: f64,
 }
 
-/// Times are Unix milliseconds; `usize` keys are machine indices.
+/// When a wave began, and how far it went.
+struct WaveStart {
+    /// The wave's position in the plan.
+    wave: usize,
+    /// How many ranks were open at its end.
+    open: u32,
+    at: u64,
+}
+
+/// When each step of a rollout was first reported. Times are Unix milliseconds; `usize` keys are machine indices.
 #[derive(Debug)]
 pub(super) struct Timeline {
     rollout: RolloutId,
     tree: Digest,
+    /// How many nodes have the release after each wave.
     targets: Vec<u32>,
     probe_period_ms: u64,
     published_at: u64,
+    /// When each number of open ranks was reached.
     opened: BTreeMap<u32, u64>,
     healthy: BTreeMap<NodeId, u64>,
     failed: BTreeMap<NodeId, u64>,
@@ -65,17 +78,16 @@ pub(super) struct Timeline {
     stopped: BTreeMap<usize, u64>,
     done: Option<u64>,
     confirmed: BTreeMap<usize, u64>,
+    /// The leader of each term.
     leaders: BTreeMap<u32, NodeId>,
+    /// When each term had its first proposal.
     proposed: BTreeMap<u32, u64>,
 }
 
-/// Returns whether the key is new.
+/// Records `at` for the key, unless it has an earlier time. Returns whether the key is new.
 fn keep_earliest<K: Ord>(times: &mut BTreeMap<K, u64>, key: K, at: u64) -> bool {
-    let mut is_new = false;
-    let time = times.entry(key).or_insert_with(|| {
-        is_new = true;
-        at
-    });
+    let is_new = !times.contains_key(&key);
+    let time = times.entry(key).or_insert(at);
     *time = at.min(*time);
     is_new
 }
@@ -143,7 +155,10 @@ impl Timeline {
                 self.done = Some(self.done.map_or(at, |done| done.min(at)));
                 is_new.then_some(Milestone::Done)
             }
-            Event::Stage { rollout, to, .. } if *rollout == self.rollout => self.record_stage(index, *to, at),
+            Event::Stage { rollout, to, .. } if *rollout == self.rollout => {
+                self.record_stage(index, *to, at);
+                None
+            }
             Event::Switched { tree, revert, .. } => self.record_switch(index, *tree, *revert, at),
             Event::Health { report, .. } if report.health == Health::Unhealthy => {
                 let earlier = u64::from(report.numbers.failed_in_a_row.saturating_sub(1));
@@ -154,7 +169,7 @@ impl Timeline {
         }
     }
 
-    fn record_stage(&mut self, index: usize, to: Stage, at: u64) -> Option<Milestone> {
+    fn record_stage(&mut self, index: usize, to: Stage, at: u64) {
         match to {
             Stage::Confirmed => {
                 keep_earliest(&mut self.confirmed, index, at);
@@ -163,7 +178,6 @@ impl Timeline {
             Stage::Reverting => self.record_failure(index, at),
             _ => {}
         }
-        None
     }
 
     fn record_failure(&mut self, index: usize, at: u64) {
@@ -241,7 +255,7 @@ impl Timeline {
         Some((*at, *self.leaders.get(term)?))
     }
 
-    /// Measured from publishing.
+    /// Returns the time from publishing to the last confirmation.
     pub(super) fn seconds_to_last_confirmed(&self) -> Option<f64> {
         let last = self.confirmed.values().max()?;
         Some(seconds(self.published_at, *last))
@@ -261,36 +275,47 @@ impl Timeline {
         Some(seconds(since, back.max(*stopped)))
     }
 
+    /// Returns when the first node began to fail, and when that node was back.
     fn first_failing(&self) -> Option<(u64, Option<u64>)> {
-        let failing = self.exposed.values().filter_map(|e| Some((e.failing_since?, e.back_at)));
+        let failing =
+            self.exposed.values().filter_map(|exposure| Some((exposure.failing_since?, exposure.back_at)));
         failing.min_by_key(|(since, _)| *since)
     }
 
-    /// A rank opened to replace a failed node belongs to that node's wave.
+    /// Returns the size and duration of each wave, once the rollout has ended.
     pub(super) fn waves(&self) -> Vec<Wave> {
         let Some(end) = self.done.or_else(|| self.stopped.values().min().copied()) else {
             return Vec::new();
         };
+
+        let starts = self.wave_starts();
+        let mut waves = Vec::new();
+        let mut open_before = 0;
+        for (index, start) in starts.iter().enumerate() {
+            let ended = starts.get(index + 1).map_or(end, |next| next.at);
+            waves.push(Wave {
+                nodes: start.open.saturating_sub(open_before),
+                seconds: seconds(start.at, ended),
+            });
+            open_before = start.open;
+        }
+        waves
+    }
+
+    /// Groups the openings by wave. A rank opened to replace a failed node belongs to that node's wave.
+    fn wave_starts(&self) -> Vec<WaveStart> {
         let members = self.targets.last().copied().unwrap_or(0);
-        let mut begun: Vec<(usize, u32, u64)> = Vec::new();
-        for (open, at) in self.opened.iter().filter(|(open, _)| **open <= members) {
-            let failed = self.failed.values().filter(|failed| **failed <= *at).count();
-            let own = open.saturating_sub(u32::try_from(failed).unwrap_or(u32::MAX));
-            let wave = self.targets.iter().position(|target| own <= *target).unwrap_or(0);
-            match begun.last_mut() {
-                Some((last, opened, _)) if *last >= wave => *opened = *open,
-                _ => begun.push((wave, *open, *at)),
+        let mut starts: Vec<WaveStart> = Vec::new();
+        for (&open, &at) in self.opened.range(..=members) {
+            let failed = self.failed.values().filter(|failed_at| **failed_at <= at).count();
+            let without_substitutes = open.saturating_sub(u32::try_from(failed).unwrap_or(u32::MAX));
+            let wave = self.targets.iter().position(|target| without_substitutes <= *target).unwrap_or(0);
+            match starts.last_mut() {
+                Some(last) if last.wave >= wave => last.open = open,
+                _ => starts.push(WaveStart { wave, open, at }),
             }
         }
-        let ends = begun.iter().skip(1).map(|(_, _, at)| *at).chain([end]);
-        let before = [0].into_iter().chain(begun.iter().map(|(_, opened, _)| *opened));
-        let waves = begun.iter().zip(ends).zip(before);
-        waves
-            .map(|(((_, opened, began), ended), before)| Wave {
-                nodes: opened.saturating_sub(before),
-                seconds: seconds(*began, ended),
-            })
-            .collect()
+        starts
     }
 }
 

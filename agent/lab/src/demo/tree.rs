@@ -19,6 +19,10 @@ const MODEL_BYTES: usize = 1024 * 1024;
 const MODEL_REPLACED_BYTES: usize = 192 * 1024;
 /// Length of the generated text file.
 const WORDS: usize = 64 * 1024;
+const WORDS_PER_LINE: usize = 12;
+const WORDS_CHANGED_PER_EDIT: usize = 50;
+/// At how many places one edit of a program inserts code.
+const INSERTIONS_PER_EDIT: usize = 6;
 
 #[derive(Clone, Debug)]
 pub(super) struct Trees {
@@ -42,8 +46,8 @@ pub(super) fn generate(root: &Path, fail_after_ms: u64) -> Result<Trees, Problem
         (&trees.bad, "3.0", 2, Some(fail_after_ms)),
         (&trees.fixed, "4.0", 2, None),
     ];
-    for (dir, version, number, fails) in versions {
-        generate_version(dir, number, version, fails).map_err(|error| Problem::writing(dir, &error))?;
+    for (dir, version, edits, fails) in versions {
+        generate_version(dir, edits, version, fails).map_err(|error| Problem::writing(dir, &error))?;
     }
     Ok(trees)
 }
@@ -77,7 +81,7 @@ fn tree_paths(root: &Path) -> Trees {
 
 fn generate_version(
     dir: &Path,
-    number: usize,
+    edits: usize,
     version: &str,
     fail_after_ms: Option<u64>,
 ) -> std::io::Result<()> {
@@ -89,29 +93,31 @@ fn generate_version(
         settings.push_str(&format!("fail_after_ms = {age}\n"));
     }
     fs::write(dir.join("service.toml"), settings)?;
-    fs::write(dir.join("bin/server"), program(1, PROGRAM_RECORDS, number))?;
-    fs::write(dir.join("lib/libwire.so"), program(2, LIBRARY_RECORDS, number))?;
-    fs::write(dir.join("lib/libtls.so"), program(3, LIBRARY_RECORDS, number / 2))?;
-    fs::write(dir.join("share/model.bin"), model(number))?;
-    fs::write(dir.join("share/words.txt"), words(number))?;
+    fs::write(dir.join("bin/server"), program(1, PROGRAM_RECORDS, edits))?;
+    fs::write(dir.join("lib/libwire.so"), program(2, LIBRARY_RECORDS, edits))?;
+    fs::write(dir.join("lib/libtls.so"), program(3, LIBRARY_RECORDS, edits / 2))?;
+    fs::write(dir.join("share/model.bin"), model(edits))?;
+    fs::write(dir.join("share/words.txt"), words(edits))?;
     fs::write(dir.join(format!("share/notes-{version}.txt")), format!("What is new in {version}\n"))
 }
 
 /// A synthetic program after `edits` edits. Each record has an opcode, two registers and another record's address, so
 /// an insertion shifts all later addresses.
-fn program(which: u64, records: usize, edits: usize) -> Vec<u8> {
-    let mut generator = ContentGenerator(SEED ^ which);
+fn program(file_seed: u64, records: usize, edits: usize) -> Vec<u8> {
+    let mut generator = ContentGenerator(SEED ^ file_seed);
     let mut code: Vec<(u64, usize)> =
         (0..records).map(|_| (generator.next(), generator.below(records))).collect();
     for edit in 0..edits {
-        let mut generator = ContentGenerator(SEED ^ (which << 32) ^ edit as u64);
-        for _ in 0..6 {
+        let mut generator = ContentGenerator(SEED ^ (file_seed << 32) ^ edit as u64);
+        for _ in 0..INSERTIONS_PER_EDIT {
             let at = generator.below(code.len());
             let inserted: Vec<(u64, usize)> =
                 (0..generator.below(40) + 8).map(|_| (generator.next(), generator.below(records))).collect();
             let moved = inserted.len();
             for (_, target) in &mut code {
-                *target += if *target >= at { moved } else { 0 };
+                if *target >= at {
+                    *target += moved;
+                }
             }
             code.splice(at..at, inserted);
         }
@@ -119,8 +125,8 @@ fn program(which: u64, records: usize, edits: usize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(code.len() * RECORD_BYTES);
     for (word, target) in code {
         // Few distinct opcodes and registers, as in real code.
-        let [code, one, other, flags, ..] = word.to_le_bytes();
-        bytes.extend_from_slice(&[code & 31, 0x48, one & 7, other & 7]);
+        let [opcode, source, destination, flags, ..] = word.to_le_bytes();
+        bytes.extend_from_slice(&[opcode & 31, 0x48, source & 7, destination & 7]);
         bytes.extend_from_slice(&((target * RECORD_BYTES) as u64).to_le_bytes());
         bytes.extend_from_slice(&[0, 0, flags & 3, 0xc3]);
     }
@@ -128,9 +134,9 @@ fn program(which: u64, records: usize, edits: usize) -> Vec<u8> {
 }
 
 /// Random data, of which each version replaces one range.
-fn model(number: usize) -> Vec<u8> {
+fn model(edits: usize) -> Vec<u8> {
     let mut bytes = ContentGenerator(SEED ^ 4).bytes(MODEL_BYTES);
-    for edit in 1..=number {
+    for edit in 1..=edits {
         let at = edit * MODEL_REPLACED_BYTES % (MODEL_BYTES - MODEL_REPLACED_BYTES);
         let part = ContentGenerator(SEED ^ 5 ^ ((edit as u64) << 40)).bytes(MODEL_REPLACED_BYTES);
         bytes[at..at + MODEL_REPLACED_BYTES].copy_from_slice(&part);
@@ -139,7 +145,7 @@ fn model(number: usize) -> Vec<u8> {
 }
 
 /// Random text, in which each version changes some words.
-fn words(number: usize) -> String {
+fn words(edits: usize) -> String {
     const SYLLABLES: [&str; 16] = [
         "an", "ber", "co", "dun", "el", "fa", "gro", "hin", "is", "ka", "lo", "mer", "no", "swell", "ta",
         "und",
@@ -149,14 +155,14 @@ fn words(number: usize) -> String {
     };
     let mut generator = ContentGenerator(SEED ^ 6);
     let mut words: Vec<String> = (0..WORDS).map(|_| word(&mut generator)).collect();
-    for edit in 0..number {
+    for edit in 0..edits {
         let mut generator = ContentGenerator(SEED ^ 7 ^ ((edit as u64) << 40));
-        for _ in 0..50 {
+        for _ in 0..WORDS_CHANGED_PER_EDIT {
             let at = generator.below(words.len());
             words[at] = word(&mut generator);
         }
     }
-    words.chunks(12).map(|line| line.join(" ") + "\n").collect()
+    words.chunks(WORDS_PER_LINE).map(|line| line.join(" ") + "\n").collect()
 }
 
 /// SplitMix64, which gives the same sequence on every platform.
