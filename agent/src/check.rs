@@ -64,6 +64,11 @@ impl CheckReport {
         self.lacks.push(UnmetRequirement { setting: setting.into(), why: why.into(), todo: todo.into() });
     }
 
+    fn add_problem(&mut self, setting: &str, problem: Problem) {
+        self.add_unmet(setting, format!("{}: {}", problem.what, problem.why), problem.todo);
+    }
+
+    /// Checks everything that a valid configuration needs of this machine.
     fn check(&mut self, config: &Config) {
         self.check_data(&config.data);
         if let Err(problem) = check_kernel() {
@@ -74,68 +79,76 @@ impl CheckReport {
             self.check_program(component);
             self.check_user(component);
         }
+        self.check_jobs(config);
+        self.check_receivers(config);
+        self.check_traces(config);
+        if let Some(web) = &config.web
+            && let Err(problem) = groundswell_web::access::Access::new(web.clone(), None)
+        {
+            self.add_problem("web", problem);
+        }
+
+        let privileged = config.privileged_components();
+        if !privileged.is_empty() && geteuid().is_root() {
+            self.notes.push(runs_as_root_warning(&privileged));
+        }
+        self.check_sockets(config);
+    }
+
+    fn check_jobs(&mut self, config: &Config) {
         for job in &config.maintenance {
             if let Err(why) = groundswell_daemon::maintenance::check_job(job) {
-                self.add_unmet(
-                    format!("maintenance job {}", job.name),
-                    why,
-                    "change the job, or prepare this machine for it",
-                );
+                let todo = "change the job, or prepare this machine for it";
+                self.add_unmet(format!("maintenance job {}", job.name), why, todo);
             }
         }
+    }
+
+    fn check_receivers(&mut self, config: &Config) {
+        let components = config.component_names();
         for receiver in &config.notifications.receivers {
-            for name in receiver.components.iter().filter(|name| !config.component_names().contains(name)) {
+            for name in receiver.components.iter().filter(|name| !components.contains(name)) {
                 self.notes.push(format!(
                     "the receiver {} names {name}, which is no component of this machine",
                     receiver.name
                 ));
             }
             if let Err(why) = receiver.check_machine() {
-                self.add_unmet(
-                    format!("receiver {}", receiver.name),
-                    why,
-                    "change the receiver, or put that file in place",
-                );
-            }
-        }
-        let collector = config.traces.as_ref().and_then(|traces| traces.url.read().ok());
-        if collector.is_some_and(|url| url.contains(":4317")) {
-            self.notes.push(
-                "4317 is usually a collector's port for gRPC, and `traces` needs that for HTTP, 4318"
-                    .to_owned(),
-            );
-        }
-        if let Some(Err(problem)) =
-            config.web.clone().map(|web| groundswell_web::access::Access::new(web, None))
-        {
-            self.add_unmet("web", format!("{}: {}", problem.what, problem.why), problem.todo);
-        }
-        let with_all_rights = config.privileged_components();
-        if !with_all_rights.is_empty() && geteuid().is_root() {
-            self.notes.push(runs_as_root_warning(&with_all_rights));
-        }
-        if let Err(error) = check_socket_path(&config.socket) {
-            self.add_unmet(
-                "socket",
-                error.to_string(),
-                "set `socket` to a shorter path, like /run/groundswell.sock",
-            );
-        }
-        // A running agent already holds these ports.
-        match Daemon::at(&config.socket).and_then(|agent| agent.status()) {
-            Ok(agent) => self.notes.push(format!(
-                "an agent answers on {} (process {}), so no port was tried",
-                config.socket.display(),
-                agent.pid
-            )),
-            Err(_) => {
-                self.check_unused(&config.data);
-                self.check_ports(config);
+                let todo = "change the receiver, or put that file in place";
+                self.add_unmet(format!("receiver {}", receiver.name), why, todo);
             }
         }
     }
 
-    /// An agent with a different `socket` may be using the data folder.
+    fn check_traces(&mut self, config: &Config) {
+        let Some(traces) = &config.traces else { return };
+        if traces.url.read().is_ok_and(|url| url.contains(":4317")) {
+            let note = "4317 is usually a collector's port for gRPC, and `traces` needs that for HTTP, 4318";
+            self.notes.push(note.to_owned());
+        }
+    }
+
+    /// Checks the control socket and, unless an agent answers there, that the data folder and the ports are free.
+    fn check_sockets(&mut self, config: &Config) {
+        if let Err(error) = check_socket_path(&config.socket) {
+            let todo = "set `socket` to a shorter path, like /run/groundswell.sock";
+            self.add_unmet("socket", error.to_string(), todo);
+        }
+
+        // A running agent already holds these ports.
+        if let Ok(agent) = Daemon::at(&config.socket).and_then(|agent| agent.status()) {
+            self.notes.push(format!(
+                "an agent answers on {} (process {}), so no port was tried",
+                config.socket.display(),
+                agent.pid
+            ));
+            return;
+        }
+        self.check_unused(&config.data);
+        self.check_ports(config);
+    }
+
+    /// Checks that no agent with a different `socket` is using the data folder.
     fn check_unused(&mut self, data: &Path) {
         if is_in_use(data) {
             let why = format!("another agent uses the data folder {}", data.display());
@@ -143,6 +156,7 @@ impl CheckReport {
         }
     }
 
+    /// Checks that the data folder can be written to, or be created.
     fn check_data(&mut self, data: &Path) {
         let existing = data.ancestors().find(|folder| folder.exists()).unwrap_or(Path::new("/"));
         let writable = if existing.is_dir() {
@@ -160,24 +174,28 @@ impl CheckReport {
         }
     }
 
+    /// Checks that the fleet's bundle can be read, and agrees with `fleet_id` and the data folder.
     fn check_documents(&mut self, config: &Config) {
         match JoinRecord::read(&config.data) {
+            // A machine that joined with a token needs no bundle.
             Ok(Some(_)) if !config.fleet.exists() => return,
             Err(problem) => {
-                self.add_unmet("data", format!("{}: {}", problem.what, problem.why), problem.todo);
+                self.add_problem("data", problem);
             }
             Ok(_) => {}
         }
         let bundle = match FleetBundle::read_supported(&config.fleet) {
             Ok((bundle, _)) => bundle,
             Err(problem) => {
-                return self.add_unmet(
+                self.add_unmet(
                     "fleet",
                     format!("{}: {}", problem.what, problem.why),
                     "run `swell join TOKEN`, or copy fleet/fleet.bundle here from where `swell fleet` is run",
                 );
+                return;
             }
         };
+
         let named = bundle.fleet().0.to_string();
         if config.fleet_id.is_some_and(|wanted| wanted != bundle.fleet()) {
             let why = format!("{} belongs to fleet {named}, which is not `fleet_id`", config.fleet.display());
@@ -190,16 +208,22 @@ impl CheckReport {
                 format!("{} belongs to another fleet than {}", config.data.display(), config.fleet.display());
             self.add_unmet("data", why, "give this agent a data folder of its own, or the right bundle");
         }
+        self.check_identity(config, &bundle);
+    }
+
+    /// Checks that this machine's key can be read, and notes if it is not among the bundle's members.
+    fn check_identity(&mut self, config: &Config, bundle: &FleetBundle) {
         let identity = config.data.join("identity.key");
         if !identity.exists() {
-            return self.notes.push(format!(
+            self.notes.push(format!(
                 "there is no identity yet: `swell identity --data {}` makes one, to be enrolled",
                 config.data.display()
             ));
+            return;
         }
         match keys::read(&identity) {
             Err(problem) => {
-                self.add_unmet("data", format!("{}: {}", problem.what, problem.why), problem.todo);
+                self.add_problem("data", problem);
             }
             Ok(key) if bundle.census().is_none_or(|census| census.member(&key.public()).is_none()) => {
                 self.notes.push(format!(
@@ -216,7 +240,7 @@ impl CheckReport {
         let Some(program) = component.run.first().map(Path::new) else { return };
         if program.components().count() == 1 && !program.is_absolute() && !is_on_path(component, program) {
             // Only a note: the agent may run with a different PATH.
-            return self.notes.push(format!(
+            self.notes.push(format!(
                 "{program} of the component {name} is not on PATH here: install it, or write ./{program} if it comes with the \
                  release",
                 program = program.display(),
@@ -234,9 +258,8 @@ impl CheckReport {
     }
 
     fn check_user(&mut self, component: &ComponentConfig) {
-        if let Some(Err(why)) = groundswell_running::service::RunAs::of(&component.resolve(None))
-            .map(|wanted| wanted.look_up_blocking())
-        {
+        let Some(run_as) = groundswell_running::service::RunAs::of(&component.resolve(None)) else { return };
+        if let Err(why) = run_as.look_up_blocking() {
             let setting = format!("user of the component {}", component.name);
             self.add_unmet(
                 setting,
@@ -248,26 +271,27 @@ impl CheckReport {
 
     fn check_ports(&mut self, config: &Config) {
         for address in &config.listen {
-            self.try_port("listen", &address.to_string(), bind_peer_port(address));
+            self.report_bind("listen", &address.to_string(), bind_peer_port(address));
         }
         if let Some(web) = &config.web {
-            self.try_port("web", &web.listen.to_string(), TcpListener::bind(web.listen).map(drop));
+            self.report_bind("web", &web.listen.to_string(), TcpListener::bind(web.listen).map(drop));
         }
         if let Some(address) = config.flags {
-            self.try_port("flags", &address.to_string(), TcpListener::bind(address).map(drop));
+            self.report_bind("flags", &address.to_string(), TcpListener::bind(address).map(drop));
         }
         if let Some(address) = config.metrics {
-            self.try_port("metrics", &address.to_string(), TcpListener::bind(address).map(drop));
+            self.report_bind("metrics", &address.to_string(), TcpListener::bind(address).map(drop));
         }
         for component in &config.components {
             for address in &component.listen {
                 let setting = format!("listen of the component {}", component.name);
-                self.try_port(&setting, &address.to_string(), TcpListener::bind(address).map(drop));
+                self.report_bind(&setting, &address.to_string(), TcpListener::bind(address).map(drop));
             }
         }
     }
 
-    fn try_port(&mut self, setting: &str, address: &str, tried: io::Result<()>) {
+    /// Records a failed attempt to bind `address`, with a hint that fits the error.
+    fn report_bind(&mut self, setting: &str, address: &str, tried: io::Result<()>) {
         let Err(error) = tried else { return };
         let todo = match error.kind() {
             io::ErrorKind::AddrInUse => {
@@ -281,8 +305,12 @@ impl CheckReport {
             }
             _ => "write it like /ip4/0.0.0.0/udp/7946/quic-v1",
         };
-        let taken = address.parse().ok().filter(|_| error.kind() == io::ErrorKind::AddrInUse);
-        let todo = format!("{todo}{}", taken.as_ref().map_or("", groundswell_network::link::usual_owners));
+        let mut todo = todo.to_owned();
+        if error.kind() == io::ErrorKind::AddrInUse
+            && let Ok(taken) = address.parse()
+        {
+            todo.push_str(groundswell_network::link::usual_owners(&taken));
+        }
         self.add_unmet(setting, format!("cannot listen on {address}: {error}"), &todo);
     }
 
@@ -344,7 +372,8 @@ fn bind_peer_port(address: &Multiaddr) -> io::Result<()> {
     }
 }
 
-/// Tries the call rather than reading the version, since distributions port it back and containers filter it.
+/// Checks that the kernel offers `pidfd_open`. It tries the call rather than reading the version, since distributions
+/// port it back and containers filter it.
 pub(crate) fn check_kernel() -> Result<(), Problem> {
     pidfd_open(getpid(), PidfdFlags::empty()).map(drop).map_err(|error| {
         let why = format!(

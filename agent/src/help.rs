@@ -34,9 +34,9 @@ EXAMPLES:
   swell rollout explain                            # why is it where it is?
   swell delta diff app-1.0 app-1.1                 # a delta, without any fleet";
 
-/// These get a line each.
+/// The daily commands, which get a line each in the overview.
 const DAILY: [&str; 8] = ["init", "deploy", "status", "rollout", "rollback", "config", "logs", "fleet"];
-/// The others are only named.
+/// The other commands, which the overview only names under a heading.
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Set up", &["demo", "join", "leave", "agent", "identity", "default-config"]),
     ("Steer", &["release", "pin", "unpin", "pins", "flag", "secret", "console", "web"]),
@@ -46,10 +46,10 @@ const GROUPS: [(&str, &[&str]); 5] = [
 ];
 
 /// The text of `swell --help`.
-pub(crate) fn overview(all: &Command) -> String {
+pub(crate) fn overview(root: &Command) -> String {
     let title = ABOUT.lines().next().unwrap_or_default();
     let mut text = format!("{title}\n\nUsage: swell <COMMAND> [OPTIONS]\n\n");
-    for command in DAILY.iter().filter_map(|name| all.find_subcommand(name)) {
+    for command in DAILY.iter().filter_map(|name| root.find_subcommand(name)) {
         let about = command.get_about().map(ToString::to_string).unwrap_or_default();
         let _ = writeln!(text, "  {:<10}{about}", command.get_name());
     }
@@ -57,7 +57,7 @@ pub(crate) fn overview(all: &Command) -> String {
     for (heading, names) in GROUPS {
         // Some exist only on Linux.
         let names: Vec<&str> =
-            names.iter().copied().filter(|name| all.find_subcommand(name).is_some()).collect();
+            names.iter().copied().filter(|name| root.find_subcommand(name).is_some()).collect();
         let _ = writeln!(text, "  {:<14}{}", format!("{heading}:"), names.join(", "));
     }
     text + "\nNew here? `swell demo` runs a whole fleet on this machine.\n\

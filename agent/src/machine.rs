@@ -33,7 +33,8 @@ pub(crate) enum MachineVerb {
     DemoService(run::DemoServiceArgs),
 }
 
-/// Comes before clap, since the shim's arguments belong to another program.
+/// Runs one of the internal commands with which the agent starts a service's processes, if the first argument names
+/// one. This comes before clap, since their arguments belong to another program.
 pub(crate) fn run_shim() -> Option<ExitCode> {
     let mut args = std::env::args_os().skip(1);
     match args.next()? {

@@ -1,4 +1,7 @@
 //! The `swell` program: the operator's commands of [`groundswell_cli`], those that run an agent, and `swell delta`.
+//!
+//! `words` parses the command line, and `help` and `manual` describe it. `machine` dispatches the commands that need
+//! Linux, to `join`, `leave`, `bench` and `run`. `run` starts the agent, or hands `--check` to `check`.
 
 // Some commands exist only on Linux.
 #![cfg_attr(not(target_os = "linux"), allow(unused))]
@@ -62,7 +65,7 @@ fn main() -> ExitCode {
     dispatch(cli.verb, &context).unwrap_or_else(|failure| context.screen.print_error(&failure))
 }
 
-/// Exits after help or a mistake.
+/// Parses the command line. Exits after printing help or a mistake.
 fn parse() -> Cli {
     let mut command = Cli::command();
     if std::env::args_os().nth(1).is_none_or(|first| first != "help") {

@@ -28,11 +28,13 @@ pub(crate) struct ManualArgs {
     folder: PathBuf,
 }
 
-pub(crate) fn completions(args: &CompletionsArgs, all: &Command) -> CommandOutput {
+pub(crate) fn completions(args: &CompletionsArgs, root: &Command) -> CommandOutput {
     // The generators would offer hidden commands too.
-    let shown = all.get_subcommands().filter(|command| !command.is_hide_set());
-    let mut command =
-        Command::new("swell").version(env!("CARGO_PKG_VERSION")).args(all.get_arguments()).subcommands(shown);
+    let shown = root.get_subcommands().filter(|command| !command.is_hide_set());
+    let mut command = Command::new("swell")
+        .version(env!("CARGO_PKG_VERSION"))
+        .args(root.get_arguments())
+        .subcommands(shown);
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, "swell", &mut script);
     let script = String::from_utf8_lossy(&script);

@@ -36,8 +36,10 @@ fn option_row(arg: &Arg) -> String {
     let mut help = arg.get_long_help().or(arg.get_help()).map(ToString::to_string).unwrap_or_default();
     if arg.get_action().takes_values() {
         let choices: Vec<String> =
-            arg.get_possible_values().iter().map(|one| one.get_name().to_owned()).collect();
-        help.extend((!choices.is_empty()).then(|| format!(" [one of: {}]", choices.join(", "))));
+            arg.get_possible_values().iter().map(|choice| choice.get_name().to_owned()).collect();
+        if !choices.is_empty() {
+            let _ = write!(help, " [one of: {}]", choices.join(", "));
+        }
         let defaults = arg
             .get_default_values()
             .iter()
@@ -70,9 +72,9 @@ fn describe(command: &Command, above: &str, page: &mut String) {
 
 #[test]
 fn the_reference_of_commands_is_current() {
-    let all = Cli::command();
-    let mut page = format!("{INTRODUCTION}\n## Options of every command\n{}", options(&all));
-    all.get_subcommands()
+    let root = Cli::command();
+    let mut page = format!("{INTRODUCTION}\n## Options of every command\n{}", options(&root));
+    root.get_subcommands()
         .filter(|command| !command.is_hide_set())
         .for_each(|command| describe(command, "swell", &mut page));
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/commands.md");

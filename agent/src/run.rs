@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use groundswell_config::{Config, ConfigError};
 use groundswell_daemon::control::server::BindError;
-use groundswell_daemon::event_loop::{self as driver, AgentError, AgentOptions};
+use groundswell_daemon::event_loop::{self, AgentError, AgentOptions};
 use groundswell_lab::demo::{self, DemoOptions, UserVersions};
 use groundswell_running::self_update::Description;
 use groundswell_running::self_update::launcher::Launcher;
@@ -26,8 +26,8 @@ use crate::check;
 /// The shell's exit code for a program that cannot be executed.
 const NOT_EXECUTED: u8 = 127;
 /// How long a data folder may stay in use before that is taken for a second agent.
-const RELEASE_PATIENCE: Duration = Duration::from_secs(3);
-const RELEASE_PAUSE: Duration = Duration::from_millis(20);
+const UNLOCK_TIMEOUT: Duration = Duration::from_secs(3);
+const UNLOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs the agent of this machine
 #[derive(Args, Debug)]
@@ -119,9 +119,11 @@ pub(crate) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, CliErr
         Config::read(&args.config).map_err(|error| agent_failure(&error.into(), &args.config))?;
         return Screen::new(true).print(&CommandOutput::new(String::new(), &Description::OWN));
     }
+
     crate::leave::refuse_if_left(&args.config)?;
     // Started through /proc/self/exe, it would be called "exe" in `top`.
     let _ = rustix::thread::set_name(c"swell");
+    // An agent that can update itself runs as the child of a launcher, which starts it with `--launched`.
     if !args.launched
         && let Some(launcher) = Launcher::for_config(&args.config)
     {
@@ -130,29 +132,36 @@ pub(crate) fn agent(args: &AgentArgs, screen: Screen) -> Result<ExitCode, CliErr
             agent_failure(&AgentError::System { what: "cannot start its process", source }, &args.config)
         });
     }
+    run_event_loop(args)
+}
+
+/// Runs the agent in this process, with its web page if it has one.
+fn run_event_loop(args: &AgentArgs) -> Result<ExitCode, CliError> {
     let options = AgentOptions { record: args.record.as_deref(), launched: args.launched, drill: args.drill };
     let runtime = runtime("start the agent")?;
-    // The driver reports a configuration that cannot be read.
+    // The event loop reports a configuration that cannot be read.
     if let Ok(config) = Config::read(&args.config) {
-        wait_until_released(&config.data);
+        wait_until_unlocked(&config.data);
         if let Some(web) = config.web {
             runtime.spawn(groundswell_cli::web::serve_for_agent(web, config.socket));
         }
     }
-    let ended = runtime.block_on(driver::run(&args.config, options));
+    let ended = runtime.block_on(event_loop::run(&args.config, options));
     // A thread stuck on disk I/O must not block the exit.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     ended.map(ExitCode::from).map_err(|error| agent_failure(&error, &args.config))
 }
 
-/// A child that a killed agent had just forked holds its lock and its sockets, until it executes its program.
-fn wait_until_released(data: &Path) {
+/// Waits briefly for the data folder to be free. A child that a killed agent had just forked holds its lock and its
+/// sockets, until it executes its program.
+fn wait_until_unlocked(data: &Path) {
     let began = Instant::now();
-    while check::is_in_use(data) && began.elapsed() < RELEASE_PATIENCE {
-        std::thread::sleep(RELEASE_PAUSE);
+    while check::is_in_use(data) && began.elapsed() < UNLOCK_TIMEOUT {
+        std::thread::sleep(UNLOCK_POLL_INTERVAL);
     }
 }
 
+/// Gives an agent's error its exit code and a hint.
 fn agent_failure(error: &AgentError, config: &Path) -> CliError {
     let what = "cannot run the agent";
     if let Some(folder) = used_folder(error, config) {
@@ -198,7 +207,7 @@ fn used_folder(error: &AgentError, config: &Path) -> Option<PathBuf> {
     }
 }
 
-/// The exit code reflects whether all of the demo's checks passed.
+/// Runs the demo. The exit code says whether all of its checks passed.
 pub(crate) fn demo(args: &DemoArgs, json: bool) -> Result<ExitCode, CliError> {
     let passed = runtime("run the demo")?.block_on(demo::run(args.options(json)))?;
     Ok(if passed { ExitCode::SUCCESS } else { ExitCode::from(Code::Bad as u8) })
@@ -217,15 +226,18 @@ pub(crate) fn pass_sockets(arguments: impl IntoIterator<Item = OsString>) -> Exi
     ExitCode::from(NOT_EXECUTED)
 }
 
+/// Runs the proxy in front of a service. `server` is the service's own command line.
 pub(crate) fn proxy(server: impl IntoIterator<Item = OsString>) -> ExitCode {
     let server: Vec<String> = server.into_iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let ended = groundswell_proxy::process::run(&server).inspect_err(|error| service::print_error(error));
     ExitCode::from(ended.unwrap_or(NOT_EXECUTED))
 }
 
+/// Serves a static site.
 pub(crate) fn serve_folder(folder: &Path) -> ExitCode {
-    let ended = groundswell_proxy::folder::run(folder).inspect_err(|error| service::print_error(error));
-    ExitCode::from(u8::from(ended.is_err()))
+    let Err(error) = groundswell_proxy::folder::run(folder) else { return ExitCode::SUCCESS };
+    service::print_error(&error);
+    ExitCode::FAILURE
 }
 
 pub(crate) fn demo_service(args: &DemoServiceArgs) -> Result<ExitCode, CliError> {
@@ -267,10 +279,10 @@ mod tests {
         let journal = Journal::open(&folder.path().join("journal")).expect("a new journal");
         std::thread::scope(|scope| {
             scope.spawn(move || {
-                std::thread::sleep(RELEASE_PAUSE * 5);
+                std::thread::sleep(UNLOCK_POLL_INTERVAL * 5);
                 drop(journal);
             });
-            wait_until_released(folder.path());
+            wait_until_unlocked(folder.path());
             assert!(!check::is_in_use(folder.path()));
         });
     }

@@ -5,13 +5,14 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, Error};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-pub(crate) fn parse(all: Command, words: impl Iterator<Item = OsString>) -> Result<ArgMatches, Error> {
-    let words = common_options_last(&all, words);
-    let shown = commands_shown_after(&all, &words);
-    with_yes(all).try_get_matches_from(words).map_err(|error| suggest_only(&shown, error))
+/// Parses `words`, which begin with the program's name, by the definitions in `root`.
+pub(crate) fn parse(root: Command, words: impl Iterator<Item = OsString>) -> Result<ArgMatches, Error> {
+    let words = common_options_last(&root, words);
+    let shown = commands_shown_after(&root, &words);
+    with_yes(root).try_get_matches_from(words).map_err(|error| suggest_only(&shown, error))
 }
 
-/// A script may say `--yes` to any command, without knowing which of them ask.
+/// Adds a hidden `--yes` to each command that has none, so that a script need not know which of them ask.
 fn with_yes(command: Command) -> Command {
     if command.has_subcommands() {
         return command.mut_subcommands(with_yes);
@@ -23,8 +24,8 @@ fn with_yes(command: Command) -> Command {
 }
 
 /// The commands that the help lists for the last command in `words`.
-fn commands_shown_after(all: &Command, words: &[OsString]) -> Vec<String> {
-    let mut command = all;
+fn commands_shown_after(root: &Command, words: &[OsString]) -> Vec<String> {
+    let mut command = root;
     for word in words.iter().skip(1) {
         let Some(inner) = command.find_subcommand(word) else { break };
         command = inner;
@@ -33,7 +34,8 @@ fn commands_shown_after(all: &Command, words: &[OsString]) -> Vec<String> {
     shown.map(Command::get_name).chain(["help"]).map(str::to_owned).collect()
 }
 
-/// For a mistyped command clap also suggests hidden ones, which only `swell` itself should start.
+/// Limits the suggestions for a mistyped command to `shown`. clap also suggests hidden ones, which only `swell` itself
+/// should start.
 fn suggest_only(shown: &[String], mut error: Error) -> Error {
     if let Some(ContextValue::Strings(mut names)) = error.remove(ContextKind::SuggestedSubcommand) {
         names.retain(|name| shown.contains(name));
@@ -45,17 +47,22 @@ fn suggest_only(shown: &[String], mut error: Error) -> Error {
 }
 
 /// Moves the common options behind the command's name. Of one that stands on both sides, clap would keep only one side.
-pub(crate) fn common_options_last(all: &Command, words: impl Iterator<Item = OsString>) -> Vec<OsString> {
+pub(crate) fn common_options_last(root: &Command, words: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut words = words.peekable();
     let mut names = Vec::from_iter(words.next());
     let mut options = Vec::new();
-    let mut command = all;
+    let mut command = root;
     while let Some(word) = words.peek().map(|word| word.to_string_lossy().into_owned()) {
         let name = word.split('=').next().and_then(|name| name.strip_prefix("--"));
-        let common = all.get_arguments().find(|arg| name.is_some() && arg.get_long() == name);
-        if let Some(arg) = common.filter(|_| command.has_subcommands()) {
+        let common = root.get_arguments().find(|arg| name.is_some() && arg.get_long() == name);
+        if command.has_subcommands()
+            && let Some(arg) = common
+        {
             let has_value = arg.get_action().takes_values() && !word.contains('=');
-            options.extend(words.by_ref().take(1 + usize::from(has_value)));
+            options.extend(words.next());
+            if has_value {
+                options.extend(words.next());
+            }
         } else if let Some(inner) = command.find_subcommand(&word) {
             names.extend(words.next());
             command = inner;

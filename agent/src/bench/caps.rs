@@ -44,35 +44,33 @@ pub(super) fn run(args: &CapsArgs, screen: Screen) -> Result<CommandOutput, CliE
     };
     let progress = ProgressDisplay::new(screen);
     let runtime = groundswell_terminal::runtime::runtime("measure caps")?;
-    let mut held = Vec::new();
+    let mut results = Vec::new();
     for (done, cap) in (0..).zip(&caps) {
         progress.step(&format!("{} a second", bytes(*cap)), done, caps.len() as u64);
-        held.push(runtime.block_on(measure_cap_accuracy(*cap)).map_err(|error| {
+        results.push(runtime.block_on(measure_cap_accuracy(*cap)).map_err(|error| {
             CliError::new(Code::Local, "cannot measure caps", error.to_string(), "try again")
         })?);
     }
     drop(progress);
-    let good = held.iter().all(|held| held.is_within(GOAL_PERMILLE));
-    Ok(CommandOutput::new(render(&held, screen), &held).with_success(good))
+    let good = results.iter().all(|result| result.is_within(GOAL_PERMILLE));
+    Ok(CommandOutput::new(render(&results, screen), &results).with_success(good))
 }
 
-fn render(held: &[CapAccuracy], screen: Screen) -> String {
-    let rows: Vec<[String; 4]> = held
-        .iter()
-        .map(|held| {
-            let share = |part: u64| {
-                let permille = part.saturating_mul(1_000) / held.bytes_per_second.max(1);
-                format!("{}.{} %", permille / 10, permille % 10)
-            };
-            let verdict =
-                if held.is_within(GOAL_PERMILLE) { screen.good("held") } else { screen.bad("missed") };
-            [
-                format!("{} a second", bytes(held.bytes_per_second)),
-                share(held.least_bytes),
-                share(held.most_bytes),
-                verdict,
-            ]
-        })
-        .collect();
+fn render(results: &[CapAccuracy], screen: Screen) -> String {
+    let rows: Vec<_> = results.iter().map(|result| row(result, screen)).collect();
     table(screen, ["CAP", "LEAST OF ANY SECOND", "MOST", "WITHIN 2 %"], &rows)
+}
+
+fn row(result: &CapAccuracy, screen: Screen) -> [String; 4] {
+    let share = |part: u64| {
+        let permille = part.saturating_mul(1_000) / result.bytes_per_second.max(1);
+        format!("{}.{} %", permille / 10, permille % 10)
+    };
+    let verdict = if result.is_within(GOAL_PERMILLE) { screen.good("held") } else { screen.bad("missed") };
+    [
+        format!("{} a second", bytes(result.bytes_per_second)),
+        share(result.least_bytes),
+        share(result.most_bytes),
+        verdict,
+    ]
 }

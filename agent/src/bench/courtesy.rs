@@ -17,6 +17,8 @@ use super::setup::{blob_directory, require_root, stop_on_signal, this_program, u
 
 /// Largest allowed increase in p99 latency.
 const GOAL_PERMILLE: u64 = 100;
+/// Requests are timed alone, beside an unlimited publisher, and beside one that yields.
+const PHASES: u64 = 3;
 
 /// Measures how much longer other programs' requests take while a publisher sends
 #[derive(Args, Debug)]
@@ -49,7 +51,7 @@ pub(super) fn run(args: &CourtesyArgs, screen: Screen) -> Result<CommandOutput, 
     let stop = stop_on_signal()?;
     let done = std::cell::Cell::new(0);
     let on_step = |what: &str| {
-        progress.step(what, done.get(), 3);
+        progress.step(what, done.get(), PHASES);
         done.set(done.get() + 1);
     };
     let options =
@@ -64,15 +66,15 @@ pub(super) fn run(args: &CourtesyArgs, screen: Screen) -> Result<CommandOutput, 
 }
 
 fn render(measured: &BackgroundLimitReport, screen: Screen) -> String {
-    let row = |what: &str, shared: &PhaseResult| {
-        let more = (shared.p99_us * 100 / measured.alone.p99_us.max(1)).saturating_sub(100);
+    let row = |what: &str, phase: &PhaseResult| {
+        let more = (phase.p99_us * 100 / measured.alone.p99_us.max(1)).saturating_sub(100);
         [
             what.to_owned(),
-            micros(shared.median_us),
-            micros(shared.p99_us),
+            micros(phase.median_us),
+            micros(phase.p99_us),
             format!("{more} %"),
-            format!("{} a second", bytes(shared.line_bytes_per_second)),
-            format!("{} a second", bytes(shared.afterwards_bytes_per_second)),
+            format!("{} a second", bytes(phase.line_bytes_per_second)),
+            format!("{} a second", bytes(phase.afterwards_bytes_per_second)),
         ]
     };
     let rows = [

@@ -41,6 +41,7 @@ enum Dimension {
 }
 
 impl Dimension {
+    /// Returns a workload that is large in this dimension alone: `percent` of its usual size, multiplied by `times`.
     fn workload(self, percent: u8, times: usize) -> Workload {
         let size = |usual: usize, least: usize| (usual * usize::from(percent) / 100).max(least) * times;
         let small = Workload { machines: 2, components: 1, files: 1, file_bytes: 1 << 20 };
@@ -63,19 +64,19 @@ struct ScaleRow {
 }
 
 pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<CommandOutput, CliError> {
-    let all = if args.only.is_empty() { Dimension::value_variants() } else { &args.only };
+    let dimensions = if args.only.is_empty() { Dimension::value_variants() } else { &args.only };
     let directory = args.scratch.clone().unwrap_or_else(std::env::temp_dir);
     if let Some(disk) = rustix::fs::statvfs(&directory).ok().filter(|disk| disk.f_blocks > 0) {
-        check_free_space(all, args.percent, &directory, disk.f_bavail.saturating_mul(disk.f_frsize))?;
+        check_free_space(dimensions, args.percent, &directory, disk.f_bavail.saturating_mul(disk.f_frsize))?;
     }
     let swell = this_program()?;
     let stop = stop_on_signal()?;
     let progress = ProgressDisplay::new(screen);
     let runtime = groundswell_terminal::runtime::runtime("measure")?;
     let mut rows = Vec::new();
-    for &grows in all {
+    for &grows in dimensions {
         for load in [1, 10].map(|times| grows.workload(args.percent, times)) {
-            progress.step(&name(grows, load), rows.len() as u64, 2 * all.len() as u64);
+            progress.step(&name(grows, load), rows.len() as u64, 2 * dimensions.len() as u64);
             let cost = runtime.block_on(measure_cost(load, &swell, &directory, &stop));
             let cost = cost.map_err(|problem| unless_interrupted(&stop, problem.into()))?;
             rows.push(ScaleRow { grows, load, cost });
@@ -85,8 +86,14 @@ pub(super) fn run(args: &ScaleArgs, screen: Screen) -> Result<CommandOutput, Cli
 }
 
 /// Fails early if the run would fill the disk.
-fn check_free_space(all: &[Dimension], percent: u8, directory: &Path, free: u64) -> Result<(), CliError> {
-    let need = |percent| all.iter().map(|grows| grows.workload(percent, 10).disk_bytes()).max().unwrap_or(0);
+fn check_free_space(
+    dimensions: &[Dimension],
+    percent: u8,
+    directory: &Path,
+    free: u64,
+) -> Result<(), CliError> {
+    let need =
+        |percent| dimensions.iter().map(|grows| grows.workload(percent, 10).disk_bytes()).max().unwrap_or(0);
     if need(percent) <= free {
         return Ok(());
     }
@@ -113,13 +120,14 @@ fn name(grows: Dimension, load: Workload) -> String {
     }
 }
 
+/// Renders the table. The rows come in pairs, and the second of each also shows how much its times grew.
 fn render(rows: &[ScaleRow], screen: Screen) -> String {
     let mut lines = Vec::new();
     for pair in rows.chunks(2) {
         for (index, ScaleRow { grows, load, cost }) in pair.iter().enumerate() {
-            let time = |of: fn(&Cost) -> u128| {
-                let ms = of(cost) as f64;
-                let base = of(&pair[0].cost) as f64;
+            let time = |figure: fn(&Cost) -> u128| {
+                let ms = figure(cost) as f64;
+                let base = figure(&pair[0].cost) as f64;
                 let times =
                     if index > 0 && base > 0.0 { format!(" ({:.1}x)", ms / base) } else { String::new() };
                 format!("{:.2} s{times}", ms / 1e3)

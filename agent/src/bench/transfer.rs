@@ -79,6 +79,7 @@ fn parse_contender(text: &str) -> Result<Contender, String> {
 pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     require_root()?;
     let (skipped, options) = args.options()?;
+
     let progress = ProgressDisplay::new(screen);
     let stop = stop_on_signal()?;
     let total = options.cases.len() * (options.against.len() + 1) * options.runs as usize;
@@ -92,6 +93,7 @@ pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<CommandOutput, 
         unless_interrupted(&stop, CliError::new(Code::Local, "cannot measure", why, todo))
     })?;
     drop(progress);
+
     if let Some(path) = &args.svg {
         std::fs::write(path, draw(&measured)).map_err(|error| {
             CliError::new(
@@ -102,6 +104,7 @@ pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<CommandOutput, 
             )
         })?;
     }
+
     let failed = measured
         .iter()
         .any(|measured| measured.contender == Contender::Swell && !measured.failures.is_empty());
@@ -110,6 +113,7 @@ pub(super) fn run(args: &TransferArgs, screen: Screen) -> Result<CommandOutput, 
 }
 
 impl TransferArgs {
+    /// Returns the clients that cannot run on this machine, and the options for measuring the others.
     fn options(&self) -> Result<(Vec<Skipped>, Options), CliError> {
         let swell = this_program()?;
         let mut skipped = Vec::new();
@@ -177,7 +181,7 @@ fn render(report: &TransferReport, screen: Screen) -> String {
 
 fn row(measured: &ContenderResult) -> [String; 10] {
     let median = |figure: Option<Spread>, unit: &str| {
-        figure.map_or("-".to_owned(), |it| format!("{:.2}{unit}", it.median))
+        figure.map_or("-".to_owned(), |spread| format!("{:.2}{unit}", spread.median))
     };
     let ratio = measured.ratio().or(measured.seconds());
     [
@@ -185,10 +189,10 @@ fn row(measured: &ContenderResult) -> [String; 10] {
         measured.contender.name().to_owned(),
         median(measured.seconds(), " s"),
         median(measured.ratio(), ""),
-        ratio.map_or("-".to_owned(), |it| format!("{:.2}–{:.2}", it.min, it.max)),
+        ratio.map_or("-".to_owned(), |spread| format!("{:.2}–{:.2}", spread.min, spread.max)),
         median(measured.publisher_payload(), " F"),
         median(measured.publisher_wire(), " F"),
-        measured.duplicates().map_or("-".to_owned(), |it| format!("{:.2} %", it.median * 100.0)),
+        measured.duplicates().map_or("-".to_owned(), |spread| format!("{:.2} %", spread.median * 100.0)),
         measured.uplinks_used().map_or("-".to_owned(), |used| format!("{:.0} %", used * 100.0)),
         median(measured.cpu_per_gib(), " s"),
     ]

@@ -101,7 +101,7 @@ impl BenchArgs {
     }
 }
 
-/// Follows the XDG base directory specification.
+/// Returns the corpus directory, by the XDG base directory specification.
 fn default_cache() -> Result<PathBuf, CliError> {
     let from = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let cache = from("XDG_CACHE_HOME").or_else(|| Some(from("HOME")?.join(".cache")));
@@ -117,10 +117,11 @@ fn default_cache() -> Result<PathBuf, CliError> {
 
 fn report_progress(progress: &ProgressDisplay, screen: Screen, event: &BenchEvent<'_>) {
     match event {
-        BenchEvent::Step(what, number, of) => progress.step(what, *number as u64, *of as u64),
+        BenchEvent::Step(what, number, total) => progress.step(what, *number as u64, *total as u64),
         _ if screen.json => {}
         BenchEvent::Measured(pair) => {
-            let ours = pair.figures(Tool::SwellBest).map_or("failed".to_owned(), |it| bytes(it.bytes));
+            let ours =
+                pair.figures(Tool::SwellBest).map_or("failed".to_owned(), |figures| bytes(figures.bytes));
             let peer = pair.best_peer().map_or_else(String::new, |(tool, theirs)| {
                 format!(", {} of {}'s {}", ratio(pair.ratio()), tool.name(), bytes(theirs))
             });
@@ -156,8 +157,8 @@ fn render(report: &BenchReport, screen: Screen) -> String {
 
 fn sizes(report: &BenchReport, screen: Screen) -> String {
     let row = |pair: &PairReport| {
-        let of = |tool| pair.figures(tool).map_or("-".to_owned(), |it| it.bytes.to_string());
-        let [best, fast, bsdiff, xdelta3, zstd, hdiffpatch] = Tool::ALL.map(of);
+        let cell = |tool| pair.figures(tool).map_or("-".to_owned(), |figures| figures.bytes.to_string());
+        let [best, fast, bsdiff, xdelta3, zstd, hdiffpatch] = Tool::ALL.map(cell);
         let kind = pair.kind.name().to_owned();
         let new = bytes(pair.new_bytes);
         [pair.name.clone(), kind, new, best, fast, bsdiff, xdelta3, zstd, hdiffpatch, ratio(pair.ratio())]
@@ -168,10 +169,11 @@ fn sizes(report: &BenchReport, screen: Screen) -> String {
     table(screen, heading, &rows)
 }
 
+/// Renders one figure as a table, with a row for each pair and a column for each tool.
 fn by_tool(report: &BenchReport, figure: fn(&PairReport, &Measurement) -> String, screen: Screen) -> String {
     let row = |pair: &PairReport| {
-        let of = |tool| pair.figures(tool).map_or("-".to_owned(), |it| figure(pair, it));
-        let [best, fast, bsdiff, xdelta3, zstd, hdiffpatch] = Tool::ALL.map(of);
+        let cell = |tool| pair.figures(tool).map_or("-".to_owned(), |figures| figure(pair, figures));
+        let [best, fast, bsdiff, xdelta3, zstd, hdiffpatch] = Tool::ALL.map(cell);
         [pair.name.clone(), best, fast, bsdiff, xdelta3, zstd, hdiffpatch]
     };
     let rows: Vec<_> = report.pairs.iter().map(row).collect();

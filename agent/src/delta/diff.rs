@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
+use groundswell_release::problem::Problem;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_terminal::screen::{CommandOutput, Screen};
@@ -65,6 +66,7 @@ struct DiffReport {
 pub(super) fn run(args: &DiffArgs, screen: Screen) -> Result<CommandOutput, CliError> {
     let directories = are_directories(&args.old, &args.new)?;
     let target = args.target()?;
+
     let began = Instant::now();
     let mut out = NewFile::begin(&target, args.force, MODE)?;
     let progress = ProgressDisplay::unless(args.quiet, screen);
@@ -73,6 +75,7 @@ pub(super) fn run(args: &DiffArgs, screen: Screen) -> Result<CommandOutput, CliE
     let sizes = diff(&args.old, &args.new, &args.diff_settings(), &mut out, &target, &on_progress)?;
     out.finish()?;
     drop(progress);
+
     let took = began.elapsed();
     #[expect(clippy::cast_precision_loss, reason = "display only")]
     let answer = DiffReport {
@@ -99,26 +102,21 @@ pub(super) fn run(args: &DiffArgs, screen: Screen) -> Result<CommandOutput, CliE
 
 /// True for two directories, false for two files, an error for one of each.
 fn are_directories(old: &Path, new: &Path) -> Result<bool, CliError> {
-    match (old.is_dir(), new.is_dir()) {
-        (true, true) => Ok(true),
-        (false, false) => Ok(false),
-        (old_is, _) => {
-            let (directory, other) = if old_is { (old, new) } else { (new, old) };
-            if !other.exists() {
-                return Err(groundswell_release::problem::Problem::reading(
-                    other,
-                    &std::io::ErrorKind::NotFound.into(),
-                )
-                .into());
-            }
-            Err(CliError::new(
-                Code::Usage,
-                format!("cannot make a delta from {} to {}", old.display(), new.display()),
-                format!("{} is a directory and {} is not", directory.display(), other.display()),
-                "name two files or two directories",
-            ))
-        }
+    let old_is_directory = old.is_dir();
+    if old_is_directory == new.is_dir() {
+        return Ok(old_is_directory);
     }
+
+    let (directory, other) = if old_is_directory { (old, new) } else { (new, old) };
+    if !other.exists() {
+        return Err(Problem::reading(other, &std::io::ErrorKind::NotFound.into()).into());
+    }
+    Err(CliError::new(
+        Code::Usage,
+        format!("cannot make a delta from {} to {}", old.display(), new.display()),
+        format!("{} is a directory and {} is not", directory.display(), other.display()),
+        "name two files or two directories",
+    ))
 }
 
 impl DiffArgs {

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::PathBuf;
 
 use clap::Args;
-use groundswell_delta::inspect::{Inspection, Origin, Subject};
+use groundswell_delta::inspect::{Inspection, Map, Origin, Subject};
 use groundswell_release::problem::Problem;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
@@ -56,6 +56,20 @@ pub(super) fn run(args: &InspectArgs, screen: Screen) -> Result<CommandOutput, C
 }
 
 fn render(inspection: &Inspection, screen: Screen) -> String {
+    let mut sections = vec![summary(inspection), streams_table(inspection, screen)];
+    if let Some(map) = &inspection.map {
+        sections.push(origins_table(map, screen));
+    }
+    if !inspection.references.is_empty() {
+        sections.push(references_table(inspection, screen));
+    }
+    if !inspection.containers.is_empty() {
+        sections.push(containers_table(inspection, screen));
+    }
+    sections.join("\n")
+}
+
+fn summary(inspection: &Inspection) -> String {
     let mut text = String::new();
     let new_size = percent(inspection.delta_bytes, inspection.new_bytes);
     let _ = writeln!(text, "delta       {}, {new_size} of the new size", bytes(inspection.delta_bytes));
@@ -72,6 +86,11 @@ fn render(inspection: &Inspection, screen: Screen) -> String {
     let _ = writeln!(text, "made of     {windows}, {}", count(regions, "region"));
     let _ = writeln!(text, "memory      {} to apply it", bytes(inspection.apply_memory_bytes));
 
+    text
+}
+
+/// Shows where the delta's bytes go.
+fn streams_table(inspection: &Inspection, screen: Screen) -> String {
     let mut rows: Vec<[String; 5]> = inspection
         .streams
         .iter()
@@ -92,39 +111,42 @@ fn render(inspection: &Inspection, screen: Screen) -> String {
         bytes(inspection.framing_bytes),
         percent(inspection.framing_bytes, inspection.delta_bytes),
     ]);
-    let _ = write!(text, "\n{}", table(screen, ["STREAM", "COMPRESSION", "RAW", "BYTES", "SHARE"], &rows));
+    table(screen, ["STREAM", "COMPRESSION", "RAW", "BYTES", "SHARE"], &rows)
+}
 
-    if let Some(map) = &inspection.map {
-        // The map counts containers decompressed, so the total may exceed the new file's size.
-        let all = Origin::ALL.map(|origin| map.of(origin)).iter().sum();
-        let row = |label: &str, amount| [label.to_owned(), bytes(amount), percent(amount, all)];
-        let mut rows: Vec<[String; 3]> =
-            Origin::ALL.map(|origin| row(picture::label_of(origin), map.of(origin))).into();
-        rows.push(row("in opened containers", map.opened()));
-        rows.retain(|[_, amount, _]| *amount != bytes(0));
-        let _ = write!(text, "\n{}", table(screen, ["THE NEW FILE IS", "BYTES", "SHARE"], &rows));
+/// Shows where the new file's bytes come from.
+fn origins_table(map: &Map, screen: Screen) -> String {
+    // The map counts containers decompressed, so the total may exceed the new file's size.
+    let total = Origin::ALL.map(|origin| map.of(origin)).iter().sum();
+    let mut amounts = Origin::ALL.map(|origin| (picture::label_of(origin), map.of(origin))).to_vec();
+    amounts.push(("in opened containers", map.opened()));
+
+    let mut rows = Vec::new();
+    for (label, amount) in amounts {
+        if amount > 0 {
+            rows.push([label.to_owned(), bytes(amount), percent(amount, total)]);
+        }
     }
-    if !inspection.references.is_empty() {
-        let rows: Vec<_> = inspection
-            .references
-            .iter()
-            .map(|each| {
-                let total = each.predicted.saturating_add(each.wrong);
-                let right = percent(each.predicted, total);
-                [each.kind.clone(), each.predicted.to_string(), each.wrong.to_string(), right]
-            })
-            .collect();
-        let _ = write!(text, "\n{}", table(screen, ["REFERENCES", "PREDICTED", "WRONG", "RIGHT"], &rows));
+    table(screen, ["THE NEW FILE IS", "BYTES", "SHARE"], &rows)
+}
+
+/// Shows how well the fields that hold addresses were predicted.
+fn references_table(inspection: &Inspection, screen: Screen) -> String {
+    let mut rows = Vec::new();
+    for group in &inspection.references {
+        let right = percent(group.predicted, group.predicted.saturating_add(group.wrong));
+        rows.push([group.kind.clone(), group.predicted.to_string(), group.wrong.to_string(), right]);
     }
-    if !inspection.containers.is_empty() {
-        let rows: Vec<_> = inspection
-            .containers
-            .iter()
-            .map(|each| [each.kind.clone(), each.count.to_string(), bytes(each.bytes)])
-            .collect();
-        let _ = write!(text, "\n{}", table(screen, ["CONTAINERS", "OPENED", "HOLD"], &rows));
+    table(screen, ["REFERENCES", "PREDICTED", "WRONG", "RIGHT"], &rows)
+}
+
+/// Shows the compressed files that were opened for comparison.
+fn containers_table(inspection: &Inspection, screen: Screen) -> String {
+    let mut rows = Vec::new();
+    for group in &inspection.containers {
+        rows.push([group.kind.clone(), group.count.to_string(), bytes(group.bytes)]);
     }
-    text
+    table(screen, ["CONTAINERS", "OPENED", "HOLD"], &rows)
 }
 
 fn subject(subject: Subject) -> String {
@@ -155,14 +177,30 @@ struct InspectionJson {
 
 impl InspectionJson {
     fn of(inspection: &Inspection) -> Self {
-        let origins = |of: &dyn Fn(Origin) -> u64| -> Value {
-            let figures = Origin::ALL.map(|origin| (picture::class_of(origin).to_owned(), of(origin).into()));
-            Value::Object(figures.into_iter().collect())
-        };
-        let with_opened = |mut value: Value, opened: u64| {
-            value["opened"] = opened.into();
-            value
-        };
+        let streams = inspection.streams.iter().map(|stream| {
+            json!({
+                "name": stream.name,
+                "method": stream.method,
+                "raw_bytes": stream.raw_bytes,
+                "packed_bytes": stream.packed_bytes,
+            })
+        });
+        let windows = inspection.windows.iter().map(|window| {
+            json!({
+                "new_bytes": window.new_bytes,
+                "packed_bytes": window.packed_bytes,
+                "regions": window.regions,
+            })
+        });
+        let references = inspection
+            .references
+            .iter()
+            .map(|group| json!({ "kind": group.kind, "predicted": group.predicted, "wrong": group.wrong }));
+        let containers = inspection
+            .containers
+            .iter()
+            .map(|group| json!({ "kind": group.kind, "count": group.count, "bytes": group.bytes }));
+
         Self {
             engine: inspection.engine.clone(),
             format: inspection.format,
@@ -177,45 +215,28 @@ impl InspectionJson {
             new_bytes: inspection.new_bytes,
             framing_bytes: inspection.framing_bytes,
             apply_memory_bytes: inspection.apply_memory_bytes,
-            streams: inspection
-                .streams
-                .iter()
-                .map(|it| {
-                    json!({
-                        "name": it.name,
-                        "method": it.method,
-                        "raw_bytes": it.raw_bytes,
-                        "packed_bytes": it.packed_bytes,
-                    })
-                })
-                .collect(),
-            windows: inspection
-                .windows
-                .iter()
-                .map(|it| {
-                    json!({
-                        "new_bytes": it.new_bytes,
-                        "packed_bytes": it.packed_bytes,
-                        "regions": it.regions,
-                    })
-                })
-                .collect(),
-            map: inspection.map.as_ref().map(|map| {
-                let parts = map.parts().iter();
-                let parts: Vec<_> =
-                    parts.map(|part| with_opened(origins(&|origin| part.of(origin)), part.opened)).collect();
-                json!({ "total": with_opened(origins(&|origin| map.of(origin)), map.opened()), "parts": parts })
-            }),
-            references: inspection
-                .references
-                .iter()
-                .map(|it| json!({ "kind": it.kind, "predicted": it.predicted, "wrong": it.wrong }))
-                .collect(),
-            containers: inspection
-                .containers
-                .iter()
-                .map(|it| json!({ "kind": it.kind, "count": it.count, "bytes": it.bytes }))
-                .collect(),
+            streams: streams.collect(),
+            windows: windows.collect(),
+            map: inspection.map.as_ref().map(map_json),
+            references: references.collect(),
+            containers: containers.collect(),
         }
     }
+}
+
+fn map_json(map: &Map) -> Value {
+    let total = origins_json(|origin| map.of(origin), map.opened());
+    let parts: Vec<_> =
+        map.parts().iter().map(|part| origins_json(|origin| part.of(origin), part.opened)).collect();
+    json!({ "total": total, "parts": parts })
+}
+
+/// Returns an object with the bytes of each origin, and those in opened containers.
+fn origins_json(bytes_of: impl Fn(Origin) -> u64, opened: u64) -> Value {
+    let mut object = json!({});
+    for origin in Origin::ALL {
+        object[picture::class_of(origin)] = bytes_of(origin).into();
+    }
+    object["opened"] = opened.into();
+    object
 }

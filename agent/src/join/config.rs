@@ -14,6 +14,7 @@ use groundswell_release::text;
 pub(crate) const DEFAULT: &str = include_str!("agent.toml");
 pub(crate) const SYSTEM_PATH: &str = "/etc/groundswell/agent.toml";
 
+/// Reads the configuration at `path`. If there is none, it first writes the default one, with `data` and `listen`.
 pub(super) fn read_or_make(
     path: &Path,
     data: Option<&Path>,
@@ -22,24 +23,21 @@ pub(super) fn read_or_make(
     let data = data
         .map(|data| std::path::absolute(data).map_err(|error| Problem::reading(data, &error)))
         .transpose()?;
-    // The package's file counts as none, unless it is in use.
-    let is_unused = || {
-        std::fs::read(path).is_ok_and(|text| text == DEFAULT.as_bytes())
-            && read(path).is_ok_and(|config| !config.data.join("fleet").exists())
-    };
-    let text = render(data.as_deref().or((path != SYSTEM_PATH).then_some(Path::new("data"))), listen);
+    // Only the system's agent gets the usual data folder. Any other gets one beside its file.
+    let default_data = if path == SYSTEM_PATH { None } else { Some(Path::new("data")) };
+    let text = render(data.as_deref().or(default_data), listen);
     if !path.exists() {
         std::fs::create_dir_all(parent(path)).map_err(|error| Problem::writing(path, &error))?;
         write_new(path, text.as_bytes(), 0o644)?;
-    } else if (data.is_some() || listen.is_some()) && is_unused() {
+    } else if (data.is_some() || listen.is_some()) && is_unused_default(path) {
         write_atomic(path, text.as_bytes(), 0o644)?;
     }
+
     let config = read(path)?;
-    if data.is_some_and(|data| data != config.data)
-        || listen.is_some_and(|listen| {
-            !peer_addresses(listen).iter().any(|address| config.listen.contains(address))
-        })
-    {
+    let data_differs = data.is_some_and(|data| data != config.data);
+    let listen_differs = listen
+        .is_some_and(|listen| !peer_addresses(listen).iter().any(|address| config.listen.contains(address)));
+    if data_differs || listen_differs {
         groundswell_terminal::prompt::print_note(&format!(
             "note: {} exists, so --data and --listen have no effect: change them there",
             path.display()
@@ -48,6 +46,13 @@ pub(super) fn read_or_make(
     Ok(config)
 }
 
+/// Whether the file is as the package wrote it, and not in use. Such a file counts as none.
+fn is_unused_default(path: &Path) -> bool {
+    std::fs::read(path).is_ok_and(|text| text == DEFAULT.as_bytes())
+        && read(path).is_ok_and(|config| !config.data.join("fleet").exists())
+}
+
+/// Returns the default configuration, with the lines replaced that `data` and `listen` decide.
 fn render(data: Option<&Path>, listen: Option<SocketAddr>) -> String {
     let line = |line: &str| match (line.split_once(" = "), data, listen) {
         (Some(("data", _)), Some(data), _) => {
@@ -76,7 +81,8 @@ const TAKES_ALL: &str = "
 root = false
 ";
 
-/// A machine that `is_new`, and names none here or in its file, takes all. Returns whether the file has changed.
+/// Adds a `[[component]]` for each name that has none, and returns whether the file has changed. A machine that
+/// `is_new`, and names no component here or in its file, gets an `[allow]` with which it takes any.
 pub(super) fn add_components(
     path: &Path,
     config: &Config,
@@ -84,12 +90,15 @@ pub(super) fn add_components(
     is_new: bool,
 ) -> Result<bool, Problem> {
     let mut known = config.component_names();
-    let mut added: String = names
-        .iter()
-        .filter(|name| known.insert((*name).clone()))
-        .map(|name| format!("\n[[component]]\nname = \"{name}\"\n"))
-        .collect();
-    if is_new && names.is_empty() && config.allow.is_none() && config.components.iter().all(|one| one.agent) {
+    let mut added = String::new();
+    for name in names {
+        if known.insert(name.clone()) {
+            added += &format!("\n[[component]]\nname = \"{name}\"\n");
+        }
+    }
+
+    let takes_nothing = config.allow.is_none() && config.components.iter().all(|component| component.agent);
+    if is_new && names.is_empty() && takes_nothing {
         added += TAKES_ALL;
     }
     if added.is_empty() {
@@ -97,7 +106,10 @@ pub(super) fn add_components(
     }
     edit(path, |text| {
         let text = text.to_owned() + &added;
-        text.parse::<toml::Table>().map(|_| text).map_err(|_| "it lists its components inline".to_owned())
+        if text.parse::<toml::Table>().is_err() {
+            return Err("it lists its components inline".to_owned());
+        }
+        Ok(text)
     })
 }
 
@@ -106,8 +118,11 @@ pub(super) fn edit(
     path: &Path,
     change: impl FnOnce(&str) -> Result<String, String>,
 ) -> Result<bool, Problem> {
-    let found = path.canonicalize().and_then(|path| Ok((std::fs::read(&path)?, path.metadata()?, path)));
-    let (bytes, before, path) = found.map_err(|error| Problem::reading(path, &error))?;
+    let unreadable = |error| Problem::reading(path, &error);
+    let path = path.canonicalize().map_err(unreadable)?;
+    let bytes = std::fs::read(&path).map_err(unreadable)?;
+    let before = path.metadata().map_err(unreadable)?;
+
     let failed =
         |why| Problem::bad_input(format!("cannot add to {}", path.display()), why, "edit it by hand");
     let old = text::decode(bytes).map_err(|why| failed(why.to_string()))?;
@@ -116,7 +131,7 @@ pub(super) fn edit(
         return Ok(false);
     }
     write_atomic(&path, text.as_bytes(), before.mode())?;
-    // Only root can, and anybody else owned it already.
+    // Only root can restore the owner, and anybody else owned it already.
     let _ = std::os::unix::fs::chown(&path, Some(before.uid()), Some(before.gid()));
     Ok(true)
 }

@@ -1,9 +1,13 @@
 //! `swell join`: sets this machine up from a token, and starts its agent.
+//!
+//! [`run`] writes `agent.toml` (`config`, `permissions`) and a [`JoinRecord`] with the token, says what releases may do
+//! here (`rights`), and starts the agent (`start`). The agent then asks the fleet for admission. Running the command
+//! again changes only what differs.
 
 #![cfg(target_os = "linux")]
 
-mod allowing;
 mod config;
+mod permissions;
 mod rights;
 mod start;
 
@@ -35,6 +39,7 @@ use groundswell_storage::leaving::{has_left, set_membership_aside};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::labels::{LabelChanges, parse_label};
 use groundswell_terminal::progress::spinner;
+use groundswell_terminal::prompt::print_note;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, when};
@@ -47,7 +52,7 @@ use crate::check::{check_kernel, is_in_use};
 const TOKEN_FILE_BYTES_MAX: u64 = 64 * 1024;
 /// If a token seems to have expired longer ago, this machine's clock is more likely wrong. Members judge it anyway.
 const EXPIRED_PLAUSIBLY_S: u64 = 180 * 86_400;
-/// The journal, and one release of the agent.
+/// The least free disk space: enough for the journal and one release of the agent.
 const FREE_BYTES_MIN: u64 = 100_000_000;
 
 /// Makes this machine's key, starts its agent, and asks the fleet to admit it
@@ -76,8 +81,8 @@ pub(crate) struct JoinArgs {
     component: Vec<List<ComponentName>>,
     /// Let releases have: containers; for those also privileged, engine-socket, gpus, host-network, host-pid, a path,
     /// a device or a capability
-    #[arg(long, value_name = "WHAT,...", value_parser = |text: &str| parse_list(text, allowing::parse))]
-    allow: Vec<List<allowing::Permission>>,
+    #[arg(long, value_name = "WHAT,...", value_parser = |text: &str| parse_list(text, permissions::parse))]
+    allow: Vec<List<permissions::Permission>>,
     /// The labels to ask for
     #[arg(long, alias = "label", value_name = "zone=Z,ring=R,class=C", value_parser = LabelChanges::parse_without_own)]
     labels: Vec<LabelChanges>,
@@ -119,7 +124,7 @@ pub(crate) struct JoinArgs {
 /// One value of an option. clap would take a `Vec` for several.
 type List<T> = Vec<T>;
 
-/// Templates leave spaces and empty items.
+/// Splits an option's value and parses each item. It skips the spaces and empty items that templates leave.
 fn parse_list<T, E>(text: &str, parse: impl Fn(&str) -> Result<T, E>) -> Result<List<T>, E> {
     text.split([',', ';', ' ', '\n']).map(str::trim).filter(|item| !item.is_empty()).map(parse).collect()
 }
@@ -153,6 +158,7 @@ pub(crate) fn run(args: &JoinArgs, screen: Screen) -> Result<ExitCode, CliError>
             "run it with sudo, or name a --config of your own",
         ));
     }
+
     let config = config::read_or_make(&args.config, args.data.as_deref(), args.listen)?;
     if has_left(&config.data) {
         begin_anew(token.as_ref(), &config)?;
@@ -164,11 +170,15 @@ pub(crate) fn run(args: &JoinArgs, screen: Screen) -> Result<ExitCode, CliError>
         running: running.is_some(),
         ..JoinReport::default()
     };
+
     let user = if rustix::process::geteuid().is_root() { "root" } else { "the agent's user" };
     report.rights = rights::notes(&config::read(&args.config)?, &args.config, user);
-    for note in report.rights.iter().filter(|_| !screen.json) {
-        groundswell_terminal::prompt::print_note(&format!("note: {note}"));
+    if !screen.json {
+        for note in &report.rights {
+            print_note(&format!("note: {note}"));
+        }
     }
+
     if args.no_start {
         let start = if start::enable_unit(&args.config) { "boots" } else { "first runs its agent" };
         return screen.print(&CommandOutput::new(
@@ -176,15 +186,17 @@ pub(crate) fn run(args: &JoinArgs, screen: Screen) -> Result<ExitCode, CliError>
             &report,
         ));
     }
+
     set_aside_if_cloned(&config.data)?;
     let node = keys::read_or_make(&config.data.join("identity.key"))?.0.public();
     report.node = Some(node);
     report.fingerprint = Some(fingerprint(&node));
-    let outdated = running.map(|status| status.pid).filter(|_| report.changed);
+    let outdated = if report.changed { running.map(|status| status.pid) } else { None };
     args.start(&daemon, report, outdated, screen)
 }
 
 impl JoinArgs {
+    /// Reads the token from `--token-file`, the argument or `$SWELL_TOKEN`, if any of them has one.
     fn read_token(&self) -> Result<Option<Token>, Problem> {
         let bad = |why: &str| {
             Problem::bad_input(
@@ -195,14 +207,7 @@ impl JoinArgs {
         };
         let text = match &self.token_file {
             Some(path) => {
-                let mut bytes = Vec::new();
-                let file = if path == "-" {
-                    Ok(Box::new(std::io::stdin()) as Box<dyn Read>)
-                } else {
-                    std::fs::File::open(path).map(|file| Box::new(file) as _)
-                };
-                file.and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes))
-                    .map_err(|error| Problem::reading(path, &error))?;
+                let bytes = read_token_file(path).map_err(|error| Problem::reading(path, &error))?;
                 Some(text::decode(bytes).map_err(|why| bad(&why.to_string()))?)
             }
             None => self
@@ -213,20 +218,24 @@ impl JoinArgs {
         text.map(|text| text.parse().map_err(bad)).transpose()
     }
 
-    /// Returns whether anything changed.
+    /// Checks the token, and writes it and the options to the disk. Returns whether anything changed. `running` is the
+    /// status of this machine's agent, if one runs.
     fn set_up(
         &self,
         token: Option<Token>,
         config: &Config,
         running: Option<&AgentStatus>,
     ) -> Result<bool, Problem> {
-        // A damaged record is replaced.
-        let before =
-            JoinRecord::read(&config.data).or_else(|problem| token.as_ref().map(|_| None).ok_or(problem))?;
+        let before = match JoinRecord::read(&config.data) {
+            Ok(before) => before,
+            // A damaged record is replaced.
+            Err(_) if token.is_some() => None,
+            Err(problem) => return Err(problem),
+        };
         let token = token.or(before.as_ref().map(|before| before.token.clone()));
         if token.is_none() && running.is_some() && !self.allow.concat().is_empty() {
             // It was enrolled by hand.
-            return config::edit(&self.config, |file| allowing::add(file, &self.allow.concat()));
+            return self.add_permissions();
         }
         let token = token.ok_or_else(|| {
             Problem::usage(
@@ -235,36 +244,37 @@ impl JoinArgs {
                 "paste the line that `swell fleet token` prints",
             )
         })?;
+
         let is_member = running.is_some_and(|status| status.membership.join.is_none());
-        if self.new_key || !is_member && before.as_ref().is_none_or(|before| before.token != token) {
+        let is_new_token = before.as_ref().is_none_or(|before| before.token != token);
+        if self.new_key || (!is_member && is_new_token) {
             check_expiry(&token)?;
         }
         if before.is_none() {
             check_disk(&config.data)?;
         }
-        check_fleet(&token, config, running)?;
+        refuse_or_forget_other_fleet(&token, config, running)?;
+
         let record = self.record(token, before.as_ref());
         if let Some(Err(why)) = record.proxy.as_ref().map(|(url, exceptions)| Proxy::new(url, exceptions)) {
-            groundswell_terminal::prompt::print_note(&format!("note: HTTPS_PROXY is not used, since {why}"));
+            print_note(&format!("note: HTTPS_PROXY is not used, since {why}"));
         }
-        if is_member
-            && !self.new_key
-            && before.as_ref().is_some_and(|before| {
-                (&before.labels, before.elector, before.device)
-                    != (&record.labels, record.elector, record.device)
-            })
-        {
-            groundswell_terminal::prompt::print_note(
-                "note: a member keeps the labels of the census: change them with `swell fleet enrol`",
-            );
+        let changes_enrolment = before.as_ref().is_some_and(|before| {
+            before.labels != record.labels
+                || before.elector != record.elector
+                || before.device != record.device
+        });
+        if is_member && !self.new_key && changes_enrolment {
+            print_note("note: a member keeps the labels of the census: change them with `swell fleet enrol`");
         }
+
         let has_new_components = config::add_components(
             &self.config,
             config,
             &self.component.concat(),
             before.is_none() && !is_member,
         )?;
-        let allows_more = config::edit(&self.config, |file| allowing::add(file, &self.allow.concat()))?;
+        let allows_more = self.add_permissions()?;
         if self.new_key {
             set_key_aside(&config.data)?;
         }
@@ -275,29 +285,45 @@ impl JoinArgs {
         Ok(is_new || has_new_components || allows_more || self.new_key)
     }
 
-    /// Options that were not given keep their values.
+    /// Writes `--allow` into the configuration. Returns whether the file has changed.
+    fn add_permissions(&self) -> Result<bool, Problem> {
+        config::edit(&self.config, |file| permissions::add(file, &self.allow.concat()))
+    }
+
+    /// Builds the record from which the agent joins. Options that were not given keep their values from `before`.
     fn record(&self, token: Token, before: Option<&JoinRecord>) -> JoinRecord {
         let mut labels = before.map(|before| before.labels.clone()).unwrap_or_default();
-        self.labels.iter().for_each(|changes| changes.apply(&mut labels));
+        for changes in &self.labels {
+            changes.apply(&mut labels);
+        }
+
+        // An empty HTTPS_PROXY removes the earlier proxy.
+        let mut proxy = proxy::of_environment();
+        if proxy.is_none() && std::env::var_os("HTTPS_PROXY").is_none() {
+            proxy = before.and_then(|before| before.proxy.clone());
+        }
+        let peers = match before {
+            Some(before) if self.peer.is_empty() => before.peers.clone(),
+            _ => self.peer.concat(),
+        };
+
         JoinRecord {
             token,
             labels,
             name: self.name.clone().or_else(|| before?.name.clone()),
             device: self.device || before.is_some_and(|before| before.device),
-            proxy: proxy::of_environment()
-                .or_else(|| before?.proxy.clone().filter(|_| std::env::var_os("HTTPS_PROXY").is_none())),
+            proxy,
             elector: !self.no_elector && before.is_none_or(|before| before.elector),
-            peers: before
-                .filter(|_| self.peer.is_empty())
-                .map_or_else(|| self.peer.concat(), |before| before.peers.clone()),
+            peers,
         }
     }
 
-    /// `outdated` is the process of an agent that runs with the settings of before.
+    /// Starts the agent and prints the fleet's answer, or says how to start it where systemd cannot. `outdated` is the
+    /// process of an agent that runs with the settings of before.
     fn start(
         &self,
         daemon: &Daemon,
-        mut report: JoinReport,
+        report: JoinReport,
         outdated: Option<u32>,
         screen: Screen,
     ) -> Result<ExitCode, CliError> {
@@ -307,15 +333,9 @@ impl JoinArgs {
         );
         if self.run {
             screen.print(&CommandOutput::new(line, &report))?;
-            // Services inherit the environment.
-            let error = Command::new(OWN_BINARY)
-                .arg0("swell")
-                .args(["agent", "--config"])
-                .arg(&self.config)
-                .env_remove("SWELL_TOKEN")
-                .exec();
-            return Err(Problem::reading(Path::new(OWN_BINARY), &error).into());
+            return Err(exec_agent(&self.config).into());
         }
+
         if is_systemd_running() && start::enable_unit(&self.config) {
             if outdated.is_some() {
                 start::hang_up_unit()?;
@@ -332,43 +352,69 @@ impl JoinArgs {
                 .with_success(!self.wait),
             );
         }
+
         if self.wait && !screen.json {
-            groundswell_terminal::prompt::print_note(line.trim_end());
+            print_note(line.trim_end());
         }
         let status = {
             let _spinner = spinner("waiting for the fleet", screen);
             start::wait(daemon, outdated, self.wait)?
         };
-        report.running = true;
-        report.admitted = start::takes_part(&status);
-        report.join = status.membership.join.clone();
-        if let Some(why) =
-            report.join.as_ref().and_then(|join| join.refused.as_ref()).filter(|_| !report.admitted)
-        {
-            return Err(CliError::new(
-                Code::Refused,
-                "the fleet refuses this machine",
-                why,
-                "join with a new token from `swell fleet token`",
-            ));
-        }
-        let role = if report.join.is_some() {
-            "guest"
-        } else if status.node.check_in.is_some() {
-            "device"
-        } else {
-            "member"
-        };
-        let text = if report.admitted {
-            format!("this machine is a {role} of {}\n", status.node.fleet_name)
-        } else {
-            before_admission(&status, screen)
-        };
-        screen.print(&CommandOutput::new(text, &report))
+        screen.print(&describe_admission(report, &status, screen)?)
     }
 }
 
-/// A machine that has left joins as a new one, since it cannot know whether its old key has been retired.
+/// Reads a file, or standard input for `-`.
+fn read_token_file(path: &Path) -> std::io::Result<Vec<u8>> {
+    let source: Box<dyn Read> =
+        if path == "-" { Box::new(std::io::stdin()) } else { Box::new(std::fs::File::open(path)?) };
+    let mut bytes = Vec::new();
+    source.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// Replaces this process with the agent. Returns only on failure.
+fn exec_agent(config: &Path) -> Problem {
+    // Services inherit the environment, so the token is taken out of it.
+    let error = Command::new(OWN_BINARY)
+        .arg0("swell")
+        .args(["agent", "--config"])
+        .arg(config)
+        .env_remove("SWELL_TOKEN")
+        .exec();
+    Problem::reading(Path::new(OWN_BINARY), &error)
+}
+
+/// Completes the report from the agent's status. Fails if the fleet has refused the machine.
+fn describe_admission(
+    mut report: JoinReport,
+    status: &AgentStatus,
+    screen: Screen,
+) -> Result<CommandOutput, CliError> {
+    report.running = true;
+    report.admitted = start::takes_part(status);
+    report.join = status.membership.join.clone();
+
+    if !report.admitted {
+        if let Some(why) = report.join.as_ref().and_then(|join| join.refused.as_ref()) {
+            let todo = "join with a new token from `swell fleet token`";
+            return Err(CliError::new(Code::Refused, "the fleet refuses this machine", why, todo));
+        }
+        return Ok(CommandOutput::new(before_admission(status, screen), &report));
+    }
+
+    let role = if report.join.is_some() {
+        "guest"
+    } else if status.node.check_in.is_some() {
+        "device"
+    } else {
+        "member"
+    };
+    Ok(CommandOutput::new(format!("this machine is a {role} of {}\n", status.node.fleet_name), &report))
+}
+
+/// Sets aside the membership of a machine that has left. It joins as a new one, since it cannot know whether its old
+/// key has been retired.
 fn begin_anew(token: Option<&Token>, config: &Config) -> Result<(), Problem> {
     let data = &config.data;
     let Some(token) = token else {
@@ -381,7 +427,7 @@ fn begin_anew(token: Option<&Token>, config: &Config) -> Result<(), Problem> {
         return Err(Problem::refused("cannot join", why, "run `swell leave` to its end first"));
     }
     let aside = set_membership_aside(data).map_err(|error| Problem::writing(data, &error))?;
-    groundswell_terminal::prompt::print_note(&format!(
+    print_note(&format!(
         "note: this machine has left a fleet, and joins with a new key. Services find their data in {} again. The rest \
          is in {}, which you may delete",
         data.join("state").display(),
@@ -402,26 +448,30 @@ fn check_expiry(token: &Token) -> Result<(), Problem> {
 }
 
 fn check_disk(data: &Path) -> Result<(), Problem> {
-    match data
-        .ancestors()
-        .find_map(|folder| rustix::fs::statvfs(folder).ok())
-        .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
-    {
-        Some(free) if free < FREE_BYTES_MIN => {
-            let why = format!(
-                "the disk of {} has {} free, and the agent needs {} besides your releases",
-                data.display(),
-                bytes(free),
-                bytes(FREE_BYTES_MIN)
-            );
-            Err(Problem::local("cannot join", why, "free some space, or set `data` in agent.toml"))
-        }
-        _ => Ok(()),
+    // The data folder may not exist yet.
+    let Some(disk) = data.ancestors().find_map(|folder| rustix::fs::statvfs(folder).ok()) else {
+        return Ok(());
+    };
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    if free >= FREE_BYTES_MIN {
+        return Ok(());
     }
+    let why = format!(
+        "the disk of {} has {} free, and the agent needs {} besides your releases",
+        data.display(),
+        bytes(free),
+        bytes(FREE_BYTES_MIN)
+    );
+    Err(Problem::local("cannot join", why, "free some space, or set `data` in agent.toml"))
 }
 
-/// A machine that was given the wrong token may change its mind until it is admitted.
-fn check_fleet(token: &Token, config: &Config, running: Option<&AgentStatus>) -> Result<(), Problem> {
+/// Refuses if the machine belongs to another fleet than the token. One that was given the wrong token may change its
+/// mind until it is admitted: the other fleet's id is then removed from the data folder.
+fn refuse_or_forget_other_fleet(
+    token: &Token,
+    config: &Config,
+    running: Option<&AgentStatus>,
+) -> Result<(), Problem> {
     let fleet = token.invitation.fleet;
     let mark = config.data.join("fleet");
     let refuse = |todo: String| {
@@ -435,10 +485,13 @@ fn check_fleet(token: &Token, config: &Config, running: Option<&AgentStatus>) ->
             config.fleet.display()
         ));
     }
-    if !std::fs::read_to_string(&mark).is_ok_and(|held| held.trim() != fleet.0.to_string()) {
+
+    let names_other_fleet = std::fs::read_to_string(&mark).is_ok_and(|id| id.trim() != fleet.0.to_string());
+    if !names_other_fleet {
         return Ok(());
     }
-    if running.is_none_or(|status| status.node.policy > 0) {
+    let may_be_admitted = running.is_none_or(|status| status.node.policy > 0);
+    if may_be_admitted {
         return refuse("to move it, run `swell leave` first; its services' data stays".to_owned());
     }
     std::fs::remove_file(&mark).map_err(|error| Problem::writing(&mark, &error))

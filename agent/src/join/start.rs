@@ -11,11 +11,14 @@ use groundswell_terminal::failure::{CliError, Code};
 use super::config::SYSTEM_PATH;
 
 pub(crate) const UNIT: &str = "groundswell.service";
-/// The first machine of a fleet finds nobody.
+/// How long to wait for a member to hear the request. The first machine of a fleet finds nobody.
 const FIND_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the agent may stay silent.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Also works in an image that is being built.
+/// Enables the systemd unit if `config` is the one that it uses, and returns whether it did. This also works in an
+/// image that is being built.
 pub(super) fn enable_unit(config: &Path) -> bool {
     config == SYSTEM_PATH && systemctl(&["enable"]).is_ok()
 }
@@ -28,7 +31,7 @@ pub(super) fn start_unit() -> Result<(), CliError> {
     systemctl(&["start"])
 }
 
-/// Unlike a restart, this leaves services running. systemd starts the next agent.
+/// Ends the agent with SIGHUP, and systemd starts the next. Unlike a restart, this leaves services running.
 pub(super) fn hang_up_unit() -> Result<(), CliError> {
     systemctl(&["kill", "--kill-who=main", "--signal=HUP"])
 }
@@ -47,6 +50,7 @@ fn systemctl(arguments: &[&str]) -> Result<(), CliError> {
     ))
 }
 
+/// Whether the machine is a member, or a guest that has a link to the fleet.
 pub(super) fn takes_part(status: &AgentStatus) -> bool {
     status.membership.join.as_ref().is_none_or(|join| join.guest && !status.swarm.routes.is_empty())
 }
@@ -65,15 +69,17 @@ pub(super) fn wait(
             Ok(status) if Some(status.pid) != replaced => {
                 answered_at = Instant::now();
                 let join = status.membership.join.clone().unwrap_or_default();
-                let has_news = join.heard_by.is_some() && !join.guest
-                    || up_since.get_or_insert(answered_at).elapsed() >= FIND_TIMEOUT;
-                if takes_part(&status) || join.refused.is_some() || has_news && !until_admitted {
+                let awaits_admission = join.heard_by.is_some() && !join.guest;
+                let has_news =
+                    awaits_admission || up_since.get_or_insert(answered_at).elapsed() >= FIND_TIMEOUT;
+                let is_decided = takes_part(&status) || join.refused.is_some();
+                if is_decided || (has_news && !until_admitted) {
                     return Ok(status);
                 }
             }
             other if answered_at.elapsed() >= START_TIMEOUT => return other,
             _ => {}
         }
-        std::thread::sleep(Duration::from_millis(100));
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -17,12 +17,13 @@ use super::{REFUSED, unfinished};
 use crate::check::is_in_use;
 use crate::join::{UNIT, is_systemd_running};
 
-/// As in `groundswell.service`.
+/// How long the agent gets to end by itself, as in `groundswell.service`.
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most supervisors have started the next agent by then, so that [`keep_out`] notices it.
+/// How long to wait after ending the agent. Most supervisors have started the next by then, so that [`keep_out`]
+/// notices it.
 const RESTART_TIME: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The standard output of `systemctl`, or its complaint.
 fn systemctl(arguments: &[&str]) -> Result<String, String> {
@@ -38,7 +39,7 @@ fn is_unit_enabled(settings: &Settings) -> bool {
     settings.is_of_system() && systemctl(&["is-enabled", UNIT]).is_ok_and(|state| state == "enabled")
 }
 
-/// A unit that waits for its restart counts too.
+/// Whether this agent's systemd unit is active. One that waits for its restart counts too.
 fn is_unit_up(settings: &Settings) -> bool {
     if !settings.is_of_system() || !is_systemd_running() {
         return false;
@@ -48,11 +49,11 @@ fn is_unit_up(settings: &Settings) -> bool {
 }
 
 /// Whether the agent runs, or would at the next boot.
-pub(super) fn is_there(settings: &Settings) -> bool {
+pub(super) fn is_running_or_enabled(settings: &Settings) -> bool {
     is_in_use(&settings.data) || is_unit_up(settings) || is_unit_enabled(settings)
 }
 
-fn has_word(pid: Pid, wanted: &str) -> bool {
+fn has_argument(pid: Pid, wanted: &str) -> bool {
     proc::command_line(pid).iter().any(|word| word == wanted)
 }
 
@@ -73,10 +74,12 @@ fn journal_holder(data: &Path) -> Option<Pid> {
                 .is_ok_and(|file| file.dev() == journal.dev() && file.ino() == journal.ino())
     };
     let holds_journal = |pid: &Pid| {
-        let descriptors = fs::read_dir(format!("/proc/{}/fd", pid.as_raw_nonzero()));
-        descriptors.into_iter().flatten().flatten().any(|entry| is_journal(&entry.path()))
+        let Ok(descriptors) = fs::read_dir(format!("/proc/{}/fd", pid.as_raw_nonzero())) else {
+            return false;
+        };
+        descriptors.filter_map(Result::ok).any(|entry| is_journal(&entry.path()))
     };
-    proc::all_processes().filter(|pid| has_word(*pid, "agent")).find(holds_journal)
+    proc::all_processes().filter(|pid| has_argument(*pid, "agent")).find(holds_journal)
 }
 
 /// The agent's process and, before it, that of its launcher.
@@ -87,7 +90,7 @@ fn processes(settings: &Settings) -> Vec<Pid> {
     let found = journal_holder(&settings.data).or_else(|| listener(&settings.socket));
     let Some(agent) = found else { return Vec::new() };
     match proc::parent(agent) {
-        Some(launcher) if has_word(agent, "--launched") && has_word(launcher, "agent") => {
+        Some(launcher) if has_argument(agent, "--launched") && has_argument(launcher, "agent") => {
             vec![launcher, agent]
         }
         _ => vec![agent],
@@ -143,6 +146,7 @@ pub(super) fn stop(settings: &Settings) -> Result<(), CliError> {
     Ok(())
 }
 
+/// Sends SIGTERM and waits, then SIGKILL if any process is left.
 fn end(processes: &[Pid]) {
     // A descriptor never stands for a later process with the same number.
     let held: Vec<_> =
@@ -158,7 +162,7 @@ fn end(processes: &[Pid]) {
             if !processes.iter().any(|pid| proc::is_running(*pid)) {
                 return;
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }

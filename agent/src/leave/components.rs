@@ -8,6 +8,7 @@ use groundswell_release::definition::{Definition, Installs, Runs};
 use groundswell_release::problem::Problem;
 use groundswell_storage::leaving::names_in;
 
+/// What the components have put on the machine, outside the data folder.
 #[derive(Default)]
 pub(super) struct Traces {
     /// The names of the users that any of their versions ran as.
@@ -25,11 +26,12 @@ pub(super) fn names(data: &Path) -> Result<Vec<String>, Problem> {
     Ok(folders.iter().filter_map(|folder| Some(folder.file_name()?.to_str()?.to_owned())).collect())
 }
 
-/// The folders in which keepers are recorded: those of components, and those of maintenance jobs.
+/// Returns the folders of components and maintenance jobs in which keepers are recorded. A keeper is the process that
+/// supervises a program where systemd does not.
 pub(super) fn keeper_folders(data: &Path) -> Result<Vec<PathBuf>, Problem> {
-    let mut all = folders_in(&data.join("services"))?;
-    all.extend(folders_in(&data.join("maintenance"))?);
-    Ok(all)
+    let mut folders = folders_in(&data.join("services"))?;
+    folders.extend(folders_in(&data.join("maintenance"))?);
+    Ok(folders)
 }
 
 fn folders_in(parent: &Path) -> Result<Vec<PathBuf>, Problem> {
@@ -38,6 +40,7 @@ fn folders_in(parent: &Path) -> Result<Vec<PathBuf>, Problem> {
 }
 
 impl Traces {
+    /// Collects the traces from the definitions of all recorded versions of `components`.
     pub(super) fn read(data: &Path, components: &[String]) -> Self {
         let mut traces = Self::default();
         for name in components {
@@ -60,12 +63,14 @@ impl Traces {
         traces
     }
 
+    /// Notes a folder that a service writes to, if it exists outside the data folder.
     pub(super) fn add_folder(&mut self, folder: &Path, data: &Path) {
         if folder.is_absolute() && !folder.starts_with(data) && folder.exists() {
             self.outside.insert(folder.to_owned());
         }
     }
 
+    /// Notes what leaving does not undo: the operator's own unit, packages, or a kernel.
     fn add_remains(&mut self, name: &str, definition: &Definition, record: &ComponentRecord) {
         if let Runs::Unit(unit) = &definition.runs {
             self.remains.push(format!(

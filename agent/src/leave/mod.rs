@@ -36,6 +36,7 @@ use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt;
 use groundswell_terminal::runtime::single_threaded;
 use groundswell_terminal::screen::{CommandOutput, Screen};
+use tokio::runtime::Runtime;
 
 use self::plan::Plan;
 use self::settings::Settings;
@@ -70,6 +71,7 @@ pub(crate) struct LeaveArgs {
     config: PathBuf,
 }
 
+/// Shows what leaving would do, asks, and does it.
 pub(crate) fn run(args: &LeaveArgs, screen: Screen) -> Result<ExitCode, CliError> {
     let settings = Settings::read(&args.config)?;
     settings.check_rights()?;
@@ -85,17 +87,26 @@ pub(crate) fn run(args: &LeaveArgs, screen: Screen) -> Result<ExitCode, CliError
         prompt::confirm("Go on?", "nothing was changed")?;
     }
 
+    let announced = plan.staying();
     let working = spinner("stopping the agent and its services", screen);
-    if plan.is_marked_first {
+    let done = carry_out(plan, args, &settings, &runtime)?;
+    drop(working);
+    screen.print(&CommandOutput::new(done.describe_outcome(&announced, screen), &done.report()))
+}
+
+/// Stops the agent and removes what it made. Returns the plan as it was carried out.
+fn carry_out(plan: Plan, args: &LeaveArgs, settings: &Settings, runtime: &Runtime) -> Result<Plan, CliError> {
+    if plan.needs_left_mark {
         mark_as_left(&settings.data).map_err(|error| unfinished("write to the data folder", error))?;
     }
-    agent::stop(&settings)?;
+    agent::stop(settings)?;
+
     // The agent may have installed more while the question was open.
-    let mut done = Plan::make(&settings, args.purge, &runtime)?;
-    let said = plan.staying();
+    let mut done = Plan::make(settings, args.purge, runtime)?;
     done.include(plan);
-    let lock = agent::keep_out(&settings)?;
-    runtime.block_on(stop_services(&done, &settings))?;
+
+    let _lock = agent::keep_out(settings)?;
+    runtime.block_on(stop_services(&done, settings))?;
     leftovers::remove_secrets(&settings.data).map_err(|error| unfinished("remove the secrets", error))?;
     if done.has_dns {
         runtime
@@ -104,13 +115,11 @@ pub(crate) fn run(args: &LeaveArgs, screen: Screen) -> Result<ExitCode, CliError
     }
     done.users.remove(&settings.data)?;
     // This comes late, so that an engine that is down holds up nothing but the purge.
-    runtime.block_on(remove_containers(&done, &settings))?;
+    runtime.block_on(remove_containers(&done, settings))?;
     if args.purge {
-        purge::delete(&settings)?;
+        purge::delete(settings)?;
     }
-    drop(lock);
-    drop(working);
-    screen.print(&CommandOutput::new(done.describe_outcome(&said, screen), &done.report()))
+    Ok(done)
 }
 
 async fn stop_services(plan: &Plan, settings: &Settings) -> Result<(), CliError> {

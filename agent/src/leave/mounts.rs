@@ -10,7 +10,7 @@ pub(super) fn inside(data: &Path) -> Vec<PathBuf> {
     below(&table, &resolved).iter().map(|point| data.join(point)).collect()
 }
 
-/// Relative to `folder`.
+/// Returns the mount points in `table` that lie below `folder`, relative to it. The table writes a space as `\040`.
 fn below(table: &str, folder: &Path) -> Vec<PathBuf> {
     let points = table.lines().filter_map(|line| line.split(' ').nth(1));
     let points = points.map(|point| PathBuf::from(point.replace("\\040", " ")));

@@ -24,24 +24,28 @@ use super::{REFUSED, agent, purge};
 
 const NAMES_SHOWN: usize = 12;
 
+/// Everything on this machine that leaving removes, and what it leaves in place.
 pub(super) struct Plan {
     /// The data folder is that of a member, and lacks the mark of having left.
-    pub(super) is_marked_first: bool,
+    pub(super) needs_left_mark: bool,
     has_agent: bool,
     pub(super) units: AgentUnits,
     services: BTreeSet<String>,
     jobs: BTreeSet<String>,
+    /// The components that have container images.
     pub(super) with_images: Vec<String>,
     has_secrets: bool,
     pub(super) has_dns: bool,
     pub(super) users: Users,
     /// What a purge deletes, in words.
     deleted: Vec<String>,
+    /// What stays, in words.
     remains: Vec<String>,
     /// What operators call this machine.
     machine: Option<String>,
 }
 
+/// What `--json` prints.
 #[derive(Serialize)]
 pub(super) struct Report {
     changed: bool,
@@ -52,16 +56,18 @@ pub(super) struct Report {
 }
 
 impl Plan {
-    /// Changes nothing. Fails if the machine cannot leave as it is.
+    /// Looks at the machine, and changes nothing. Fails if the machine cannot leave as it is.
     pub(super) fn make(settings: &Settings, purges: bool, runtime: &Runtime) -> Result<Self, CliError> {
         let data = &settings.data;
         agent::check_stoppable(settings)?;
+
         let names = components::names(data)?;
         let mut traces = Traces::read(data, &names);
         traces.users.extend(settings.values_of("user").into_iter().map(str::to_owned));
         for folder in settings.values_of("writable") {
             traces.add_folder(Path::new(folder), data);
         }
+
         let units = AgentUnits::of(data);
         let mut services = BTreeSet::new();
         let mut jobs = BTreeSet::new();
@@ -74,14 +80,16 @@ impl Plan {
                 services.extend(folder.file_name().map(|name| name.to_string_lossy().into_owned()));
             }
         }
+
         if traces.has_packages && package::is_busy() {
             let why = "dpkg is at work, perhaps for a release, and must not be interrupted";
             return Err(CliError::new(Code::Local, REFUSED, why, "run the command again when it has ended"));
         }
+
         let has_joined = ["join.json", "journal"].iter().any(|name| data.join(name).exists());
         let mut plan = Self {
-            is_marked_first: has_joined && !has_left(data),
-            has_agent: agent::is_there(settings),
+            needs_left_mark: has_joined && !has_left(data),
+            has_agent: agent::is_running_or_enabled(settings),
             services,
             jobs,
             with_images: names.iter().filter(|name| image::has_images(name, data)).cloned().collect(),
@@ -93,6 +101,7 @@ impl Plan {
             remains: traces.remains,
             machine: machine_name(settings),
         };
+
         for folder in &traces.outside {
             plan.remains.push(format!("{}, which a service wrote to", folder.display()));
         }
@@ -110,6 +119,7 @@ impl Plan {
         Ok(plan)
     }
 
+    /// Adds what `--purge` deletes, and what stays even then.
     fn add_purge(&mut self, settings: &Settings, components: &[String]) -> Result<(), CliError> {
         let data = &settings.data;
         let config = settings.path.display();
@@ -141,7 +151,7 @@ impl Plan {
 
     /// Adds what was found while the agent still ran.
     pub(super) fn include(&mut self, earlier: Self) {
-        self.is_marked_first |= earlier.is_marked_first;
+        self.needs_left_mark |= earlier.needs_left_mark;
         self.has_agent |= earlier.has_agent;
         self.services.extend(earlier.services);
         self.jobs.extend(earlier.jobs);
@@ -149,13 +159,14 @@ impl Plan {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        !self.is_marked_first && self.going().is_empty()
+        !self.needs_left_mark && self.going().is_empty()
     }
 
+    /// Describes what goes, one line for each kind of thing.
     fn going(&self) -> Vec<String> {
         let list = |names: Vec<&String>| truncated_list(&names, NAMES_SHOWN);
         let mut lines = Vec::new();
-        if self.has_agent || self.is_marked_first {
+        if self.has_agent || self.needs_left_mark {
             lines.push("the agent, which does not start again".to_owned());
         }
         if !self.services.is_empty() {
@@ -190,22 +201,23 @@ impl Plan {
         self.remains.iter().chain(&self.users.remains).cloned().collect()
     }
 
+    /// Returns the text that comes before the question.
     pub(super) fn describe_intent(&self, settings: &Settings) -> String {
         let machine = self.machine.as_ref().map(|name| format!(", {name},")).unwrap_or_default();
         let title = format!("This machine{machine} leaves its fleet ({}).\n", settings.path.display());
         title + &rows("goes", &self.going()) + &rows("stays", &self.staying())
     }
 
-    /// Leaves out what was `said` to stay before the question.
-    pub(super) fn describe_outcome(&self, said: &[String], screen: Screen) -> String {
+    /// Returns the text for a machine that has left. It omits the lines that were `announced` before the question.
+    pub(super) fn describe_outcome(&self, announced: &[String], screen: Screen) -> String {
         let mut text = format!("{} this machine is out of its fleet\n", screen.good("done   "));
-        let mut staying = self.staying();
-        staying.retain(|line| !said.contains(line));
+        let staying: Vec<_> = self.staying().into_iter().filter(|line| !announced.contains(line)).collect();
         text += &rows("stays", &staying);
         let machine = self.machine.as_deref().unwrap_or("NAME");
         text + &screen.faint(&format!("next: on your own computer, swell fleet retire {machine}")) + "\n"
     }
 
+    /// Says why there is nothing to do.
     pub(super) fn describe_nothing(&self, settings: &Settings) -> String {
         let why = if has_left(&settings.data) {
             "this machine has left its fleet".to_owned()
@@ -227,6 +239,7 @@ impl Plan {
     }
 }
 
+/// Indents the lines, with `heading` beside the first.
 fn rows(heading: &str, lines: &[String]) -> String {
     let mut text = String::new();
     for (index, line) in lines.iter().enumerate() {
@@ -235,7 +248,8 @@ fn rows(heading: &str, lines: &[String]) -> String {
     text
 }
 
-/// The machine has one such address, and it belongs to the agent that answers there.
+/// Whether this agent has made itself the machine's name server. The machine has one address for that, and it belongs
+/// to the agent that answers there.
 fn has_dns(settings: &Settings, runtime: &Runtime) -> bool {
     if !rustix::process::geteuid().is_root() {
         return false;
@@ -249,7 +263,8 @@ fn has_dns(settings: &Settings, runtime: &Runtime) -> bool {
     is_ours && runtime.block_on(resolver::has_traces())
 }
 
-/// Only a running agent knows the name that the fleet has for it. The id is always right.
+/// Returns the argument for `swell fleet retire`. Only a running agent knows the name that the fleet has for it; the id
+/// is always right.
 fn machine_name(settings: &Settings) -> Option<String> {
     let node = keys::read(&settings.data.join("identity.key")).ok()?.public();
     let mut names = Admitted::default();

@@ -22,7 +22,7 @@ pub(super) fn entries(settings: &Settings) -> Result<Vec<PathBuf>, CliError> {
     let data = &settings.data;
     let names = names_in(data).map_err(|error| Problem::reading(data, &error))?;
     let mut own = Vec::new();
-    let mut strangers = Vec::new();
+    let mut foreign = Vec::new();
     for name in names {
         let path = data.join(&name);
         let name = name.to_string_lossy().into_owned();
@@ -32,14 +32,14 @@ pub(super) fn entries(settings: &Settings) -> Result<Vec<PathBuf>, CliError> {
         if is_own(&name) {
             own.push(path);
         } else {
-            strangers.push(name);
+            foreign.push(name);
         }
     }
     // In a folder that has other uses, even `logs` or `keys` may be somebody else's. The usual one may have them too, as a
     // link or a mount point.
-    if !strangers.is_empty() {
-        let strangers = truncated_list(&strangers, NAMES_SHOWN);
-        let why = format!("{} also holds what the agent did not make: {strangers}", data.display());
+    if !foreign.is_empty() {
+        let foreign = truncated_list(&foreign, NAMES_SHOWN);
+        let why = format!("{} also holds what the agent did not make: {foreign}", data.display());
         let todo = "move that away, or leave without --purge and delete the rest yourself";
         return Err(CliError::new(Code::Local, REFUSED, why, todo));
     }
@@ -58,7 +58,8 @@ pub(super) fn check_mounts(data: &Path) -> Result<(), CliError> {
     ))
 }
 
-/// The mark and the configuration go last, so that an interrupted purge can be run again.
+/// Deletes the data folder, and deletes or resets the configuration. The mark of having left and the configuration go
+/// last, so that an interrupted purge can be run again.
 pub(super) fn delete(settings: &Settings) -> Result<(), CliError> {
     let failed = |path: &Path, error| unfinished(&format!("delete {}", path.display()), error);
     let mut entries = entries(settings)?;
@@ -68,6 +69,7 @@ pub(super) fn delete(settings: &Settings) -> Result<(), CliError> {
     }
     // A folder stays if it is a mount point, or if it holds a file that stays.
     let _ = fs::remove_dir(&settings.data);
+
     match settings.fate() {
         Fate::Untouched | Fate::Stays => {}
         Fate::Reset(text) => write_atomic(&settings.path, text.as_bytes(), 0o644)?,
@@ -84,7 +86,7 @@ pub(super) fn delete(settings: &Settings) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Links are deleted, and never followed.
+/// Deletes a file, or a folder with all in it. Links are deleted, and never followed.
 fn delete_tree(path: &Path) -> io::Result<()> {
     if !fs::symlink_metadata(path)?.is_dir() {
         return fs::remove_file(path);
@@ -100,7 +102,8 @@ fn delete_tree(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Releases and programs may have folders that even their owner may not write to.
+/// Makes a folder and all below it writable. Releases and programs may have folders that even their owner may not write
+/// to.
 fn make_writable(folder: &Path) -> io::Result<()> {
     fs::set_permissions(folder, Permissions::from_mode(0o700))?;
     for entry in fs::read_dir(folder)? {

@@ -18,12 +18,13 @@ use crate::join::{DEFAULT_CONFIG, SYSTEM_PATH};
 pub(super) const USUAL_DATA: &str = "/var/lib/groundswell";
 const FILE_BYTES_MAX: usize = 1024 * 1024;
 
+/// The paths of one agent, and the unvalidated contents of its configuration.
 pub(super) struct Settings {
     pub(super) path: PathBuf,
     pub(super) data: PathBuf,
     pub(super) socket: PathBuf,
     pub(super) bundle: PathBuf,
-    /// Empty if there is no file.
+    /// The file's text, which is empty if there is no file.
     text: String,
     table: toml::Table,
 }
@@ -42,6 +43,7 @@ pub(super) enum Fate {
 }
 
 impl Settings {
+    /// Reads the configuration at `path`, which need not exist.
     pub(super) fn read(path: &Path) -> Result<Self, Problem> {
         let path = std::path::absolute(path).map_err(|error| Problem::reading(path, &error))?;
         let invalid = |why: String| {
@@ -52,6 +54,7 @@ impl Settings {
         let bytes = if exists { read_bounded(&path, FILE_BYTES_MAX)? } else { Vec::new() };
         let text = text::decode(bytes).map_err(|why| invalid(why.to_string()))?;
         let table = text.parse::<toml::Table>().map_err(|error| invalid(error.message().to_owned()))?;
+
         let named = |key: &str| Some(parent(&path).join(table.get(key)?.as_str()?));
         let data = match named("data") {
             Some(data) => data,
@@ -91,7 +94,7 @@ impl Settings {
         found
     }
 
-    /// Only the agent's own user finds its secrets and its containers.
+    /// Refuses unless the agent's own user runs the command, since only that user finds its secrets and its containers.
     pub(super) fn check_rights(&self) -> Result<(), CliError> {
         let own = geteuid();
         if self.is_of_system() && !own.is_root() {
@@ -117,7 +120,8 @@ impl Settings {
     }
 }
 
-/// Both `swell join` and the package write the default text, and the package puts its setting of `dns` before that.
+/// Tells from its text who made the file. Both `swell join` and the package write the default text, and the package
+/// puts its setting of `dns` before that.
 fn fate_of(text: &str, is_of_system: bool) -> Fate {
     if text.is_empty() {
         return Fate::Untouched;
@@ -134,7 +138,8 @@ fn fate_of(text: &str, is_of_system: bool) -> Fate {
     if text == original { Fate::Untouched } else { Fate::Reset(original) }
 }
 
-/// Keeps a supervisor, or a habit, from bringing the services back.
+/// Refuses to run the agent of a machine that has left. That keeps a supervisor, or a habit, from bringing the services
+/// back.
 pub(crate) fn refuse_if_left(config: &Path) -> Result<(), CliError> {
     // The agent has better words for a bad file.
     let Ok(settings) = Settings::read(config) else { return Ok(()) };

@@ -1,4 +1,5 @@
-//! Which of the users that agents have made go with this agent.
+//! Agents create system users for the services that they run. This finds those of the agent that leaves, and removes
+//! them.
 
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
@@ -14,6 +15,7 @@ use super::{mounts, unfinished};
 
 #[derive(Default)]
 pub(super) struct Users {
+    /// The users to remove.
     pub(super) going: BTreeSet<OwnUser>,
     /// Those that stay, each with the reason.
     pub(super) remains: BTreeSet<String>,
@@ -24,23 +26,24 @@ fn is_owner(user: &OwnUser, path: &Path) -> bool {
 }
 
 /// Whether a mount lies in one of the user's folders, or holds one.
-fn is_in_its_folders(user: &OwnUser, mount: &Path, data: &Path, components: &[String]) -> bool {
+fn overlaps_users_folders(user: &OwnUser, mount: &Path, data: &Path, components: &[String]) -> bool {
     let folders = components
         .iter()
         .map(|name| Folders::of(data, name))
-        .flat_map(|all| [all.state, all.cache, all.logs]);
+        .flat_map(|Folders { state, cache, logs }| [state, cache, logs]);
     folders
         .filter(|folder| is_owner(user, folder))
         .any(|folder| mount.starts_with(&folder) || folder.starts_with(mount))
 }
 
 impl Users {
-    /// `of_units` are the ids that this agent's units run as.
+    /// Finds the users of this agent's components, and decides which can go. `unit_uids` are the ids that its units run
+    /// as.
     pub(super) fn find(
         data: &Path,
         components: &[String],
         traces: &Traces,
-        of_units: &BTreeSet<u32>,
+        unit_uids: &BTreeSet<u32>,
     ) -> Self {
         let mut users = Self::default();
         if !rustix::process::geteuid().is_root() {
@@ -49,12 +52,14 @@ impl Users {
         let mounts = mounts::inside(data);
         for user in own_user::all() {
             let has_state = components.iter().any(|name| is_owner(&user, &Folders::of(data, name).state));
-            if !has_state && !traces.users.contains(&user.name) && !of_units.contains(&user.uid) {
+            let is_ours = has_state || traces.users.contains(&user.name) || unit_uids.contains(&user.uid);
+            if !is_ours {
                 continue;
             }
-            // The next user that is made would get its id, and with that its files.
+
+            // A user with files that stay must stay too: the next user that is made would get its id, and so its files.
             let outside = traces.outside.iter().find(|folder| is_owner(&user, folder));
-            let mounted = mounts.iter().find(|mount| is_in_its_folders(&user, mount, data, components));
+            let mounted = mounts.iter().find(|mount| overlaps_users_folders(&user, mount, data, components));
             if let Some(folder) = outside.or(mounted) {
                 let name = &user.name;
                 let folder = folder.display();
@@ -68,7 +73,8 @@ impl Users {
         users
     }
 
-    /// The services must have ended, so that a process of such a user is somebody else's.
+    /// Removes the users in `going`, but keeps any that still has a process. The services must have ended, so that such
+    /// a process is somebody else's.
     pub(super) fn remove(&mut self, data: &Path) -> Result<(), CliError> {
         let components = components::names(data)?;
         for user in std::mem::take(&mut self.going) {
@@ -90,7 +96,7 @@ impl Users {
     }
 }
 
-/// Leaves nothing of the component to the next user with this id.
+/// Gives the component's folders to root, so that nothing of it is left to the next user with this id.
 fn take_back(user: &OwnUser, data: &Path, component: &str) -> std::io::Result<()> {
     let Folders { state, cache, logs } = Folders::of(data, component);
     let versions = data.join("components").join(component);

@@ -6,8 +6,8 @@ use groundswell_units::formatting::{bytes, count};
 
 use super::{MARGIN, WIDTH, percent};
 
-const LINE: u32 = 22;
-const BAR: f64 = 280.0;
+const LINE_HEIGHT: u32 = 22;
+const BAR_WIDTH: f64 = 280.0;
 const BAR_X: u32 = MARGIN + 220;
 const BAR_HEIGHT: f64 = 10.0;
 
@@ -28,23 +28,24 @@ fn references(canvas: &mut Canvas, inspection: &Inspection) {
         "References",
         "fields that hold an address: correct predictions cost nothing, wrong ones are corrected",
     );
-    for each in &inspection.references {
-        let total = each.predicted.saturating_add(each.wrong);
-        canvas.down(LINE);
-        canvas.text(MARGIN, "", &each.kind);
-        let bar = Bounds { x: f64::from(BAR_X), top: -BAR_HEIGHT, width: BAR, height: BAR_HEIGHT };
+    for group in &inspection.references {
+        let total = group.predicted.saturating_add(group.wrong);
+        canvas.down(LINE_HEIGHT);
+        canvas.text(MARGIN, "", &group.kind);
+        let bar = Bounds { x: f64::from(BAR_X), top: -BAR_HEIGHT, width: BAR_WIDTH, height: BAR_HEIGHT };
         canvas.rectangle("corrected", bar, "");
-        canvas.rectangle("predicted", Bounds { width: BAR * ratio(each.predicted, total), ..bar }, "");
-        let figures = format!("{} of {total} predicted ({})", each.predicted, percent(each.predicted, total));
+        canvas.rectangle("predicted", Bounds { width: BAR_WIDTH * ratio(group.predicted, total), ..bar }, "");
+        let figures =
+            format!("{} of {total} predicted ({})", group.predicted, percent(group.predicted, total));
         canvas.text_end(WIDTH - MARGIN, "faint", &figures);
     }
 }
 
 fn containers(canvas: &mut Canvas, inspection: &Inspection) {
     canvas.section("Opened containers", "decompressed for comparison, and recompressed to the same bytes");
-    for each in &inspection.containers {
-        canvas.down(LINE);
-        canvas.text(MARGIN, "", &each.kind);
-        canvas.text(BAR_X, "faint", &format!("{}, {}", count(each.count, "time"), bytes(each.bytes)));
+    for group in &inspection.containers {
+        canvas.down(LINE_HEIGHT);
+        canvas.text(MARGIN, "", &group.kind);
+        canvas.text(BAR_X, "faint", &format!("{}, {}", count(group.count, "time"), bytes(group.bytes)));
     }
 }

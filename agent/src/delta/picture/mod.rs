@@ -41,6 +41,7 @@ fn heading(canvas: &mut Canvas, name: &str, inspection: &Inspection) {
 
 /// Formats a percentage, with more digits near 0 and 100: `37 %`, `4.2 %`, `0.03 %`, `99.98 %`.
 pub(super) fn percent(part: u64, whole: u64) -> String {
+    // This counts thousandths of a percent.
     let parts = u128::from(part) * 100_000 / u128::from(whole.max(1));
     match parts {
         0 if part == 0 => "0 %".to_owned(),

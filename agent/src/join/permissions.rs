@@ -1,0 +1,145 @@
+//! `swell join --allow`: writes permissions into `agent.toml`.
+
+use groundswell_release::definition::values::Capability;
+use groundswell_release::nearest::nearest;
+use toml_edit::{Array, DocumentMut, InlineTable, Item, TableLike};
+
+/// The words of `--allow`, besides paths, devices and capabilities.
+const WORDS: [&str; 9] = [
+    "containers",
+    "privileged",
+    "engine-socket",
+    "gpus",
+    "host-network",
+    "host-pid",
+    "host-ipc",
+    "host-uts",
+    "host-cgroup",
+];
+
+/// One change to an `allow` table.
+#[derive(Clone, Debug)]
+pub(super) enum Permission {
+    /// Sets this key to `true`.
+    Flag(&'static str),
+    /// Adds `item` to the list under `key`.
+    ListItem { key: &'static str, item: String },
+}
+
+/// Parses one value of `--allow`.
+pub(super) fn parse(text: &str) -> Result<Permission, String> {
+    let word = text.to_lowercase().replace('_', "-");
+    let list_item = |key, item: &str| Permission::ListItem { key, item: item.to_owned() };
+    Ok(match word.as_str() {
+        "containers" | "container" | "images" | "docker" | "podman" => Permission::Flag("images"),
+        "privileged" => Permission::Flag("privileged"),
+        "engine-socket" => Permission::Flag("engine_socket"),
+        "gpus" => Permission::Flag("gpus"),
+        "host-network" | "host-pid" | "host-ipc" | "host-uts" | "host-cgroup" => {
+            list_item("host_namespaces", word.trim_start_matches("host-"))
+        }
+        // Names of the Container Device Interface have a `=`.
+        _ if text.starts_with("/dev/") || text.contains('=') => list_item("devices", text),
+        _ if text.starts_with('/') => list_item("paths", text),
+        _ => {
+            let capability =
+                Capability::try_from(toml::Value::from(text)).map_err(|_| unknown_word(&word))?;
+            list_item("capabilities", &capability.0)
+        }
+    })
+}
+
+fn unknown_word(word: &str) -> String {
+    let hint = nearest(word, &WORDS).map(|near| format!("; did you mean `{near}`?")).unwrap_or_default();
+    format!("there are {}, and paths, devices and capabilities{hint}", WORDS.join(", "))
+}
+
+/// Returns the text of an `agent.toml` with these permissions added. Its comments stay.
+pub(super) fn add(text: &str, permissions: &[Permission]) -> Result<String, String> {
+    if permissions.is_empty() {
+        return Ok(text.to_owned());
+    }
+    let mut file: DocumentMut =
+        text.parse().map_err(|error: toml_edit::TomlError| error.message().to_owned())?;
+    let sections = allow_tables(&mut file);
+    if sections.is_empty() {
+        return Err("it has neither [allow] nor a [[component]] that could be allowed anything".to_owned());
+    }
+    for allow in sections.into_iter().filter_map(Item::as_table_like_mut) {
+        for permission in permissions {
+            permission.add_to(allow);
+        }
+    }
+    Ok(file.to_string())
+}
+
+/// Returns `[allow]`. Without one, it returns the `allow` of each component but the agent, and creates those that
+/// are missing.
+fn allow_tables(file: &mut DocumentMut) -> Vec<&mut Item> {
+    if file.contains_key("allow") {
+        return vec![&mut file["allow"]];
+    }
+    let Some(components) = file.get_mut("component").and_then(Item::as_array_of_tables_mut) else {
+        return Vec::new();
+    };
+
+    let mut tables = Vec::new();
+    for component in components.iter_mut() {
+        let is_agent = component.get("agent").and_then(Item::as_bool) == Some(true);
+        if !is_agent {
+            tables.push(component.entry("allow").or_insert(InlineTable::new().into()));
+        }
+    }
+    tables
+}
+
+impl Permission {
+    fn add_to(&self, allow: &mut dyn TableLike) {
+        match self {
+            Self::Flag(key) => {
+                // `containers` is another name for `images`, and a table may have only one of them.
+                let key =
+                    if *key == "images" && allow.contains_key("containers") { "containers" } else { key };
+                if allow.get(key).and_then(Item::as_bool) != Some(true) {
+                    allow.insert(key, true.into());
+                }
+            }
+            Self::ListItem { key, item } => {
+                let Some(list) = allow.entry(key).or_insert(Array::new().into()).as_array_mut() else {
+                    return;
+                };
+                let is_listed = list.iter().any(|known| known.as_str() == Some(item));
+                if !is_listed {
+                    list.push(item);
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn permissions_are_added_once_where_they_count() {
+        let all =
+            ["Containers", "host_network", "/srv", "/dev/snd", "net_admin"].map(|word| parse(word).unwrap());
+        let expected: toml::Table = "images = true\nhost_namespaces = ['network']\npaths = ['/a', '/srv']\n\
+                                     devices = ['/dev/snd']\ncapabilities = ['CAP_NET_ADMIN']"
+            .parse()
+            .unwrap();
+        let agent = "[[component]]\nname = 'swell'\nagent = true\n";
+        for before in [
+            "# mine\n[allow]\npaths = ['/a']\n",
+            "# mine\n[[component]]\nname = 'web'\nallow.paths = ['/a']\n",
+        ] {
+            let after = add(&(agent.to_owned() + before), &all).unwrap();
+            assert_eq!(add(&after, &all).unwrap(), after);
+            let read: toml::Table = after.parse().unwrap();
+            let allow = read.get("allow").unwrap_or_else(|| &read["component"][1]["allow"]);
+            assert!(allow.as_table() == Some(&expected) && after.contains("# mine"), "{after}");
+        }
+        assert!(add(agent, &all).is_err() && parse("contaners").unwrap_err().contains("`containers`?"));
+    }
+}
