@@ -5,7 +5,7 @@
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, Weak};
@@ -22,9 +22,11 @@ use crate::problem::Problem;
 use crate::tree_files::Directory;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
-/// Enough for deflate but not for xz, which is slowest to recompress.
+/// The memory that a quick delta may use to recompress archives. It is enough for deflate but not for xz, which is
+/// slowest to recompress.
 const QUICK_CONTAINER_BYTES: u64 = 16 << 20;
 
+/// The two versions that a delta leads from and to: the index of each, and where its content lies.
 pub(super) struct VersionPair {
     pub(super) old_tree: Tree,
     pub(super) old: OldFiles,
@@ -49,21 +51,32 @@ pub(super) struct DeltaOutcome {
 
 /// Limits shared by all deltas of a build.
 pub(super) struct DeltaBudget {
-    /// For the smallest delta, and for the quick one.
-    times: [Duration; 2],
+    /// How long the attempt at the smallest delta may take, and how long the quick one.
+    timeouts: [Duration; 2],
     memory: u64,
     /// Abandoned threads, each with the estimated memory that it holds until it exits.
     threads: Vec<(JoinHandle<()>, u64)>,
 }
 
 impl DeltaBudget {
-    pub(super) fn new(times: [Duration; 2], memory: u64) -> Self {
-        Self { times, memory, threads: Vec::new() }
+    pub(super) fn new(timeouts: [Duration; 2], memory: u64) -> Self {
+        Self { timeouts, memory, threads: Vec::new() }
     }
 
     fn abandoned_bytes(&self) -> u64 {
         self.threads.iter().filter(|(thread, _)| !thread.is_finished()).map(|(_, need)| need).sum()
     }
+}
+
+/// One try at making a delta.
+struct Attempt {
+    options: Options,
+    timeout: Duration,
+    /// The estimated peak of its memory, in bytes.
+    memory: u64,
+    /// The file that the delta is written to, which lies at `path`.
+    file: File,
+    path: PathBuf,
 }
 
 /// Tries for the smallest delta, then for a quick one. `report` receives whether this is the quick attempt, the bytes
@@ -75,15 +88,16 @@ pub(super) fn make(
     report: &dyn Fn(bool, u64, Duration),
 ) -> Result<DeltaOutcome, Problem> {
     let files = pair.open_new()?;
-    let load = DiffWorkload::of_trees(&pair.old_tree, &pair.new_tree, &files);
+    let workload = DiffWorkload::of_trees(&pair.old_tree, &pair.new_tree, &files);
     let best = Options { threads: memory::threads(), ..Options::default() };
     let quick = Options { effort: Effort::Fast, container_memory_bytes: QUICK_CONTAINER_BYTES, ..best };
     let pair = Arc::new(pair);
-    let part = paths.0.join("delta.part");
-    let write_error = |error: io::Error| Problem::writing(&part, &error);
+    let partial = paths.0.join("delta.part");
+    let write_error = |error: io::Error| Problem::writing(&partial, &error);
+
     let mut why_not = Vec::new();
-    for (options, time) in [best, quick].into_iter().zip(budget.times) {
-        let need = load.estimated_peak_bytes(&options);
+    for (options, timeout) in [best, quick].into_iter().zip(budget.timeouts) {
+        let need = workload.estimated_peak_bytes(&options);
         let free = budget.memory.saturating_sub(budget.abandoned_bytes());
         if need > free {
             let beside =
@@ -91,34 +105,38 @@ pub(super) fn make(
             why_not.push(memory::describe_shortage(need, free) + beside);
             continue;
         }
-        let out = (File::create_new(&part).map_err(write_error)?, part.clone());
+
+        let file = File::create_new(&partial).map_err(write_error)?;
+        let attempt = Attempt { options, timeout, memory: need, file, path: partial.clone() };
         let report = |done, left| report(options == quick, done, left);
-        if let Some((blob, bytes)) =
-            diff_with_timeout(budget, (time, need), Arc::clone(&pair), options, out, &report)?
-        {
-            std::fs::rename(&part, paths.blob(&blob)).map_err(write_error)?;
+        if let Some((blob, bytes)) = diff_with_timeout(budget, Arc::clone(&pair), attempt, &report)? {
+            std::fs::rename(&partial, paths.blob(&blob)).map_err(write_error)?;
             return Ok(DeltaOutcome { blob: Some((blob, bytes)), why_not });
         }
-        std::fs::remove_file(&part).map_err(write_error)?;
-        why_not.push(format!("it takes longer than the {} s that --delta-seconds allows", time.as_secs()));
+        std::fs::remove_file(&partial).map_err(write_error)?;
+        why_not.push(format!("it takes longer than the {} s that --delta-seconds allows", timeout.as_secs()));
     }
     Ok(DeltaOutcome { blob: None, why_not })
 }
 
+/// Runs the attempt on a thread. Returns the delta's digest and size, or `None` if the time ran out.
 fn diff_with_timeout(
     budget: &mut DeltaBudget,
-    (time, need): (Duration, u64),
     pair: Arc<VersionPair>,
-    options: Options,
-    out: (File, PathBuf),
+    attempt: Attempt,
     report: &dyn Fn(u64, Duration),
 ) -> Result<Option<(Digest, u64)>, Problem> {
+    let Attempt { options, timeout, memory, file, path } = attempt;
     let began = Instant::now();
     let done = Arc::new(AtomicU64::new(0));
     let (ended, outcome) = channel();
     let progress = Arc::downgrade(&done);
-    let thread = std::thread::spawn(move || drop(ended.send(pair.write(&options, out, &progress))));
-    while let Some(left) = time.checked_sub(began.elapsed()) {
+    let thread = std::thread::spawn(move || {
+        // Nobody listens any more if the attempt was abandoned.
+        let _ = ended.send(pair.write_delta(&options, file, &path, &progress));
+    });
+
+    while let Some(left) = timeout.checked_sub(began.elapsed()) {
         match outcome.recv_timeout(left.min(PROGRESS_INTERVAL)) {
             Ok(outcome) => return outcome.map(Some),
             Err(RecvTimeoutError::Timeout) => report(done.load(Ordering::Relaxed), left),
@@ -131,7 +149,7 @@ fn diff_with_timeout(
             }
         }
     }
-    budget.threads.push((thread, need));
+    budget.threads.push((thread, memory));
     Ok(None)
 }
 
@@ -142,10 +160,12 @@ impl VersionPair {
         Ok(files)
     }
 
-    fn write(
+    /// Writes the delta to `file`, which `path` names in errors. Returns its digest and size.
+    fn write_delta(
         &self,
         options: &Options,
-        (file, path): (File, PathBuf),
+        file: File,
+        path: &Path,
         progress: &Weak<AtomicU64>,
     ) -> Result<(Digest, u64), Problem> {
         let open = |path: &PathBuf| Directory::open(path).map_err(|error| Problem::reading(path, &error));
@@ -153,8 +173,12 @@ impl VersionPair {
         let new = &self.new_tree;
         let files = self.open_new()?;
         let mut out = HashingOutput { file: BufWriter::new(file), hasher: blake3::Hasher::new(), progress };
-        let report =
-            &mut |bytes| progress.upgrade().iter().for_each(|done| done.store(bytes, Ordering::Relaxed));
+        let report = &mut |bytes| {
+            if let Some(done) = progress.upgrade() {
+                done.store(bytes, Ordering::Relaxed);
+            }
+        };
+
         let (from, result) = match &self.old {
             OldFiles::Plain(from) => {
                 (from, diff_trees(old, &open(from)?, new, &files, options, &mut out, report))
@@ -163,9 +187,10 @@ impl VersionPair {
                 (from, diff_trees(old, &ChunkedFiles::new(old, from), new, &files, options, &mut out, report))
             }
         };
+
         match result {
             Ok(summary) => Ok((Digest(*out.hasher.finalize().as_bytes()), summary.bytes)),
-            Err(DiffError::Write(error)) => Err(Problem::writing(&path, &error)),
+            Err(DiffError::Write(error)) => Err(Problem::writing(path, &error)),
             Err(error) => Err(Problem::bad_input(
                 format!("cannot make the delta from {}", from.display()),
                 error.to_string(),
@@ -175,7 +200,7 @@ impl VersionPair {
     }
 }
 
-/// Writes fail once `progress` is dropped, which stops an abandoned attempt.
+/// Hashes a delta while it is written. Writes fail once `progress` is dropped, which stops an abandoned attempt.
 struct HashingOutput<'a> {
     file: BufWriter<File>,
     hasher: blake3::Hasher,

@@ -122,7 +122,7 @@ impl ReleaseDirectory {
         let signed: SignedFact =
             codec::decode(&bytes).map_err(|_| bad("it is truncated or damaged".to_owned()))?;
         if signed.signatures.len() > SIGNATURES_MAX
-            || !signed.signatures.is_sorted_by(|one, other| one.key < other.key)
+            || !signed.signatures.is_sorted_by(|left, right| left.key < right.key)
         {
             return Err(bad("its signatures are too many or out of order".to_owned()));
         }
@@ -138,7 +138,7 @@ impl ReleaseDirectory {
         &self.path
     }
 
-    /// A rollback has no blobs: the fleet's machines have them.
+    /// Whether it repeats an earlier release. A rollback has no blobs: the fleet's machines have them.
     pub fn is_rollback(&self) -> bool {
         ReleasePaths(&self.path).original().exists()
     }
@@ -173,7 +173,7 @@ impl ReleaseDirectory {
         write_atomic(&self.path.join(MANIFEST_BEFORE_FILE), &codec::encode(signed), MODE)
     }
 
-    /// Not verified; `None` if it is missing or damaged.
+    /// Reads the previous release's manifest, without verifying it. Returns `None` if it is missing or damaged.
     pub(super) fn manifest_before(&self) -> Option<SignedFact> {
         let bytes = read_bounded(&self.path.join(MANIFEST_BEFORE_FILE), MANIFEST_MAX + SIGNATURES_BYTES);
         codec::decode(&bytes.ok()?).ok()
@@ -189,15 +189,12 @@ impl ReleaseDirectory {
         let blobs =
             self.blobs()?.into_iter().map(|blob| (self.blob_path(&blob.digest), paths.blob(&blob.digest)));
         for (from, to) in documents.into_iter().filter(|(from, _)| from.exists()).chain(blobs) {
-            open_regular(&from)?;
-            if !to.exists() && (from.is_symlink() || fs::hard_link(&from, &to).is_err()) {
-                fs::copy(&from, &to).map_err(|error| Problem::writing(&to, &error))?;
-            }
+            link_or_copy(&from, &to)?;
         }
         write_atomic(&paths.manifest(), &codec::encode(manifest), MODE)
     }
 
-    /// The file may not exist.
+    /// Returns where a blob belongs. The file may not exist.
     pub fn blob_path(&self, digest: &Digest) -> PathBuf {
         ReleasePaths(&self.path).blob(digest)
     }
@@ -206,7 +203,7 @@ impl ReleaseDirectory {
         ReleasePaths(&self.path).blobs()
     }
 
-    /// That of the first build.
+    /// Reads and verifies the index of the first build.
     pub fn read_tree(&self) -> Result<Tree, Problem> {
         self.read_tree_of(&self.manifest.all_builds()[0])
     }
@@ -232,7 +229,7 @@ impl ReleaseDirectory {
         Ok(tree)
     }
 
-    /// A file of its tree, verified. `None` if there is none.
+    /// Reads and verifies a file of the release's tree. Returns `None` if there is no such file.
     pub fn read_file(&self, tree: &Tree, path: &str) -> Result<Option<Vec<u8>>, Problem> {
         let entry = tree.entries().iter().find(|entry| entry.path.as_str() == path);
         let Some(EntryKind::File { chunks, .. }) = entry.map(|entry| &entry.kind) else { return Ok(None) };
@@ -313,6 +310,19 @@ fn with_upgrade_hint(why: BadFact, problem: Problem) -> Problem {
         BadFact::NeedsAgent(needs) => Problem { todo: format!("use swell {needs} or later"), ..problem },
         _ => problem,
     }
+}
+
+/// Gives `to` the content of the regular file `from`, by a hard link if possible. Leaves an existing `to` alone.
+fn link_or_copy(from: &Path, to: &Path) -> Result<(), Problem> {
+    open_regular(from)?;
+    if to.exists() {
+        return Ok(());
+    }
+    let is_linked = !from.is_symlink() && fs::hard_link(from, to).is_ok();
+    if !is_linked {
+        fs::copy(from, to).map_err(|error| Problem::writing(to, &error))?;
+    }
+    Ok(())
 }
 
 /// The distinct chunks of a tree, with their sizes.

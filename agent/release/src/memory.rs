@@ -17,6 +17,11 @@ const EXPANSION_FACTOR: u64 = 4;
 /// Address space reserved per thread: an allocator arena and a stack.
 const THREAD_BYTES: u64 = 66 << 20;
 const THREADS_WHEN_LIMITED: usize = 2;
+/// How xz, zstd and Debian packages begin, whose compressors have large dictionaries.
+const LARGE_DICTIONARY_MAGICS: &[&[u8]] = &[b"\xfd7zXZ", b"\x28\xb5\x2f\xfd", b"!<arch>\ndebian"];
+/// How gzip and zip files begin.
+const DEFLATE_MAGICS: &[&[u8]] = &[b"\x1f\x8b", b"PK\x03\x04"];
+const MAGIC_BYTES_MAX: usize = 14;
 
 /// Inputs to the estimate. Files are diffed one at a time, so the largest one counts.
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,14 +33,15 @@ pub struct DiffWorkload {
 
 impl DiffWorkload {
     pub fn of_file(old_bytes: u64, new: &impl ReadAt) -> Self {
-        let mut head = [0; 14];
-        let read = new.read_exact_at(&mut head, 0).is_ok();
-        let begins = |magics: &[&[u8]]| read && magics.iter().any(|magic| head.starts_with(magic));
-        let recompresses = begins(&[b"\xfd7zXZ", b"\x28\xb5\x2f\xfd", b"!<arch>\ndebian"]);
-        let times = if recompresses || begins(&[b"\x1f\x8b", b"PK\x03\x04"]) { EXPANSION_FACTOR } else { 1 };
-        Self { bytes: old_bytes.max(new.size()).saturating_mul(times), recompresses }
+        let mut head = [0; MAGIC_BYTES_MAX];
+        let has_head = new.read_exact_at(&mut head, 0).is_ok();
+        let begins = |magics: &[&[u8]]| has_head && magics.iter().any(|magic| head.starts_with(magic));
+        let recompresses = begins(LARGE_DICTIONARY_MAGICS);
+        let expansion = if recompresses || begins(DEFLATE_MAGICS) { EXPANSION_FACTOR } else { 1 };
+        Self { bytes: old_bytes.max(new.size()).saturating_mul(expansion), recompresses }
     }
 
+    /// Measures the files of `new` whose content `old` does not have.
     pub fn of_trees(old: &Tree, new: &Tree, new_files: &impl ReadTree) -> Self {
         let content = |entry: &Entry| match entry.kind {
             EntryKind::File { digest, bytes, .. } => Some((digest, bytes)),
@@ -49,23 +55,22 @@ impl DiffWorkload {
             changed += bytes;
             // Read errors are reported later, by the diff.
             let Ok(file) = new_files.open(&entry.path) else { continue };
-            let one = Self::of_file(old.get(&entry.path).and_then(content).map_or(0, |old| old.1), &file);
-            most = Self {
-                bytes: most.bytes.max(one.bytes),
-                recompresses: most.recompresses || one.recompresses,
-            };
+            let old_bytes = old.get(&entry.path).and_then(content).map_or(0, |(_, bytes)| bytes);
+            let workload = Self::of_file(old_bytes, &file);
+            most.bytes = most.bytes.max(workload.bytes);
+            most.recompresses |= workload.recompresses;
         }
         Self { bytes: most.bytes.max(changed.min(GROUP_BYTES)), ..most }
     }
 
     pub fn estimated_peak_bytes(self, options: &Options) -> u64 {
-        let times = match options.effort {
+        let bytes_per_input_byte = match options.effort {
             Effort::Best => 8,
             Effort::Fast => 6,
         };
         let compressor = if self.recompresses { options.container_memory_bytes } else { 0 };
         let compressor = compressor.min(groundswell_delta::CONTAINER_MEMORY_BYTES);
-        BASE_BYTES + times * self.bytes.min(WINDOW_BYTES_MAX.into()) + compressor
+        BASE_BYTES + bytes_per_input_byte * self.bytes.min(WINDOW_BYTES_MAX.into()) + compressor
     }
 }
 
@@ -85,33 +90,80 @@ pub fn describe_shortage(need: u64, free: u64) -> String {
     format!("it needs about {} MiB of memory, and {} MiB are available", need.div_ceil(1 << 20), free >> 20)
 }
 
-fn available_by(space: Option<u64>, data: Option<u64>, read: &dyn Fn(&Path) -> Option<String>) -> u64 {
-    let field = |path: &Path, name: &str| -> Option<u64> {
-        read(path)?.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok())
-    };
-    let own = |name| field(Path::new("/proc/self/status"), name).unwrap_or(0) << 10;
-    let mut bounds = vec![
-        field(Path::new("/proc/meminfo"), "MemAvailable:").map(|kib| kib << 10),
-        space.map(|limit| limit.saturating_sub(own("VmSize:") + THREADS_WHEN_LIMITED as u64 * THREAD_BYTES)),
-        data.map(|limit| limit.saturating_sub(own("VmData:"))),
-    ];
+/// Reads a file of the kernel's. Tests replace it.
+type ReadFile<'a> = &'a dyn Fn(&Path) -> Option<String>;
+
+/// Returns what the tightest limit leaves: the machine's memory, the two rlimits, or any cgroup above this process.
+fn available_by(address_space_limit: Option<u64>, data_limit: Option<u64>, read: ReadFile<'_>) -> u64 {
+    let proc_bytes = |path: &str, name: &str| read_number(read, Path::new(path), name).map(|kib| kib << 10);
+    let used_bytes = |name| proc_bytes("/proc/self/status", name).unwrap_or(0);
+
+    let mut available = proc_bytes("/proc/meminfo", "MemAvailable:").unwrap_or(u64::MAX);
+    if let Some(limit) = address_space_limit {
+        let reserved = used_bytes("VmSize:") + THREADS_WHEN_LIMITED as u64 * THREAD_BYTES;
+        available = available.min(limit.saturating_sub(reserved));
+    }
+    if let Some(limit) = data_limit {
+        available = available.min(limit.saturating_sub(used_bytes("VmData:")));
+    }
+
     for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
-        let (group, [root, limit, used, stat]) = if let Some(group) = line.strip_prefix("0::/") {
-            (group, ["/sys/fs/cgroup", "memory.max", "memory.current", ""])
+        let (own_group, layout) = if let Some(group) = line.strip_prefix("0::/") {
+            (group, CGROUP_V2)
         } else if let Some((_, group)) = line.split_once(":memory:/") {
-            (group, ["/sys/fs/cgroup/memory", "memory.limit_in_bytes", "memory.usage_in_bytes", "total_"])
+            (group, CGROUP_V1)
         } else {
             continue;
         };
-        for group in Path::new(group).ancestors() {
-            let of = |file: &str, name: &str| field(&Path::new(root).join(group).join(file), name);
-            // The page cache counts as used, but can be reclaimed.
-            let cached = |list| of("memory.stat", &format!("{stat}{list}_file ")).unwrap_or(0);
-            let used = of(used, "").unwrap_or(0).saturating_sub(cached("active") + cached("inactive"));
-            bounds.push(of(limit, "").map(|limit| limit.saturating_sub(used)));
+        for group in Path::new(own_group).ancestors() {
+            if let Some(free) = layout.free_bytes(group, read) {
+                available = available.min(free);
+            }
         }
     }
-    bounds.into_iter().flatten().min().unwrap_or(u64::MAX)
+    available
+}
+
+/// Reads the number that follows `prefix` at the start of a line.
+fn read_number(read: ReadFile<'_>, path: &Path, prefix: &str) -> Option<u64> {
+    let text = read(path)?;
+    let mut values = text.lines().filter_map(|line| line.strip_prefix(prefix));
+    values.find_map(|value| value.split_whitespace().next()?.parse().ok())
+}
+
+/// Where one version of cgroups shows a group's memory.
+struct CgroupLayout {
+    root: &'static str,
+    limit_file: &'static str,
+    usage_file: &'static str,
+    /// How the lines of `memory.stat` begin that count the page cache.
+    cache_lines: [&'static str; 2],
+}
+
+const CGROUP_V1: CgroupLayout = CgroupLayout {
+    root: "/sys/fs/cgroup/memory",
+    limit_file: "memory.limit_in_bytes",
+    usage_file: "memory.usage_in_bytes",
+    cache_lines: ["total_active_file ", "total_inactive_file "],
+};
+const CGROUP_V2: CgroupLayout = CgroupLayout {
+    root: "/sys/fs/cgroup",
+    limit_file: "memory.max",
+    usage_file: "memory.current",
+    cache_lines: ["active_file ", "inactive_file "],
+};
+
+impl CgroupLayout {
+    /// Returns what the group's limit leaves, or `None` if it has no limit.
+    fn free_bytes(&self, group: &Path, read: ReadFile<'_>) -> Option<u64> {
+        let folder = Path::new(self.root).join(group);
+        let number = |file: &str, prefix: &str| read_number(read, &folder.join(file), prefix);
+        let limit = number(self.limit_file, "")?;
+        let used = number(self.usage_file, "").unwrap_or(0);
+        // The page cache counts as used, but can be reclaimed.
+        let cached: u64 = self.cache_lines.iter().filter_map(|line| number("memory.stat", line)).sum();
+        Some(limit.saturating_sub(used.saturating_sub(cached)))
+    }
 }
 
 #[cfg(test)]

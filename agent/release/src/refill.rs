@@ -1,4 +1,4 @@
-//! Makes a release with the terms of another, and other files.
+//! Makes a release that has the manifest of another, with its version, plan and audience, but other files.
 
 use std::fs;
 use std::path::Path;
@@ -15,10 +15,12 @@ use crate::disk::NewDirectory;
 use crate::problem::Problem;
 use crate::tree_files::Directory;
 
-/// Writes it, unsigned and without deltas, to the new directory `out`.
+/// Writes a release with the manifest of `terms` and the files in `tree` to the new directory `out`. It is unsigned and
+/// has no deltas.
 pub fn refill(terms: &ReleaseDirectory, tree: &Path, out: &Path) -> Result<ReleaseDirectory, Problem> {
     let files = Directory::open(tree).map_err(|error| Problem::reading(tree, &error))?;
     let new = scan_with_progress(&files, BuildStep::Scan, 0, &|_| {})?;
+
     let pending = NewDirectory::begin(out)?;
     let paths = ReleasePaths(pending.path());
     let index = new.encode();
@@ -31,6 +33,7 @@ pub fn refill(terms: &ReleaseDirectory, tree: &Path, out: &Path) -> Result<Relea
         builds: None,
         ..Manifest::clone(terms.manifest())
     };
+
     write_file(&paths.blob(&manifest.tree), &index)?;
     write_chunks(&paths, &new, tree, &files, &|_| {})?;
     write_file(&paths.census(), &codec::encode(&terms.pinned_census()?.signed))?;

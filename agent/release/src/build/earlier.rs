@@ -18,24 +18,29 @@ use crate::problem::Problem;
 use crate::release_set::ReleaseSet;
 use crate::tree_files::Directory;
 
+/// A tree that machines may have, and that a delta can start from.
 pub(super) struct EarlierVersion {
     path: PathBuf,
     tree: Tree,
-    /// None for a plain directory.
+    /// The release that holds the tree's chunks; `None` for a plain directory.
     release: Option<ReleaseDirectory>,
 }
 
-/// For each of `from`; `None` for a plain directory.
+/// Opens each path of [`BuildRequest::from`] as a release. A plain directory yields `None`.
 pub(super) fn open_releases(request: &BuildRequest<'_>) -> Result<Vec<Option<ReleaseDirectory>>, Problem> {
     request.from.iter().map(|path| open_release(request, path)).collect()
 }
 
 fn open_release(request: &BuildRequest<'_>, path: &Path) -> Result<Option<ReleaseDirectory>, Problem> {
-    let part = part_of_bundle(path, &request.component)?;
-    if part.is_none() && !ReleaseDirectory::is_at(path) {
-        return open_directory(path).map(|_| None);
-    }
-    let release = part.map_or_else(|| ReleaseDirectory::open(path), Ok)?;
+    let release = match part_of_bundle(path, &request.component)? {
+        Some(part) => part,
+        None if ReleaseDirectory::is_at(path) => ReleaseDirectory::open(path)?,
+        None => {
+            open_directory(path)?;
+            return Ok(None);
+        }
+    };
+
     let what = || format!("cannot build from the release {}", path.display());
     if release.fleet() != request.fleet.fleet() {
         return Err(Problem::bad_input(
@@ -54,7 +59,8 @@ fn open_release(request: &BuildRequest<'_>, path: &Path) -> Result<Option<Releas
     Ok(Some(release))
 }
 
-/// Those that machines of the platform may have. A build for all platforms follows each build of an earlier release.
+/// Reads the earlier versions that machines of the platform may have. A build for all platforms follows each build of
+/// an earlier release.
 pub(super) fn open_earlier(
     request: &BuildRequest<'_>,
     releases: &[Option<ReleaseDirectory>],
@@ -62,9 +68,15 @@ pub(super) fn open_earlier(
     report: ProgressFn<'_>,
 ) -> Result<Vec<EarlierVersion>, Problem> {
     let fits = |other: &str| other == platform || other.is_empty() || platform.is_empty();
-    let own = request.from_by_platform.iter().filter(|one| fits(&one.platform)).map(|one| (&one.path, &None));
+    let mut sources: Vec<_> = request.from.iter().zip(releases).collect();
+    for tree in request.from_by_platform {
+        if fits(&tree.platform) {
+            sources.push((&tree.path, &None));
+        }
+    }
+
     let mut earlier = Vec::new();
-    for ((path, release), number) in request.from.iter().zip(releases).chain(own).zip(1..) {
+    for ((path, release), number) in sources.into_iter().zip(1..) {
         let Some(release) = release else {
             let tree = scan_with_progress(&open_directory(path)?, BuildStep::ScanFrom, number, report)?;
             earlier.push(EarlierVersion { path: path.clone(), tree, release: None });
@@ -78,7 +90,7 @@ pub(super) fn open_earlier(
     Ok(earlier)
 }
 
-/// `None` if `path` is no bundle.
+/// Returns the component's release in the bundle at `path`, or `None` if `path` is no bundle.
 fn part_of_bundle(path: &Path, component: &ComponentName) -> Result<Option<ReleaseDirectory>, Problem> {
     let Some(set) = ReleaseSet::open(path).ok().filter(|set| set.bundle().is_some()) else { return Ok(None) };
     let part = set.releases().iter().find(|part| part.manifest().component == *component);
@@ -91,42 +103,44 @@ fn part_of_bundle(path: &Path, component: &ComponentName) -> Result<Option<Relea
     })
 }
 
-/// A delta is offered only if it is smaller than the files themselves.
+/// Writes a delta from each earlier version. Returns the offers for the manifest, and an account of each version for
+/// the builder. A delta is offered only if it is smaller than the files themselves.
 pub(super) fn write_deltas(
     paths: &ReleasePaths<'_>,
     earlier: &[EarlierVersion],
     new: &Tree,
     new_files: &Directory,
-    times: [Duration; 2],
+    timeouts: [Duration; 2],
     report: ProgressFn<'_>,
 ) -> Result<(Vec<DeltaOffer>, Vec<BuiltDelta>), Problem> {
     let mut offers: Vec<DeltaOffer> = Vec::new();
     let mut deltas = Vec::new();
-    let mut budget = DeltaBudget::new(times, crate::memory::available());
+    let mut budget = DeltaBudget::new(timeouts, crate::memory::available());
     for (version, number) in earlier.iter().zip(1..) {
         let from = Digest(*version.tree.digest().as_bytes());
-        let none = |why: &str| BuiltDelta {
+        let no_delta = |why: &str| BuiltDelta {
             from: version.path.clone(),
             bytes: None,
             why_none: Some(why.to_owned()),
             why_quick: None,
         };
         if version.tree == *new {
-            deltas.push(none("it is the same version"));
+            deltas.push(no_delta("it is the same version"));
             continue;
         }
         if offers.iter().any(|offer| offer.from == from) {
-            deltas.push(none("the same version was named twice"));
+            deltas.push(no_delta("the same version was named twice"));
             continue;
         }
+
         let report = |quick, done, left| {
             let step = BuildStep::Diff { quick, left };
             report(BuildProgress { step, number, done, total: Some(new.bytes()) });
         };
-        let old = version.release.as_ref().map_or_else(
-            || OldFiles::Plain(version.path.clone()),
-            |release| OldFiles::Chunks(release.blobs_path()),
-        );
+        let old = match &version.release {
+            Some(release) => OldFiles::Chunks(release.blobs_path()),
+            None => OldFiles::Plain(version.path.clone()),
+        };
         let pair = VersionPair {
             old_tree: version.tree.clone(),
             old,
@@ -137,14 +151,18 @@ pub(super) fn write_deltas(
         let DeltaOutcome { blob, mut why_not } = delta::make(pair, paths, &mut budget, &report)?;
         let Some((blob, bytes)) = blob else {
             why_not.dedup();
-            deltas.push(none(&why_not.join("; as a quicker one, ")));
+            deltas.push(no_delta(&why_not.join("; as a quicker one, ")));
             continue;
         };
+
         let why_quick = why_not.pop();
         if bytes >= new.bytes() {
             let path = paths.blob(&blob);
             fs::remove_file(&path).map_err(|error| Problem::writing(&path, &error))?;
-            deltas.push(BuiltDelta { why_quick, ..none("it would be no smaller than the files themselves") });
+            deltas.push(BuiltDelta {
+                why_quick,
+                ..no_delta("it would be no smaller than the files themselves")
+            });
             continue;
         }
         offers.push(DeltaOffer { from, blob, bytes });
