@@ -16,11 +16,15 @@ fn is_root(user: &str) -> bool {
     ["root", "0"].contains(&user)
 }
 
-/// Why and where it runs as root, with the line that narrows it. `None` if it runs nothing, or as another user.
+/// Says why and where a release runs as root, with the line that narrows it. Returns `None` if it runs nothing, or as
+/// another user.
 pub fn as_root(manifest: &Manifest, policy: &Policy) -> Option<String> {
     let users = policy.limits.as_ref().map_or(&[][..], |limits| &limits.users);
     let may_be_root = users.is_empty() || users.iter().any(|user| is_root(user));
-    describe_root(definition_of(manifest).as_ref(), &manifest.plan).filter(|_| may_be_root)
+    if !may_be_root {
+        return None;
+    }
+    describe_root(definition_of(manifest).as_ref(), &manifest.plan)
 }
 
 fn describe_root(definition: Option<&Definition>, plan: &Plan) -> Option<String> {
@@ -30,74 +34,102 @@ fn describe_root(definition: Option<&Definition>, plan: &Plan) -> Option<String>
         return Some(format!("whatever machines start from it runs {WHERE}; {LINE}"));
     };
     let has_commands =
-        !definition.commands().is_empty() || !crate::contents::programs::of_plan(plan).is_empty();
+        !definition.commands().is_empty() || !crate::contents::programs::plan_commands(plan).is_empty();
     if let Some(what) = definition.installs.as_root() {
         return Some(format!("{what}, which no user can narrow"));
     }
     if definition.container().is_some() {
-        let is_open =
-            definition.privileges().any(|one| matches!(one, Privilege::Privileged | Privilege::EngineSocket));
-        return is_open.then(|| "its container can act as root on the machine".to_owned());
+        let can_act_as_root = definition
+            .privileges()
+            .any(|privilege| matches!(privilege, Privilege::Privileged | Privilege::EngineSocket));
+        return can_act_as_root.then(|| "its container can act as root on the machine".to_owned());
     }
-    Some(match definition.user.as_deref() {
-        Some(user) if !is_root(user) => return None,
-        _ if definition.runs.existing_unit().is_some() && !has_commands => {
-            "it runs as its unit says, by default as root; `User=www-data` in the unit narrows it".to_owned()
-        }
-        _ if definition.has_process() || has_commands => format!("it runs {WHERE}; {LINE}"),
-        _ => return None,
-    })
+
+    if definition.user.as_deref().is_some_and(|user| !is_root(user)) {
+        return None;
+    }
+    if definition.runs.existing_unit().is_some() && !has_commands {
+        let line = "it runs as its unit says, by default as root; `User=www-data` in the unit narrows it";
+        return Some(line.to_owned());
+    }
+    if definition.has_process() || has_commands {
+        return Some(format!("it runs {WHERE}; {LINE}"));
+    }
+    None
 }
 
-/// What its rollout will not watch.
+/// Lists what a release's rollout will not watch, each with its reason.
 pub fn unwatched(manifest: &Manifest) -> Vec<String> {
     describe_unwatched(definition_of(manifest).as_ref(), &manifest.plan)
 }
 
 fn describe_unwatched(definition: Option<&Definition>, plan: &Plan) -> Vec<String> {
-    let is_probed = plan.probes.iter().any(|probe| probe.action != ProbeAction::Process)
-        || definition.is_some_and(|one| {
-            one.live.is_some() || one.watchdog.is_some() || matches!(one.ready, Ready::Probe { .. })
-        });
-    let is_job = |one: &Definition| one.container().is_some_and(|own| own.completes == Completes::Must);
-    if definition.is_some_and(|one| one.is_removal() || is_job(one)) {
-        return Vec::new();
-    }
-    let is_settings = definition.is_some_and(Definition::is_settings);
     let mut lines = Vec::new();
-    if definition.is_some_and(|one| !one.has_process() && !is_settings) {
-        let is_blind =
-            !is_probed && plan.rules.is_empty() && definition.is_some_and(|one| !one.installs.needs_reboot());
-        let line = "whether its files work, since it runs no program: add a probe to the plan";
-        return is_blind.then(|| line.to_owned()).into_iter().collect();
+    if definition.is_some_and(|definition| definition.is_removal() || is_job(definition)) {
+        return lines;
     }
+
+    let is_probed = plan.probes.iter().any(|probe| probe.action != ProbeAction::Process)
+        || definition.is_some_and(has_health_check);
+    let is_settings = definition.is_some_and(Definition::is_settings);
+    if let Some(definition) = definition
+        && !definition.has_process()
+        && !is_settings
+    {
+        if !is_probed && plan.rules.is_empty() && !definition.installs.needs_reboot() {
+            let line = "whether its files work, since it runs no program: add a probe to the plan";
+            lines.push(line.to_owned());
+        }
+        return lines;
+    }
+
     let is_counted = plan.is_judged_by_old() && definition.is_some_and(Definition::is_counted);
     if !is_probed && !is_settings && !is_counted {
         let place = if definition.is_some() { "[live] to component.toml" } else { "a probe to the plan" };
         lines.push(format!("whether it answers, since only its process is watched: add {place}"));
     }
+
     if !plan.is_measured() {
-        lines.push(
-            "errors, latency and memory, since no rule applies: write judge = 3 in the plan".to_owned(),
-        );
-        return lines;
+        let line = "errors, latency and memory, since no rule applies: write judge = 3 in the plan";
+        lines.push(line.to_owned());
+    } else if let Some(definition) = definition {
+        lines.extend(describe_missing_metrics(definition, plan));
     }
-    let has_http = plan.probes.iter().any(|probe| matches!(probe.action, ProbeAction::Http { .. }));
-    let why = match definition.filter(|_| !is_settings) {
-        Some(one) if one.is_counted() => return lines,
-        Some(one) if one.ports.is_empty() && !has_http => {
-            "the definition has no port: add [ports] and [metrics]"
-        }
-        Some(one) if one.metrics.is_none() => {
-            "the definition has no [metrics], unless the agent finds /metrics by itself"
-        }
-        _ => return lines,
-    };
-    let blind = plan.all_rules().into_iter().filter(|rule| rule.optional).map(|rule| rule.metric);
-    let blind: Vec<String> =
-        blind.filter(Metric::is_from_endpoint).map(|metric| metric.to_string()).collect();
-    lines.extend((!blind.is_empty()).then(|| format!("{}, since {why}", blind.join(" and "))));
     lines
+}
+
+/// Whether it is a container that must run to its end.
+fn is_job(definition: &Definition) -> bool {
+    definition.container().is_some_and(|container| container.completes == Completes::Must)
+}
+
+fn has_health_check(definition: &Definition) -> bool {
+    definition.live.is_some()
+        || definition.watchdog.is_some()
+        || matches!(definition.ready, Ready::Probe { .. })
+}
+
+/// Names the metrics that the plan's optional rules will lack, because the definition has no endpoint for them.
+fn describe_missing_metrics(definition: &Definition, plan: &Plan) -> Option<String> {
+    if definition.is_settings() || definition.is_counted() {
+        return None;
+    }
+    let has_http_probe = plan.probes.iter().any(|probe| matches!(probe.action, ProbeAction::Http { .. }));
+    let why = if definition.ports.is_empty() && !has_http_probe {
+        "the definition has no port: add [ports] and [metrics]"
+    } else if definition.metrics.is_none() {
+        "the definition has no [metrics], unless the agent finds /metrics by itself"
+    } else {
+        return None;
+    };
+
+    let optional = plan.all_rules().into_iter().filter(|rule| rule.optional).map(|rule| rule.metric);
+    let missing: Vec<String> =
+        optional.filter(Metric::is_from_endpoint).map(|metric| metric.to_string()).collect();
+    if missing.is_empty() {
+        return None;
+    }
+    Some(format!("{}, since {why}", missing.join(" and ")))
 }
 
 #[cfg(test)]

@@ -29,6 +29,7 @@ impl Ignoring {
         Self::by_files(top, IGNORE_FILE)
     }
 
+    /// Takes the patterns from files with another name, such as `.gitignore`.
     pub fn by_files(top: &Path, file_name: &'static str) -> Self {
         Self { top: top.to_owned(), file_name, patterns: BTreeMap::new() }
     }
@@ -36,8 +37,10 @@ impl Ignoring {
     /// The patterns of the folders above the absolute path `top`, for absolute paths.
     pub(crate) fn above(top: &Path) -> Self {
         let mut above = Self::new(Path::new("/"));
-        // They only lead to warnings.
-        top.ancestors().skip(1).for_each(|folder| drop(above.enter(folder)));
+        for folder in top.ancestors().skip(1) {
+            // These patterns only lead to warnings, so unreadable ones are skipped.
+            let _ = above.enter(folder);
+        }
         above
     }
 
@@ -61,34 +64,39 @@ impl Ignoring {
     }
 
     /// The last pattern that matches, of the innermost folder that has one.
-    fn deciding(&self, path: &Path, is_folder: bool) -> Option<&Glob> {
+    fn deciding_pattern(&self, path: &Path, is_folder: bool) -> Option<&Glob> {
         path.ancestors().skip(1).find_map(|folder| {
-            self.patterns.get(folder)?.matched(path.strip_prefix(folder).ok()?, is_folder).inner().copied()
+            let patterns = self.patterns.get(folder)?;
+            let relative = path.strip_prefix(folder).ok()?;
+            patterns.matched(relative, is_folder).inner().copied()
         })
     }
 
     /// Whether a pattern with `!` asks for it by name, and not only by wildcards.
     pub fn is_wanted(&self, path: &Path, is_folder: bool) -> bool {
-        let name = |glob: &Glob| Some(glob.original().trim_end_matches('/').rsplit('/').next()?.to_owned());
-        let wanting = self.deciding(path, is_folder).filter(|glob| glob.is_whitelist());
-        wanting.and_then(name).is_some_and(|name| name.contains(char::is_alphanumeric))
+        let Some(pattern) = self.deciding_pattern(path, is_folder) else { return false };
+        let last_part = pattern.original().trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+        pattern.is_whitelist() && last_part.contains(char::is_alphanumeric)
     }
 
     /// Whether a pattern leaves it out.
     pub fn names(&self, path: &Path, is_folder: bool) -> bool {
-        self.deciding(path, is_folder).is_some_and(|glob| !glob.is_whitelist())
+        self.deciding_pattern(path, is_folder).is_some_and(|glob| !glob.is_whitelist())
     }
 
-    /// The folders above it must have been entered.
+    /// Whether the entry stays out of the release, by a pattern or by default. The folders above it must have been
+    /// entered.
     pub fn leaves_out(&self, path: &Path, is_folder: bool) -> bool {
+        if self.names(path, is_folder) {
+            return true;
+        }
+
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let is_never_meant = || {
-            name == IGNORE_FILE
-                || VERSION_CONTROL.contains(&name.as_ref())
-                || name.starts_with(unfinished::PREFIX)
-                || is_folder && is_built(&self.top.join(path))
-        };
-        self.names(path, is_folder) || is_never_meant() && !self.is_wanted(path, is_folder)
+        let is_left_out_by_default = name == IGNORE_FILE
+            || VERSION_CONTROL.contains(&name.as_ref())
+            || name.starts_with(unfinished::PREFIX)
+            || (is_folder && is_built(&self.top.join(path)));
+        is_left_out_by_default && !self.is_wanted(path, is_folder)
     }
 
     /// Whether it leaves out this file, or a folder above it.
@@ -96,7 +104,7 @@ impl Ignoring {
         let mut path = PathBuf::new();
         let mut parts = file.iter().filter(|part| *part != ".").peekable();
         while let Some(part) = parts.next() {
-            // Whoever lists the folder reports that.
+            // Whoever lists the folder reports unreadable patterns.
             let _ = self.enter(&path);
             path.push(part);
             if self.leaves_out(&path, parts.peek().is_some()) {

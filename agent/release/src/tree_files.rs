@@ -114,26 +114,31 @@ impl Directory {
 
     /// Total size of all files, from their metadata.
     pub fn bytes(&self) -> io::Result<u64> {
-        let mut files = self.list()?.into_iter().filter(|one| matches!(one.kind, ListedKind::File { .. }));
-        files.try_fold(0_u64, |sum, file| {
-            Ok(sum.saturating_add(self.path.join(&file.path).symlink_metadata()?.len()))
-        })
+        let mut total = 0_u64;
+        for entry in self.list()? {
+            if matches!(entry.kind, ListedKind::File { .. }) {
+                let metadata = self.path.join(&entry.path).symlink_metadata()?;
+                total = total.saturating_add(metadata.len());
+            }
+        }
+        Ok(total)
     }
 
+    /// Walks the whole tree, and returns its entries along with those that were left out.
     pub(crate) fn listing(&self) -> io::Result<Listing> {
         let ignoring = self.is_source.then(|| Ignoring::new(&self.path));
         let mut listing = Listing { found: Vec::new(), left_out: Vec::new(), ignoring };
         let mut unread = Vec::new();
-        self.list_one(None, &mut listing, &mut unread).map_err(|error| with_path(&self.path, error))?;
+        self.list_folder(None, &mut listing, &mut unread).map_err(|error| with_path(&self.path, error))?;
         while let Some(path) = unread.pop() {
-            self.list_one(Some(&path), &mut listing, &mut unread)
+            self.list_folder(Some(&path), &mut listing, &mut unread)
                 .map_err(|error| with_path(&self.path.join(&path), error))?;
         }
         Ok(listing)
     }
 
     /// Adds one directory's entries to the listing, and its subdirectories to `unread`.
-    fn list_one(
+    fn list_folder(
         &self,
         within: Option<&TreePath>,
         Listing { found, left_out, ignoring }: &mut Listing,
@@ -141,24 +146,27 @@ impl Directory {
     ) -> io::Result<()> {
         let directory = self.directory(within.map(TreePath::as_str))?;
         let folder = Path::new(within.map_or("", TreePath::as_str));
-        ignoring.iter_mut().try_for_each(|ignoring| ignoring.enter(folder))?;
+        if let Some(ignoring) = ignoring {
+            ignoring.enter(folder)?;
+        }
+
         for entry in Dir::read_from(&directory)? {
             let entry = entry?;
             let name = entry.file_name().to_bytes();
             if matches!(name, b"." | b"..") {
                 continue;
             }
-            let inner = folder.join(OsStr::from_bytes(name));
-            let shown = self.path.join(&inner);
-            // First, so that what no version can hold may be left out.
-            let is_folder = || shown.symlink_metadata().is_ok_and(|found| found.is_dir());
-            if ignoring.as_ref().is_some_and(|ignoring| ignoring.leaves_out(&inner, is_folder())) {
-                left_out.push(inner.to_string_lossy().into_owned());
+            let relative = folder.join(OsStr::from_bytes(name));
+            let full_path = self.path.join(&relative);
+            // Patterns apply first, so that what no version can hold may be left out.
+            let is_folder = || full_path.symlink_metadata().is_ok_and(|found| found.is_dir());
+            if ignoring.as_ref().is_some_and(|ignoring| ignoring.leaves_out(&relative, is_folder())) {
+                left_out.push(relative.to_string_lossy().into_owned());
                 continue;
             }
-            let path = tree_path(within, name).map_err(|error| with_path(&shown, error))?;
+            let path = tree_path(within, name).map_err(|error| with_path(&full_path, error))?;
             let (kind, private) =
-                kind_of(&directory, entry.file_name()).map_err(|error| with_path(&shown, error))?;
+                kind_of(&directory, entry.file_name()).map_err(|error| with_path(&full_path, error))?;
             if kind == ListedKind::Directory {
                 unread.push(path.clone());
             }
@@ -189,7 +197,9 @@ impl ReadTree for Directory {
     }
 
     fn open(&self, path: &TreePath) -> io::Result<OpenFile> {
-        if let Some(file) = self.definition.as_ref().filter(|_| path.as_str() == DEFINITION_FILE) {
+        if let Some(file) = &self.definition
+            && path.as_str() == DEFINITION_FILE
+        {
             return OpenFile::new(File::open(file)?);
         }
         let directory = self.directory(path.parent())?;
@@ -204,13 +214,14 @@ impl ReadTree for Directory {
 fn tree_path(within: Option<&TreePath>, name: &[u8]) -> io::Result<TreePath> {
     let name = str::from_utf8(name)
         .map_err(|_| io::Error::new(io::ErrorKind::InvalidFilename, "its name is not UTF-8"))?;
-    let text = within.map_or_else(
-        || name.to_owned(),
-        |within| format!("{within_text}/{name}", within_text = within.as_str()),
-    );
+    let text = match within {
+        Some(folder) => format!("{}/{name}", folder.as_str()),
+        None => name.to_owned(),
+    };
     Ok(TreePath::new(text)?)
 }
 
+/// Returns an entry's kind, and whether it is private. Fails for a kind that no version can hold.
 fn kind_of(directory: &OwnedFd, name: &std::ffi::CStr) -> io::Result<(ListedKind, Option<Private>)> {
     let found = statat(directory, name, AtFlags::SYMLINK_NOFOLLOW)?;
     let refused = |what: &str| {

@@ -17,6 +17,7 @@ const PATH_ENDS: [&str; 9] = [
     ".vault-token",
 ];
 const EXTENSIONS: [&str; 7] = ["jks", "kdbx", "keystore", "p12", "pfx", "ppk", "tfstate"];
+/// These mark a `.env` file as a sample, as in `.env.example`.
 const SAMPLE_ENDS: [&str; 5] = ["example", "sample", "template", "dist", "defaults"];
 const SECRET_WORDS: [&str; 6] = ["PASSWORD", "PASSWD", "SECRET", "TOKEN", "API_KEY", "PRIVATE_KEY"];
 /// How tokens begin, and the fewest letters that follow: this product's, AWS's, GitHub's, GitLab's, Slack's, npm's.
@@ -29,8 +30,11 @@ const TOKENS: [(&str, usize); 7] = [
     ("xoxb-", 30),
     ("_authToken=", 20),
 ];
+/// How much base64 must follow a PEM heading for it to count as a key.
+const PEM_LETTERS_MIN: usize = 60;
 
-/// `content` is empty for a large file. Settings are expected to have a `.env`, so there only its values count.
+/// Judges a file by its path and its content. `content` is empty for a large file. Settings are expected to have a
+/// `.env`, so there only its values count.
 pub(super) fn looks_like_credentials(path: &str, content: &[u8], is_settings: bool) -> bool {
     let lower = path.to_lowercase();
     let path = Path::new(&lower);
@@ -38,29 +42,32 @@ pub(super) fn looks_like_credentials(path: &str, content: &[u8], is_settings: bo
     let name = lower.rsplit('/').next().unwrap_or_default();
     let is_env = (name.starts_with(".env.") || name.ends_with(".env"))
         && !SAMPLE_ENDS.iter().any(|end| name.split('.').any(|part| part == *end));
-    PATH_ENDS.iter().any(|end| path.ends_with(end))
-        || path.extension().is_some_and(|own| EXTENSIONS.iter().any(|one| own == *one))
-        || is_env && (!is_settings || text.lines().any(sets_secret))
-        || has_private_key(text)
-        || has_token(text)
+    let is_secret_env = is_env && (!is_settings || text.lines().any(sets_secret));
+    let has_known_path = PATH_ENDS.iter().any(|end| path.ends_with(end));
+    let has_known_extension =
+        path.extension().is_some_and(|extension| EXTENSIONS.iter().any(|known| extension == *known));
+
+    has_known_path || has_known_extension || is_secret_env || has_private_key(text) || has_token(text)
 }
 
+/// Whether a line of a `.env` file gives a literal value to a variable that is named like a secret.
 fn sets_secret(line: &str) -> bool {
-    let Some((name, value)) = line.split_once('=').filter(|_| !line.trim_start().starts_with('#')) else {
+    if line.trim_start().starts_with('#') {
         return false;
-    };
+    }
+    let Some((name, value)) = line.split_once('=') else { return false };
     let name = name.trim().to_uppercase();
     let value = value.trim().trim_matches(['"', '\'']);
     SECRET_WORDS.iter().any(|word| name.ends_with(word)) && !value.is_empty() && !value.contains("${")
 }
 
-/// In PEM, also within JSON. Code that only names the heading has no base64 after it.
+/// Whether the text has a private key in PEM, also within JSON. Code that only names the heading has no base64 after
+/// it.
 fn has_private_key(text: &str) -> bool {
     text.split("PRIVATE KEY-----").skip(1).any(|rest| {
         let rest = rest.trim_start_matches("\\r").trim_start_matches("\\n").trim_start();
-        rest.starts_with("Proc-Type:")
-            || rest.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(byte)).count()
-                >= 60
+        let base64 = rest.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(byte));
+        rest.starts_with("Proc-Type:") || base64.count() >= PEM_LETTERS_MIN
     })
 }
 
@@ -70,9 +77,10 @@ fn has_token(text: &str) -> bool {
             let rest = &text[at + start.len()..];
             let length =
                 rest.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(byte)).count();
-            length >= *letters
-                && !text[..at].ends_with(|before: char| before.is_alphanumeric() || "+/".contains(before))
-                && !rest[..length].ends_with("EXAMPLE")
+            let is_inside_word =
+                text[..at].ends_with(|before: char| before.is_alphanumeric() || "+/".contains(before));
+            let is_example = rest[..length].ends_with("EXAMPLE");
+            length >= *letters && !is_inside_word && !is_example
         })
     })
 }

@@ -1,0 +1,113 @@
+//! Looks through a folder before a build, for what its builder may not mean to release. Findings are only warnings.
+
+use std::io::Read;
+use std::path::Path;
+
+use groundswell_delta::{ListedKind, ReadAt, ReadTree, Reading, TreePath};
+
+use super::{credentials, name_some};
+use crate::ignoring::{IGNORE_FILE, Ignoring};
+use crate::tree_files::Directory;
+
+/// These are not searched for credentials, since public packages come with keys for their tests.
+const PACKAGE_FOLDERS: [&str; 2] = [".packages/", "node_modules/"];
+
+/// What a builder should know of a folder.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Survey {
+    /// The files and whole folders that stay out of the release.
+    pub left_out: Vec<String>,
+    /// Files that go into the release, and look like credentials.
+    pub credentials: Vec<String>,
+    /// Entries that go into it, although a `.swellignore` above the folder names them.
+    pub ignored_above: Vec<String>,
+    /// Links in settings, which are followed, that lead out of the folder or to what is left out.
+    pub links_out: Vec<String>,
+}
+
+impl Survey {
+    /// Surveys the folder `tree`. What cannot be read is left for the build to report.
+    pub fn of(tree: &Path, is_settings: bool) -> Self {
+        let Ok(files) = Directory::open_source(tree) else { return Self::default() };
+        let Ok(listing) = files.listing() else { return Self::default() };
+        let top = tree.canonicalize().unwrap_or_else(|_| tree.to_owned());
+        let patterns_above = Ignoring::above(&top);
+
+        let mut survey = Self { left_out: listing.left_out, ..Self::default() };
+        for entry in &listing.found {
+            let path = entry.path.as_str();
+            // A pattern with `!` says that the entry is meant to go.
+            if listing.ignoring.as_ref().is_some_and(|patterns| patterns.is_wanted(Path::new(path), false)) {
+                continue;
+            }
+            if patterns_above.names(&top.join(path), entry.kind == ListedKind::Directory) {
+                survey.ignored_above.push(path.to_owned());
+            }
+            match entry.kind {
+                ListedKind::Symlink { .. } if is_settings && survey.leads_out(&top, path) => {
+                    survey.links_out.push(path.to_owned());
+                }
+                ListedKind::File { .. } if may_hold_credentials(&files, &entry.path, is_settings) => {
+                    survey.credentials.push(path.to_owned());
+                }
+                _ => {}
+            }
+        }
+
+        let is_worth_naming = |path: &String| !Path::new(path).ends_with(IGNORE_FILE);
+        survey.left_out.retain(is_worth_naming);
+        survey.left_out.sort();
+        survey.credentials.sort();
+        survey.ignored_above.sort();
+        survey.links_out.sort();
+        survey
+    }
+
+    /// Whether the link's target is outside the folder `top`, or among what is left out.
+    fn leads_out(&self, top: &Path, link: &str) -> bool {
+        let Ok(target) = top.join(link).canonicalize() else { return false };
+        let Ok(inside) = target.strip_prefix(top) else { return true };
+        self.left_out.iter().any(|left_out| inside.starts_with(left_out))
+    }
+
+    /// Returns a warning for each kind of finding. An encrypted release may hold credentials.
+    pub fn warnings(&self, is_encrypted: bool) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if !is_encrypted && !self.credentials.is_empty() {
+            let what = "every member can read what looks like credentials";
+            let todo = format!(
+                "hand them over with `swell secret set` or as `secrets` of a Compose file, and name them in {IGNORE_FILE}"
+            );
+            warnings.push(warning(what, &self.credentials, &todo));
+        }
+
+        let todo = format!("name them in its own {IGNORE_FILE}");
+        if !self.ignored_above.is_empty() {
+            let what = "it holds what a .swellignore above the folder names, which does not count";
+            warnings.push(warning(what, &self.ignored_above, &todo));
+        }
+        if !self.links_out.is_empty() {
+            let what = "it holds the targets of links that lead out of the folder, or to what is left out";
+            warnings.push(warning(what, &self.links_out, &todo));
+        }
+        warnings
+    }
+}
+
+fn warning(what: &str, paths: &[String], todo: &str) -> String {
+    format!("{what}: {}; {todo}, or with a ! in front if they are meant to go", name_some(paths))
+}
+
+fn may_hold_credentials(files: &Directory, path: &TreePath, is_settings: bool) -> bool {
+    if PACKAGE_FOLDERS.iter().any(|folder| path.as_str().starts_with(folder)) {
+        return false;
+    }
+
+    let mut content = Vec::new();
+    if let Ok(file) = files.open(path)
+        && file.size() <= credentials::BYTES_MAX
+    {
+        let _ = Reading::new(file).read_to_end(&mut content);
+    }
+    credentials::looks_like_credentials(path.as_str(), &content, is_settings)
+}
