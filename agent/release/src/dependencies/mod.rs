@@ -1,5 +1,8 @@
 //! Finds out before a release goes out whether it would wait for ever, or break what another one needs.
+//!
+//! A release depends on other components in two ways: see [`Dependency`]. The entry point is [`check`].
 
+mod cycles;
 #[cfg(test)]
 mod tests;
 
@@ -10,8 +13,10 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest, ReleaseOrder, Requirement, Select};
 use groundswell_protocol::trust::names::ComponentName;
 
-use crate::definition::{Need, find_cycle, needs_of};
+use self::cycles::{find_cycle_of_needs, find_deadlock};
+use crate::definition::{Need, needs_of};
 
+/// How far a release has come.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
     Done,
@@ -22,6 +27,7 @@ pub enum Standing {
     Checked,
 }
 
+/// The parts of a release's manifest that bear on dependencies.
 #[derive(Clone, Debug)]
 pub struct KnownRelease {
     pub component: ComponentName,
@@ -38,10 +44,13 @@ pub struct KnownRelease {
 /// Something that a release waits for.
 #[derive(Clone, Copy, Debug)]
 pub enum Dependency<'a> {
+    /// A requirement: a rollout of the other component must be done in the fleet.
     Done(&'a Requirement),
+    /// A need: the other component must be on the same machine.
     OnMachine(&'a Need),
 }
 
+/// A problem with dependencies, and what to do about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub why: String,
@@ -71,8 +80,26 @@ impl KnownRelease {
         self.requires.iter().map(Dependency::Done).chain(self.needs.iter().map(Dependency::OnMachine))
     }
 
+    /// Whether both are the same release, or parts of one bundle.
     fn goes_with(&self, other: &Self) -> bool {
-        std::ptr::eq(self, other) || self.bundle.is_some() && self.bundle == other.bundle
+        std::ptr::eq(self, other) || (self.bundle.is_some() && self.bundle == other.bundle)
+    }
+
+    fn is_checked(&self) -> bool {
+        self.standing == Standing::Checked
+    }
+
+    fn is_local(&self) -> bool {
+        matches!(self.standing, Standing::Local(_))
+    }
+
+    fn is_published(&self) -> bool {
+        matches!(self.standing, Standing::Done | Standing::UnderWay)
+    }
+
+    /// Whether it is a later release of the same component, for all machines of `other`.
+    fn supersedes(&self, other: &Self) -> bool {
+        self.component == other.component && self.order > other.order && self.select.covers(&other.select)
     }
 
     /// Tells it from other releases, and says where it is.
@@ -103,8 +130,8 @@ impl<'a> Dependency<'a> {
             }
     }
 
-    /// Whether no earlier release can meet it.
-    pub(crate) fn names(self, release: &KnownRelease) -> bool {
+    /// Whether no release before `release` can meet the dependency.
+    pub(crate) fn excludes_earlier_than(self, release: &KnownRelease) -> bool {
         match self {
             Self::Done(required) => required.min_sequence == release.order.sequence,
             Self::OnMachine(need) => {
@@ -148,120 +175,55 @@ impl fmt::Display for Finding {
 }
 
 const PUBLISH_BOTH: &str = "publish that too, or make one release of both with `swell release bundle`";
-const BREAK_CYCLE: &str = "take one of these out and build that release again";
 
 /// Checks the releases that are [`Standing::Checked`], which come in the order in which they go live. `knows_fleet`
 /// says that `known` has all that is done or under way of the components that they depend on.
 pub fn check(known: &[KnownRelease], knows_fleet: bool) -> Vec<Finding> {
-    let checked = || known.iter().filter(|one| one.standing == Standing::Checked);
+    let checked = || known.iter().filter(|release| release.is_checked());
     let cycle = find_deadlock(known, knows_fleet)
-        .or_else(|| checked().find_map(|one| find_cycle_of_needs(known, one)));
+        .or_else(|| checked().find_map(|release| find_cycle_of_needs(known, release)));
     let mut findings: Vec<Finding> = cycle.into_iter().collect();
-    for one in checked() {
+    for release in checked() {
         findings.extend(
-            one.dependencies().filter_map(|dependency| find_unmet(known, one, dependency, knows_fleet)),
+            release
+                .dependencies()
+                .filter_map(|dependency| find_unmet(known, release, dependency, knows_fleet)),
         );
-        findings.extend(one.needs.iter().filter_map(|need| find_partly_unmet(known, one, need)));
-        findings.extend(find_broken(known, one));
+        findings.extend(release.needs.iter().filter_map(|need| find_partly_unmet(known, release, need)));
+        findings.extend(find_broken(known, release));
     }
     findings
 }
 
-/// A dependency of a release or of another part of its bundle, and the indexes of the releases that meet it.
-struct Wait<'a> {
-    of: &'a KnownRelease,
-    dependency: Dependency<'a>,
-    met_by: Vec<usize>,
-}
-
-/// No part of a bundle is done before the last, so each waits for what the others wait for.
-fn waits_of<'a>(known: &'a [KnownRelease], release: &KnownRelease) -> Vec<Wait<'a>> {
-    let mut waits = Vec::new();
-    for of in known.iter().filter(|one| one.goes_with(release) && one.standing != Standing::Done) {
-        for dependency in of.dependencies().filter(|dependency| !dependency.is_optional()) {
-            let meeting = (0..known.len()).filter(|index| dependency.is_met_by(&known[*index]));
-            let (parts, met_by): (Vec<usize>, _) =
-                meeting.partition(|index| known[*index].goes_with(release));
-            let is_met_within = !parts.is_empty() && matches!(dependency, Dependency::OnMachine(_));
-            if !is_met_within && !Vec::is_empty(&met_by) {
-                waits.push(Wait { of, dependency, met_by });
-            }
-        }
-    }
-    waits
-}
-
-fn find_deadlock(known: &[KnownRelease], knows_fleet: bool) -> Option<Finding> {
-    let waits: Vec<Vec<Wait<'_>>> = known.iter().map(|one| waits_of(known, one)).collect();
-    let mut can_go = vec![false; known.len()];
-    let blocking = |index: usize, can_go: &[bool]| {
-        waits[index].iter().find(|wait| !wait.met_by.iter().any(|other| can_go[*other]))
-    };
-    while let Some(free) =
-        (0..known.len()).find(|index| !can_go[*index] && blocking(*index, &can_go).is_none())
-    {
-        can_go[free] = true;
-    }
-    let mut at =
-        (0..known.len()).find(|index| !can_go[*index] && known[*index].standing == Standing::Checked)?;
-    let mut steps = Vec::new();
-    let mut passed = Vec::<usize>::new();
-    let mut is_sure = true;
-    while !passed.iter().any(|earlier| known[*earlier].goes_with(&known[at])) {
-        let Wait { of, dependency, met_by } = blocking(at, &can_go)?;
-        let next = *met_by.iter().min_by_key(|index| known[**index].order)?;
-        if !std::ptr::eq(*of, &known[at]) {
-            steps.push(format!("{} is not done before {of} of its bundle", known[at]));
-        }
-        steps.push(format!("{of} {dependency}, which is {}", known[next].described()));
-        is_sure &= knows_fleet || dependency.names(&known[next]);
-        passed.push(std::mem::replace(&mut at, next));
-    }
-    let unless = if is_sure { "" } else { ", unless the fleet has earlier ones that will do" };
-    let why = format!("releases wait for each other{unless}: {}", steps.join("; "));
-    Some(Finding { why, todo: BREAK_CYCLE, is_fatal: is_sure, needs_unpublished: false })
-}
-
 /// The release that machines will end up with.
 fn newest<'a>(known: &'a [KnownRelease], component: &ComponentName) -> Option<&'a KnownRelease> {
-    let releases = known.iter().filter(|one| one.component == *component);
-    releases.max_by_key(|one| (one.standing == Standing::Checked, one.order))
+    let releases = known.iter().filter(|release| release.component == *component);
+    releases.max_by_key(|release| (release.is_checked(), release.order))
 }
 
-/// Whatever the versions, a machine cannot start components that need each other.
-fn find_cycle_of_needs(known: &[KnownRelease], start: &KnownRelease) -> Option<Finding> {
-    let needs =
-        |component: &ComponentName| newest(known, component).map(|one| one.needs.clone()).unwrap_or_default();
-    let mut steps = Vec::new();
-    let mut is_fatal = true;
-    for pair in find_cycle(&start.component, needs)?.windows(2) {
-        let one = newest(known, &pair[0])?;
-        let need = one.needs.iter().find(|need| need.component == pair[1])?;
-        steps.push(format!("{} {}", one.described(), Dependency::OnMachine(need)));
-        is_fatal &= !need.optional;
-    }
-    let why = format!("needs form a cycle, which a machine with all of them refuses: {}", steps.join("; "));
-    Some(Finding { why, todo: BREAK_CYCLE, is_fatal, needs_unpublished: false })
-}
-
+/// Reports a dependency that no release meets, or only one that is not published.
 fn find_unmet(
     known: &[KnownRelease],
     release: &KnownRelease,
     dependency: Dependency<'_>,
     knows_fleet: bool,
 ) -> Option<Finding> {
-    let counts = |one: &&KnownRelease| !(one.goes_with(release) && matches!(dependency, Dependency::Done(_)));
-    let meeting: Vec<_> = known.iter().filter(counts).filter(|one| dependency.is_met_by(one)).collect();
-    let newest = newest(known, dependency.component());
-    if meeting.iter().any(|one| !knows_fleet || !matches!(one.standing, Standing::Local(_)))
-        || dependency.is_optional()
-            && !known.iter().any(|one| {
-                one.component == *dependency.component() && !matches!(one.standing, Standing::Local(_))
-            })
-    {
+    // A bundle's parts are done together, so one cannot meet another's requirement.
+    let is_requirement = matches!(dependency, Dependency::Done(_));
+    let candidates = known.iter().filter(|other| !(is_requirement && other.goes_with(release)));
+    let meeting: Vec<_> = candidates.filter(|other| dependency.is_met_by(other)).collect();
+    // Unless the fleet was asked, a local release may well be published.
+    if meeting.iter().any(|other| !knows_fleet || !other.is_local()) {
         return None;
     }
-    let (why, todo) = match (meeting.first(), newest) {
+
+    let component = dependency.component();
+    let may_be_installed = known.iter().any(|other| other.component == *component && !other.is_local());
+    if dependency.is_optional() && !may_be_installed {
+        return None;
+    }
+
+    let (why, todo) = match (meeting.first(), newest(known, component)) {
         (Some(local), _) => (format!("{} is not published", local.described()), PUBLISH_BOTH),
         (None, None) if !knows_fleet => return None,
         (None, None) => {
@@ -280,22 +242,21 @@ fn find_unmet(
     })
 }
 
-/// A need that is met for one audience, while some of the release's machines have an older version.
+/// Reports a need that is met for one audience, while some of the release's machines have an older version.
 fn find_partly_unmet(known: &[KnownRelease], release: &KnownRelease, need: &Need) -> Option<Finding> {
     let dependency = Dependency::OnMachine(need);
-    let published = known
-        .iter()
-        .filter(|one| one.component == need.component && !matches!(one.standing, Standing::Local(_)));
-    let meeting = published.clone().filter(|one| dependency.is_met_by(one));
-    let other = meeting.clone().next()?;
-    let is_left = |one: &&KnownRelease| {
-        let later = meeting.clone().filter(|later| later.order > one.order).map(|later| &later.select);
-        let shared = one.select.intersection(&release.select);
-        one.standing == Standing::Done
-            && !dependency.is_met_by(one)
-            && shared.is_some_and(|shared| !shared.is_covered_by(later))
+    let in_fleet = known.iter().filter(|other| other.component == need.component && !other.is_local());
+    let (meeting, too_old): (Vec<_>, Vec<_>) = in_fleet.partition(|other| dependency.is_met_by(other));
+    let other = meeting.first()?;
+
+    let stays_on_some_machines = |old: &KnownRelease| {
+        let Some(shared) = old.select.intersection(&release.select) else { return false };
+        let updated = meeting.iter().filter(|later| later.order > old.order).map(|later| &later.select);
+        !shared.is_covered_by(updated)
     };
-    let old = published.clone().find(is_left)?;
+    let old =
+        too_old.into_iter().find(|old| old.standing == Standing::Done && stays_on_some_machines(old))?;
+
     let why = format!(
         "{release} {dependency}, and some of its machines have {}: {other} is for {}",
         old.described(),
@@ -309,27 +270,24 @@ fn find_partly_unmet(known: &[KnownRelease], release: &KnownRelease, need: &Need
     })
 }
 
+/// Reports the releases on the same machines whose needs do not accept the version of `release`.
 fn find_broken(known: &[KnownRelease], release: &KnownRelease) -> Vec<Finding> {
     // Settings reach a later part only when that switches.
     let is_settings = release.kind == ComponentKind::Config;
-    let earlier_parts = known.iter().take_while(|one| is_settings || !std::ptr::eq(*one, release));
-    let replaced: Vec<_> = earlier_parts.filter(|one| one.standing == Standing::Checked).collect();
-    let runs = |one: &&KnownRelease| {
-        let is_published = |one: &&KnownRelease| matches!(one.standing, Standing::Done | Standing::UnderWay);
-        let later = known.iter().filter(is_published).any(|other| {
-            other.component == one.component && other.order > one.order && other.select.covers(&one.select)
-        });
-        is_published(one)
-            && !later
-            && one.select.overlaps(&release.select)
-            && replaced.iter().all(|part| part.component != one.component)
-    };
-    let broken = |other: &KnownRelease| {
-        let need = other
-            .needs
-            .iter()
-            .find(|need| need.component == release.component && !need.accepts(&release.version))?;
-        Some(Finding {
+    let earlier = known.iter().take_while(|other| is_settings || !std::ptr::eq(*other, release));
+    let earlier_parts: Vec<_> = earlier.filter(|other| other.is_checked()).collect();
+
+    let mut findings = Vec::new();
+    for other in known.iter().filter(|other| other.is_published()) {
+        let is_superseded = known.iter().any(|later| later.is_published() && later.supersedes(other));
+        let is_replaced_first = earlier_parts.iter().any(|part| part.component == other.component);
+        if is_superseded || is_replaced_first || !other.select.overlaps(&release.select) {
+            continue;
+        }
+
+        let is_broken = |need: &&Need| need.component == release.component && !need.accepts(&release.version);
+        let Some(need) = other.needs.iter().find(is_broken) else { continue };
+        findings.push(Finding {
             why: format!(
                 "{} {}, so machines with both refuse {release}",
                 other.described(),
@@ -338,7 +296,7 @@ fn find_broken(known: &[KnownRelease], release: &KnownRelease) -> Vec<Finding> {
             todo: "replace that release first",
             is_fatal: false,
             needs_unpublished: false,
-        })
-    };
-    known.iter().filter(runs).filter_map(broken).collect()
+        });
+    }
+    findings
 }

@@ -3,6 +3,7 @@
 //! A bundle's directory has the folder `parts`, with a release directory for each part that is named like its component.
 
 mod combine;
+mod order;
 #[cfg(test)]
 mod tests;
 
@@ -18,10 +19,13 @@ use crate::disk::NewDirectory;
 use crate::problem::Problem;
 pub use combine::{Combined, combine};
 
+const CANNOT_COMBINE: &str = "cannot make the bundle";
+
+/// A release or a whole bundle on disk.
 #[derive(Clone, Debug)]
 pub struct ReleaseSet {
     path: PathBuf,
-    /// In the order in which they go live; at least one.
+    /// The releases in the order in which they go live. There is at least one.
     releases: Vec<ReleaseDirectory>,
 }
 
@@ -39,6 +43,7 @@ impl ReleaseSet {
         let entries = fs::read_dir(&parts).map_err(|error| Problem::reading(&parts, &error))?;
         let bundle =
             bundle_among(entries).ok_or_else(|| damaged("none of its parts can be read".to_owned()))?;
+
         let mut releases: Vec<ReleaseDirectory> = Vec::new();
         for (index, part) in bundle.parts.iter().enumerate() {
             let name = &part.component;
@@ -72,12 +77,12 @@ impl ReleaseSet {
         self.releases.iter().map(|release| release.manifest().as_ref())
     }
 
-    /// `None` for a single release, even if that is a part of a bundle.
+    /// Returns the bundle that the releases form; `None` for a single release, even if that is a part of a bundle.
     pub fn bundle(&self) -> Option<&Bundle> {
         self.releases.get(1)?.manifest().bundle.as_ref()
     }
 
-    /// `schema 12, then web 2.0`.
+    /// Names the releases in order, like `schema 12, then web 2.0`.
     pub fn name(&self) -> String {
         let names: Vec<String> = self.manifests().map(name_of).collect();
         names.join(", then ")
@@ -87,8 +92,12 @@ impl ReleaseSet {
     pub fn copy_to(&self, out: &Path) -> Result<(), Problem> {
         let pending = NewDirectory::begin(out)?;
         for release in &self.releases {
-            let part = self.bundle().map(|_| part_path(pending.path(), &release.manifest().component));
-            release.copy_into(part.as_deref().unwrap_or(pending.path()), release.signed())?;
+            let folder = if self.bundle().is_some() {
+                part_path(pending.path(), &release.manifest().component)
+            } else {
+                pending.path().to_owned()
+            };
+            release.copy_into(&folder, release.signed())?;
         }
         pending.finish()
     }
@@ -109,15 +118,15 @@ fn name_of(manifest: &Manifest) -> String {
 }
 
 /// Why two releases cannot be parts of one bundle.
-fn mismatch(one: &ReleaseDirectory, other: &ReleaseDirectory) -> Option<String> {
-    let first = one.manifest();
+fn mismatch(release: &ReleaseDirectory, other: &ReleaseDirectory) -> Option<String> {
+    let first = release.manifest();
     let second = other.manifest();
     let a = name_of(first);
     let b = name_of(second);
     let rings = |manifest: &Manifest| -> Vec<String> {
         manifest.plan.rings.iter().map(|ring| ring.name.clone()).collect()
     };
-    if one.fleet() != other.fleet() {
+    if release.fleet() != other.fleet() {
         Some(format!("{a} and {b} belong to different fleets"))
     } else if first.census != second.census {
         Some(format!("{a} and {b} pin different censuses: the members changed between the two builds"))
