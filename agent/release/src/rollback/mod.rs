@@ -3,6 +3,7 @@
 //! The result is a release directory without blobs, which is reviewed, signed and published like any other. It holds
 //! the earlier manifest instead, so that every signer can check that the tree was released before.
 
+mod note;
 mod past;
 #[cfg(test)]
 mod tests;
@@ -20,7 +21,6 @@ use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::left_out::LeftOut;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::{Manifest, ReleaseOrder, Select};
-use groundswell_protocol::trust::names::to_note;
 use groundswell_protocol::trust::placement::Placement;
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::rings::Ring;
@@ -38,31 +38,26 @@ use crate::lanes::short_trial_s;
 use crate::limits;
 use crate::problem::Problem;
 use crate::restores::next_sequence;
+use note::RollbackNote;
+pub use note::without_sequence;
 pub use past::{ArchivedRelease, Past, PastRelease};
 
-/// Begins the note. It also marks the rollbacks that lack `rolls_back` for the sake of old agents.
-const NOTE: &str = "rollback to sequence ";
 const SHORT_TRIAL_S: u32 = 10;
 /// How far an agent's sequence may be ahead of the signed ones. Signing the highest would leave none for later.
 const SEQUENCE_GAP_MAX: u64 = 1_000_000;
 const WHAT: &str = "cannot make the rollback";
 
-/// A release's note, for a place beside versions, where the sequence of a rollback would be taken for one.
-pub fn without_sequence(note: &str) -> String {
-    let reason =
-        note.strip_prefix(NOTE).map(|rest| rest.trim_start_matches(|letter: char| letter.is_ascii_digit()));
-    reason.map_or_else(|| note.to_owned(), |reason| format!("a rollback{reason}"))
-}
-
+/// Everything that goes into a rollback. [`Self::write`] makes the release.
 pub struct Rollback<'a> {
     pub bundle: &'a FleetBundle,
     pub past: &'a Past,
+    /// The release to go back to.
     pub target: &'a PastRelease,
-    /// The target's, or a part of it.
+    /// The machines that go back: the target's audience, or a part of it.
     pub audience: &'a Select,
     /// The releases that machines may be running.
     pub leaving: &'a [&'a PastRelease],
-    /// Of all the component's releases that the agent has heard of.
+    /// The orders of all the component's releases that the agent has heard of.
     pub known_orders: &'a [ReleaseOrder],
     /// Use the target's own plan even if it completed.
     pub waves: bool,
@@ -73,11 +68,12 @@ pub struct Rollback<'a> {
     pub expires: UnixSeconds,
     /// Where its replicas are now, if the target has any.
     pub placement: Option<Placement>,
-    /// For the history. May be empty.
+    /// Why the fleet goes back, for the history. It may be empty.
     pub reason: &'a str,
 }
 
 impl Rollback<'_> {
+    /// Returns the oldest agent version that can take part.
     pub fn needs_agent(&self) -> AgentVersion {
         let old = Manifest { rolls_back: self.rolls_back(), ..self.target.manifest.as_ref().clone() };
         let census = self.bundle.census().map(|census| census.needs_agent).unwrap_or_default();
@@ -88,11 +84,12 @@ impl Rollback<'_> {
             .max(audiences::min_agent(self.audience))
     }
 
-    /// Without a definition there are no hooks and no state, so the mark is not worth excluding old agents.
+    /// Whether the manifest is marked as a rollback. Without a definition there are no hooks and no state, so the mark
+    /// is not worth excluding old agents.
     fn rolls_back(&self) -> bool {
         !self.has_old_agents
             || self.for_bundle
-            || self.leaving.iter().chain([&self.target]).any(|one| one.manifest.definition.is_some())
+            || self.leaving.iter().chain([&self.target]).any(|release| release.manifest.definition.is_some())
     }
 
     /// Writes the unsigned release into the empty folder `out`.
@@ -100,14 +97,16 @@ impl Rollback<'_> {
         let body = Statement::Manifest(Arc::new(self.manifest(left_out)?)).body(self.bundle.fleet());
         let unsigned = SignedFact { body, signatures: Vec::new().into() };
         let paths = ReleasePaths(out);
-        let census = self.bundle.census_fact().map(|census| (paths.census(), &census.signed));
-        let manifests = [(paths.original(), &self.target.signed), (paths.manifest(), &unsigned)];
-        for (path, fact) in census.into_iter().chain(manifests) {
-            write_new(&path, &codec::encode(fact), 0o644)?;
+        let write = |path: &Path, fact: &SignedFact| write_new(path, &codec::encode(fact), 0o644);
+        if let Some(census) = self.bundle.census_fact() {
+            write(&paths.census(), &census.signed)?;
         }
+        write(&paths.original(), &self.target.signed)?;
+        write(&paths.manifest(), &unsigned)?;
         ReleaseDirectory::open(out)
     }
 
+    /// Makes the target's manifest anew, for the present policy and members.
     fn manifest(&self, left_out: &[NodeId]) -> Result<Manifest, Problem> {
         let old = self.target.manifest.as_ref();
         let policy = self.bundle.newest_policy();
@@ -122,31 +121,22 @@ impl Rollback<'_> {
         if members == 0 || !has_jury {
             return Err(nobody());
         }
-        let plan = if self.target.completed && !self.waves && !old.reboots() {
-            at_once(&old.plan)
-        } else {
-            old.plan.clone()
-        };
-        let mut plan = without_waits(without_comparisons(plan));
-        plan.lane = if self.needs_agent().is_first() { Lane::Normal } else { Lane::High };
-        if self.for_bundle {
-            plan.rings.clear();
-        }
+
         let manifest = Manifest {
             order: self.next_order()?,
             policy: policy.version,
             census: pinned.id,
-            // They were cleaned up with the old rollout.
+            // The deltas were cleaned up with the old rollout.
             deltas: Vec::new(),
             builds: old.builds.clone().map(|mut builds| {
-                builds.others.iter_mut().for_each(|build| build.deltas.clear());
+                for build in &mut builds.others {
+                    build.deltas.clear();
+                }
                 builds
             }),
-            plan: within(&policy.limits.clone().unwrap_or_default(), old, plan, members),
+            plan: slowed_to_limits(&policy.limits.clone().unwrap_or_default(), old, self.plan(), members),
             expires: self.expires,
-            note: to_note(
-                format!("{NOTE}{}: {}", old.order.sequence, self.reason).trim_end_matches([':', ' ']),
-            ),
+            note: RollbackNote::encode(old.order.sequence, self.reason),
             needs_agent: self.needs_agent(),
             left_out,
             rolls_back: self.rolls_back(),
@@ -163,28 +153,44 @@ impl Rollback<'_> {
         Ok(manifest)
     }
 
+    /// Derives the rollback's plan from the target's, before the policy's limits apply.
+    fn plan(&self) -> Plan {
+        let old = &self.target.manifest;
+        let goes_at_once = self.target.completed && !self.waves && !old.reboots();
+        let plan = if goes_at_once { at_once(&old.plan) } else { old.plan.clone() };
+
+        let mut plan = without_waits(without_comparisons(plan));
+        plan.lane = if self.needs_agent().is_first() { Lane::Normal } else { Lane::High };
+        if self.for_bundle {
+            plan.rings.clear();
+        }
+        plan
+    }
+
+    /// Numbers the rollback after every release that is signed, or that the agent plausibly claims.
     fn next_order(&self) -> Result<ReleaseOrder, Problem> {
         let epoch = self.bundle.newest_policy().epoch;
-        let later = |last: u64, order: ReleaseOrder| {
-            if order.epoch == epoch { last.max(order.sequence) } else { last }
+        let highest_in_epoch = |highest: u64, order: ReleaseOrder| {
+            if order.epoch == epoch { highest.max(order.sequence) } else { highest }
         };
-        let orders = self.past.releases.iter().map(|one| one.manifest.order);
-        let signed = orders.fold(self.target.manifest.order.sequence, later);
-        let claimed = self.known_orders.iter().copied().fold(signed, later);
-        let next = next_sequence(claimed, self.bundle).filter(|_| claimed - signed <= SEQUENCE_GAP_MAX);
-        next.map(|sequence| ReleaseOrder { epoch, sequence }).ok_or_else(|| {
-            let todo =
-                "ask another agent; if a stolen key drove it up, run `swell fleet rotate --raise-epoch`";
-            Problem::refused(
-                WHAT,
-                format!("the agent reports sequence {claimed}, which is implausible"),
-                todo,
-            )
-        })
+        let signed_orders = self.past.releases.iter().map(|release| release.manifest.order);
+        let signed = signed_orders.fold(self.target.manifest.order.sequence, highest_in_epoch);
+        let claimed = self.known_orders.iter().copied().fold(signed, highest_in_epoch);
+
+        if claimed - signed <= SEQUENCE_GAP_MAX
+            && let Some(sequence) = next_sequence(claimed, self.bundle)
+        {
+            return Ok(ReleaseOrder { epoch, sequence });
+        }
+        Err(Problem::refused(
+            WHAT,
+            format!("the agent reports sequence {claimed}, which is implausible"),
+            "ask another agent; if a stolen key drove it up, run `swell fleet rotate --raise-epoch`",
+        ))
     }
 }
 
-/// One wave, with a trial that is just long enough for the probes to give their verdict.
+/// Returns the plan as one wave, with a trial that is just long enough for the probes to give their verdict.
 fn at_once(own: &Plan) -> Plan {
     Plan {
         ladder: vec![Rung::Permille(1_000)],
@@ -200,20 +206,25 @@ fn at_once(own: &Plan) -> Plan {
     }
 }
 
-/// The controls would run the version that is being left. The core lets neither limits nor the budget hold a rollback.
+/// Drops the rules that compare with control machines, since those would run the version that is being left. The core
+/// lets neither limits nor the error budget hold a rollback.
 fn without_comparisons(mut plan: Plan) -> Plan {
     plan.rules.retain(|rule| !rule.is_comparison());
-    plan.objective.iter_mut().for_each(|objective| objective.wait = false);
+    if let Some(objective) = &mut plan.objective {
+        objective.wait = false;
+    }
     plan
 }
 
-/// The order of the rings stays, and so does the budget of machines that may be down.
+/// Drops the schedule, and whatever the rings wait for. The order of the rings stays, and so does the budget of
+/// machines that may be down.
 fn without_waits(plan: Plan) -> Plan {
     let rings = plan.rings.into_iter().map(|ring| Ring { name: ring.name, ..Ring::default() }).collect();
     Plan { schedule: Schedule::default(), rings, whole_waves: false, ..plan }
 }
 
-/// Rules and rings can run commands, so a rollback must bring none of its own.
+/// Whether `new` has only metrics of `old`, and no check in a ring. Rules and rings can run commands, so a rollback
+/// must bring none of its own.
 fn measures_no_more(new: &Plan, old: &Plan) -> bool {
     let known: Vec<Metric> = old.all_rules().into_iter().map(|rule| rule.metric).collect();
     new.all_rules().iter().all(|rule| known.contains(&rule.metric))
@@ -221,7 +232,7 @@ fn measures_no_more(new: &Plan, old: &Plan) -> bool {
 }
 
 /// Slows a plan down as far as the policy asks.
-fn within(limits: &ReleaseLimits, old: &Manifest, mut plan: Plan, members: u32) -> Plan {
+fn slowed_to_limits(limits: &ReleaseLimits, old: &Manifest, mut plan: Plan, members: u32) -> Plan {
     plan.lengthen_trial(limits.trial_s);
     plan.bake_s = plan.bake_s.max(limits.bake_s);
     // The time that the old plan left for fetching and switching stays.

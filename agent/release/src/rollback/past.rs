@@ -9,13 +9,16 @@ use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::wire::codec;
 use serde::{Deserialize, Serialize};
 
-use super::NOTE;
-use crate::audiences::describe;
+use super::note::RollbackNote;
+use crate::audiences;
 use crate::bundle::FleetBundle;
 use crate::nearest::nearest;
 use crate::problem::Problem;
 
+/// The most versions or releases that an error lists.
 const LISTED_MAX: usize = 12;
+/// A shorter name is not taken for the start of a rollout's id.
+const ID_DIGITS_MIN: usize = 8;
 
 /// A release as an agent reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,9 +38,9 @@ pub struct PastRelease {
     pub signed: SignedFact,
     /// Its keys were removed since, and no policy lists it as done. Whoever has those keys could have made it today.
     pub withdrawn: bool,
-    /// The agent's word.
+    /// Whether its rollout completed. Unless a policy lists its ending, this is only the agent's claim.
     pub completed: bool,
-    /// The agent's word.
+    /// Whether the agent claims to have the tree.
     pub has_files: bool,
 }
 
@@ -51,18 +54,23 @@ impl PastRelease {
         Self::with_claims(signed, &ArchivedRelease::default(), bundle)
     }
 
+    /// Verifies the manifest's signatures, and takes from `archived` what no signature covers.
     fn with_claims(signed: SignedFact, archived: &ArchivedRelease, bundle: &FleetBundle) -> Option<Self> {
         let fact = Fact::read(bundle.fleet(), signed).ok()?;
         let Statement::Manifest(manifest) = &fact.statement else { return None };
         let policy = bundle.policy(manifest.policy)?;
         let newest = bundle.newest_policy();
         let is_approved = policy.approvals().iter().all(|approval| fact.role_signed(&approval.role()));
+        if !is_approved || !fact.role_signed(policy.role(RoleName::Release)) {
+            return None;
+        }
+
         let ending =
             (policy.version..=newest.version).rev().find_map(|later| bundle.policy(later)?.ending(fact.id));
         let is_certified = ending.is_some_and(|ending| ending.done);
         let mut remaining = policy.role(RoleName::Release).clone();
         remaining.keys.retain(|key| newest.role(RoleName::Release).keys.contains(key));
-        (is_approved && fact.role_signed(policy.role(RoleName::Release))).then(|| Self {
+        Some(Self {
             rollout: RolloutId(fact.id),
             manifest: manifest.clone(),
             signed: fact.signed.clone(),
@@ -75,8 +83,8 @@ impl PastRelease {
     /// Whether both put the same thing on their machines.
     pub fn is_same_as(&self, other: &Manifest) -> bool {
         let own = &self.manifest;
-        let files = |one: &Manifest| -> Vec<_> {
-            one.all_builds().into_iter().map(|build| (build.platform, build.tree)).collect()
+        let files = |manifest: &Manifest| -> Vec<_> {
+            manifest.all_builds().into_iter().map(|build| (build.platform, build.tree)).collect()
         };
         (&own.component, &own.version, files(own), &own.definition)
             == (&other.component, &other.version, files(other), &other.definition)
@@ -87,13 +95,15 @@ impl PastRelease {
         self.is_same_as(other) && self.manifest.select.covers(&other.select)
     }
 
-    /// Like [`Self::is_same_as`], or it is the rollback to `other` with newer secrets.
+    /// Whether it is the same as `other`, or is the rollback to `other` with newer secrets.
     pub fn stands_for(&self, other: &Manifest) -> bool {
+        if self.is_same_as(other) {
+            return true;
+        }
         let own = &self.manifest;
-        let goes_back =
-            own.rolls_back && own.note.split(':').next() == Some(&format!("{NOTE}{}", other.order.sequence));
-        self.is_same_as(other)
-            || goes_back && (&own.version, &own.definition) == (&other.version, &other.definition)
+        let names_other =
+            RollbackNote::decode(&own.note).is_some_and(|note| note.goes_back_to(other.order.sequence));
+        own.rolls_back && names_other && own.version == other.version && own.definition == other.definition
     }
 
     /// Whether leaving it brings back earlier state. Reads only that field, as others may be newer than this program.
@@ -105,7 +115,19 @@ impl PastRelease {
     }
 
     pub fn is_rollback(&self) -> bool {
-        self.manifest.rolls_back || self.manifest.note.starts_with(NOTE)
+        self.manifest.rolls_back || RollbackNote::decode(&self.manifest.note).is_some()
+    }
+
+    /// Describes it so that people can tell it from other releases of the same version.
+    fn describe(&self) -> String {
+        let ending = if self.completed { "completed" } else { "not completed" };
+        let Manifest { order, select, .. } = self.manifest.as_ref();
+        let audience = if select.is_everybody() {
+            String::new()
+        } else {
+            format!(", for {}", audiences::describe(select))
+        };
+        format!("{} (sequence {}, {ending}{audience})", self.rollout.0.short(), order.sequence)
     }
 }
 
@@ -113,120 +135,130 @@ impl PastRelease {
 #[derive(Clone, Debug)]
 pub struct Past {
     component: ComponentName,
-    /// The newest first.
+    /// The releases, the newest first.
     pub releases: Vec<PastRelease>,
-    /// How many of the agent's did not verify.
+    /// How many of the agent's releases did not verify.
     pub rejected: usize,
 }
 
 impl Past {
+    /// Keeps those of an agent's releases that are properly signed and of this component.
     pub fn verify(component: &ComponentName, archived: &[ArchivedRelease], bundle: &FleetBundle) -> Self {
-        let verified = archived.iter().filter_map(|one| PastRelease::verify(one, bundle));
-        let mut releases: Vec<_> = verified.filter(|one| one.manifest.component == *component).collect();
-        releases.sort_by_key(|one| std::cmp::Reverse(one.manifest.order));
+        let verified = archived.iter().filter_map(|release| PastRelease::verify(release, bundle));
+        let mut releases: Vec<_> =
+            verified.filter(|release| release.manifest.component == *component).collect();
+        releases.sort_by_key(|release| std::cmp::Reverse(release.manifest.order));
         Self { component: component.clone(), rejected: archived.len() - releases.len(), releases }
     }
 
-    /// The release for machines of `scope` that has this version, or else whose rollout's id begins so.
+    /// Finds the release for machines of `scope` whose version is `name`, or else whose rollout's id begins so.
     pub fn named(&self, name: &str, scope: &Select) -> Result<PastRelease, Problem> {
-        let mut found: Vec<_> = self.releases.iter().filter(|one| one.manifest.version == name).collect();
-        if found.is_empty() && name.len() >= 8 {
-            found.extend(self.releases.iter().filter(|one| one.rollout.to_string().starts_with(name)));
-        }
         let what = format!("cannot go back to {} {name}", self.component);
-        if let Some(other) =
-            found.first().filter(|_| found.iter().all(|one| !one.manifest.select.overlaps(scope)))
-        {
+        let mut found = self.with_version_or_id(name);
+        let Some(newest) = found.first().copied() else {
+            let todo = match nearest(name, &self.versions()) {
+                Some(near) => format!("did you mean `{near}`?"),
+                None => "name one of those, or ask an agent that has been in the fleet longer, with --agent"
+                    .to_owned(),
+            };
+            return Err(Problem::not_found(what, self.describe_versions(), todo));
+        };
+
+        found.retain(|release| release.manifest.select.overlaps(scope));
+        if found.is_empty() {
             let why = format!(
                 "it was released for {}, not for {}",
-                describe(&other.manifest.select),
-                describe(scope)
+                audiences::describe(&newest.manifest.select),
+                audiences::describe(scope)
             );
             return Err(Problem::refused(what, why, "build and publish it for those machines"));
         }
-        found.retain(|one| one.manifest.select.overlaps(scope));
-        if found.is_empty() {
-            let todo = nearest(name, &self.versions()).map_or_else(
-                || {
-                    "name one of those, or ask an agent that has been in the fleet longer, with --agent"
-                        .to_owned()
-                },
-                |near| format!("did you mean `{near}`?"),
-            );
-            return Err(Problem::not_found(what, self.describe(), todo));
+
+        // Several matches are no ambiguity if one of them covers all the others.
+        for release in &found {
+            if found.iter().all(|other| self.covers_within(release, other, scope)) {
+                return Ok(self.target(release));
+            }
         }
-        let repeats = |one: &PastRelease, other: &PastRelease| {
-            self.original(one).is_same_as(&self.original(other).manifest)
-                && other
-                    .manifest
-                    .select
-                    .intersection(scope)
-                    .is_some_and(|part| one.manifest.select.covers(&part))
-        };
-        if let Some(widest) = found.iter().find(|one| found.iter().all(|other| repeats(one, other))) {
-            return Ok(self.target(widest));
-        }
-        let describe = |one: &&PastRelease| {
-            let ending = if one.completed { "completed" } else { "not completed" };
-            let Manifest { order, select, .. } = one.manifest.as_ref();
-            let audience =
-                if select.is_everybody() { String::new() } else { format!(", for {}", describe(select)) };
-            format!("{} (sequence {}, {ending}{audience})", one.rollout.0.short(), order.sequence)
-        };
-        let all: Vec<String> = found.iter().take(LISTED_MAX).map(describe).collect();
-        let why = format!("different releases have that version: {}", all.join(", "));
+
+        let choices: Vec<String> = found.into_iter().take(LISTED_MAX).map(PastRelease::describe).collect();
+        let why = format!("different releases have that version: {}", choices.join(", "));
         Err(Problem::usage(what, why, "name one by its id instead of the version"))
+    }
+
+    fn with_version_or_id(&self, name: &str) -> Vec<&PastRelease> {
+        let by_version: Vec<_> =
+            self.releases.iter().filter(|release| release.manifest.version == name).collect();
+        if !by_version.is_empty() || name.len() < ID_DIGITS_MIN {
+            return by_version;
+        }
+        self.releases.iter().filter(|release| release.rollout.to_string().starts_with(name)).collect()
+    }
+
+    /// Whether `release` brings the same as `other` to all machines that `other` has in `scope`.
+    fn covers_within(&self, release: &PastRelease, other: &PastRelease, scope: &Select) -> bool {
+        let Some(machines) = other.manifest.select.intersection(scope) else { return false };
+        let is_same = self.original(release).is_same_as(&self.original(other).manifest);
+        is_same && release.manifest.select.covers(&machines)
     }
 
     /// The last other release for machines of `audience` that completed before `current`. From a rollback, it goes
     /// further back.
     pub fn before(&self, current: &PastRelease, audience: &Select) -> Result<PastRelease, Problem> {
         let current = &self.original(current).manifest;
-        let mut earlier =
-            self.releases.iter().filter(|one| one.completed && one.manifest.order < current.order);
-        earlier
-            .find(|one| !one.stands_for(current) && one.manifest.select.overlaps(audience))
-            .map(|one| self.target(one))
-            .ok_or_else(|| {
-                let what = format!(
-                    "no release of {}{} is known to have completed before {}",
-                    self.component,
-                    crate::audiences::suffix(audience),
-                    current.version
-                );
-                Problem::not_found(what, self.describe(), "name a version, or ask another agent with --agent")
-            })
+        for release in &self.releases {
+            let completed_before = release.completed && release.manifest.order < current.order;
+            if completed_before && !release.stands_for(current) && release.manifest.select.overlaps(audience)
+            {
+                return Ok(self.target(release));
+            }
+        }
+
+        let what = format!(
+            "no release of {}{} is known to have completed before {}",
+            self.component,
+            audiences::suffix(audience),
+            current.version
+        );
+        Err(Problem::not_found(
+            what,
+            self.describe_versions(),
+            "name a version, or ask another agent with --agent",
+        ))
     }
 
     /// The release that a rollback repeated. Its plan is the one that people wrote.
     fn original<'a>(&'a self, release: &'a PastRelease) -> &'a PastRelease {
-        let mut earlier = self.releases.iter().filter(|one| one.manifest.order <= release.manifest.order);
+        let mut earlier =
+            self.releases.iter().filter(|candidate| candidate.manifest.order <= release.manifest.order);
         earlier
-            .find(|one| {
-                !one.is_rollback()
-                    && release.stands_for(&one.manifest)
-                    && one.manifest.select.covers(&release.manifest.select)
+            .find(|candidate| {
+                !candidate.is_rollback()
+                    && release.stands_for(&candidate.manifest)
+                    && candidate.manifest.select.covers(&release.manifest.select)
             })
             .unwrap_or(release)
     }
 
+    /// Returns the original of `release`. It counts as completed if the same release ever completed on its machines.
     fn target(&self, release: &PastRelease) -> PastRelease {
         let original = self.original(release);
         let completed =
-            self.releases.iter().any(|one| one.completed && one.is_repeated_by(&original.manifest));
+            self.releases.iter().any(|other| other.completed && other.is_repeated_by(&original.manifest));
         PastRelease { completed: completed || release.completed, ..original.clone() }
     }
 
+    /// Lists each version once, the newest first.
     fn versions(&self) -> Vec<&str> {
         let mut seen = std::collections::BTreeSet::new();
         self.releases
             .iter()
-            .map(|one| one.manifest.version.as_str())
+            .map(|release| release.manifest.version.as_str())
             .filter(|name| seen.insert(*name))
             .collect()
     }
 
-    fn describe(&self) -> String {
+    fn describe_versions(&self) -> String {
         let versions = self.versions();
         let more = if versions.len() > LISTED_MAX { " and older ones" } else { "" };
         format!("the agent knows {}{more}", versions[..versions.len().min(LISTED_MAX)].join(", "))

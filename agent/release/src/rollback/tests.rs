@@ -127,7 +127,7 @@ fn the_quick_plan_respects_slow_probes_and_the_policy() {
     let quick = at_once(&Plan { probes: vec![probe], traffic: vec![5, 100], ..Plan::default() });
     assert_eq!((quick.trial_s, quick.traffic.len()), (90, 0));
     let limits = ReleaseLimits { ladder: vec![Rung::Nodes(2)], bake_s: 9_000, ..ReleaseLimits::default() };
-    let slowed = within(&limits, &Fleet::with(&[]).draft("1"), quick, 5);
+    let slowed = slowed_to_limits(&limits, &Fleet::with(&[]).draft("1"), quick, 5);
     assert_eq!((slowed.targets(5), slowed.bake_s, slowed.check()), (vec![2, 5], 9_000, Ok(())));
 }
 
