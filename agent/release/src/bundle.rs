@@ -28,7 +28,7 @@ use crate::disk::{read_bounded, write_atomic};
 use crate::problem::Problem;
 
 pub const BUNDLE_MAGIC: &[u8] = b"GSWBUNDLE1\n";
-/// In bytes. Fits the largest census and inventory, and a long policy chain.
+/// The size limit of a bundle in bytes. It fits the largest census and inventory, and a long policy chain.
 pub const BUNDLE_MAX: usize = 12 << 20;
 const MODE: u32 = 0o644;
 
@@ -51,7 +51,7 @@ pub fn decode_facts(bytes: &[u8]) -> Result<Vec<SignedFact>, String> {
 pub struct FleetBundle {
     fleet: FleetId,
     policies: Vec<(Arc<Policy>, Fact)>,
-    /// Joined with the inventory.
+    /// The newest census, joined with the inventory's names and labels.
     census: Option<(Arc<Census>, Fact)>,
     inventory: Option<(Arc<Inventory>, Fact)>,
 }
@@ -98,7 +98,7 @@ impl FleetBundle {
             Statement::Census(census) => {
                 let census = census.clone();
                 self.check_census(&census, &fact)?;
-                self.census = Some((census.joined(self.inventory().map(|(one, _)| one)), fact));
+                self.census = Some((census.joined(self.inventory().map(|(inventory, _)| inventory)), fact));
             }
             Statement::Inventory(inventory) => {
                 let inventory = Arc::clone(inventory);
@@ -114,17 +114,19 @@ impl FleetBundle {
         if !self.policy(policy).is_some_and(|named| fact.role_signed(named.role(RoleName::Enrol))) {
             return Err(format!("inventory {version} is not signed by the enrol keys of policy {policy}"));
         }
-        // As the agents choose.
-        if self
+
+        // Agents choose between two inventories by the same order.
+        let is_newer = self
             .inventory()
-            .is_none_or(|(_, own)| (own.rank, &own.signed.body) < (fact.rank, &fact.signed.body))
-        {
+            .is_none_or(|(_, own)| (own.rank, &own.signed.body) < (fact.rank, &fact.signed.body));
+        if is_newer {
             self.census = self.census.take().map(|(census, fact)| (census.joined(Some(&inventory)), fact));
             self.inventory = Some((inventory, fact));
         }
         Ok(())
     }
 
+    /// Returns the newest signed list of the machines' names and own labels.
     pub fn inventory(&self) -> Option<&(Arc<Inventory>, Fact)> {
         self.inventory.as_ref()
     }
@@ -134,7 +136,7 @@ impl FleetBundle {
         self.inventory().map(|(_, fact)| encode_facts(std::slice::from_ref(&fact.signed)))
     }
 
-    /// Verifies untrusted bytes of [`Self::encode_inventory`].
+    /// Verifies untrusted bytes from [`Self::encode_inventory`], and adds their inventory.
     pub fn with_inventory(mut self, bytes: &[u8]) -> Result<Self, String> {
         for signed in decode_facts(bytes)? {
             self.add(Fact::read(self.fleet, signed).map_err(|why| why.to_string())?)?;
@@ -142,6 +144,7 @@ impl FleetBundle {
         Ok(self)
     }
 
+    /// Checks that `policy` is the next link of the chain, and that the root keys have signed it.
     fn check_policy(&self, policy: &Policy, fact: &Fact) -> Result<(), String> {
         let version = policy.version;
         let Some((before, before_fact)) = self.policies.last() else {
@@ -174,6 +177,7 @@ impl FleetBundle {
         Ok(())
     }
 
+    /// Checks that `census` is signed, and may replace the bundle's.
     fn check_census(&self, census: &Census, fact: &Fact) -> Result<(), String> {
         self.check_signed_census(census, fact)?;
         let Some((before, before_fact)) = &self.census else { return Ok(()) };
@@ -303,7 +307,10 @@ impl FleetBundle {
             ));
         }
         write_atomic(path, &bytes, MODE)?;
-        self.encode_inventory().map_or(Ok(()), |bytes| write_atomic(&inventory_beside(path), &bytes, MODE))
+        if let Some(inventory) = self.encode_inventory() {
+            write_atomic(&inventory_beside(path), &inventory, MODE)?;
+        }
+        Ok(())
     }
 
     /// Merges two bundles of one fleet. Fails if they have different documents for the same version.

@@ -1,4 +1,7 @@
 //! Enrols and retires nodes by signing a new census and inventory into the bundle.
+//!
+//! The census lists the fleet's members with their zones, rings and classes. The inventory adds their names and own
+//! labels.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +16,7 @@ use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::version::AgentVersion;
 
 use crate::bundle::FleetBundle;
-use crate::inventory::{self, Rivals};
+use crate::inventory::{self, UnseenInventories};
 use crate::keys::{self, Signer};
 use crate::problem::Problem;
 use crate::restores::version_after_restore;
@@ -33,16 +36,17 @@ impl CensusChange {
         self == Self::default()
     }
 
+    /// Compares two censuses. A new name does not count as a change.
     pub fn between(before: Option<&Census>, after: &Census) -> Self {
-        let list = |census: &Census| -> BTreeMap<NodeId, Enrolment> {
-            let nameless = |mut one: Enrolment| {
-                one.description.name = None;
-                (one.node, one)
+        let by_node = |census: &Census| -> BTreeMap<NodeId, Enrolment> {
+            let without_name = |mut enrolment: Enrolment| {
+                enrolment.description.name = None;
+                (enrolment.node, enrolment)
             };
-            census.enrolments().into_iter().map(nameless).collect()
+            census.enrolments().into_iter().map(without_name).collect()
         };
-        let before = before.map(list).unwrap_or_default();
-        let after = list(after);
+        let before = before.map(by_node).unwrap_or_default();
+        let after = by_node(after);
         let mut change = Self::default();
         for (node, enrolment) in &after {
             match before.get(node) {
@@ -54,6 +58,14 @@ impl CensusChange {
         change.removed = before.keys().filter(|node| !after.contains_key(node)).count();
         change
     }
+}
+
+/// Whether a bundle can be taken to hold the fleet's newest documents.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BundleSource {
+    Current,
+    /// Lost machines may have later ones, so new versions skip ahead: see [`crate::restores`].
+    Backup,
 }
 
 /// Enrols `nodes`, updating the labels of those already enrolled. `needs` is the new census's minimum agent version.
@@ -77,7 +89,7 @@ pub fn enrol<S: Signer>(
     }
     let mut enrolments = bundle.census().map(|census| census.enrolments()).unwrap_or_default();
     enrolments.extend_from_slice(nodes);
-    replace_members(bundle, &enrolments, needs, false, signers)
+    replace_members(bundle, &enrolments, needs, BundleSource::Current, signers)
 }
 
 /// Removes `nodes` from the census, after which links to them are refused.
@@ -111,10 +123,10 @@ pub fn retire<S: Signer>(
     if staying.is_empty() {
         return Err(Problem::refused(what, "nobody would be left in the fleet", "enrol another node first"));
     }
-    replace_members(bundle, &staying, needs, false, signers)
+    replace_members(bundle, &staying, needs, BundleSource::Current, signers)
 }
 
-/// Enrols and retires in one census, for the same minimum agent version. `may_be_behind`: the bundle comes from
+/// Enrols and retires in one census, for the same minimum agent version. `may_be_behind` says that the bundle comes from
 /// a backup, and no member is left to ask for a newer one.
 pub fn exchange<S: Signer>(
     bundle: &mut FleetBundle,
@@ -127,15 +139,17 @@ pub fn exchange<S: Signer>(
         bundle.census().map(|census| (census.enrolments(), census.needs_agent)).unwrap_or_default();
     nodes.retain(|node| !leaving.contains(&node.node));
     nodes.extend_from_slice(coming);
-    replace_members(bundle, &nodes, needs, may_be_behind, signers)
+    let source = if may_be_behind { BundleSource::Backup } else { BundleSource::Current };
+    replace_members(bundle, &nodes, needs, source, signers)
 }
 
 /// Signs the census again if the newest policy no longer accepts its signers. Returns whether it did.
 pub fn renew<S: Signer>(bundle: &mut FleetBundle, signers: &[S]) -> Result<bool, Problem> {
-    let Some(census) = bundle.census().cloned().filter(|_| !has_valid_signers(bundle)) else {
+    let Some(census) = bundle.census().cloned() else { return Ok(false) };
+    if has_valid_signers(bundle) {
         return Ok(false);
-    };
-    replace_members(bundle, &census.enrolments(), census.needs_agent, false, signers)?;
+    }
+    replace_members(bundle, &census.enrolments(), census.needs_agent, BundleSource::Current, signers)?;
     Ok(true)
 }
 
@@ -144,29 +158,33 @@ fn has_valid_signers(bundle: &FleetBundle) -> bool {
     bundle.census_fact().is_some_and(|fact| fact.role_signed(role))
 }
 
+/// Makes `nodes` the fleet's members, in both the census and the inventory.
 fn replace_members<S: Signer>(
     bundle: &mut FleetBundle,
     nodes: &[Enrolment],
     needs_agent: AgentVersion,
-    may_be_behind: bool,
+    source: BundleSource,
     signers: &[S],
 ) -> Result<CensusChange, Problem> {
     let before = bundle.census().cloned();
-    let rivals =
-        Rivals { may_be_later: may_be_behind, may_be_forged: before.is_some() && !has_valid_signers(bundle) };
-    let inventory = inventory::sign_next(bundle, nodes, rivals, signers)?;
-    replace_census(bundle, nodes, needs_agent, may_be_behind, signers)?;
+    let unseen = UnseenInventories {
+        may_be_later: source == BundleSource::Backup,
+        may_be_forged: before.is_some() && !has_valid_signers(bundle),
+    };
+    let inventory = inventory::sign_next(bundle, nodes, unseen, signers)?;
+    replace_census(bundle, nodes, needs_agent, source, signers)?;
     if let Some(fact) = inventory {
         bundle.add(fact).expect("BUG: the bundle's own enrol role has signed it");
     }
     Ok(bundle.census().map(|after| CensusChange::between(before.as_deref(), after)).unwrap_or_default())
 }
 
+/// Signs a census of `nodes` into the bundle, unless the present one says the same and its signers still count.
 fn replace_census<S: Signer>(
     bundle: &mut FleetBundle,
     nodes: &[Enrolment],
     needs_agent: AgentVersion,
-    may_be_behind: bool,
+    source: BundleSource,
     signers: &[S],
 ) -> Result<(), Problem> {
     let what = "cannot sign the new census";
@@ -174,12 +192,13 @@ fn replace_census<S: Signer>(
     let (version, previous) = match (bundle.census(), bundle.census_fact()) {
         (Some(census), Some(fact)) => match next_version(census, policy.version, what)? {
             FIRST_VERSION => (FIRST_VERSION, Digest([0; 32])),
-            next if may_be_behind => (version_after_restore(next), fact.id),
+            next if source == BundleSource::Backup => (version_after_restore(next), fact.id),
             next => (next, fact.id),
         },
         _ => (FIRST_VERSION, Digest([0; 32])),
     };
     let census = Census { needs_agent, ..Census::new(version, policy.version, previous, nodes) };
+
     let is_same = bundle.census().is_some_and(|before| {
         (before.needs_agent, &before.members) == (needs_agent, &census.members)
             && [&before.zones, &before.rings, &before.classes]
@@ -197,6 +216,7 @@ fn replace_census<S: Signer>(
             "use fewer labels, or create a second fleet",
         ));
     }
+
     let chosen = choose_signers(&policy, RoleName::Enrol, signers, what)?;
     let fact = keys::sign_statement(bundle.fleet(), Statement::Census(Arc::new(census)), &chosen)?;
     if fact.signed.body.len() > CENSUS_MAX {
@@ -214,7 +234,8 @@ const FIRST_VERSION: u32 = 1;
 /// No fleet gets this far in normal use. A higher version is an attempt to exhaust the version numbers.
 const PLAUSIBLE_VERSION_MAX: u32 = u32::MAX / 2;
 
-/// A census under a newer policy always counts as newer, so exhausted version numbers can restart there.
+/// Returns the version of the census after `before`. A census under a newer policy always counts as newer, so exhausted
+/// version numbers can restart there.
 fn next_version(before: &Census, policy: u32, what: &str) -> Result<u32, Problem> {
     match before.version.checked_add(1) {
         Some(next) if next <= PLAUSIBLE_VERSION_MAX => Ok(next),

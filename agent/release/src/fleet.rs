@@ -22,8 +22,8 @@ use crate::roles::KeyRole;
 const BUNDLE_FILE: &str = "fleet.bundle";
 const EXPORTED_FILE: &str = "exported.json";
 const KEYS_DIRECTORY: &str = "keys";
-/// For its `.gitignore`, which is written even before there is a repository.
-const UNTRACKED: &str = "# Private keys. fleet.bundle is public, and may be committed.\n/keys/\n*.key";
+/// The directory's `.gitignore`, which is written even before there is a repository.
+const GITIGNORE: &str = "# Private keys. fleet.bundle is public, and may be committed.\n/keys/\n*.key";
 
 /// A directory that `swell fleet init` made, or will make.
 #[derive(Clone, Debug)]
@@ -83,7 +83,7 @@ pub struct FleetLock {
 }
 
 impl FleetDirectory {
-    /// Does not access the disk.
+    /// Names a fleet directory, without accessing the disk.
     pub fn at(path: &Path) -> Self {
         Self { path: path.to_owned() }
     }
@@ -96,7 +96,7 @@ impl FleetDirectory {
         self.path.join(BUNDLE_FILE)
     }
 
-    /// Protects the secrets in folders of settings. It is no role's key.
+    /// Returns the path of the key that protects the secrets in folders of settings. It is no role's key.
     pub fn secrets_key_path(&self) -> PathBuf {
         self.path().join("secrets.key")
     }
@@ -111,15 +111,17 @@ impl FleetDirectory {
         self.merge_exported(&BTreeMap::from([(manifest.component.to_string(), manifest.order)]))
     }
 
+    /// Records exported releases, keeping the highest of each component.
     pub fn merge_exported(&self, more: &BTreeMap<String, ReleaseOrder>) -> Result<(), Problem> {
         if more.is_empty() {
             return Ok(());
         }
-        let mut all = self.all_exported()?;
+        let mut exported = self.all_exported()?;
         for (component, order) in more {
-            all.entry(component.clone()).and_modify(|known| *known = *order.max(known)).or_insert(*order);
+            let highest = exported.entry(component.clone()).or_insert(*order);
+            *highest = (*highest).max(*order);
         }
-        write_json(&self.path.join(EXPORTED_FILE), &all, 0o644)
+        write_json(&self.path.join(EXPORTED_FILE), &exported, 0o644)
     }
 
     pub fn all_exported(&self) -> Result<BTreeMap<String, ReleaseOrder>, Problem> {
@@ -151,13 +153,15 @@ impl FleetDirectory {
         storage: &KeyStorage,
     ) -> Result<(FleetBundle, Vec<PathBuf>), Problem> {
         let pending = NewDirectory::begin(&self.path)?;
-        let inside = Self::at(pending.path());
-        fs::create_dir(inside.keys_path())
-            .and_then(|()| fs::set_permissions(inside.keys_path(), Permissions::from_mode(0o700)))
-            .and_then(|()| keys::ignore_in(inside.path(), UNTRACKED))
+        let staged = Self::at(pending.path());
+        fs::create_dir(staged.keys_path())
+            .and_then(|()| fs::set_permissions(staged.keys_path(), Permissions::from_mode(0o700)))
+            .and_then(|()| keys::ignore_in(staged.path(), GITIGNORE))
             .map_err(|error| Problem::writing(&self.keys_path(), &error))?;
+
         let mut plans = Vec::new();
         let mut root_keys = Vec::new();
+        // Root keys outside the directory would not vanish with it on failure.
         let mut elsewhere = NewKeys::default();
         let mut paths = Vec::new();
         for new in new_roles {
@@ -165,13 +169,15 @@ impl FleetDirectory {
             let mut public = new.trusted.clone();
             for number in 1..=usize::from(new.keys) {
                 let key = keys::generate()?;
-                if let Some(folder) = storage.root_keys.as_ref().filter(|_| role == RoleName::Root) {
+                if let Some(folder) = &storage.root_keys
+                    && role == RoleName::Root
+                {
                     let path = folder.join(key_file_name(role, number));
                     keys::write_locked(&path, &key, storage.passphrase.as_deref())?;
                     elsewhere.paths.push(path.clone());
                     paths.push(path);
                 } else {
-                    keys::write_locked(&inside.key_path(role, number), &key, storage.passphrase.as_deref())?;
+                    keys::write_locked(&staged.key_path(role, number), &key, storage.passphrase.as_deref())?;
                     paths.push(self.key_path(role, number));
                 }
                 public.push(key.public());
@@ -181,10 +187,11 @@ impl FleetDirectory {
             }
             plans.push(RolePlan { role, keys: public, threshold: new.threshold });
         }
-        keys::write_locked(&inside.recovery_key_path(), &keys::generate()?, storage.passphrase.as_deref())?;
+        keys::write_locked(&staged.recovery_key_path(), &keys::generate()?, storage.passphrase.as_deref())?;
+
         let signers: Vec<&KeyPair> = root_keys.iter().collect();
         let bundle = create_fleet(name, &plans, expires, &signers)?;
-        bundle.write(&inside.bundle_path())?;
+        bundle.write(&staged.bundle_path())?;
         pending.finish()?;
         elsewhere.keep();
         Ok((bundle, paths))
@@ -209,8 +216,8 @@ impl FleetDirectory {
 
     /// Reads all keys. Fails if any is locked with a passphrase.
     pub fn read_keys(&self) -> Result<Vec<KeyPair>, Problem> {
-        let all = keys::read_all(&self.keys_path())?;
-        all.into_iter().map(|(path, _)| keys::read(&path)).collect()
+        let files = keys::read_all(&self.keys_path())?;
+        files.into_iter().map(|(path, _)| keys::read(&path)).collect()
     }
 
     /// Generates a key for `role` and saves it under the first free number.

@@ -16,26 +16,27 @@ use crate::signers::choose_signers;
 
 const WHAT: &str = "cannot sign the machines' names and labels";
 
-/// What is known of the inventories that the fleet may hold.
+/// Says why the fleet may hold inventories that the bundle lacks, and that the next one must supersede.
 #[derive(Clone, Copy)]
-pub(crate) struct Rivals {
+pub(crate) struct UnseenInventories {
     /// The bundle comes from a backup.
     pub(crate) may_be_later: bool,
     /// A key that was removed may sign one.
     pub(crate) may_be_forged: bool,
 }
 
-/// The inventory of `nodes`, unless the bundle's will do. Of a node that is named twice, the last counts.
+/// Signs an inventory of `nodes`, or returns `None` if the bundle's will do. Of a node that is named twice, the last
+/// counts.
 pub(crate) fn sign_next<S: Signer>(
     bundle: &FleetBundle,
     nodes: &[Enrolment],
-    rivals: Rivals,
+    unseen: UnseenInventories,
     signers: &[S],
 ) -> Result<Option<Fact>, Problem> {
     let policy = bundle.newest_policy();
     let before = bundle.inventory();
-    let under_this_policy = before.filter(|(one, _)| one.policy == policy.version);
-    let version = under_this_policy.map_or(0, |(one, _)| one.version).checked_add(1);
+    let under_this_policy = before.filter(|(inventory, _)| inventory.policy == policy.version);
+    let version = under_this_policy.map_or(0, |(inventory, _)| inventory.version).checked_add(1);
     let version = version.ok_or_else(|| {
         Problem::refused(
             WHAT,
@@ -43,15 +44,17 @@ pub(crate) fn sign_next<S: Signer>(
             "replace the enrol key with `swell fleet rotate`",
         )
     })?;
-    let version = if rivals.may_be_later { version_after_restore(version) } else { version };
-    let machines = nodes.iter().map(|one| (one.node, one.description.clone())).collect();
+    let version = if unseen.may_be_later { version_after_restore(version) } else { version };
+
+    let machines = nodes.iter().map(|member| (member.node, member.description.clone())).collect();
     let next = Arc::new(Inventory::new(policy.version, version, &machines));
-    let is_same = before.map_or(next.is_empty(), |(one, fact)| {
-        one.says_the_same_as(&next) && fact.role_signed(policy.role(RoleName::Enrol))
+    let is_same = before.map_or(next.is_empty(), |(inventory, fact)| {
+        inventory.says_the_same_as(&next) && fact.role_signed(policy.role(RoleName::Enrol))
     });
-    if is_same && !rivals.may_be_forged {
+    if is_same && !unseen.may_be_forged {
         return Ok(None);
     }
+
     if !next.is_valid() {
         let why = format!(
             "a machine has at most {OWN_LABELS_MAX} own labels, and a fleet {LABELS_MAX} combinations of them in 4 MiB"

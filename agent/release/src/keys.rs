@@ -35,7 +35,7 @@ const FIRST_LINE: &str = "groundswell secret key 1";
 const PUBLIC_PREFIX: &str = "# public key ";
 const KEY_FILE_BYTES_MAX: usize = 1024;
 const MODE: u32 = 0o600;
-/// Per directory.
+/// The most key files that one directory may hold.
 const KEY_FILES_MAX: usize = 256;
 
 /// A new key from the operating system's randomness.
@@ -92,6 +92,7 @@ fn locked_text(key: &KeyPair, passphrase: Option<&str>) -> Result<String, Proble
     }
 }
 
+/// The parsed content of a key file.
 pub enum KeyFile {
     Plain(KeyPair),
     /// Encrypted with a passphrase.
@@ -106,7 +107,8 @@ impl KeyFile {
         }
     }
 
-    /// `path` is used in prompts and errors. The passphrase is not requested until something is signed.
+    /// Turns the key into a signer. `path` is used in prompts and errors. The passphrase is not requested until
+    /// something is signed.
     pub fn signer(self, path: &Path, passphrases: &Rc<Passphrases>) -> AnySigner {
         match self {
             Self::Plain(key) => Box::new(key),
@@ -140,7 +142,7 @@ pub fn unlock(path: &Path, passphrases: &Passphrases) -> Result<KeyPair, Problem
     }
 }
 
-/// Fails if the file is missing, malformed or accessible to other users.
+/// Reads a key file without decrypting it. Fails if the file is missing, malformed or accessible to other users.
 pub fn read_file(path: &Path) -> Result<KeyFile, Problem> {
     let what = || format!("cannot use the key {}", path.display());
     let file = open_regular(path)?;

@@ -1,4 +1,7 @@
 //! Parses a policy's release limits from TOML, and checks releases against them before building or publishing.
+//!
+//! Limits are the root keys' bounds on every release: its pace, its kind, its users, and who else must approve it. In
+//! the checks, `what` is the action that an error names, like "cannot build the release".
 
 use std::path::Path;
 
@@ -55,6 +58,7 @@ fn parse(text: &str) -> Result<ReleaseLimits, String> {
         }
         check_fields(emergency, "[emergency]", &EMERGENCY_FIELDS)?;
     }
+
     let limits: ReleaseLimits = toml::from_str(text).map_err(|error| one_line(&error.to_string()))?;
     if limits == ReleaseLimits::default() {
         return Err(format!("it limits nothing: write at least one of {}", FIELDS.join(", ")));
@@ -119,6 +123,7 @@ pub(crate) fn check_approvers(policy: &Policy, what: &str) -> Result<(), Problem
         seen.extend(&approval.keys);
         signatures += usize::from(approval.threshold);
     }
+
     if let Some(Emergency { keys, threshold, .. }) = policy.emergency() {
         if let Some(key) = keys.iter().find(|key| seen.contains(key)) {
             let why = format!(
@@ -127,15 +132,16 @@ pub(crate) fn check_approvers(policy: &Policy, what: &str) -> Result<(), Problem
             );
             return refuse(why, "make a key for emergencies alone with `swell fleet key --new FILE`");
         }
-        let all = seen.len() - policy.roles.release.keys.len() + keys.len();
-        if all > APPROVERS_MAX {
+        let approvers = seen.len() - policy.roles.release.keys.len() + keys.len();
+        if approvers > APPROVERS_MAX {
             let why = format!(
-                "approvals and the emergency role have {all} keys, and {APPROVERS_MAX} is the maximum"
+                "approvals and the emergency role have {approvers} keys, and {APPROVERS_MAX} is the maximum"
             );
             return refuse(why, "remove some");
         }
         signatures += usize::from(*threshold);
     }
+
     if signatures > SIGNATURES_MAX {
         let why =
             format!("a release would need {signatures} signatures, and {SIGNATURES_MAX} is the maximum");
@@ -190,26 +196,31 @@ pub fn runs_programs(definition: &Definition) -> bool {
         || matches!(&definition.ready, Ready::Probe { probe, .. } if is_command(probe))
 }
 
-/// A release's signer chooses its label, so `kinds` also goes by what it does. `runs_more` says that something outside
-/// the definition runs programs of it.
+/// Checks that the limits allow some kind of release for each thing that this one does. A release's signer chooses its
+/// label, so `kinds` also goes by what it does. `runs_more` says that something outside the definition runs programs of
+/// it.
 pub fn check_kinds(
     limits: &ReleaseLimits,
     definition: Option<&Definition>,
     runs_more: bool,
 ) -> Result<(), String> {
     use ComponentKind::{AiModel, Application, Kernel, SecurityPatch, Service};
-    let programs = (runs_more || definition.is_some_and(runs_programs)).then_some((
-        "runs programs, as a service or an application does",
-        &[Service, Application, AiModel, Kernel, SecurityPatch][..],
-    ));
-    let mut effects = definition.into_iter().flat_map(Definition::effects).chain(programs);
-    let is_allowed = |kinds: &[ComponentKind]| {
-        limits.kinds.is_empty() || kinds.iter().any(|kind| limits.kinds.contains(kind))
-    };
-    match effects.find(|(_, kinds)| !is_allowed(kinds)) {
-        Some((what, _)) => Err(format!("it {what}, and the policy allows no releases of that kind")),
-        None => Ok(()),
+    const KINDS_THAT_RUN: &[ComponentKind] = &[Service, Application, AiModel, Kernel, SecurityPatch];
+
+    if limits.kinds.is_empty() {
+        return Ok(());
     }
+
+    let mut effects: Vec<_> = definition.into_iter().flat_map(Definition::effects).collect();
+    if runs_more || definition.is_some_and(runs_programs) {
+        effects.push(("runs programs, as a service or an application does", KINDS_THAT_RUN));
+    }
+    for (what, kinds) in effects {
+        if !kinds.iter().any(|kind| limits.kinds.contains(kind)) {
+            return Err(format!("it {what}, and the policy allows no releases of that kind"));
+        }
+    }
+    Ok(())
 }
 
 /// Rejects a critical release in a fleet that has nobody to sign it.

@@ -1,4 +1,6 @@
 //! Creates a fleet's first policy, and rotates it.
+//!
+//! A policy says which keys hold each role, and how many of them must sign. To rotate it is to sign its next version.
 
 use std::sync::Arc;
 
@@ -44,7 +46,8 @@ pub struct Rotation {
     pub limits: Option<Option<ReleaseLimits>>,
 }
 
-fn role<R: Into<KeyRole> + Copy>(plan: &RolePlan<R>) -> Result<Role, Problem> {
+/// Makes the planned role. Fails if its number of keys or its threshold is out of range.
+fn checked_role<R: Into<KeyRole> + Copy>(plan: &RolePlan<R>) -> Result<Role, Problem> {
     let name = plan.role.into().as_str();
     let role = Role::new(plan.keys.clone(), plan.threshold);
     let keys = role.keys.len();
@@ -64,26 +67,28 @@ fn role<R: Into<KeyRole> + Copy>(plan: &RolePlan<R>) -> Result<Role, Problem> {
     ))
 }
 
-fn roles<R: Into<KeyRole> + Copy>(plans: &[RolePlan<R>]) -> Result<Roles, Problem> {
-    let of = |name: RoleName| {
+/// Makes the four roles that every policy has.
+fn required_roles<R: Into<KeyRole> + Copy>(plans: &[RolePlan<R>]) -> Result<Roles, Problem> {
+    let planned = |name: RoleName| {
         let plan = plans.iter().find(|plan| plan.role.into() == name).expect("BUG: a role without a plan");
-        role(plan)
+        checked_role(plan)
     };
     Ok(Roles {
-        root: of(RoleName::Root)?,
-        release: of(RoleName::Release)?,
-        operator: of(RoleName::Operator)?,
-        enrol: of(RoleName::Enrol)?,
+        root: planned(RoleName::Root)?,
+        release: planned(RoleName::Release)?,
+        operator: planned(RoleName::Operator)?,
+        enrol: planned(RoleName::Enrol)?,
     })
 }
 
-/// `limits` with the planned emergency role, or without one.
+/// Returns `limits` with the planned emergency role, or without one if none is planned. Empty limits become `None`.
 fn with_emergency<R: Into<KeyRole> + Copy>(
     limits: Option<ReleaseLimits>,
     plans: &[RolePlan<R>],
 ) -> Result<Option<ReleaseLimits>, Problem> {
     let mut limits = limits.unwrap_or_default();
-    let planned = plans.iter().find(|plan| plan.role.into() == KeyRole::Emergency).map(role).transpose()?;
+    let planned =
+        plans.iter().find(|plan| plan.role.into() == KeyRole::Emergency).map(checked_role).transpose()?;
     let settings = limits.emergency.take().unwrap_or_default();
     limits.emergency = planned.map(|Role { keys, threshold }| Emergency { keys, threshold, ..settings });
     Ok((limits != ReleaseLimits::default()).then_some(limits))
@@ -110,7 +115,7 @@ pub fn create_fleet<S: Signer, R: Into<KeyRole> + Copy>(
         version: 1,
         epoch: 0,
         name: name.to_owned(),
-        roles: roles(plans)?,
+        roles: required_roles(plans)?,
         previous: Digest([0; 32]),
         expires,
         needs_agent: if limits.is_some() { AgentVersion::EXTENSIBLE } else { AgentVersion::FIRST },
@@ -129,6 +134,7 @@ pub fn create_fleet<S: Signer, R: Into<KeyRole> + Copy>(
     })
 }
 
+/// Applies the rotation's changes of keys and thresholds to the roles of `before`.
 fn rotated_roles(before: &Policy, rotation: &Rotation) -> Result<Vec<RolePlan<KeyRole>>, Problem> {
     let refuse = |why: String| {
         Problem::usage(
@@ -161,6 +167,7 @@ fn rotated_roles(before: &Policy, rotation: &Rotation) -> Result<Vec<RolePlan<Ke
             plan.threshold = *threshold;
         }
     }
+
     // The emergency role ends with its last key.
     if plans.pop_if(|plan| plan.role == KeyRole::Emergency && plan.keys.is_empty()).is_some() {
         let has_settings = rotation.limits.iter().flatten().any(|limits| limits.emergency.is_some());
@@ -173,7 +180,7 @@ fn rotated_roles(before: &Policy, rotation: &Rotation) -> Result<Vec<RolePlan<Ke
 }
 
 fn of_role<T: Copy>(list: &[(KeyRole, T)], role: KeyRole) -> Vec<T> {
-    list.iter().filter(|(of, _)| *of == role).map(|(_, item)| *item).collect()
+    list.iter().filter(|(listed_role, _)| *listed_role == role).map(|(_, item)| *item).collect()
 }
 
 /// Adds the next policy to `bundle`, signed by the old and new root keys among `signers`.
@@ -195,12 +202,13 @@ pub fn rotate<S: Signer>(
             "create a new fleet",
         ));
     };
+
     let plans = rotated_roles(&before, rotation)?;
     let policy = Policy {
         version,
         epoch,
         name: before.name.clone(),
-        roles: roles(&plans)?,
+        roles: required_roles(&plans)?,
         previous: bundle.newest_policy_id(),
         expires,
         needs_agent: rotation.needs_agent.max(before.needs_agent),
@@ -208,9 +216,13 @@ pub fn rotate<S: Signer>(
         limits: with_emergency(rotation.limits.clone().unwrap_or_else(|| before.limits.clone()), &plans)?,
     };
     check_approvers(&policy, "cannot rotate the policy")?;
-    let root = |policy: &Policy, key: &S| policy.role(RoleName::Root).keys.contains(&key.public());
-    let signers: Vec<&S> =
-        signers.iter().copied().filter(|key| root(&before, key) || root(&policy, key)).collect();
+
+    let is_root_key = |policy: &Policy, key: &S| policy.role(RoleName::Root).keys.contains(&key.public());
+    let signers: Vec<&S> = signers
+        .iter()
+        .copied()
+        .filter(|key| is_root_key(&before, key) || is_root_key(&policy, key))
+        .collect();
     let fact = keys::sign_statement(bundle.fleet(), Statement::Policy(Arc::new(policy)), &signers)?;
     bundle.add(fact).map_err(|why| {
         Problem::refused(

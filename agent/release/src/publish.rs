@@ -60,6 +60,13 @@ pub struct PublishSummary {
     pub egress_permille: Option<u32>,
 }
 
+/// The blobs of one release, and which of them must be sent.
+struct PlannedUpload<'a> {
+    release: &'a ReleaseDirectory,
+    blobs: Vec<NamedBlob>,
+    to_send: Vec<NamedBlob>,
+}
+
 /// Publishes `release`, with an optional upload budget in thousandths of the payload. `report` receives the bytes sent
 /// and the total to send.
 ///
@@ -83,21 +90,11 @@ pub fn publish_set<R: Recipient>(
     report: &dyn Fn(u64, u64),
 ) -> Result<Vec<PublishSummary>, R::Error> {
     let trust = fetch_bundle(recipient)?;
-    let mut uploads = Vec::new();
-    let mut planned = BTreeSet::new();
-    for release in set.releases() {
-        check_signatures(set, release, policy_of(release, &trust)?, trust.newest_policy())?;
-        let blobs = release.blobs()?;
-        let digests: Vec<Digest> = blobs.iter().map(|blob| blob.digest).collect();
-        let missing: BTreeSet<Digest> = recipient.missing(&digests)?.into_iter().collect();
-        let mut to_send = blobs.clone();
-        to_send.retain(|blob| missing.contains(&blob.digest) && planned.insert(blob.digest));
-        check_present(release, &to_send)?;
-        uploads.push((release, blobs, to_send));
-    }
-    let total = uploads.iter().flat_map(|(_, _, to_send)| to_send).map(|blob| blob.bytes).sum();
+    let uploads = plan_uploads(set, &trust, recipient)?;
+
+    let total = uploads.iter().flat_map(|upload| &upload.to_send).map(|blob| blob.bytes).sum();
     let mut summaries: Vec<PublishSummary> = Vec::new();
-    for (release, blobs, to_send) in uploads {
+    for PlannedUpload { release, blobs, to_send } in uploads {
         let before: u64 = summaries.iter().map(|summary| summary.uploaded_bytes).sum();
         let sent = upload(release, &to_send, recipient, &|sent| report(before + sent, total))?;
         // Set the budget before the manifest makes peers request blobs.
@@ -114,6 +111,7 @@ pub fn publish_set<R: Recipient>(
             egress_permille,
         });
     }
+
     submit_census(&set.releases()[0], &trust, recipient)?;
     for (release, summary) in set.releases().iter().zip(&mut summaries) {
         summary.news = recipient.submit(release.signed())?;
@@ -121,7 +119,33 @@ pub fn publish_set<R: Recipient>(
     Ok(summaries)
 }
 
-/// Returns the bytes sent.
+/// Checks each release, and asks the recipient what it lacks. A blob that several releases share is sent once.
+fn plan_uploads<'a, R: Recipient>(
+    set: &'a ReleaseSet,
+    trust: &FleetBundle,
+    recipient: &mut R,
+) -> Result<Vec<PlannedUpload<'a>>, R::Error> {
+    let mut uploads = Vec::new();
+    let mut planned = BTreeSet::new();
+    for release in set.releases() {
+        check_signatures(set, release, policy_of(release, trust)?, trust.newest_policy())?;
+        let blobs = release.blobs()?;
+        let digests: Vec<Digest> = blobs.iter().map(|blob| blob.digest).collect();
+        let missing: BTreeSet<Digest> = recipient.missing(&digests)?.into_iter().collect();
+
+        let mut to_send = Vec::new();
+        for blob in &blobs {
+            if missing.contains(&blob.digest) && planned.insert(blob.digest) {
+                to_send.push(*blob);
+            }
+        }
+        check_present(release, &to_send)?;
+        uploads.push(PlannedUpload { release, blobs, to_send });
+    }
+    Ok(uploads)
+}
+
+/// Sends large blobs one by one, and small ones in batches. Returns the bytes sent.
 fn upload<R: Recipient>(
     release: &ReleaseDirectory,
     blobs: &[NamedBlob],
@@ -136,6 +160,7 @@ fn upload<R: Recipient>(
         sent += blob.bytes;
         report(sent);
     }
+
     let mut batch = Vec::new();
     let mut bytes = 0;
     for (blob, number) in small.iter().zip(1..) {
@@ -171,8 +196,11 @@ fn check_signatures(
     if signatures.is_enough() {
         return Ok(());
     }
-    let subject =
-        set.bundle().map_or("it".to_owned(), |_| format!("its part {}", release.manifest().component));
+    let subject = if set.bundle().is_some() {
+        format!("its part {}", release.manifest().component)
+    } else {
+        "it".to_owned()
+    };
     Err(Problem::refused(
         format!("cannot publish {}", set.path().display()),
         format!("{subject} has {}", signatures.missing().join(", and ")),
@@ -180,6 +208,7 @@ fn check_signatures(
     ))
 }
 
+/// Checks that the release directory has each blob, with the right size.
 fn check_present(release: &ReleaseDirectory, blobs: &[NamedBlob]) -> Result<(), Problem> {
     for blob in blobs {
         let path = release.blob_path(&blob.digest);
@@ -199,7 +228,7 @@ fn check_present(release: &ReleaseDirectory, blobs: &[NamedBlob]) -> Result<(), 
     Ok(())
 }
 
-/// An agent needs the pinned census before it can accept the manifest.
+/// Sends the census that the release pins, unless it is the agent's newest. An agent needs it to accept the manifest.
 fn submit_census<R: Recipient>(
     release: &ReleaseDirectory,
     trust: &FleetBundle,

@@ -8,19 +8,24 @@ use groundswell_protocol::bounds::SEQUENCE_LEAD_MAX;
 
 use crate::bundle::FleetBundle;
 
+/// A restore raises the census version to a multiple of this, so the version tells how many restores there were.
 const CENSUS_STEP: u32 = 1_000_000;
+/// Each restore raises the first sequence of new releases by this much.
 const SEQUENCE_STEP: u64 = 10_000;
 
+/// Returns the version that a restored fleet signs in place of `version`.
 pub(crate) fn version_after_restore(version: u32) -> u32 {
     version.checked_next_multiple_of(CENSUS_STEP).unwrap_or(version)
 }
 
-/// The sequence for the release after `highest`.
+/// Returns the sequence for the release after `highest`, or `None` if the numbers are used up.
 pub fn next_sequence(highest: u64, fleet: &FleetBundle) -> Option<u64> {
-    let first = fleet.census().map_or(0, |census| u64::from(census.version / CENSUS_STEP) * SEQUENCE_STEP);
+    let restores = fleet.census().map_or(0, |census| u64::from(census.version / CENSUS_STEP));
+    let first_after_restore = restores * SEQUENCE_STEP;
+    let jump = first_after_restore.saturating_sub(highest);
     // Jurors would take a longer jump for a theft.
-    if (1..SEQUENCE_LEAD_MAX - SEQUENCE_STEP).contains(&first.saturating_sub(highest)) {
-        Some(first)
+    if (1..SEQUENCE_LEAD_MAX - SEQUENCE_STEP).contains(&jump) {
+        Some(first_after_restore)
     } else {
         highest.checked_add(1)
     }

@@ -4,21 +4,23 @@
 //! Signing a release also endorses its pinned census. The review therefore compares that census with the signer's own
 //! or the previous release's, so that an enrol key alone cannot pack the juries unnoticed.
 
-use std::path::Path;
+mod signatures;
+
 use std::sync::Arc;
 
-use groundswell_protocol::facts::{Fact, RolloutId, Statement};
-use groundswell_protocol::identity::{NodeId, PublicKey};
+use groundswell_protocol::facts::{RolloutId, Statement};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::rollout::roster::Roster;
 use groundswell_protocol::time::UnixSeconds;
 use groundswell_protocol::trust::census::Census;
-use groundswell_protocol::trust::lane::{Emergency, Lane};
-use groundswell_protocol::trust::limits::Approval;
+use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::Manifest;
-use groundswell_protocol::trust::policy::{Policy, Role, RoleName};
+use groundswell_protocol::trust::policy::Policy;
 use groundswell_protocol::trust::schedule::TimeZone;
 use serde::Serialize;
 
+pub use self::signatures::{ApprovalReview, SignatureReview};
+pub(crate) use self::signatures::{needed_approvals, needed_emergency};
 use crate::audiences::members_of_release;
 use crate::bundle::FleetBundle;
 use crate::census::CensusChange;
@@ -79,134 +81,6 @@ pub struct CensusComparison {
     pub removed: usize,
 }
 
-#[derive(Clone, Debug, Serialize)]
-pub struct SignatureReview {
-    /// The policy whose release role counts.
-    pub policy: u32,
-    /// Release keys with a valid signature.
-    pub valid: Vec<PublicKey>,
-    /// Keys whose signature is invalid, or that may neither sign nor approve.
-    pub worthless: Vec<PublicKey>,
-    /// How many must sign.
-    pub threshold: u8,
-    /// Approvals required in addition to the release role.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub approvals: Vec<ApprovalReview>,
-    /// For a critical release: the emergency role of its policy, and of the newest if that has another.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub emergency: Vec<ApprovalReview>,
-}
-
-/// The state of one approval that a policy requires.
-#[derive(Clone, Debug, Serialize)]
-pub struct ApprovalReview {
-    pub name: String,
-    /// The approval's keys with a valid signature.
-    pub valid: Vec<PublicKey>,
-    /// How many must sign.
-    pub threshold: u8,
-}
-
-/// Agents accept a release with the approvals of its own `policy`, and open it with those of the `newest` one.
-pub(super) fn needed_approvals<'a>(
-    policy: &'a Policy,
-    newest: &'a Policy,
-) -> impl Iterator<Item = &'a Approval> {
-    let added = newest.approvals().iter().filter(|approval| !policy.approvals().contains(approval));
-    policy.approvals().iter().chain(added)
-}
-
-/// The emergency roles that must sign, as approvals.
-pub(super) fn needed_emergency(lane: Lane, policy: &Policy, newest: &Policy) -> Vec<Approval> {
-    let roles = [policy, newest].into_iter().filter_map(Policy::emergency).map(Emergency::role);
-    let approval = |Role { keys, threshold }| Approval { name: Emergency::NAME.to_owned(), keys, threshold };
-    let mut needed: Vec<Approval> = roles.filter(|_| lane == Lane::Critical).map(approval).collect();
-    needed.dedup();
-    needed
-}
-
-impl ApprovalReview {
-    /// Whether enough have signed.
-    pub fn is_enough(&self) -> bool {
-        self.valid.len() >= usize::from(self.threshold)
-    }
-}
-
-impl SignatureReview {
-    /// Whether all who must sign meet their thresholds.
-    pub fn is_enough(&self) -> bool {
-        self.missing().is_empty()
-    }
-
-    /// What is not signed often enough, in words.
-    pub fn missing(&self) -> Vec<String> {
-        let has = self.valid.len();
-        let needs = self.threshold;
-        let release = (!self.has_release_keys())
-            .then(|| format!("{has} of the {needs} signatures that policy {} requires", self.policy));
-        let short = |one: &ApprovalReview, whose: String| {
-            (!one.is_enough())
-                .then(|| format!("{} of the {} signatures {whose}", one.valid.len(), one.threshold))
-        };
-        let approvals =
-            self.approvals.iter().filter_map(|one| short(one, format!("for the approval `{}`", one.name)));
-        let emergency =
-            self.emergency.iter().filter_map(|one| short(one, "of the emergency role".to_owned()));
-        release.into_iter().chain(approvals).chain(emergency).collect()
-    }
-
-    /// The command that adds the next signature to the release at `path`.
-    pub fn next_command(&self, path: &Path) -> String {
-        let has_others = self.has_release_keys() && self.approvals.iter().all(ApprovalReview::is_enough);
-        let key = if has_others { "EMERGENCY_KEY_FILE" } else { "FILE" };
-        format!("swell release sign {} --key {key}", path.display())
-    }
-
-    /// Whether enough release keys have signed.
-    pub fn has_release_keys(&self) -> bool {
-        self.valid.len() >= usize::from(self.threshold)
-    }
-
-    /// Whether `key` has a valid signature for a role or an approval.
-    pub fn counts(&self, key: &PublicKey) -> bool {
-        self.valid.contains(key)
-            || self.approvals.iter().chain(&self.emergency).any(|one| one.valid.contains(key))
-    }
-
-    /// Verifies the signatures against the release role of `policy`, and the approvals of both policies.
-    pub fn of(release: &ReleaseDirectory, policy: &Policy, newest: &Policy) -> Self {
-        let role = policy.role(RoleName::Release);
-        let signatures = &release.signed().signatures;
-        // An unsigned manifest does not parse as a fact.
-        let fact = Fact::read(release.fleet(), release.signed().clone()).ok();
-        let is_valid =
-            |key: &PublicKey| fact.as_ref().is_some_and(|fact| fact.role_signed(&Role::new(vec![*key], 1)));
-        let valid_keys: Vec<PublicKey> =
-            signatures.iter().map(|signature| signature.key).filter(is_valid).collect();
-        let among =
-            |keys: &[PublicKey]| valid_keys.iter().filter(|key| keys.contains(key)).copied().collect();
-        let approval = |approval: &Approval| ApprovalReview {
-            name: approval.name.clone(),
-            valid: among(&approval.keys),
-            threshold: approval.threshold,
-        };
-        let mut review = Self {
-            policy: policy.version,
-            valid: among(&role.keys),
-            worthless: Vec::new(),
-            threshold: role.threshold,
-            approvals: needed_approvals(policy, newest).map(approval).collect(),
-            emergency: needed_emergency(release.manifest().plan.lane, policy, newest)
-                .iter()
-                .map(approval)
-                .collect(),
-        };
-        let all = signatures.iter().map(|signature| signature.key);
-        review.worthless = all.filter(|key| !review.counts(key)).collect();
-        review
-    }
-}
-
 /// The policy that `release` names. Fails if the bundle is too old or belongs to another fleet.
 pub fn policy_of<'a>(
     release: &ReleaseDirectory,
@@ -233,7 +107,8 @@ pub fn policy_of<'a>(
     })
 }
 
-/// Fails if the release belongs to another fleet, names an unknown policy or contains a damaged document.
+/// Gathers what a signer should know of the release. Fails if the release belongs to another fleet, names an unknown
+/// policy or contains a damaged document.
 pub fn review(release: &ReleaseDirectory, bundle: &FleetBundle, now: UnixSeconds) -> Result<Review, Problem> {
     let manifest = release.manifest();
     let policy = policy_of(release, bundle)?;
@@ -242,9 +117,11 @@ pub fn review(release: &ReleaseDirectory, bundle: &FleetBundle, now: UnixSeconds
     let members = pinned.as_ref().map(|census| members_of_release(census, manifest));
     let targets = pinned.as_ref().map(|census| Roster::draw(release.rollout(), manifest, census).targets);
     let targets = targets.unwrap_or_default();
+
     let before = release.manifest_before().and_then(|signed| PastRelease::of(signed, bundle));
     let before = before
-        .filter(|one| one.manifest.component == manifest.component && one.manifest.order < manifest.order);
+        .filter(|past| past.manifest.component == manifest.component && past.manifest.order < manifest.order);
+
     let mut warnings = Vec::new();
     warn_of_policy(manifest, bundle, now, &mut warnings);
     warnings.extend(crate::rollback::check_original(release, bundle)?);
@@ -261,6 +138,7 @@ pub fn review(release: &ReleaseDirectory, bundle: &FleetBundle, now: UnixSeconds
             key.short()
         ));
     }
+
     Ok(Review {
         rollout: release.rollout(),
         manifest: manifest.as_ref().clone(),
@@ -304,6 +182,7 @@ fn pinned_census(release: &ReleaseDirectory, bundle: &FleetBundle) -> Result<Opt
     Ok(Some(census.joined(bundle.inventory().map(|(inventory, _)| inventory))))
 }
 
+/// Counts the pinned census's members, and compares it with the signer's own or the previous release's.
 fn census_review(
     release: &ReleaseDirectory,
     pinned: Option<&Census>,
@@ -318,12 +197,13 @@ fn census_review(
         }
         _ => None,
     });
+
     // Prefer the signer's own census, because the builder chose the one shipped with the release.
-    let other = bundle.census().filter(|census| census.as_ref() != pinned).cloned().or(before);
-    let other = other.map(|census| census.joined(pinned.inventory.as_ref()));
-    let change = other.map(|other| {
-        let CensusChange { added, changed, removed } = CensusChange::between(Some(&other), pinned);
-        CensusComparison { from_version: other.version, added, changed, removed }
+    let baseline = bundle.census().filter(|census| census.as_ref() != pinned).cloned().or(before);
+    let baseline = baseline.map(|census| census.joined(pinned.inventory.as_ref()));
+    let change = baseline.map(|baseline| {
+        let CensusChange { added, changed, removed } = CensusChange::between(Some(&baseline), pinned);
+        CensusComparison { from_version: baseline.version, added, changed, removed }
     });
     Ok(CensusReview {
         version: Some(pinned.version),
@@ -364,7 +244,8 @@ fn warn_of_policy(manifest: &Manifest, bundle: &FleetBundle, now: UnixSeconds, w
     }
 }
 
-/// Machines go by the signed offsets, and signers read the names.
+/// Warns of time zones whose signed offsets differ from this machine's. Machines go by the signed offsets, and signers
+/// read the names.
 fn warn_of_time_zones(manifest: &Manifest, now: UnixSeconds) -> impl Iterator<Item = String> {
     let differs = move |signed: &&TimeZone| {
         let Ok(known) = time_zones::find(&signed.name) else { return false };
@@ -377,6 +258,7 @@ fn warn_of_time_zones(manifest: &Manifest, now: UnixSeconds) -> impl Iterator<It
     })
 }
 
+/// Warns if the release pins another census than the signer's newest.
 fn warn_of_census(pinned: Option<&Census>, bundle: &FleetBundle, warnings: &mut Vec<String>) {
     if let (Some(pinned), Some(newest)) = (pinned, bundle.census()) {
         // Versions may restart under a newer policy.

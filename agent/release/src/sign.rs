@@ -4,7 +4,7 @@ use groundswell_protocol::bounds::SIGNATURES_MAX;
 use groundswell_protocol::facts::SignedFact;
 use groundswell_protocol::facts::fact::signed_message;
 use groundswell_protocol::identity::PublicKey;
-use groundswell_protocol::trust::policy::RoleName;
+use groundswell_protocol::trust::policy::{Policy, RoleName};
 
 use crate::bundle::FleetBundle;
 use crate::directory::ReleaseDirectory;
@@ -30,22 +30,8 @@ pub fn sign<S: Signer>(
     keys: &[S],
 ) -> Result<SignOutcome, Problem> {
     let policy = policy_of(release, bundle)?;
-    let emergency = needed_emergency(release.manifest().plan.lane, policy, bundle.newest_policy());
-    let approves = |key: &PublicKey| {
-        needed_approvals(policy, bundle.newest_policy())
-            .chain(&emergency)
-            .any(|approval| approval.keys.contains(key))
-    };
-    for key in keys.iter().filter(|key| !approves(&key.public())) {
-        if emergency.is_empty() && policy.emergency().is_some_and(|role| role.keys.contains(&key.public())) {
-            return Err(Problem::bad_input(
-                "cannot sign the release",
-                format!("{} is an emergency key, and the release is not critical", key.public().short()),
-                "sign without that key, or build the release with --lane critical",
-            ));
-        }
-        check_signer(policy, RoleName::Release, &key.public(), "cannot sign the release")?;
-    }
+    check_keys(release, policy, bundle.newest_policy(), keys)?;
+
     let before = SignatureReview::of(release, policy, bundle.newest_policy());
     let body = release.signed().body.clone();
     let mut signatures = release.signed().signatures.clone();
@@ -58,6 +44,7 @@ pub fn sign<S: Signer>(
         }
     }
     signatures.sort_unstable();
+
     if signatures.len() > SIGNATURES_MAX {
         return Err(Problem::refused(
             "cannot sign the release",
@@ -69,4 +56,29 @@ pub fn sign<S: Signer>(
         release.write_signatures(SignedFact { body, signatures })?;
     }
     Ok(SignOutcome { added, signatures: SignatureReview::of(release, policy, bundle.newest_policy()) })
+}
+
+/// Checks that each key belongs to the release role, or to an approval or emergency role that the release needs.
+fn check_keys(
+    release: &ReleaseDirectory,
+    policy: &Policy,
+    newest: &Policy,
+    keys: &[impl Signer],
+) -> Result<(), Problem> {
+    let emergency = needed_emergency(release.manifest().plan.lane, policy, newest);
+    for key in keys.iter().map(Signer::public) {
+        let mut approvals = needed_approvals(policy, newest).chain(&emergency);
+        if approvals.any(|approval| approval.keys.contains(&key)) {
+            continue;
+        }
+        if emergency.is_empty() && policy.emergency().is_some_and(|role| role.keys.contains(&key)) {
+            return Err(Problem::bad_input(
+                "cannot sign the release",
+                format!("{} is an emergency key, and the release is not critical", key.short()),
+                "sign without that key, or build the release with --lane critical",
+            ));
+        }
+        check_signer(policy, RoleName::Release, &key, "cannot sign the release")?;
+    }
+    Ok(())
 }

@@ -12,10 +12,11 @@ use wincode::{SchemaRead, SchemaWrite};
 use crate::keys::{Signer, signatures};
 use crate::problem::Problem;
 
+/// A type that can be sent as a [`Signed`] message.
 pub trait Message:
     SchemaWrite<DefaultConfig, Src = Self> + for<'a> SchemaRead<'a, DefaultConfig, Dst = Self> + Sized
 {
-    /// Signed along with it, so that no signature fits another kind of message.
+    /// The name of the message's kind. It is signed along with it, so that no signature fits another kind.
     const KIND: &str;
 }
 
@@ -34,20 +35,22 @@ pub struct Signers(Vec<PublicKey>);
 impl Signed {
     pub fn new<M: Message>(message: &M, signers: &[&impl Signer]) -> Result<Self, Problem> {
         let body = codec::encode(message);
-        Ok(Self { signatures: signatures(&to_sign::<M>(&body), signers)?, body })
+        Ok(Self { signatures: signatures(&bytes_to_sign::<M>(&body), signers)?, body })
     }
 
+    /// Signs with keys in memory, which cannot fail.
     pub fn by<M: Message>(message: &M, keys: &[&KeyPair]) -> Self {
         Self::new(message, keys).expect("BUG: a key in memory can always sign")
     }
 
-    /// `None` if it is another kind of message, or any signature is wrong.
+    /// Decodes the message and verifies its signatures. Returns `None` if it is of another kind, or any signature is
+    /// wrong.
     pub fn open<M: Message>(&self) -> Option<(M, Signers)> {
         let message = codec::decode(&self.body).ok()?;
-        let signed = to_sign::<M>(&self.body);
+        let signed = bytes_to_sign::<M>(&self.body);
         let is_valid = (1..=SIGNATURES_MAX).contains(&self.signatures.len())
-            && self.signatures.iter().all(|one| one.key.verify(&signed, &one.signature));
-        is_valid.then(|| (message, Signers(self.signatures.iter().map(|one| one.key).collect())))
+            && self.signatures.iter().all(|entry| entry.key.verify(&signed, &entry.signature));
+        is_valid.then(|| (message, Signers(self.signatures.iter().map(|entry| entry.key).collect())))
     }
 }
 
@@ -56,12 +59,13 @@ impl Signers {
         self.0.contains(key)
     }
 
+    /// Whether enough of the role's keys are among them.
     pub fn satisfy(&self, role: &Role) -> bool {
         role.keys.iter().filter(|key| self.include(key)).count() >= usize::from(role.threshold.max(1))
     }
 }
 
-fn to_sign<M: Message>(body: &[u8]) -> Vec<u8> {
+fn bytes_to_sign<M: Message>(body: &[u8]) -> Vec<u8> {
     [b"groundswell message\0", M::KIND.as_bytes(), b"\0", body].concat()
 }
 

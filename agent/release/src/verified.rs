@@ -51,6 +51,7 @@ impl VerifiedRelease {
         if !release.role_signed(role) {
             return Err(format!("too few release keys of policy {} have signed the release", policy.version));
         }
+
         if (&claimed.component, &claimed.version) != (&manifest.component, &manifest.version) {
             return Err(format!(
                 "the agent calls it {} {}, but it was signed as {} {}",
@@ -61,12 +62,16 @@ impl VerifiedRelease {
             let count = claimed.next_flow_counter;
             return Err(format!("the agent reports {count} pauses and resumes, which is implausible"));
         }
+
         let Statement::Census(census) = read(bundle, census, manifest.census)?.statement else {
             return Err("the document is not a census".to_owned());
         };
-        let ours = release.signed.signatures.iter().filter(|one| role.keys.contains(&one.key));
-        let signed_by: Vec<PublicKey> =
-            ours.filter(|one| release.is_signed(one)).map(|one| one.key).collect();
+        let by_release_keys =
+            release.signed.signatures.iter().filter(|signature| role.keys.contains(&signature.key));
+        let signed_by: Vec<PublicKey> = by_release_keys
+            .filter(|signature| release.is_signed(signature))
+            .map(|signature| signature.key)
+            .collect();
         let newest = &bundle.newest_policy().role(RoleName::Release).keys;
         let roster = Roster::draw(claimed.rollout, manifest, &census);
         Ok(Self {

@@ -22,13 +22,15 @@ use super::sealing::{SEALED_BYTES, seal_for, unseal_for};
 use super::source::WrappedKey;
 
 const MAGIC: &[u8; 8] = b"swellk1\n";
-const RECIPIENT_BYTES: usize = 32 + SEALED_BYTES;
+const NODE_ID_BYTES: usize = 32;
+const RECIPIENT_BYTES: usize = NODE_ID_BYTES + SEALED_BYTES;
 
 /// The members that may read something.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Audience {
     /// A member must match each.
     pub selects: Vec<Select>,
+    /// If set, no other member is in the audience.
     pub only: Option<NodeId>,
 }
 
@@ -47,6 +49,7 @@ impl Audience {
     }
 }
 
+/// The readable part of an envelope, which says whom the key is for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     pub fleet: FleetId,
@@ -57,7 +60,7 @@ pub struct Header {
     pub key_id: Digest,
     /// The key for operators, so that a later release can use it again.
     pub kept: Option<WrappedKey>,
-    /// For whoever made it.
+    /// Free-form data for the code that made the envelope.
     pub about: serde_json::Value,
 }
 
@@ -77,10 +80,12 @@ impl Binding {
         Digest::of(self.text.as_bytes())
     }
 
+    /// Seals `key` for a node, bound to this header. Returns `None` if the node's id is no usable key.
     pub fn seal(&self, key: &DataKey, to: &NodeId) -> Option<Vec<u8>> {
         seal_for(&key.0, to, &self.id().0)
     }
 
+    /// Opens a key that was sealed for `identity`. Returns `None` unless it is the one that the header names.
     pub fn open(&self, sealed: &[u8], identity: &KeyPair) -> Option<DataKey> {
         unseal_for(sealed, identity, &self.id().0).map(DataKey).filter(|key| key.id() == self.header.key_id)
     }
@@ -92,6 +97,7 @@ impl DataKey {
     }
 }
 
+/// A parsed envelope, which borrows from its bytes.
 #[derive(Clone, Debug)]
 pub struct Envelope<'a> {
     pub binding: Binding,
@@ -100,50 +106,57 @@ pub struct Envelope<'a> {
 }
 
 impl<'a> Envelope<'a> {
-    /// `sealed` is called for each recipient.
+    /// Encodes an envelope with `key` sealed for each member of the header's audience. `on_sealed` is called after
+    /// each.
     pub fn make(
         header: Header,
         key: &DataKey,
         census: &Census,
         content: &[u8],
-        sealed: &dyn Fn(),
+        on_sealed: &dyn Fn(),
     ) -> Vec<u8> {
         let text = serde_json::to_string(&header).expect("BUG: a header is plain data");
         let binding = Binding { header, text };
         let mut recipients = Vec::new();
         for node in binding.header.audience.members(census) {
             // A node whose id is no usable key cannot sign either.
-            recipients
-                .extend(binding.seal(key, &node).into_iter().flat_map(|key| node.0.into_iter().chain(key)));
-            sealed();
+            if let Some(sealed_key) = binding.seal(key, &node) {
+                recipients.extend(node.0);
+                recipients.extend(sealed_key);
+            }
+            on_sealed();
         }
-        let count = |number: usize| u32::try_from(number).expect("BUG: a census is bounded").to_le_bytes();
+
+        let length_prefix =
+            |number: usize| u32::try_from(number).expect("BUG: a census is bounded").to_le_bytes();
         let text = binding.text.as_bytes();
         let listed = recipients.len() / RECIPIENT_BYTES;
-        [MAGIC, &count(text.len())[..], text, &count(listed), &recipients, content].concat()
+        [MAGIC, &length_prefix(text.len())[..], text, &length_prefix(listed), &recipients, content].concat()
     }
 
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
-        let counted = |bytes: &'a [u8], each: usize| {
+        let split_list = |bytes: &'a [u8], item_bytes: usize| {
             let (count, rest) = bytes.split_first_chunk()?;
-            rest.split_at_checked((u32::from_le_bytes(*count) as usize).checked_mul(each)?)
+            rest.split_at_checked((u32::from_le_bytes(*count) as usize).checked_mul(item_bytes)?)
         };
-        let (text, rest) = counted(bytes.strip_prefix(MAGIC)?, 1)?;
-        let (recipients, content) = counted(rest, RECIPIENT_BYTES)?;
+        let (text, rest) = split_list(bytes.strip_prefix(MAGIC)?, 1)?;
+        let (recipients, content) = split_list(rest, RECIPIENT_BYTES)?;
         let binding = Binding::parse(str::from_utf8(text).ok()?)?;
         Some(Self { binding, recipients: recipients.as_chunks().0, content })
     }
 
     pub fn recipients(&self) -> impl Iterator<Item = NodeId> {
-        self.recipients.iter().filter_map(|one| one.first_chunk().copied().map(PublicKey))
+        self.recipients.iter().filter_map(|recipient| recipient.first_chunk().copied().map(PublicKey))
     }
 
     /// The key as it is sealed for `node`.
     pub fn sealed_for(&self, node: &NodeId) -> Option<&'a [u8]> {
-        let index = self.recipients.binary_search_by(|one| one[..32].cmp(&node.0)).ok()?;
-        Some(&self.recipients[index][32..])
+        let index =
+            self.recipients.binary_search_by(|recipient| recipient[..NODE_ID_BYTES].cmp(&node.0)).ok()?;
+        Some(&self.recipients[index][NODE_ID_BYTES..])
     }
 
+    /// Returns the data key, if `identity` is among the recipients.
     pub fn open(&self, identity: &KeyPair) -> Option<DataKey> {
         self.binding.open(self.sealed_for(&identity.public())?, identity)
     }

@@ -13,6 +13,7 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use crate::keys::fill_with_randomness;
 use crate::problem::Problem;
 
+/// How many bytes encryption adds to a piece of data.
 const TAG_BYTES: usize = 16;
 
 #[derive(Clone, PartialEq, Eq)]
@@ -25,14 +26,15 @@ impl DataKey {
         Ok(Self(key))
     }
 
-    /// `name` selects a key of its own, so the nonce is fixed. The caller must never give one name two contents.
+    /// Encrypts one piece of data. `name` selects a key of its own, so the nonce is fixed. The caller must never give
+    /// one name two contents.
     pub fn encrypt(&self, name: &[u8], mut bytes: Vec<u8>) -> Vec<u8> {
         let sealed = self.cipher(name).seal_in_place_append_tag(nonce(), Aad::empty(), &mut bytes);
         sealed.expect("BUG: no piece has 64 GiB");
         bytes
     }
 
-    /// `None` if it was altered, or has another key or name.
+    /// Decrypts one piece. Returns `None` if it was altered, or has another key or name.
     pub fn decrypt(&self, name: &[u8], mut bytes: Vec<u8>) -> Option<Vec<u8>> {
         let length = self.cipher(name).open_in_place(nonce(), Aad::empty(), &mut bytes).ok()?.len();
         bytes.truncate(length);

@@ -7,24 +7,28 @@ use hpke::kdf::HkdfSha256;
 use hpke::kem::X25519HkdfSha256 as X25519;
 use hpke::{Deserializable, OpModeR, OpModeS, Serializable};
 
+/// HPKE's `info` for a secret without a purpose.
 const INFO: &[u8] = b"groundswell sealed secret 1";
+/// HPKE's `info` for a secret with a purpose, which is appended.
 const BOUND_INFO: &[u8] = b"groundswell data key 1\0";
 /// Bytes of a sealed secret.
 pub(super) const SEALED_BYTES: usize = 80;
+/// The length of the encapsulated key that a sealed secret begins with.
+const SHARE_BYTES: usize = 32;
 
-/// `None` if `to` is not a usable key.
+/// Encrypts `secret` for the holder of `to`. Returns `None` if that is not a usable key.
 pub fn seal(secret: &[u8; 32], to: &PublicKey) -> Option<Vec<u8>> {
     seal_with(secret, to, INFO)
 }
 
-/// It opens only for the same `purpose`.
+/// Works like [`seal`], but the result opens only for the same `purpose`.
 pub(super) fn seal_for(secret: &[u8; 32], to: &PublicKey, purpose: &[u8]) -> Option<Vec<u8>> {
     seal_with(secret, to, &[BOUND_INFO, purpose].concat())
 }
 
 fn seal_with(secret: &[u8; 32], to: &PublicKey, info: &[u8]) -> Option<Vec<u8>> {
-    let to =
-        Deserializable::from_bytes(VerifyingKey::from_bytes(&to.0).ok()?.to_montgomery().as_bytes()).ok()?;
+    let x25519 = VerifyingKey::from_bytes(&to.0).ok()?.to_montgomery();
+    let to = Deserializable::from_bytes(x25519.as_bytes()).ok()?;
     let (share, sealed) = hpke::single_shot_seal::<ChaCha20Poly1305, HkdfSha256, X25519>(
         &OpModeS::Base,
         &to,
@@ -36,7 +40,7 @@ fn seal_with(secret: &[u8; 32], to: &PublicKey, info: &[u8]) -> Option<Vec<u8>> 
     Some([&share.to_bytes()[..], &sealed].concat())
 }
 
-/// `None` if it was sealed for another key, or altered.
+/// Decrypts what [`seal`] made. Returns `None` if it was sealed for another key, or altered.
 pub fn unseal(sealed: &[u8], key: &KeyPair) -> Option<[u8; 32]> {
     unseal_with(sealed, key, INFO)
 }
@@ -46,7 +50,7 @@ pub(super) fn unseal_for(sealed: &[u8], key: &KeyPair, purpose: &[u8]) -> Option
 }
 
 fn unseal_with(sealed: &[u8], key: &KeyPair, info: &[u8]) -> Option<[u8; 32]> {
-    let (share, sealed) = sealed.split_at_checked(32)?;
+    let (share, sealed) = sealed.split_at_checked(SHARE_BYTES)?;
     let key = Deserializable::from_bytes(&SigningKey::from_bytes(&key.seed()).to_scalar_bytes()).ok()?;
     let share = Deserializable::from_bytes(share).ok()?;
     hpke::single_shot_open::<ChaCha20Poly1305, HkdfSha256, X25519>(

@@ -19,17 +19,18 @@ use crate::keys::{self, KeyProgram, Passphrases};
 use crate::problem::Problem;
 
 const PURPOSE: &[u8] = b"operators";
-/// In place of a key's id.
+/// The id of every [`ProgramSource`], which has no public key to go by.
 const BY_PROGRAM: &str = "command";
 
 /// A data key that only its [`KeySource`] can read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WrappedKey {
-    /// See [`KeySource::id`].
+    /// The [`KeySource::id`] of the source that wrapped it.
     pub by: String,
     pub text: String,
 }
 
+/// Encrypts (wraps) and decrypts (unwraps) data keys with the operators' key.
 pub trait KeySource {
     /// A file's public key, or `command`.
     fn id(&self) -> String;
@@ -50,12 +51,13 @@ impl FileSource {
         Ok(Self { file, ..Self::of_public(keys::read_file(path)?.public()) })
     }
 
+    /// Makes a source that can only wrap.
     pub fn of_public(public: PublicKey) -> Self {
         Self { public, file: None, unlocked: OnceCell::new() }
     }
 }
 
-fn other_key(wrapped: &WrappedKey, own: &str) -> Problem {
+fn wrong_key_problem(wrapped: &WrappedKey, own: &str) -> Problem {
     let name = |id: &str| match id.parse::<PublicKey>() {
         Ok(key) => format!("the key {}", key.short()),
         Err(_) => "a command".to_owned(),
@@ -81,7 +83,7 @@ impl KeySource for FileSource {
 
     fn unwrap(&self, wrapped: &WrappedKey) -> Result<DataKey, Problem> {
         if wrapped.by != self.id() {
-            return Err(other_key(wrapped, &self.id()));
+            return Err(wrong_key_problem(wrapped, &self.id()));
         }
         let Some((path, passphrases)) = &self.file else {
             let why = format!("only the public half of the key {} is here", self.public.short());
@@ -97,6 +99,7 @@ impl KeySource for FileSource {
     }
 }
 
+/// An external program that wraps and unwraps keys.
 pub struct ProgramSource(KeyProgram);
 
 impl ProgramSource {
@@ -104,10 +107,11 @@ impl ProgramSource {
         Self(KeyProgram::new(command))
     }
 
+    /// Runs the program with one line of input, and returns its output without white space.
     fn ask(&self, verb: &str, line: &str) -> Result<String, Problem> {
         let answer = self.0.ask(verb, format!("{line}\n").as_bytes());
-        let (output, _) = answer.map_err(|why| self.problem(verb, why))?;
-        let output = String::from_utf8_lossy(&output).split_whitespace().collect::<String>();
+        let answer = answer.map_err(|why| self.problem(verb, why))?;
+        let output = String::from_utf8_lossy(&answer.stdout).split_whitespace().collect::<String>();
         if output.is_empty() { Err(self.problem(verb, "it printed nothing".to_owned())) } else { Ok(output) }
     }
 
@@ -133,7 +137,7 @@ impl KeySource for ProgramSource {
 
     fn unwrap(&self, wrapped: &WrappedKey) -> Result<DataKey, Problem> {
         if wrapped.by != BY_PROGRAM {
-            return Err(other_key(wrapped, BY_PROGRAM));
+            return Err(wrong_key_problem(wrapped, BY_PROGRAM));
         }
         let mut key = [0; 32];
         hex::decode_to_slice(self.ask("unwrap", &wrapped.text)?, &mut key)

@@ -16,16 +16,19 @@ use crate::fleet::FleetDirectory;
 use crate::problem::Problem;
 
 const FILE: &str = "machines.json";
+/// A short id is this many of an id's first bytes, in hexadecimal digits.
+const SHORT_ID_BYTES: usize = 4;
 
-/// Retired machines stay in it, since they have used their tokens.
+/// The machines that were admitted with a token, and the names of all members. Retired machines stay in it, since they
+/// have used their tokens.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Admitted {
     entries: BTreeMap<NodeId, Entry>,
-    /// The inventory's.
+    /// The names from the inventory, which go before those in `entries`.
     #[serde(skip)]
     names: BTreeMap<NodeId, String>,
-    /// Those that several members have.
+    /// The names that several members have.
     #[serde(skip)]
     shared: BTreeSet<String>,
 }
@@ -34,40 +37,56 @@ pub struct Admitted {
 struct Entry {
     name: String,
     token: PublicKey,
+    /// The machine whose state this one took over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replaces: Option<NodeId>,
 }
 
 impl Admitted {
+    /// Reads the file, and adds the names from the directory's inventory if that can be read.
     pub fn read(directory: &FleetDirectory) -> Result<Self, Problem> {
-        let own: Self = read_json(&directory.path().join(FILE))?.unwrap_or_default();
-        let bundle =
-            inventory_beside(&directory.bundle_path()).exists().then(|| directory.read_bundle().ok());
-        let members = bundle.flatten().and_then(|bundle| Some(bundle.census()?.enrolments()));
-        Ok(own.with_names_of(members.iter().flatten()))
+        let admitted: Self = read_json(&directory.path().join(FILE))?.unwrap_or_default();
+        if inventory_beside(&directory.bundle_path()).exists()
+            && let Ok(bundle) = directory.read_bundle()
+            && let Some(census) = bundle.census()
+        {
+            return Ok(admitted.with_names_of(&census.enrolments()));
+        }
+        Ok(admitted)
     }
 
+    /// Adds the names of `members`, and notes those that several of them have.
     #[must_use]
     pub fn with_names_of<'a>(mut self, members: impl IntoIterator<Item = &'a Enrolment>) -> Self {
         let members: Vec<&Enrolment> = members.into_iter().collect();
-        self.names.extend(members.iter().filter_map(|one| Some((one.node, one.description.name.clone()?))));
+        for member in &members {
+            if let Some(name) = &member.description.name {
+                self.names.insert(member.node, name.clone());
+            }
+        }
+
         let mut seen = BTreeSet::new();
-        let names = members.iter().filter_map(|one| self.name(&one.node));
-        let shared: Vec<String> = names.filter(|name| !seen.insert(*name)).map(str::to_owned).collect();
+        let mut shared = Vec::new();
+        for name in members.iter().filter_map(|member| self.name(&member.node)) {
+            if !seen.insert(name) {
+                shared.push(name.to_owned());
+            }
+        }
         self.shared.extend(shared);
         self
     }
 
-    /// With the names that the agent knows.
+    /// Adds the names that the agent knows.
     #[must_use]
     pub fn with_names_in(self, status: &Status) -> Self {
         self.with_names_of(status.members.iter().map(|member| &member.enrolment))
     }
 
-    /// For machines that were admitted before the fleet had an inventory.
+    /// Gives a member its name if it lacks one, as those do that were admitted before the fleet had an inventory.
     pub fn fill_in_name(&self, member: &mut Enrolment) {
-        let name = &mut member.description.name;
-        *name = name.take().or_else(|| self.name(&member.node).map(str::to_owned));
+        if member.description.name.is_none() {
+            member.description.name = self.name(&member.node).map(str::to_owned);
+        }
     }
 
     pub fn write(&self, directory: &FleetDirectory) -> Result<(), Problem> {
@@ -78,7 +97,7 @@ impl Admitted {
         self.names.get(node).or_else(|| Some(&self.entries.get(node)?.name)).map(String::as_str)
     }
 
-    /// Its name. The start of its id stands for one that has none here, and follows a name that others have too.
+    /// Names a machine for people. Its short id stands in for a missing name, and follows a name that others have too.
     pub fn describe(&self, node: &NodeId) -> String {
         match self.name(node) {
             Some(name) if self.shared.contains(name) => format!("{name} ({})", node.short()),
@@ -86,7 +105,7 @@ impl Admitted {
         }
     }
 
-    /// What a command takes for it.
+    /// Names a machine for a command line: by its name if that is unambiguous there, or else by its short id.
     pub fn argument(&self, node: &NodeId) -> String {
         let is_plain = |name: &&str| {
             !self.shared.contains(*name) && !name.contains(',') && !name.eq_ignore_ascii_case("all")
@@ -94,44 +113,57 @@ impl Admitted {
         self.name(node).filter(is_plain).map_or_else(|| node.short(), str::to_owned)
     }
 
-    /// Only one of the two, where there is little room.
+    /// Returns the name or else the short id, never both, for narrow places.
     pub fn name_or_id(&self, node: &NodeId) -> String {
         self.name(node).map_or_else(|| node.short(), str::to_owned)
     }
 
     /// Puts names in the place of the short ids in a sentence that was written without them, as those of the history are.
     pub fn add_names(&self, text: &str) -> String {
-        let describe = |word: &str| {
-            let mut bounds = [[0; 32], [0xff; 32]];
-            let start: [u8; 4] =
-                u32::from_str_radix(word, 16).ok().filter(|_| word.len() == 8)?.to_be_bytes();
-            bounds.iter_mut().for_each(|bound| bound[..4].copy_from_slice(&start));
-            let range = PublicKey(bounds[0])..=PublicKey(bounds[1]);
-            let admitted = self.entries.range(range.clone()).map(|(node, _)| node);
-            let mut found = admitted.chain(self.names.range(range).map(|(node, _)| node));
-            let node = found.next()?;
-            found.all(|other| other == node).then(|| self.describe(node))
+        let is_separator = |letter: char| !letter.is_alphanumeric();
+        let mut named = String::new();
+        for part in text.split_inclusive(is_separator) {
+            let (word, separator) = part.split_at(part.trim_end_matches(is_separator).len());
+            match self.node_with_short_id(word) {
+                Some(node) => named.push_str(&self.describe(node)),
+                None => named.push_str(word),
+            }
+            named.push_str(separator);
+        }
+        named
+    }
+
+    /// Returns the machine whose short id is `word`, if there is exactly one.
+    fn node_with_short_id(&self, word: &str) -> Option<&NodeId> {
+        let mut prefix = [0; SHORT_ID_BYTES];
+        hex::decode_to_slice(word, &mut prefix).ok()?;
+        let padded_with = |byte: u8| {
+            let mut id = [byte; 32];
+            id[..SHORT_ID_BYTES].copy_from_slice(&prefix);
+            PublicKey(id)
         };
-        let is_gap = |letter: char| !letter.is_alphanumeric();
-        let name = |part: &str| {
-            let (word, gap) = part.split_at(part.trim_end_matches(is_gap).len());
-            describe(word).map_or_else(|| part.to_owned(), |name| name + gap)
-        };
-        text.split_inclusive(is_gap).map(name).collect()
+        let range = padded_with(0)..=padded_with(0xff);
+
+        let admitted = self.entries.range(range.clone()).map(|(node, _)| node);
+        let in_inventory = self.names.range(range).map(|(node, _)| node);
+        let mut found = admitted.chain(in_inventory);
+        let node = found.next()?;
+        found.all(|other| other == node).then_some(node)
     }
 
     /// Whether the token is still good for this machine, which is not a member.
     pub fn check(&self, Request { machine, invitation, .. }: &Request) -> Result<(), BadToken> {
-        let uses_it = |entry: &&Entry| entry.token == invitation.key;
-        if self.entries.get(&machine.node).filter(uses_it).is_some() {
+        let used_this_token = |entry: &&Entry| entry.token == invitation.key;
+        if self.entries.get(&machine.node).filter(used_this_token).is_some() {
             Err(BadToken::Retired)
-        } else if self.entries.values().filter(uses_it).count() >= invitation.machines as usize {
+        } else if self.entries.values().filter(used_this_token).count() >= invitation.machines as usize {
             Err(BadToken::UsedUp)
         } else {
             Ok(())
         }
     }
 
+    /// Records that the request's machine was admitted with its token.
     pub fn add(&mut self, Request { machine, invitation, .. }: &Request) {
         self.entries.insert(
             machine.node,

@@ -31,6 +31,7 @@ pub struct Invitation {
     /// Identifies the token.
     pub key: PublicKey,
     pub expires: UnixSeconds,
+    /// How many machines may join with the token.
     pub machines: u32,
     /// Its machines take part at once, without being enrolled.
     pub guest: bool,
@@ -47,6 +48,7 @@ impl Message for Invitation {
     const KIND: &str = "invitation 1";
 }
 
+/// An invitation for devices: the same bytes, signed as another kind of message.
 #[derive(SchemaRead, SchemaWrite)]
 struct DeviceInvitation(Invitation);
 
@@ -55,10 +57,13 @@ impl Message for DeviceInvitation {
 }
 
 impl Invitation {
+    /// Decodes an invitation of either kind, and verifies its signatures.
     fn open(signed: &Signed) -> Option<(Self, Signers)> {
-        let of_device =
-            || signed.open().map(|(DeviceInvitation(one), signers)| (Self { device: true, ..one }, signers));
-        signed.open().or_else(of_device)
+        if let Some(opened) = signed.open::<Self>() {
+            return Some(opened);
+        }
+        let (DeviceInvitation(invitation), signers) = signed.open()?;
+        Some((Self { device: true, ..invitation }, signers))
     }
 }
 
@@ -70,7 +75,7 @@ pub struct Machine {
     #[serde(flatten)]
     pub labels: Labels,
     pub elector: bool,
-    /// The kind of its request says so.
+    /// Whether it joins as a device. On the wire, the kind of its request says so.
     #[wincode(skip)]
     #[serde(default)]
     pub device: bool,
@@ -88,6 +93,7 @@ impl Machine {
     }
 }
 
+/// A request as it is signed and sent.
 #[derive(SchemaRead, SchemaWrite)]
 struct RequestBody {
     invitation: Signed,
@@ -99,11 +105,24 @@ impl Message for RequestBody {
     const KIND: &str = "join request 1";
 }
 
+/// A device's request: the same bytes, signed as another kind of message.
 #[derive(SchemaRead, SchemaWrite)]
 struct DeviceRequestBody(RequestBody);
 
 impl Message for DeviceRequestBody {
     const KIND: &str = "device join request 1";
+}
+
+impl RequestBody {
+    /// Decodes a request of either kind, and verifies its signatures.
+    fn open(signed: &Signed) -> Option<(Self, Signers)> {
+        if let Some(opened) = signed.open::<Self>() {
+            return Some(opened);
+        }
+        let (DeviceRequestBody(mut body), signers) = signed.open()?;
+        body.machine.device = true;
+        Some((body, signers))
+    }
 }
 
 /// A request that its machine made with the token's secret. [`Request::check`] says whether the fleet made the token.
@@ -117,13 +136,15 @@ pub struct Request {
 }
 
 impl Request {
+    /// Decodes a request. Returns `None` unless its names are valid, and both the machine and the token have signed it.
     pub fn open(signed: &Signed) -> Option<Self> {
-        let of_device = || signed.open().map(|(DeviceRequestBody(body), signers)| (body, signers, true));
-        let (RequestBody { invitation, mut machine, sender }, signers, is_device) =
-            signed.open().map(|(body, signers)| (body, signers, false)).or_else(of_device)?;
+        let (RequestBody { invitation, mut machine, sender }, signers) = RequestBody::open(signed)?;
         let (invitation, inviters) = Invitation::open(&invitation)?;
-        machine.device = is_device || invitation.device;
-        machine.elector &= !machine.device;
+        if machine.device || invitation.device {
+            machine.device = true;
+            machine.elector = false;
+        }
+
         let Labels { zone, ring, class } = &machine.labels;
         let is_valid = signers.include(&machine.node)
             && signers.include(&invitation.key)
@@ -132,11 +153,12 @@ impl Request {
         is_valid.then_some(Self { machine, invitation, sender, inviters })
     }
 
+    /// Checks that the token is for this fleet, is signed by the policy's enrol role, and has not expired.
     pub fn check(&self, fleet: FleetId, policy: &Policy, now: UnixSeconds) -> Result<(), BadToken> {
         self.check_with(fleet, self.inviters.satisfy(policy.role(RoleName::Enrol)), now)
     }
 
-    /// For a machine that has no policy yet: it trusts the keys that signed its own token.
+    /// Works like [`Self::check`] on a machine that has no policy yet: it trusts the keys that signed its own token.
     pub fn check_against(&self, own: &Token, now: UnixSeconds) -> Result<(), BadToken> {
         self.check_with(own.invitation.fleet, self.inviters == own.inviters, now)
     }

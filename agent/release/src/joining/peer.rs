@@ -3,8 +3,11 @@
 use std::net::{IpAddr, SocketAddr};
 
 pub const DEFAULT_PORT: u16 = 7946;
+const URL_PATH_BYTES_MAX: usize = 128;
+/// The longest name that DNS allows.
+const HOST_BYTES_MAX: usize = 253;
 
-/// Returns it as `HOST:PORT`, or for a WebSocket as a URL with its port.
+/// Normalises an address to `HOST:PORT`, or for a WebSocket to a URL with its port.
 pub fn parse_peer(text: &str) -> Result<String, String> {
     let Some((scheme, rest)) = text.trim().split_once("://") else { return parse_host(text) };
     let (scheme, port) = match scheme.to_lowercase().as_str() {
@@ -13,26 +16,34 @@ pub fn parse_peer(text: &str) -> Result<String, String> {
         _ => return Err("a URL must begin with wss://, or without TLS with ws://".to_owned()),
     };
     let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    if path.len() > 128 || !path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/.-_~".contains(&byte))
-    {
-        return Err("the path of a URL may have up to 128 letters, digits and /.-_~".to_owned());
+    let is_plain_path = path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/.-_~".contains(&byte));
+    if path.len() > URL_PATH_BYTES_MAX || !is_plain_path {
+        return Err(format!(
+            "the path of a URL may have up to {URL_PATH_BYTES_MAX} letters, digits and /.-_~"
+        ));
     }
+    let path = if path == "/" { "" } else { path };
+
+    // The colons of an IPv6 address stand before its closing bracket.
     let has_port = host.rsplit(']').next().is_some_and(|end| end.contains(':'));
-    let host = parse_host(&if has_port { host.to_owned() } else { format!("{host}:{port}") })?;
-    Ok(format!("{scheme}://{host}{}", if path == "/" { "" } else { path }))
+    let host = if has_port { parse_host(host)? } else { parse_host(&format!("{host}:{port}"))? };
+    Ok(format!("{scheme}://{host}{path}"))
 }
 
 fn parse_host(text: &str) -> Result<String, String> {
     let text = text.trim().to_lowercase();
     if let Ok(address) = parse_ip_and_port(&text) {
-        return match address.ip().is_unspecified() || address.port() == 0 {
-            true => Err("name an address at which other machines reach it".to_owned()),
-            false => Ok(address.to_string()),
-        };
+        if address.ip().is_unspecified() || address.port() == 0 {
+            return Err("name an address at which other machines reach it".to_owned());
+        }
+        return Ok(address.to_string());
     }
-    let (host, port) =
-        text.split_once(':').map_or((text.as_str(), Ok(DEFAULT_PORT)), |(host, port)| (host, port.parse()));
-    let is_name = (1..=253).contains(&host.len())
+
+    let (host, port) = match text.split_once(':') {
+        Some((host, port)) => (host, port.parse()),
+        None => (text.as_str(), Ok(DEFAULT_PORT)),
+    };
+    let is_name = (1..=HOST_BYTES_MAX).contains(&host.len())
         && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
     match port {
         Ok(port @ 1..) if is_name => Ok(format!("{host}:{port}")),
@@ -41,11 +52,17 @@ fn parse_host(text: &str) -> Result<String, String> {
     }
 }
 
-/// Either half may be left out.
+/// Parses `IP:PORT`. Without an address it takes `0.0.0.0`, and without a port [`DEFAULT_PORT`].
 pub fn parse_ip_and_port(text: &str) -> Result<SocketAddr, String> {
     let text = text.trim();
-    text.parse()
-        .or_else(|_| text.trim_matches(['[', ']']).parse().map(|ip: IpAddr| (ip, DEFAULT_PORT).into()))
-        .or_else(|_| format!("0.0.0.0:{}", text.trim_start_matches(':')).parse())
+    if let Ok(address) = text.parse() {
+        return Ok(address);
+    }
+    if let Ok(ip) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
+        return Ok(SocketAddr::new(ip, DEFAULT_PORT));
+    }
+    let port = text.trim_start_matches(':');
+    format!("0.0.0.0:{port}")
+        .parse()
         .map_err(|_| "write an IP address, a port or both, like 0.0.0.0:7946".to_owned())
 }

@@ -15,6 +15,7 @@ use crate::signed::{Signed, Signers};
 
 const PREFIX: &str = "swell1_";
 
+/// A signed invitation with its secret key, which lets a machine ask to join.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Token {
@@ -25,11 +26,12 @@ pub struct Token {
 }
 
 impl Token {
-    /// `invitation` must name the public half of `secret`.
+    /// Has `signers` sign the invitation. `invitation` must name the public half of `secret`.
     pub fn new(invitation: &Invitation, secret: KeyPair, signers: &[&impl Signer]) -> Result<Self, Problem> {
-        let signed = match invitation.device {
-            true => Signed::new(&DeviceInvitation(invitation.clone()), signers)?,
-            false => Signed::new(invitation, signers)?,
+        let signed = if invitation.device {
+            Signed::new(&DeviceInvitation(invitation.clone()), signers)?
+        } else {
+            Signed::new(invitation, signers)?
         };
         Self::from_parts(signed, secret).ok_or_else(|| {
             Problem::bad_input("cannot make a token", "a signature is wrong", "check the signing program")
@@ -39,6 +41,14 @@ impl Token {
     fn from_parts(signed: Signed, secret: KeyPair) -> Option<Self> {
         let (invitation, inviters) = Invitation::open(&signed)?;
         (invitation.key == secret.public()).then_some(Self { invitation, inviters, signed, secret })
+    }
+
+    /// Decodes what follows the prefix, skipping everything but letters and digits.
+    fn from_base32(text: &str) -> Option<Self> {
+        let digits: String = text.chars().filter(char::is_ascii_alphanumeric).collect();
+        let bytes = BASE32_NOPAD.decode(digits.to_uppercase().as_bytes()).ok()?;
+        let (seed, signed) = codec::decode::<([u8; 32], Signed)>(&bytes).ok()?;
+        Self::from_parts(signed, KeyPair::from_seed(&seed))
     }
 
     /// A request to send over a connection with the key `sender`.
@@ -73,15 +83,12 @@ impl FromStr for Token {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let text = text.to_lowercase();
         let (_, rest) = text.split_once(PREFIX).ok_or("a token begins with swell1_")?;
-        let decode = |text: &str| {
-            let digits: String = text.chars().filter(char::is_ascii_alphanumeric).collect();
-            let (seed, signed) = codec::decode::<([u8; 32], Signed)>(
-                &BASE32_NOPAD.decode(digits.to_uppercase().as_bytes()).ok()?,
-            )
-            .ok()?;
-            Self::from_parts(signed, KeyPair::from_seed(&seed))
-        };
-        decode(rest).or_else(|| decode(rest.split_whitespace().next()?)).ok_or("it is cut short or mistyped")
+        // The token is either all the rest, perhaps wrapped over lines, or its first word.
+        if let Some(token) = Self::from_base32(rest) {
+            return Ok(token);
+        }
+        let first_word = rest.split_whitespace().next();
+        first_word.and_then(Self::from_base32).ok_or("it is cut short or mistyped")
     }
 }
 

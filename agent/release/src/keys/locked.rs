@@ -61,7 +61,7 @@ impl LockedKey {
         Ok(locked)
     }
 
-    /// `None` if the passphrase is wrong. Fails if memory is short.
+    /// Decrypts the key. Returns `None` if the passphrase is wrong, and fails if memory is short.
     pub fn unlock(&self, passphrase: &str) -> Result<Option<KeyPair>, Problem> {
         let nonce = Nonce::assume_unique_for_key([0; NONCE_LEN]);
         let aad = Aad::from(self.public.0);
@@ -71,6 +71,7 @@ impl LockedKey {
         Ok(seed.map(|seed| KeyPair::from_seed(&seed)).filter(|key| key.public() == self.public))
     }
 
+    /// Derives the cipher from the passphrase and the salt.
     fn cipher(&self, passphrase: &str) -> Result<LessSafeKey, Problem> {
         let KdfCost { memory_kib, passes, lanes } = self.cost;
         let mut key = [0; 32];
@@ -102,28 +103,29 @@ impl LockedKey {
 
     /// Parses the lines after the first.
     pub(super) fn parse<'a>(mut lines: impl Iterator<Item = &'a str>) -> Result<Self, &'static str> {
-        let short = "it ends before the key";
-        let words: Vec<&str> = lines.next().ok_or(short)?.split_whitespace().collect();
+        let cut_short = "it ends before the key";
+        let words: Vec<&str> = lines.next().ok_or(cut_short)?.split_whitespace().collect();
         let [KDF_NAME, memory_kib, passes, lanes, salt] = words[..] else {
             return Err("its second line does not say how it is locked");
         };
-        let number = |word: &str, most: u32| word.parse().ok().filter(|number| (1..=most).contains(number));
-        let cost = (|| {
-            Some(KdfCost {
-                memory_kib: number(memory_kib, COST_MAX.memory_kib)?,
-                passes: number(passes, COST_MAX.passes)?,
-                lanes: number(lanes, COST_MAX.lanes)?,
-            })
-        })();
-        let cost = cost.ok_or("a passphrase would take more memory or time than allowed")?;
-        let mut read = Self { public: PublicKey([0; 32]), cost, salt: [0; SALT_BYTES], sealed: Vec::new() };
-        hex::decode_to_slice(salt, &mut read.salt).map_err(|_| "its second line has no valid salt")?;
-        read.sealed = hex::decode(lines.next().ok_or(short)?.trim())
+        let parse_cost = |word: &str, most: u32| match word.parse::<u32>() {
+            Ok(number) if (1..=most).contains(&number) => Ok(number),
+            _ => Err("a passphrase would take more memory or time than allowed"),
+        };
+        let cost = KdfCost {
+            memory_kib: parse_cost(memory_kib, COST_MAX.memory_kib)?,
+            passes: parse_cost(passes, COST_MAX.passes)?,
+            lanes: parse_cost(lanes, COST_MAX.lanes)?,
+        };
+
+        let mut key = Self { public: PublicKey([0; 32]), cost, salt: [0; SALT_BYTES], sealed: Vec::new() };
+        hex::decode_to_slice(salt, &mut key.salt).map_err(|_| "its second line has no valid salt")?;
+        key.sealed = hex::decode(lines.next().ok_or(cut_short)?.trim())
             .map_err(|_| "its third line is not in hexadecimal digits")?;
         let public =
             lines.find_map(|line| line.strip_prefix(PUBLIC_PREFIX)).ok_or("it names no public key")?;
-        read.public = public.trim().parse().map_err(|_| "its public key is not 64 hexadecimal digits")?;
-        Ok(read)
+        key.public = public.trim().parse().map_err(|_| "its public key is not 64 hexadecimal digits")?;
+        Ok(key)
     }
 }
 
@@ -153,20 +155,19 @@ impl Passphrases {
                 return Ok(key);
             }
         }
+
         let what = format!("cannot use the key {}", path.display());
         let Some(ask) = &self.ask else {
-            let (why, todo) = match known.is_empty() {
-                true => (
-                    "it is locked with a passphrase, and there is no terminal to ask for it",
-                    "name a file that holds it with --passphrase-file FILE or SWELL_PASSPHRASE_FILE",
-                ),
-                false => (
-                    "the passphrase is wrong, or the file is damaged",
-                    "check what the passphrase file holds",
-                ),
-            };
+            if known.is_empty() {
+                let why = "it is locked with a passphrase, and there is no terminal to ask for it";
+                let todo = "name a file that holds it with --passphrase-file FILE or SWELL_PASSPHRASE_FILE";
+                return Err(Problem::bad_input(what, why, todo));
+            }
+            let why = "the passphrase is wrong, or the file is damaged";
+            let todo = "check what the passphrase file holds";
             return Err(Problem::bad_input(what, why, todo));
         };
+
         for tried in 0..TRIES_MAX {
             let passphrase = ask(path, tried)?;
             if let Some(key) = key.unlock(&passphrase)? {

@@ -9,7 +9,7 @@
 //! meant for the user, and it may prompt on the terminal.
 
 use std::io::{self, IsTerminal};
-use std::process::{ExitStatus, Stdio};
+use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use groundswell_protocol::identity::{PublicKey, Signature};
@@ -50,8 +50,9 @@ impl ProgramSigner {
 
     /// Runs the program and decodes its hexadecimal output.
     fn query<const BYTES: usize>(&self, verb: &str, input: &[u8]) -> Result<[u8; BYTES], Problem> {
-        let (output, stderr) = self.program.ask(verb, input).map_err(|why| self.problem(verb, why))?;
-        parse_hex_output(&output).ok_or_else(|| {
+        let Output { stdout, stderr, .. } =
+            self.program.ask(verb, input).map_err(|why| self.problem(verb, why))?;
+        parse_hex_output(&stdout).ok_or_else(|| {
             let digits = 2 * BYTES;
             self.problem(verb, format!("it did not print {digits} hexadecimal digits{}", quoted(&stderr)))
         })
@@ -81,31 +82,31 @@ impl KeyProgram {
         Self { command: command.to_owned(), timeout: SIGNER_TIMEOUT, show_stderr: io::stderr().is_terminal() }
     }
 
-    /// Returns its standard output and error, or why it failed.
-    pub(crate) fn ask(&self, verb: &str, input: &[u8]) -> Result<(Vec<u8>, Vec<u8>), String> {
+    /// Runs the program with `verb` as its last argument. Returns its output, or why it failed.
+    pub(crate) fn ask(&self, verb: &str, input: &[u8]) -> Result<Output, String> {
         // Use a separate thread, because the caller may already be inside a runtime.
         let result = std::thread::scope(|scope| {
-            let talk = scope.spawn(|| {
+            let worker = scope.spawn(|| {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
                 runtime.block_on(async {
                     tokio::time::timeout(self.timeout, self.run_program(verb, input)).await?
                 })
             });
-            talk.join().unwrap_or_else(|_| Err(io::Error::other("BUG: the signer thread panicked")))
+            worker.join().unwrap_or_else(|_| Err(io::Error::other("BUG: the signer thread panicked")))
         });
-        let (status, output, stderr) = result.map_err(|error| match error.kind() {
+        let output = result.map_err(|error| match error.kind() {
             io::ErrorKind::TimedOut => {
                 format!("it did not answer within {} seconds, and was killed", self.timeout.as_secs())
             }
             _ => error.to_string(),
         })?;
-        if !status.success() {
-            return Err(format!("it failed ({status}){}", quoted(&stderr)));
+        if !output.status.success() {
+            return Err(format!("it failed ({}){}", output.status, quoted(&output.stderr)));
         }
-        Ok((output, stderr))
+        Ok(output)
     }
 
-    async fn run_program(&self, verb: &str, input: &[u8]) -> io::Result<(ExitStatus, Vec<u8>, Vec<u8>)> {
+    async fn run_program(&self, verb: &str, input: &[u8]) -> io::Result<Output> {
         let stderr = if self.show_stderr { Stdio::inherit() } else { Stdio::piped() };
         let mut child = Command::new("sh")
             // `exec` replaces the shell, so that killing the child kills the program.
@@ -115,6 +116,7 @@ impl KeyProgram {
             .stderr(stderr)
             .kill_on_drop(true)
             .spawn()?;
+
         let stdin = child.stdin.take();
         let stdout = child.stdout.take();
         let stderr = child.stderr.take();
@@ -134,10 +136,10 @@ impl KeyProgram {
         };
         tokio::select! {
             biased;
-            ((), output, stderr_bytes) = exchange => output.and(stderr_bytes)?,
+            ((), stdout_read, stderr_read) = exchange => stdout_read.and(stderr_read)?,
             () = ended => {}
         }
-        Ok((child.wait().await?, output, errors))
+        Ok(Output { status: child.wait().await?, stdout: output, stderr: errors })
     }
 }
 
@@ -152,9 +154,12 @@ fn parse_hex_output<const BYTES: usize>(output: &[u8]) -> Option<[u8; BYTES]> {
     let text = String::from_utf8_lossy(output);
     let whole: String = text.split_whitespace().collect();
     let mut bytes = [0; BYTES];
-    let candidates = std::iter::once(whole.as_str()).chain(text.lines().map(str::trim));
-    candidates.into_iter().find_map(|line| hex::decode_to_slice(line, &mut bytes).ok())?;
-    Some(bytes)
+    for candidate in std::iter::once(whole.as_str()).chain(text.lines().map(str::trim)) {
+        if hex::decode_to_slice(candidate, &mut bytes).is_ok() {
+            return Some(bytes);
+        }
+    }
+    None
 }
 
 fn quoted(stderr: &[u8]) -> String {

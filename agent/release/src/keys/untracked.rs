@@ -12,12 +12,13 @@ const FILE: &str = ".gitignore";
 /// Adds lines to the folder's `.gitignore`.
 pub(crate) fn ignore_in(folder: &Path, lines: &str) -> io::Result<()> {
     let path = folder.join(FILE);
-    let is_unended = std::fs::read(&path).is_ok_and(|text| text.last().is_some_and(|last| *last != b'\n'));
+    let lacks_final_newline =
+        std::fs::read(&path).is_ok_and(|text| text.last().is_some_and(|last| *last != b'\n'));
     let mut file = OpenOptions::new().append(true).create(true).open(path)?;
-    file.write_all(format!("{}{lines}\n", if is_unended { "\n" } else { "" }).as_bytes())
+    file.write_all(format!("{}{lines}\n", if lacks_final_newline { "\n" } else { "" }).as_bytes())
 }
 
-/// Does nothing outside a git work tree, or if git ignores the key already.
+/// Makes git ignore the key file. Does nothing outside a git work tree, or if git ignores the key already.
 pub(super) fn keep_untracked(key: &Path) -> io::Result<()> {
     let folder = parent(key).canonicalize()?;
     let name = key.file_name().unwrap_or_default();
@@ -26,6 +27,17 @@ pub(super) fn keep_untracked(key: &Path) -> io::Result<()> {
     if Ignoring::by_files(top, FILE).hides(&within) {
         return Ok(());
     }
-    let literal = |letter: char| "\\*?[ ".contains(letter).then_some('\\').into_iter().chain([letter]);
-    ignore_in(&folder, &format!("/{}", name.to_string_lossy().chars().flat_map(literal).collect::<String>()))
+    ignore_in(&folder, &format!("/{}", escape_pattern(&name.to_string_lossy())))
+}
+
+/// Escapes the characters that have a meaning in a `.gitignore`.
+fn escape_pattern(name: &str) -> String {
+    let mut pattern = String::new();
+    for letter in name.chars() {
+        if "\\*?[ ".contains(letter) {
+            pattern.push('\\');
+        }
+        pattern.push(letter);
+    }
+    pattern
 }
