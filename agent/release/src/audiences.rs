@@ -1,4 +1,7 @@
 //! Which machines a release is for, and which of a component's releases is for a machine.
+//!
+//! An audience is a [`Select`]: the zones, rings, classes and labels that a release names. One component may have
+//! different releases for different audiences at the same time.
 
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::record::{Ending, SlotRecord};
@@ -10,17 +13,17 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::Placement;
 use groundswell_protocol::version::AgentVersion;
 
-/// The first agent that understands the audience.
+/// Returns the oldest agent version that understands the audience.
 pub fn min_agent(audience: &Select) -> AgentVersion {
     if audience.labels.is_empty() { AgentVersion::FIRST } else { AgentVersion::DEPLOY }
 }
 
-/// How many members its rollout has. `census` is the one that it pins.
+/// Counts the members of a release's rollout. `census` is the one that the manifest pins.
 pub fn members_of_release(census: &Census, manifest: &Manifest) -> u32 {
     manifest.members(census).count().try_into().unwrap_or(u32::MAX)
 }
 
-/// How many members a release would target.
+/// Counts the members that a release would target.
 pub fn members_of(
     census: &Census,
     select: &Select,
@@ -35,92 +38,115 @@ pub fn members_of(
     census.members.iter().enumerate().filter(takes_part).count().try_into().unwrap_or(u32::MAX)
 }
 
-/// `ring staging`, `zones a, b and class arm`, or `all machines`.
+/// Describes an audience as `ring staging`, `zones a, b and class arm`, or `all machines`.
 pub fn describe(audience: &Select) -> String {
     let lists = [
         (["zone", "zones"], &audience.zones),
         (["ring", "rings"], &audience.rings),
         (["class", "classes"], &audience.classes),
     ];
-    let named = lists.into_iter().filter(|(_, labels)| !labels.is_empty());
-    let parts: Vec<String> = named
-        .map(|(names, labels)| format!("{} {}", names[usize::from(labels.len() > 1)], labels.join(", ")))
-        .chain(audience.labels.iter().map(|(key, values)| format!("label {key}={}", values.join(" or "))))
-        .collect();
+    let mut parts = Vec::new();
+    for ([singular, plural], labels) in lists {
+        match labels.as_slice() {
+            [] => {}
+            [label] => parts.push(format!("{singular} {label}")),
+            _ => parts.push(format!("{plural} {}", labels.join(", "))),
+        }
+    }
+    for (key, values) in &audience.labels {
+        parts.push(format!("label {key}={}", values.join(" or ")));
+    }
     if parts.is_empty() { "all machines".to_owned() } else { parts.join(" and ") }
 }
 
-/// ` (for ring staging)`, or nothing for all machines.
+/// Returns a text like ` (for ring staging)`, or an empty one for all machines.
 pub fn suffix(audience: &Select) -> String {
     if audience.is_everybody() { String::new() } else { format!(" (for {})", describe(audience)) }
 }
 
-/// ` --ring staging`: the options that name it.
+/// Returns the command-line options that name the audience, like ` --ring staging`.
 pub fn options(audience: &Select) -> String {
     let lists = [("zone", &audience.zones), ("ring", &audience.rings), ("class", &audience.classes)];
-    let each = lists.into_iter().flat_map(|(name, labels)| labels.iter().map(move |label| (name, label)));
-    let own = audience
-        .labels
-        .iter()
-        .flat_map(|(key, values)| values.iter().map(move |value| format!(" --label {key}={value}")));
-    each.map(|(name, label)| [" --", name, " ", label].concat()).chain(own).collect()
+    let mut options = String::new();
+    for (name, labels) in lists {
+        options.extend(labels.iter().map(|label| format!(" --{name} {label}")));
+    }
+    for (key, values) in &audience.labels {
+        options.extend(values.iter().map(|value| format!(" --label {key}={value}")));
+    }
+    options
 }
 
-/// The members in an audience.
+/// Returns the members in an audience.
 pub fn members<'a>(status: &'a Status, audience: &'a Select) -> impl Iterator<Item = &'a Enrolment> {
     status.members.iter().map(|member| &member.enrolment).filter(|member| audience.selects(member))
 }
 
-/// Of the releases that `counts`, those that are the newest for some member of the audience. The newest comes first.
+/// Returns the releases that are the newest for some member of the audience, the newest first. Only those that `counts`
+/// accepts are considered.
 pub fn newest_for_members<'a>(
     status: &'a Status,
     component: &ComponentName,
     audience: &Select,
     counts: impl Fn(&RolloutStatus) -> bool,
 ) -> Vec<&'a RolloutStatus> {
-    let mut all: Vec<_> =
-        status.rollouts.iter().filter(|one| one.component == *component && counts(one)).collect();
-    all.sort_by_key(|one| std::cmp::Reverse(one.order));
-    let mut left: Vec<&Enrolment> = members(status, audience).collect();
-    all.retain(|one| {
-        let before = left.len();
-        left.retain(|member| !one.select.selects(member));
-        left.len() < before
-    });
-    all
+    let mut candidates: Vec<_> = rollouts_of(status, component).filter(|rollout| counts(rollout)).collect();
+    candidates.sort_by_key(|rollout| std::cmp::Reverse(rollout.order));
+
+    let mut uncovered: Vec<&Enrolment> = members(status, audience).collect();
+    let mut newest = Vec::new();
+    for rollout in candidates {
+        let newly_covered = uncovered.extract_if(.., |member| rollout.select.selects(member)).count();
+        if newly_covered > 0 {
+            newest.push(rollout);
+        }
+    }
+    newest
 }
 
-/// The releases that the members of the audience run, or are on their way to.
+fn rollouts_of<'a>(status: &'a Status, component: &ComponentName) -> impl Iterator<Item = &'a RolloutStatus> {
+    status.rollouts.iter().filter(move |rollout| rollout.component == *component)
+}
+
+fn is_under_way_or_done(rollout: &RolloutStatus) -> bool {
+    matches!(rollout.ending, None | Some(Ending::Done))
+}
+
+/// Returns the releases that the members of the audience run, or are on their way to.
 pub fn present<'a>(
     status: &'a Status,
     component: &ComponentName,
     audience: &Select,
 ) -> Vec<&'a RolloutStatus> {
-    newest_for_members(status, component, audience, |one| matches!(one.ending, None | Some(Ending::Done)))
+    newest_for_members(status, component, audience, is_under_way_or_done)
 }
 
-/// The releases that the members of the audience get when they are new.
+/// Returns the releases that the members of the audience get when they are new.
 pub fn done<'a>(status: &'a Status, component: &ComponentName, audience: &Select) -> Vec<&'a RolloutStatus> {
-    newest_for_members(status, component, audience, |one| one.ending == Some(Ending::Done))
+    newest_for_members(status, component, audience, |rollout| rollout.ending == Some(Ending::Done))
 }
 
-/// The versions that the agent's own machine keeps from before it got other labels, since no higher one is for it.
+/// Returns the versions that the agent's own machine keeps from before it got other labels, since no higher one is for
+/// it.
 pub fn kept_from_other_labels(status: &Status) -> Vec<(&ComponentName, &SlotRecord)> {
     let Some(me) = status.members.iter().find(|member| member.enrolment.node == status.node) else {
         return Vec::new();
     };
-    let active =
-        status.components.iter().filter_map(|one| Some((&one.component, one.installed.active.as_ref()?)));
-    let is_kept = |(component, slot): &(&ComponentName, &SlotRecord)| {
-        let all = status.rollouts.iter().filter(|one| one.component == **component);
-        let (own, others): (Vec<_>, Vec<_>) = all.partition(|one| one.select.selects(&me.enrolment));
-        let is_current = |one: &&RolloutStatus| {
-            one.rollout == slot.rollout
-                || one.order > slot.order && matches!(one.ending, None | Some(Ending::Done))
-        };
-        !own.iter().any(is_current) && others.iter().any(|one| one.order >= slot.order)
-    };
-    active.filter(is_kept).collect()
+
+    let mut kept = Vec::new();
+    for local in &status.components {
+        let Some(slot) = &local.installed.active else { continue };
+        let (for_me, for_others): (Vec<_>, Vec<_>) =
+            rollouts_of(status, &local.component).partition(|rollout| rollout.select.selects(&me.enrolment));
+        let is_for_me = for_me.iter().any(|rollout| rollout.rollout == slot.rollout);
+        let has_successor =
+            for_me.iter().any(|rollout| rollout.order > slot.order && is_under_way_or_done(rollout));
+        let others_have_same_or_newer = for_others.iter().any(|rollout| rollout.order >= slot.order);
+        if !is_for_me && !has_successor && others_have_same_or_newer {
+            kept.push((&local.component, slot));
+        }
+    }
+    kept
 }
 
 /// Whether `later` is a higher release of the same component for some of the same machines.
@@ -130,29 +156,29 @@ pub fn follows(later: &RolloutStatus, rollout: &RolloutStatus) -> bool {
         && later.select.overlaps(&rollout.select)
 }
 
-/// Which of a component's rollouts its name may stand for: each audience's newest, and only those under way if there
-/// are any. Never empty, unless `all` is.
-pub fn meant_by_component<'a>(all: &[&'a RolloutStatus]) -> Vec<&'a RolloutStatus> {
+/// Returns the rollouts that a component's name may stand for: each audience's newest, and only those under way if
+/// there are any. The result is empty only if `rollouts` is.
+pub fn meant_by_component<'a>(rollouts: &[&'a RolloutStatus]) -> Vec<&'a RolloutStatus> {
     // Of two with the same order and audience, which have stopped each other, either will do.
-    let is_hidden = |one: &RolloutStatus| {
-        all.iter().any(|later| {
-            (later.order, later.rollout) > (one.order, one.rollout) && later.select.covers(&one.select)
+    let is_superseded = |rollout: &RolloutStatus| {
+        rollouts.iter().any(|later| {
+            (later.order, later.rollout) > (rollout.order, rollout.rollout)
+                && later.select.covers(&rollout.select)
         })
     };
-    let mut newest: Vec<&RolloutStatus> = all.iter().copied().filter(|one| !is_hidden(one)).collect();
-    if newest.iter().any(|one| one.ending.is_none()) {
-        newest.retain(|one| one.ending.is_none());
+    let mut newest: Vec<&RolloutStatus> =
+        rollouts.iter().copied().filter(|rollout| !is_superseded(rollout)).collect();
+    if newest.iter().any(|rollout| rollout.ending.is_none()) {
+        newest.retain(|rollout| rollout.ending.is_none());
     }
     newest
 }
 
 /// What commands should call the rollout: its component, if that can mean no other, or else its id.
 pub fn name_for_commands(status: &Status, rollout: &RolloutStatus) -> String {
-    let all: Vec<_> = status.rollouts.iter().filter(|one| one.component == rollout.component).collect();
-    match meant_by_component(&all).iter().all(|meant| meant.rollout == rollout.rollout) {
-        true => rollout.component.to_string(),
-        false => rollout.rollout.0.short(),
-    }
+    let rollouts: Vec<_> = rollouts_of(status, &rollout.component).collect();
+    let is_unambiguous = meant_by_component(&rollouts).iter().all(|meant| meant.rollout == rollout.rollout);
+    if is_unambiguous { rollout.component.to_string() } else { rollout.rollout.0.short() }
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use serde::Serialize;
 use crate::dependencies::Dependency;
 use crate::plan_file::words::describe_plan;
 
+/// The lines by which the descriptions of two releases differ.
 #[derive(Clone, Debug, Serialize)]
 pub struct Changes {
     /// The earlier release's version.
@@ -21,8 +22,8 @@ impl Changes {
     pub fn between(before: &Manifest, after: &Manifest) -> Self {
         let old = terms(before);
         let new = terms(after);
-        let only_in = |one: &[String], other: &[String]| {
-            one.iter().filter(|line| !other.contains(line)).cloned().collect()
+        let only_in = |lines: &[String], other: &[String]| {
+            lines.iter().filter(|line| !other.contains(line)).cloned().collect()
         };
         let mut changes = Self {
             since: before.version.clone(),
@@ -30,10 +31,11 @@ impl Changes {
             removed: only_in(&old, &new),
             added: only_in(&new, &old),
         };
+
         // Tables of time zones depend on the day of the build, and a long probe is cut short.
         let details = |plan: &Plan| Plan { schedule: Schedule::default(), ..plan.clone() };
-        let is_silent = changes.removed.is_empty() && changes.added.is_empty();
-        if is_silent && details(&before.plan) != details(&after.plan) {
+        let reads_the_same = changes.removed.is_empty() && changes.added.is_empty();
+        if reads_the_same && details(&before.plan) != details(&after.plan) {
             changes.added.push("other details of the plan, which --json shows".to_owned());
         }
         if before.definition != after.definition {
@@ -45,6 +47,7 @@ impl Changes {
     }
 }
 
+/// Describes a release's waves, audience, plan and requirements, one line for each term.
 fn terms(manifest: &Manifest) -> Vec<String> {
     let plan = &manifest.plan;
     let ladder: Vec<String> = plan.ladder.iter().map(Rung::to_string).collect();
@@ -57,13 +60,16 @@ fn terms(manifest: &Manifest) -> Vec<String> {
     lines
 }
 
+/// Describes an audience as a review shows it, like `zones a, b; rings staging`.
 pub fn describe_selection(select: &Select) -> String {
-    let parts: Vec<String> =
-        [("zones", &select.zones), ("rings", &select.rings), ("classes", &select.classes)]
-            .into_iter()
-            .filter(|(_, labels)| !labels.is_empty())
-            .map(|(name, labels)| format!("{name} {}", labels.join(", ")))
-            .chain(select.labels.iter().map(|(key, values)| format!("label {key}={}", values.join(" or "))))
-            .collect();
+    let mut parts = Vec::new();
+    for (name, labels) in [("zones", &select.zones), ("rings", &select.rings), ("classes", &select.classes)] {
+        if !labels.is_empty() {
+            parts.push(format!("{name} {}", labels.join(", ")));
+        }
+    }
+    for (key, values) in &select.labels {
+        parts.push(format!("label {key}={}", values.join(" or ")));
+    }
     if parts.is_empty() { "all nodes of the census".to_owned() } else { parts.join("; ") }
 }

@@ -1,6 +1,8 @@
 //! Collects all errors in a TOML file, each with its line and a suggested fix.
 //!
 //! serde stops at the first error, so the rejected entry is recorded and removed, and the rest is parsed again.
+//!
+//! serde's errors carry only a span and a sentence, so this file recognises their kinds by serde's wording.
 
 use std::fmt;
 use std::ops::Range;
@@ -37,6 +39,7 @@ impl fmt::Display for Diagnostic {
     }
 }
 
+/// The errors and warnings that were found in one file so far.
 pub struct Diagnostics<'t> {
     text: &'t str,
     hint: KeyHint,
@@ -54,7 +57,7 @@ impl<'t> Diagnostics<'t> {
         toml::from_str(self.text).unwrap_or_default()
     }
 
-    /// Where a key such as `ready.port` is written, or else as much of it as is.
+    /// Returns where a key such as `ready.port` is written. If it is absent, returns the innermost table above it.
     pub fn span_of(&self, dotted: &str) -> Option<Range<usize>> {
         let root = DeTable::parse(self.text).ok()?;
         let mut table = Some(root.get_ref());
@@ -131,6 +134,7 @@ impl<'t> Diagnostics<'t> {
             }
             return None;
         }
+
         let mut absent = Vec::new();
         for (name, stand_in) in needed {
             if !root.get_ref().contains_key(*name) {
@@ -140,38 +144,56 @@ impl<'t> Diagnostics<'t> {
                 root.get_mut().insert(Spanned::new(0..0, (*name).into()), value);
             }
         }
-        let mut taken_out: Vec<(String, usize)> = Vec::new();
+
+        self.deserialize_valid_entries(root, &absent)
+    }
+
+    /// Records and removes one rejected entry after the other, until the rest deserialises.
+    fn deserialize_valid_entries<T: for<'de> Deserialize<'de>>(
+        &mut self,
+        mut root: Spanned<DeTable<'_>>,
+        absent: &[&str],
+    ) -> Option<T> {
+        let mut removed: Vec<RemovedEntry> = Vec::new();
         for _ in 0..ERRORS_MAX {
-            match T::deserialize(toml::Deserializer::from(root.clone())) {
-                Ok(read) => return Some(read),
-                Err(error) => {
-                    let Some(span) = error.span() else {
-                        self.add_error(None, describe_error(&error, "", &absent, self.hint));
-                        return None;
-                    };
-                    // Do not report a removed entry as missing too.
-                    let missing = error
-                        .message()
-                        .strip_prefix("missing field")
-                        .map(|name| name.trim_matches([' ', '`']));
-                    let chooses = error.message().starts_with(ONE_ENTRY);
-                    let gone = taken_out.iter().position(|(name, at)| {
-                        (missing == Some(name.as_str()) && *at >= span.start)
-                            || (chooses && span.contains(at))
-                    });
-                    let written = self.text.get(span.clone()).unwrap_or_default();
-                    match gone {
-                        Some(gone) => drop(taken_out.remove(gone)),
-                        None => self.add_error(
-                            Some(span.clone()),
-                            describe_error(&error, written, &absent, self.hint),
-                        ),
-                    }
-                    taken_out.push((remove_entry(root.get_mut(), &span)?, span.start));
-                }
+            let error = match T::deserialize(toml::Deserializer::from(root.clone())) {
+                Ok(value) => return Some(value),
+                Err(error) => error,
+            };
+            let Some(span) = error.span() else {
+                self.add_error(None, describe_error(&error, "", absent, self.hint));
+                return None;
+            };
+
+            // Do not report a removed entry as missing too.
+            if let Some(cause) = removed.iter().position(|entry| entry.explains(&error, &span)) {
+                removed.remove(cause);
+            } else {
+                let written = self.text.get(span.clone()).unwrap_or_default();
+                self.add_error(Some(span.clone()), describe_error(&error, written, absent, self.hint));
             }
+
+            let key = remove_entry(root.get_mut(), &span)?;
+            removed.push(RemovedEntry { key, offset: span.start });
         }
         None
+    }
+}
+
+/// An entry that was taken out of the table after an error.
+struct RemovedEntry {
+    key: String,
+    /// Where that error began in the text.
+    offset: usize,
+}
+
+impl RemovedEntry {
+    /// Whether the error at `span` only says that this entry is gone.
+    fn explains(&self, error: &Error, span: &Range<usize>) -> bool {
+        match error.message().strip_prefix("missing field") {
+            Some(name) => name.trim_matches([' ', '`']) == self.key && self.offset >= span.start,
+            None => error.message().starts_with(ONE_ENTRY) && span.contains(&self.offset),
+        }
     }
 }
 
@@ -188,10 +210,10 @@ fn remove_entry(table: &mut DeTable<'_>, target: &Range<usize>) -> Option<String
             return inside;
         }
     }
-    let is_it = |(key, value): (&Spanned<_>, &Spanned<_>)| {
+    let holds_target = |(key, value): (&Spanned<_>, &Spanned<_>)| {
         span_contains(&key.span(), target) || span_contains(&value.span(), target)
     };
-    let key = table.iter().find(|entry| is_it(*entry)).map(|(key, _)| key.clone())?;
+    let key = table.iter().find(|entry| holds_target(*entry)).map(|(key, _)| key.clone())?;
     table.remove(&key);
     Some(key.into_inner().into_owned())
 }
@@ -207,9 +229,9 @@ fn remove_from_list(items: &mut DeArray<'_>, target: &Range<usize>) -> Option<St
             return inside;
         }
     }
-    let at = items.iter().position(|item| span_contains(&item.span(), target))?;
-    let all = std::mem::replace(items, DeArray::new());
-    for (_, item) in all.into_iter().enumerate().filter(|(index, _)| *index != at) {
+    let rejected = items.iter().position(|item| span_contains(&item.span(), target))?;
+    let old_items = std::mem::replace(items, DeArray::new());
+    for (_, item) in old_items.into_iter().enumerate().filter(|(index, _)| *index != rejected) {
         items.push(item);
     }
     Some(String::new())
@@ -223,7 +245,9 @@ fn span_contains(span: &Range<usize>, target: &Range<usize>) -> bool {
 fn describe_error(error: &Error, written: &str, absent: &[&str], hint: KeyHint) -> String {
     let message = error.message();
     let quoted: Vec<&str> = message.split('`').skip(1).step_by(2).collect();
-    if let (true, Some((unknown, known))) = (message.starts_with("unknown "), quoted.split_first()) {
+    if message.starts_with("unknown ")
+        && let Some((unknown, known)) = quoted.split_first()
+    {
         if let Some(todo) = hint(unknown, known, absent) {
             return format!("`{unknown}` is not known here: {todo}");
         }

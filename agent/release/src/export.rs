@@ -18,20 +18,23 @@ use wincode::{SchemaRead, SchemaWrite};
 use crate::disk::{open_regular, parent, sync_directory};
 use crate::problem::Problem;
 
-/// By which a watched folder finds it.
+/// The extension by which an agent recognises an exported file in a watched folder.
 pub const EXTENSION: &str = "swell";
 pub const HEAD_BYTES_MAX: usize = 64 << 20;
 /// The last byte is the format's version.
 const MAGIC: [u8; 8] = *b"GSWEXPT1";
+/// The length of what precedes the head: the magic, the head's length and its digest.
 const PREAMBLE_BYTES: usize = 8 + 4 + 32;
+const BLOBS_PER_PAGE: usize = 4_096;
 
+/// The signed documents of an exported file, and the list of its blobs.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Head {
     pub fleet: FleetId,
-    /// In the order in which an agent can accept them.
+    /// The documents, in the order in which an agent can accept them.
     pub facts: Vec<SignedFact>,
     pub rollouts: Vec<RolloutId>,
-    /// With their sizes. Lists of a bounded length, as the codec wants them.
+    /// The digest and size of each blob. They are split into pages, since the codec bounds the length of a list.
     pages: Vec<Vec<(Digest, u64)>>,
 }
 
@@ -42,7 +45,7 @@ impl Head {
         rollouts: Vec<RolloutId>,
         blobs: &[(Digest, u64)],
     ) -> Self {
-        Self { fleet, facts, rollouts, pages: blobs.chunks(4_096).map(<[_]>::to_vec).collect() }
+        Self { fleet, facts, rollouts, pages: blobs.chunks(BLOBS_PER_PAGE).map(<[_]>::to_vec).collect() }
     }
 
     pub fn blobs(&self) -> impl Iterator<Item = (Digest, u64)> {
@@ -50,23 +53,25 @@ impl Head {
     }
 }
 
-/// The file appears under its name only when it is whole and durable.
+/// Writes an exported file. The file appears under its name only when it is whole and durable.
 pub struct Writer {
     file: BufWriter<NamedTempFile>,
     path: PathBuf,
 }
 
 impl Writer {
+    /// Writes the head. The blobs must follow in the order in which it lists them.
     pub fn begin(path: &Path, head: &Head) -> Result<Self, Problem> {
         let bytes = codec::encode(head);
-        let length = u32::try_from(bytes.len()).ok().filter(|_| bytes.len() <= HEAD_BYTES_MAX);
-        let length = length.ok_or_else(|| {
-            Problem::refused(
+        if bytes.len() > HEAD_BYTES_MAX {
+            return Err(Problem::refused(
                 format!("cannot write {}", path.display()),
                 "it would list too many files",
                 "export fewer releases, or one --platform",
-            )
-        })?;
+            ));
+        }
+        let length = u32::try_from(bytes.len()).expect("BUG: the limit fits in 32 bits");
+
         let mode = std::os::unix::fs::PermissionsExt::from_mode(0o644);
         let file = tempfile::Builder::new()
             .permissions(mode)
@@ -77,12 +82,12 @@ impl Writer {
         Ok(writer)
     }
 
-    /// The next bytes of the blobs.
+    /// Appends the next bytes of the blobs.
     pub fn add(&mut self, bytes: &[u8]) -> Result<(), Problem> {
         self.file.write_all(bytes).map_err(|error| Problem::writing(&self.path, &error))
     }
 
-    /// Returns its size.
+    /// Makes the file durable, gives it its name, and returns its size.
     pub fn finish(self) -> Result<u64, Problem> {
         let finish = || {
             let file = self.file.into_inner()?;
@@ -94,6 +99,7 @@ impl Writer {
     }
 }
 
+/// An exported file that is open for reading.
 pub struct Exported {
     pub head: Head,
     pub file: File,
@@ -101,6 +107,7 @@ pub struct Exported {
     pub start: u64,
 }
 
+/// Returns the error for an exported file that did not arrive intact.
 pub fn damaged(path: &Path, why: impl Into<String>) -> Problem {
     Problem::bad_input(
         format!("cannot import {}", path.display()),
@@ -110,16 +117,18 @@ pub fn damaged(path: &Path, why: impl Into<String>) -> Problem {
 }
 
 impl Exported {
+    /// Reads the head, and checks that the file is long enough for all blobs.
     pub fn open(path: &Path) -> Result<Self, Problem> {
-        let other = |why: &str, todo: &str| {
+        let wrong_file = |why: &str, todo: &str| {
             Problem::bad_input(format!("cannot import {}", path.display()), why, todo)
         };
         if path.is_dir() {
-            return Err(other("it is a folder", "name a file that `swell release export` wrote"));
+            return Err(wrong_file("it is a folder", "name a file that `swell release export` wrote"));
         }
         let mut file = open_regular(path)?;
         let unreadable = |error: std::io::Error| damaged(path, format!("it cannot be read: {error}"));
         let size = file.metadata().map_err(unreadable)?.len();
+
         let mut preamble = Vec::new();
         (&mut file).take(PREAMBLE_BYTES as u64).read_to_end(&mut preamble).map_err(unreadable)?;
         let (length, digest) = match preamble.split_at_checked(MAGIC.len()) {
@@ -129,20 +138,24 @@ impl Exported {
             _ if MAGIC.starts_with(&preamble) || preamble.starts_with(&MAGIC) => {
                 return Err(damaged(path, "it is empty, or cut short"));
             }
-            _ if preamble.starts_with(&MAGIC[..7]) => {
-                return Err(other("a later version of swell wrote it", "update this agent first"));
+            _ if preamble.starts_with(&MAGIC[..MAGIC.len() - 1]) => {
+                return Err(wrong_file("a later version of swell wrote it", "update this agent first"));
             }
             _ => {
-                return Err(other(
+                return Err(wrong_file(
                     "it is not an exported release",
                     "name a file that `swell release export` wrote",
                 ));
             }
         };
+
         let mut bytes = Vec::new();
         (&mut file).take(length.min(HEAD_BYTES_MAX) as u64).read_to_end(&mut bytes).map_err(unreadable)?;
-        let head = codec::decode::<Head>(&bytes).ok().filter(|_| Digest::of(&bytes).0 == digest);
-        let head = head.ok_or_else(|| damaged(path, "its beginning is damaged, or it is cut short"))?;
+        let head = match codec::decode::<Head>(&bytes) {
+            Ok(head) if Digest::of(&bytes).0 == digest => head,
+            _ => return Err(damaged(path, "its beginning is damaged, or it is cut short")),
+        };
+
         let start = (PREAMBLE_BYTES + length) as u64;
         let whole = head.blobs().fold(start, |sum, (_, bytes)| sum.saturating_add(bytes));
         if size < whole {

@@ -1,4 +1,4 @@
-//! Moves a plan into a lane. The critical lane also changes its pace.
+//! Sets a plan's lane, which is the priority of its rollout. The critical lane also speeds the plan up.
 
 use groundswell_protocol::trust::lane::{Emergency, Lane};
 use groundswell_protocol::trust::plan::Plan;
@@ -6,9 +6,12 @@ use groundswell_protocol::trust::plan::preset::Preset;
 use groundswell_protocol::trust::policy::Policy;
 use groundswell_protocol::trust::probe::Probe;
 
+/// Puts the plan for `members` machines into `lane`.
 pub fn move_to(plan: &mut Plan, lane: Lane, policy: &Policy, members: u32) {
     plan.lane = lane;
-    if let Some(emergency) = policy.emergency().filter(|_| lane == Lane::Critical) {
+    if lane == Lane::Critical
+        && let Some(emergency) = policy.emergency()
+    {
         hurry(plan, emergency, members);
     }
 }
@@ -24,12 +27,18 @@ fn hurry(plan: &mut Plan, emergency: &Emergency, members: u32) {
     plan.bake_s = plan.bake_s.min(preset.bake_s).max(emergency.bake_s);
     plan.stage_s = plan.stage_s.min(preset.stage_s);
     plan.revert_spread_s = plan.revert_spread_s.min(preset.revert_spread_s);
+
+    // The policy's minimum times may have made a wave longer. Its time limit grows by as much.
     let longer_s = plan.trial_s.saturating_add(plan.bake_s).saturating_sub(wave_before_s);
     plan.hold_s = plan.hold_s.saturating_add(longer_s);
-    plan.rings.iter_mut().for_each(|ring| ring.soak_s = 0);
+
+    for ring in &mut plan.rings {
+        ring.soak_s = 0;
+    }
 }
 
-/// `wanted_s`, or as long as the probes need to give their verdict; at most the plan's own trial.
+/// Returns the length of a shortened trial: `wanted_s`, or as long as the probes need to give their verdict, but at
+/// most the plan's own.
 pub(crate) fn short_trial_s(plan: &Plan, wanted_s: u32) -> u32 {
     let verdict_s = |probe: &Probe| {
         let tries = probe.success_threshold.max(probe.failure_threshold);

@@ -6,6 +6,19 @@
 //! 3. [`review::Review`] shows signers the release, and [`sign::sign`] adds their signatures.
 //! 4. [`publish::publish`] uploads it to a [`publish::Recipient`].
 //!
+//! | subject | modules |
+//! |---|---|
+//! | who may sign | [`keys`], [`roles`], [`signers`], [`policy`], [`limits`] |
+//! | who is a member | [`fleet`], [`bundle`], [`census`], [`joining`], [`signed`], [`restores`] |
+//! | what people write | [`definition`], [`plan_file`], [`placeholders`], [`diagnostics`], [`text`], [`nearest`] |
+//! | a release's files | [`tree_files`], [`ignoring`], [`contents`], [`image`], [`encryption`], [`platforms`] |
+//! | making a release | [`build`], [`rollback`], [`refill`], [`release_set`], [`directory`], [`audiences`], [`lanes`] |
+//! | checking one | [`review`], [`changes`], [`dependencies`], [`exposure`], [`losses`], [`verified`] |
+//! | sending one | [`sign`], [`publish`], [`export`] |
+//!
+//! "Bundle" has two meanings. The fleet bundle ([`bundle`]) is the file with a fleet's policies and census. A bundle of
+//! releases ([`release_set`]) rolls several components out together.
+//!
 //! The crate is offline and blocking, prints nothing and reads no environment variable but `TZDIR`. It starts threads for deltas
 //! and runs external signers. Writes are atomic, and failures are reported as [`problem::Problem`].
 

@@ -11,6 +11,7 @@ use crate::problem::Problem;
 const NOTE_BYTES_MAX: usize = 1_024;
 const RESTORE_DEFINITION: &str = "put component.toml back into the tree or name it with --definition";
 
+/// Something that the release before had, and this one lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Loss {
     /// It runs no program.
@@ -23,20 +24,22 @@ pub enum Loss {
 impl Loss {
     const ALL: [Self; 3] = [Self::Service, Self::Definition, Self::Encryption];
 
-    /// From one definition's text to the next one's. An unreadable one, as of a newer program, loses nothing.
+    /// Compares the texts of two definitions. An unreadable one, as of a newer program, loses nothing.
     pub fn between(before: Option<&str>, after: Option<&str>) -> Option<Self> {
         let before = Definition::parse(before?).ok()?;
         let after = after.map(Definition::parse).transpose().ok()?;
-        let does_more = before.installs != Installs::Files || !before.hooks.commands.is_empty();
-        match after {
-            _ if before.has_process() && !after.as_ref().is_some_and(Definition::has_process) => {
-                Some(Self::Service)
-            }
-            None if does_more => Some(Self::Definition),
-            _ => None,
+        if before.has_process() && !after.as_ref().is_some_and(Definition::has_process) {
+            return Some(Self::Service);
         }
+
+        let did_more_than_copy = before.installs != Installs::Files || !before.hooks.commands.is_empty();
+        if did_more_than_copy && after.is_none() {
+            return Some(Self::Definition);
+        }
+        None
     }
 
+    /// Returns the word that stands for the loss in the release directory.
     fn word(self) -> &'static str {
         match self {
             Self::Service => "service",
@@ -45,7 +48,7 @@ impl Loss {
         }
     }
 
-    /// What happens, for signers.
+    /// Describes the consequence, for signers.
     pub fn effect(self) -> &'static str {
         match self {
             Self::Service => {
@@ -85,13 +88,15 @@ impl Loss {
     }
 }
 
-/// Those that its builder asked for. Nobody signs this note: it guards against mistakes, not against a builder.
+/// Reads the losses that the release's builder asked for. Nobody signs this note: it guards against mistakes, not
+/// against a builder.
 pub fn asked_for(release: &ReleaseDirectory) -> BTreeSet<Loss> {
     let note = read_bounded(&ReleasePaths(release.path()).losses(), NOTE_BYTES_MAX).unwrap_or_default();
     let note = String::from_utf8_lossy(&note);
     Loss::ALL.into_iter().filter(|loss| note.split_whitespace().any(|word| word == loss.word())).collect()
 }
 
+/// Records in the release directory that its builder asked for these losses.
 pub fn note(release: &ReleaseDirectory, losses: &BTreeSet<Loss>) -> Result<(), Problem> {
     if losses.is_empty() {
         return Ok(());

@@ -7,12 +7,14 @@ const EDITS_MAX: usize = 3;
 pub fn nearest<'a>(written: &str, names: &[&'a str]) -> Option<&'a str> {
     let written = &written.to_lowercase();
     let most = EDITS_MAX.min(written.chars().count().div_ceil(2));
-    names
-        .iter()
-        .map(|name| (edit_distance(written, &name.to_lowercase()), name.len().abs_diff(written.len()), *name))
-        .min()
-        .filter(|(distance, ..)| *distance <= most)
-        .map(|(.., name)| name)
+
+    // Of equally distant names, the one nearest in length wins.
+    let ranked = names.iter().map(|name| {
+        let distance = edit_distance(written, &name.to_lowercase());
+        (distance, name.len().abs_diff(written.len()), *name)
+    });
+    let (distance, _, name) = ranked.min()?;
+    (distance <= most).then_some(name)
 }
 
 /// Levenshtein distance.

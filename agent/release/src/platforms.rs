@@ -1,6 +1,6 @@
 //! Names of platforms, as container images have them: `amd64`, `arm64`, `arm/v7`.
 
-/// Each with the other names that `uname -m`, Debian and people have for it.
+/// The known platforms, each with the other names that `uname -m`, Debian and people have for it.
 const ALL: [(&str, &[&str]); 9] = [
     ("amd64", &["x86_64", "x86-64", "x64", "amd64/v1"]),
     ("arm64", &["aarch64", "arm64/v8"]),
@@ -17,18 +17,19 @@ const ALL: [(&str, &[&str]); 9] = [
 pub fn parse(text: &str) -> Result<String, String> {
     let text = text.trim().to_lowercase();
     let name = text.trim_start_matches("linux/");
-    let found = ALL.iter().find(|(own, others)| *own == name || others.contains(&name));
+    let found = ALL.iter().find(|(platform, aliases)| *platform == name || aliases.contains(&name));
     found
-        .map(|(own, _)| (*own).to_owned())
+        .map(|(platform, _)| (*platform).to_owned())
         .ok_or_else(|| format!("{text:?} is no platform: these are {}", ALL.map(|(name, _)| name).join(", ")))
 }
 
-/// One that is not known keeps its name.
+/// Returns the platform of a processor. An unknown processor keeps its name.
 pub fn of_processor(processor: &str) -> String {
     parse(processor).unwrap_or_else(|_| processor.to_owned())
 }
 
-/// From the two fields of an image. One that needs more than the first processors of its kind keeps its variant.
+/// Returns the platform that an image's two fields name. An image that needs more than the first processors of its kind
+/// keeps its variant.
 pub fn of_image(architecture: &str, variant: Option<&str>) -> String {
     match variant.filter(|variant| !variant.is_empty()) {
         Some(variant) => of_processor(&format!("{architecture}/{variant}")),
@@ -36,7 +37,7 @@ pub fn of_image(architecture: &str, variant: Option<&str>) -> String {
     }
 }
 
-/// This machine's. A 32-bit system may run on a 64-bit kernel, as on many a Raspberry Pi.
+/// Returns this machine's platform. A 32-bit system may run on a 64-bit kernel, as on many a Raspberry Pi.
 pub fn own() -> String {
     let of_kernel = of_processor(&rustix::system::uname().machine().to_string_lossy());
     match of_kernel.as_str() {
@@ -45,7 +46,7 @@ pub fn own() -> String {
     }
 }
 
-/// The platforms whose programs it runs, the best first.
+/// Returns the platforms whose programs run on `platform`, the best first.
 pub fn runnable_on(platform: &str) -> Vec<&str> {
     if platform == "arm/v7" { vec![platform, "arm/v6"] } else { vec![platform] }
 }

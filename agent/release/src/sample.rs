@@ -190,7 +190,7 @@ pub fn ringed() -> RolloutStatus {
     web
 }
 
-/// In force for two more days.
+/// A pin that is in force for two more days. `register` is its number among the fleet's pins.
 pub fn pin(register: u16, machines: Machines) -> PinStatus {
     let keeps = Keeps::Running;
     let reason = "the audit".to_owned();
@@ -216,11 +216,15 @@ fn budget() -> Budget {
     Budget::of(objective, &[Served { over_s: objective.over_s, bad: 600, total: 1_000_000 }], 0)
 }
 
+/// Moves `value` up or down by at most a tenth, the same way for the same `seed`.
+fn scattered(value: Value, seed: u32) -> Value {
+    let percent = Value::from(seed * 7 % 11);
+    let noise = value * percent / 100;
+    if seed.is_multiple_of(2) { value + noise } else { value - noise }
+}
+
 /// Four rules: a comparison that is worse, a limit that is pending, one without values, and one that is kept.
 pub fn summary(canaries: u32, controls: u32) -> Summary {
-    let scattered = |value: Value, seed: u32| {
-        value + value * Value::from(seed * 7 % 11) / 100 * [1, -1][seed as usize % 2]
-    };
     let measured = |written: &str, new: Value, old: Value| {
         let group = |value, ranks: std::ops::Range<u32>| Group {
             value: Some(value),
@@ -228,7 +232,11 @@ pub fn summary(canaries: u32, controls: u32) -> Summary {
         };
         let point = |step: u32| Point {
             at_ms: u64::from(step) * 30_000,
-            open: [0, 1, canaries][usize::from(step >= 4) + usize::from(step >= 24)],
+            open: match step {
+                0..4 => 0,
+                4..24 => 1,
+                _ => canaries,
+            },
             canaries: (step > 4).then(|| (scattered(new, step) + new * 2) / 3),
             controls: Some((scattered(old, step + 3) + old * 2) / 3),
         };

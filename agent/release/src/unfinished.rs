@@ -10,9 +10,10 @@ use std::path::Path;
 use rustix::fs::{OFlags, StatFs, statfs};
 use tempfile::{Builder, NamedTempFile, TempDir};
 
-/// Longer than `.groundswell-`, so that a user's `.groundswell-backup` is never mistaken for ours.
+/// How their names begin. It is longer than `.groundswell-`, so that a user's `.groundswell-backup` is never mistaken
+/// for ours.
 pub(crate) const PREFIX: &str = ".groundswell-unfinished-";
-/// Another command may remove an entry between its creation and its locking.
+/// How often creation is tried. Another command may remove an entry between its creation and its locking.
 const TRIES: usize = 8;
 
 /// Makes a folder in `parent`. It is in use for as long as the returned file is open.
@@ -47,18 +48,20 @@ fn builder(mode: u32) -> Builder<'static, 'static> {
     builder
 }
 
-/// Also succeeds on file systems without locks, where nothing is removed either.
+/// Locks a new entry, and returns whether it is still ours. Also succeeds on file systems without locks, where nothing
+/// is removed either.
 fn claim(lock: &File, path: &Path) -> bool {
     !matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) && path.exists()
 }
 
-/// Best effort: a failed clean-up must not block new work.
+/// Removes the entries that no process has locked. Errors are ignored, since a failed clean-up must not block new work.
 fn remove_abandoned(parent: &Path) {
     // NFS does not show a folder's lock to other machines.
     if statfs(parent).is_ok_and(|disk| is_nfs(&disk)) {
         return;
     }
-    for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
+    let Ok(entries) = fs::read_dir(parent) else { return };
+    for entry in entries.flatten() {
         if entry.file_name().to_string_lossy().starts_with(PREFIX) {
             let _ = remove_unless_locked(&entry.path());
         }

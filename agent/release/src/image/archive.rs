@@ -33,34 +33,48 @@ struct Descriptor {
     digest: String,
 }
 
-/// Where each file lies.
+/// Where each file lies in a tar archive. A [`Layer`] serves as the byte range of any file, not only of layers.
 struct Archive(BTreeMap<PathBuf, Layer>);
 
+/// Returns the distinct images that the archive holds whole. Fails if there is none.
 pub(super) fn images(path: &Path) -> io::Result<Vec<Image>> {
     let archive = Archive::open(path)?;
+    let mut found = docker_images(&archive)?;
+    found.extend(oci_images(&archive)?);
+
+    // Attestations look like images for the system `unknown`.
+    found.retain(|image| image.config.os != "unknown");
+    found.sort_by(|left, right| left.config.id.cmp(&right.config.id));
+    found.dedup_by(|left, right| left.config.id == right.config.id);
+    if found.is_empty() { Err(io::Error::other("it holds no whole image")) } else { Ok(found) }
+}
+
+fn docker_images(archive: &Archive) -> io::Result<Vec<Image>> {
+    let manifests: Vec<DockerManifest> = archive.document("manifest.json")?.unwrap_or_default();
     let mut found = Vec::new();
-    for DockerManifest { config, layers } in archive.document::<Vec<_>>("manifest.json")?.unwrap_or_default()
-    {
+    for DockerManifest { config, layers } in manifests {
         found.extend(archive.image(&config, &layers.unwrap_or_default())?);
     }
+    Ok(found)
+}
+
+/// Follows `index.json` through any nested indexes to the manifests.
+fn oci_images(archive: &Archive) -> io::Result<Vec<Image>> {
     let index = archive.document::<OciDocument>("index.json")?;
-    let mut open = index.and_then(|index| index.manifests).unwrap_or_default();
+    let mut pending = index.and_then(|index| index.manifests).unwrap_or_default();
+    let mut found = Vec::new();
     for _ in 0..MANIFESTS_MAX {
-        let Some(next) = open.pop() else { break };
+        let Some(next) = pending.pop() else { break };
         // An index may name platforms that were not saved.
         let Some(document) = archive.document::<OciDocument>(&next.path()?)? else { continue };
-        open.extend(document.manifests.into_iter().flatten().take(MANIFESTS_MAX));
+        pending.extend(document.manifests.into_iter().flatten().take(MANIFESTS_MAX));
         if let Some(config) = document.config {
             let layers =
                 document.layers.iter().flatten().map(Descriptor::path).collect::<io::Result<Vec<_>>>()?;
             found.extend(archive.image(&config.path()?, &layers)?);
         }
     }
-    // Attestations look like images for the system `unknown`.
-    found.retain(|image| image.config.os != "unknown");
-    found.sort_by(|one, other| one.config.id.cmp(&other.config.id));
-    found.dedup_by(|one, other| one.config.id == other.config.id);
-    if found.is_empty() { Err(io::Error::other("it holds no whole image")) } else { Ok(found) }
+    Ok(found)
 }
 
 impl Descriptor {
@@ -69,16 +83,19 @@ impl Descriptor {
     }
 }
 
-/// Without `.` and `..`.
-fn plain(path: &Path) -> PathBuf {
-    path.components().fold(PathBuf::new(), |mut plain, part| {
+/// Returns the path without `.` and `..`.
+fn normalize(path: &Path) -> PathBuf {
+    let mut normalized = PathBuf::new();
+    for part in path.components() {
         match part {
-            Component::Normal(name) => plain.push(name),
-            Component::ParentDir => drop(plain.pop()),
+            Component::Normal(name) => normalized.push(name),
+            Component::ParentDir => {
+                normalized.pop();
+            }
             _ => {}
         }
-        plain
-    })
+    }
+    normalized
 }
 
 impl Archive {
@@ -89,13 +106,13 @@ impl Archive {
         // Raw, because long names would be read without a limit, and no part of an image has one.
         for entry in tar.entries_with_seek()?.raw(true).take(ENTRIES_MAX) {
             let entry = entry.map_err(|_| io::Error::other("it is no tar file, or damaged"))?;
-            let name = plain(&entry.path()?);
+            let name = normalize(&entry.path()?);
             match entry.link_name()? {
                 // Docker links a layer that an image has twice.
                 Some(to) if entry.header().entry_type().is_symlink() => {
-                    links.push((plain(&name.with_file_name(&*to)), name));
+                    links.push((normalize(&name.with_file_name(&*to)), name));
                 }
-                Some(to) => links.push((plain(&to), name)),
+                Some(to) => links.push((normalize(&to), name)),
                 None => {
                     let offset = entry.raw_file_position();
                     let bytes = entry.size();
@@ -104,13 +121,15 @@ impl Archive {
             }
         }
         for (to, name) in links {
-            files.get(&to).cloned().and_then(|found| files.insert(name, found));
+            if let Some(target) = files.get(&to).cloned() {
+                files.insert(name, target);
+            }
         }
         Ok(Self(files))
     }
 
     fn file(&self, name: &str) -> Option<&Layer> {
-        self.0.get(&plain(Path::new(name)))
+        self.0.get(&normalize(Path::new(name)))
     }
 
     fn bytes(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
@@ -121,14 +140,13 @@ impl Archive {
     }
 
     fn document<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
-        let parse = |bytes: Vec<u8>| serde_json::from_slice(&bytes);
-        self.bytes(name)?
-            .map(parse)
-            .transpose()
-            .map_err(|_| io::Error::other(format!("its {name} is damaged")))
+        let Some(bytes) = self.bytes(name)? else { return Ok(None) };
+        let document =
+            serde_json::from_slice(&bytes).map_err(|_| io::Error::other(format!("its {name} is damaged")))?;
+        Ok(Some(document))
     }
 
-    /// `None` if a part is missing.
+    /// Assembles an image from the paths of its parts. Returns `None` if one is missing.
     fn image(&self, config: &str, layers: &[String]) -> io::Result<Option<Image>> {
         let layers: Option<Vec<Layer>> = layers.iter().map(|name| self.file(name).cloned()).collect();
         let (Some(config), Some(layers)) = (self.bytes(config)?, layers) else { return Ok(None) };

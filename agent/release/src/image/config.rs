@@ -1,4 +1,4 @@
-//! An image's configuration, as far as a release goes by it.
+//! Reads the fields of a container image's configuration that a release needs.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,16 +9,16 @@ use serde::de::IgnoredAny;
 use super::{digits_of, sha256};
 use crate::platforms;
 
-/// No storage driver stacks more.
+/// The most layers of an image. No storage driver stacks more.
 const LAYERS_MAX: usize = 500;
 
 #[derive(Clone, Debug)]
 pub struct ImageConfig {
-    /// As its builder wrote them.
+    /// The configuration exactly as its builder wrote it.
     pub bytes: Vec<u8>,
     /// The SHA-256 of `bytes`, which stands for the whole image.
     pub id: String,
-    /// The SHA-256 of each as a plain tar file.
+    /// The SHA-256 of each layer as a plain tar file.
     pub layers: Vec<String>,
     pub os: String,
     pub defaults: Defaults,
@@ -35,7 +35,7 @@ pub struct Defaults {
     volumes: Option<BTreeMap<String, IgnoredAny>>,
 }
 
-/// Times are nanoseconds. Zero means the engine's default.
+/// An image's `HEALTHCHECK`. Times are nanoseconds. Zero means the engine's default.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct HealthCheck {
@@ -66,14 +66,17 @@ impl ImageConfig {
     pub fn parse(bytes: Vec<u8>) -> io::Result<Self> {
         let file: ConfigFile = serde_json::from_slice(&bytes)
             .map_err(|error| io::Error::other(format!("its configuration is damaged: {error}")))?;
-        let layers = file.rootfs.and_then(|all| all.diff_ids).unwrap_or_default();
+        let layers = file.rootfs.and_then(|rootfs| rootfs.diff_ids).unwrap_or_default();
         if layers.len() > LAYERS_MAX {
             return Err(io::Error::other(format!("it has more than {LAYERS_MAX} layers")));
         }
         Ok(Self {
             id: sha256(&bytes),
             bytes,
-            layers: layers.iter().map(|one| digits_of(one).map(str::to_owned)).collect::<io::Result<_>>()?,
+            layers: layers
+                .iter()
+                .map(|digest| digits_of(digest).map(str::to_owned))
+                .collect::<io::Result<_>>()?,
             os: file.os,
             defaults: file.config.unwrap_or_default(),
             architecture: platforms::of_image(&file.architecture, file.variant.as_deref()),
@@ -86,20 +89,20 @@ impl ImageConfig {
 }
 
 impl Defaults {
-    /// Those of `EXPOSE` with this protocol, in rising order.
+    /// Returns the ports of `EXPOSE` with this protocol, in rising order.
     pub fn ports(&self, protocol: &str) -> Vec<u16> {
-        let all = self.exposed_ports.iter().flat_map(BTreeMap::keys);
-        let all = all.map(|port| port.split_once('/').unwrap_or((port, "tcp")));
+        let exposed = self.exposed_ports.iter().flat_map(BTreeMap::keys);
+        let exposed = exposed.map(|port| port.split_once('/').unwrap_or((port, "tcp")));
         let mut ports: Vec<u16> =
-            all.filter(|(_, own)| *own == protocol).filter_map(|(port, _)| port.parse().ok()).collect();
+            exposed.filter(|(_, own)| *own == protocol).filter_map(|(port, _)| port.parse().ok()).collect();
         ports.sort_unstable();
         ports.dedup();
         ports
     }
 
-    /// Those of `VOLUME`, as whole paths without a slash at their end.
+    /// Returns the paths of `VOLUME`, absolute and without a slash at their end.
     pub fn volumes(&self) -> Vec<String> {
-        let all = self.volumes.iter().flat_map(BTreeMap::keys);
-        all.map(|path| format!("/{}", path.trim_matches('/'))).collect()
+        let paths = self.volumes.iter().flat_map(BTreeMap::keys);
+        paths.map(|path| format!("/{}", path.trim_matches('/'))).collect()
     }
 }

@@ -18,17 +18,17 @@ use sha2::{Digest as _, Sha256};
 pub use self::config::{Defaults, HealthCheck, ImageConfig};
 use crate::platforms;
 
-/// In a release's tree.
+/// The folder of a release's tree that holds the image.
 pub const FOLDER: &str = ".image";
 pub const CONFIG_FILE: &str = "config.json";
-/// Of a configuration, a manifest or an index.
+/// The size limit of a configuration, a manifest or an index.
 pub const DOCUMENT_BYTES_MAX: usize = 4 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Debug)]
 pub struct Image {
     pub config: ImageConfig,
-    /// One for each of the configuration's, the lowest first.
+    /// The layers that the configuration names, the lowest first.
     pub layers: Vec<Layer>,
 }
 
@@ -47,34 +47,36 @@ enum Compression {
     Zstd,
 }
 
-/// Named by position, so that a changed layer has the path of the one before.
+/// Returns a layer's file name in [`FOLDER`]. It goes by position, so that a changed layer has the path of the one
+/// before.
 pub fn layer_file(index: usize) -> String {
     format!("layer-{:03}.tar", index + 1)
 }
 
 impl Image {
-    /// `path` is a folder like [`FOLDER`], or an archive. Of several images, this takes the one for the platform.
+    /// Opens an image. `path` is a folder like [`FOLDER`], or an archive. Of several images, this takes the one for the
+    /// platform.
     pub fn open(path: &Path, platform: &str) -> io::Result<Self> {
         if path.is_dir() {
             return Self::of_folder(path);
         }
-        let mut all = Self::all_in_archive(path)?;
-        if all.len() > 1 {
-            let count = all.len();
-            let fits = |wanted: &&str| all.iter().any(|one| one.config.platform() == *wanted);
-            let best = platforms::runnable_on(platform).into_iter().find(fits);
-            all.retain(|one| Some(one.config.platform().as_str()) == best);
-            if all.len() != 1 {
+        let mut images = Self::all_in_archive(path)?;
+        if images.len() > 1 {
+            let count = images.len();
+            let is_offered = |wanted: &&str| images.iter().any(|image| image.config.platform() == *wanted);
+            let best = platforms::runnable_on(platform).into_iter().find(is_offered);
+            images.retain(|image| Some(image.config.platform().as_str()) == best);
+            if images.len() != 1 {
                 return Err(io::Error::other(format!(
                     "it holds {count} images, {} of them for {platform}",
-                    all.len()
+                    images.len()
                 )));
             }
         }
-        Ok(all.remove(0))
+        Ok(images.remove(0))
     }
 
-    /// At least one, from Docker's format or OCI's.
+    /// Returns the images in an archive of Docker's format or OCI's. There is at least one.
     pub fn all_in_archive(path: &Path) -> io::Result<Vec<Self>> {
         archive::images(path)
     }
@@ -100,7 +102,7 @@ impl Layer {
 }
 
 impl Compression {
-    /// By the first bytes, since media types are often wrong.
+    /// Detects the compression by the first bytes, since media types are often wrong.
     fn of(reader: &mut impl BufRead) -> io::Result<Self> {
         Ok(match reader.fill_buf()? {
             [0x1f, 0x8b, ..] => Self::Gzip,
@@ -119,7 +121,7 @@ pub fn decompress(mut layer: impl BufRead, out: &mut dyn Write) -> io::Result<St
     }
 }
 
-/// Returns the SHA-256, in hexadecimal digits.
+/// Copies all bytes, and returns their SHA-256 in hexadecimal digits.
 pub fn copy_and_hash(from: &mut dyn Read, out: &mut dyn Write) -> io::Result<String> {
     let mut hasher = Sha256::new();
     let mut buffer = vec![0; BUFFER_BYTES];
@@ -137,9 +139,9 @@ pub fn sha256(bytes: &[u8]) -> String {
     hex::encode(Sha256::digest(bytes))
 }
 
-/// The digits of `sha256:…`. They become names of files.
+/// Returns the digits of `sha256:…`. They are checked, since they become names of files.
 pub fn digits_of(digest: &str) -> io::Result<&str> {
-    let is_valid = |digits: &&str| digits.len() == 64 && digits.bytes().all(|one| one.is_ascii_hexdigit());
+    let is_valid = |digits: &&str| digits.len() == 64 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     let digits = digest.strip_prefix("sha256:").filter(is_valid);
     digits.ok_or_else(|| io::Error::other("a part of it is not named by a SHA-256 digest"))
 }
