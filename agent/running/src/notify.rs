@@ -15,7 +15,7 @@ pub const WATCHDOG_ON: &str = "WATCHDOG_USEC=180000000";
 pub const WATCHDOG_OFF: &str = "WATCHDOG_USEC=0";
 pub const ALIVE: &str = "WATCHDOG=1";
 
-/// Does nothing unless `NOTIFY_SOCKET` is set.
+/// Sends one of the states above. Does nothing unless `NOTIFY_SOCKET` is set.
 pub fn notify(state: &str) {
     let Some(name) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) else { return };
     if let Err(error) = send(name.as_bytes(), state) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 
-/// Clones share the counts.
+/// Collects the attempts of all of a component's probes. Clones share the counts.
 #[derive(Clone, Debug, Default)]
 pub struct ProbeLog(Arc<Mutex<Log>>);
 
@@ -16,21 +16,22 @@ struct Log {
     probes: Vec<Weak<Streak>>,
 }
 
+/// The consecutive failures of one running probe.
 #[derive(Debug)]
 struct Streak {
     failures: AtomicU32,
-    /// It asks the service, and does not only look at its process.
+    /// The probe asks the service, and does not only look at its process.
     is_request: bool,
 }
 
-/// Since they were last taken. Process probes count only where no other runs.
+/// The attempts since the last [`ProbeLog::take`]. Process probes count only where no other runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProbeCounts {
     pub passed: u64,
     pub failed: u64,
-    /// Of those that passed.
+    /// The total duration of the attempts that passed.
     pub time: Duration,
-    /// The longest run of one probe, so that one between two samples is seen.
+    /// The longest streak of failures of any probe, even if it began and ended between two samples.
     pub failed_in_a_row: u32,
     pub has_probe: bool,
     pub has_request_probe: bool,
@@ -44,6 +45,7 @@ pub(super) struct ProbeCounter {
 }
 
 impl ProbeLog {
+    /// Registers a probe, for as long as the returned counter lives.
     pub(super) fn counter(&self, probe: &Probe) -> ProbeCounter {
         let streak = Arc::new(Streak {
             failures: AtomicU32::new(0),
@@ -55,6 +57,7 @@ impl ProbeLog {
         ProbeCounter { log: self.clone(), streak }
     }
 
+    /// Returns the counts, and resets them.
     pub fn take(&self) -> ProbeCounts {
         let mut log = self.lock();
         let mut counts = std::mem::take(&mut log.counts);
@@ -72,16 +75,26 @@ impl ProbeLog {
 }
 
 impl ProbeCounter {
-    /// `took` is `None` for a failure.
+    /// Counts one attempt. `took` is `None` for a failure.
     pub(super) fn count(&self, took: Option<Duration>) {
         let Log { counts, probes } = &mut *self.log.lock();
-        let failures = took.map_or(self.streak.failures.load(Ordering::Relaxed).saturating_add(1), |_| 0);
+        let failures = match took {
+            Some(_) => 0,
+            None => self.streak.failures.load(Ordering::Relaxed).saturating_add(1),
+        };
         self.streak.failures.store(failures, Ordering::Relaxed);
         counts.failed_in_a_row = counts.failed_in_a_row.max(failures);
-        if self.streak.is_request || !probes.iter().filter_map(Weak::upgrade).any(|probe| probe.is_request) {
-            counts.passed += u64::from(took.is_some());
-            counts.failed += u64::from(took.is_none());
-            counts.time += took.unwrap_or_default();
+
+        let has_request_probe = probes.iter().filter_map(Weak::upgrade).any(|probe| probe.is_request);
+        if has_request_probe && !self.streak.is_request {
+            return;
+        }
+        match took {
+            Some(time) => {
+                counts.passed += 1;
+                counts.time += time;
+            }
+            None => counts.failed += 1,
         }
     }
 }

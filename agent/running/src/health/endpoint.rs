@@ -13,7 +13,7 @@ pub(super) enum ProbeEndpoint {
     Port(u16),
 }
 
-/// Port 0 means the first of `addresses`.
+/// Finds a probe's port among the component's `addresses`. Port 0 means the first of them.
 pub(super) fn resolve_endpoint(port: u16, addresses: &[SocketAddr]) -> Result<ProbeEndpoint, String> {
     let known = addresses.iter().copied().find(|address| port == 0 || address.port() == port);
     match known {

@@ -30,15 +30,17 @@ enum ExecOutcome {
     Stopped,
 }
 
+/// Why a probe's command did not succeed.
 pub struct CommandFailure {
+    /// The command ran into its timeout.
     pub is_late: bool,
     why: String,
-    /// Of its standard error, or else its output. They may contain secrets, so they stay on this machine.
+    /// The end of its standard error, or else of its output. It may contain secrets, so it stays on this machine.
     last_lines: Vec<String>,
 }
 
 impl CommandFailure {
-    /// With at most this many of its last lines.
+    /// Returns the reason, with at most this many of the last lines.
     pub fn describe(&self, lines: usize) -> WithOutput {
         WithOutput::new(self.why.clone(), &self.last_lines, lines)
     }
@@ -50,46 +52,48 @@ impl From<String> for CommandFailure {
     }
 }
 
-/// Passes if the command exits with 0 within `time`. All its descendants are killed before this returns. Cancelling
+/// Passes if the command exits with 0 within `timeout`. All its descendants are killed before this returns. Cancelling
 /// `stop` ends it early.
 pub(super) async fn run(
     command: &[String],
-    subject: &ProbeTarget,
-    time: Duration,
+    target: &ProbeTarget,
+    timeout: Duration,
     stop: &CancellationToken,
 ) -> Result<(), WithOutput> {
-    let outcome = read_output(command, subject, time, stop).await;
+    let outcome = read_output(command, target, timeout, stop).await;
     outcome.map(drop).map_err(|mut failure| WithOutput { output: failure.last_lines.pop(), why: failure.why })
 }
 
 /// Runs a command like a probe, and returns the end of its standard output.
 pub async fn read_output(
     command: &[String],
-    subject: &ProbeTarget,
-    time: Duration,
+    target: &ProbeTarget,
+    timeout: Duration,
     stop: &CancellationToken,
 ) -> Result<Vec<u8>, CommandFailure> {
     let title = shorten(&groundswell_secrets::mask::mask(&command.join(" ")), COMMAND_MAX);
-    let (mut errand, [mut output, mut errors]) =
-        start(command, subject).map_err(|error| format!("`{title}` cannot be run: {error}"))?;
+    let (mut process, [mut output, mut errors]) =
+        start(command, target).map_err(|error| format!("`{title}` cannot be run: {error}"))?;
+
     let mut tail = Vec::new();
     let mut error_tail = Vec::new();
     let outcome = tokio::select! {
         biased;
-        () = errand.wait() => ExecOutcome::Ended,
+        () = process.wait() => ExecOutcome::Ended,
         () = stop.cancelled() => ExecOutcome::Stopped,
-        () = tokio::time::sleep(time) => ExecOutcome::TimedOut,
+        () = tokio::time::sleep(timeout) => ExecOutcome::TimedOut,
         () = drain(&mut output, &mut tail) => ExecOutcome::Ended,
         () = drain(&mut errors, &mut error_tail) => ExecOutcome::Ended,
     };
-    let status = errand.kill().await;
+    let status = process.kill().await;
     read_rest(output, &mut tail);
     read_rest(errors, &mut error_tail);
+
     let why = match (&outcome, status) {
         (ExecOutcome::Ended, Some(status)) if status.success() => return Ok(tail),
         (ExecOutcome::Ended, Some(status)) => format!("`{title}` failed, {status}"),
         (ExecOutcome::Ended, None) => format!("`{title}` could not be ended"),
-        (ExecOutcome::TimedOut, _) => format!("`{title}` did not end within {time:?}"),
+        (ExecOutcome::TimedOut, _) => format!("`{title}` did not end within {timeout:?}"),
         (ExecOutcome::Stopped, _) => return Err(format!("`{title}` was stopped").into()),
     };
     let last_lines = [error_tail, tail].iter().map(|tail| shown_lines(tail)).find(|lines| !lines.is_empty());
@@ -97,6 +101,7 @@ pub async fn read_output(
     Err(CommandFailure { is_late, why, last_lines: last_lines.unwrap_or_default() })
 }
 
+/// Splits the end of an output into lines that are safe to show.
 fn shown_lines(tail: &[u8]) -> Vec<String> {
     let lines = non_blank_lines(tail, tail.len() == TAIL_MAX);
     // A first line that lost its start says little.
@@ -104,25 +109,27 @@ fn shown_lines(tail: &[u8]) -> Vec<String> {
     lines[cut..].iter().map(|line| shorten(&note(line), LINE_MAX)).collect()
 }
 
-/// Also returns its standard output and error.
-fn start(argv: &[String], subject: &ProbeTarget) -> io::Result<(OneShotCommand, [Receiver; 2])> {
-    let mut program = Program { command: argv.to_vec(), ..subject.program.clone() };
-    if let Some(name) =
-        program.command.first_mut().filter(|name| name.contains('/') && subject.program.container.is_none())
+/// Starts the command under a keeper. Also returns the pipes of its standard output and error.
+fn start(argv: &[String], target: &ProbeTarget) -> io::Result<(OneShotCommand, [Receiver; 2])> {
+    let mut program = Program { command: argv.to_vec(), ..target.program.clone() };
+    let is_on_machine = program.container.is_none();
+    if is_on_machine
+        && let Some(name) = program.command.first_mut()
+        && name.contains('/')
     {
         *name = program.slot.join(&name).display().to_string();
         // Report a missing program here: the shim's message is longer.
         std::fs::metadata(name)?;
     }
-    if let Some(address) =
-        subject.addresses.first().copied().map(connect_address).filter(|_| program.container.is_none())
-    {
+    if is_on_machine && let Some(first) = target.addresses.first() {
+        let address = connect_address(*first);
         program.environment.insert("SWELL_PORT".to_owned(), address.port().to_string());
         program.environment.insert("SWELL_ADDRESS".to_owned(), address.to_string());
     }
+
     let (output, output_writer) = io::pipe()?;
     let (errors, error_writer) = io::pipe()?;
-    let mut command = sandbox::keeper_command(&subject.shim, &image::on_machine(program), &subject.directory)
+    let mut command = sandbox::keeper_command(&target.shim, &image::on_machine(program), &target.directory)
         .map_err(io::Error::other)?;
     command.stdout(output_writer).stderr(error_writer);
     let receiver = |reader| Receiver::from_owned_fd(OwnedFd::from(reader));

@@ -61,35 +61,39 @@ pub(super) async fn get(
     let host = headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("host")).map(|(_, host)| host);
     let start = format!("http://{}{path}", host.unwrap_or(&address));
     let mut url = Url::parse(&start).map_err(|error| format!("GET {path} cannot be asked: {error}"))?;
+
     let mut target = path.to_owned();
-    let mut followed = 0;
+    let mut redirects = 0;
     loop {
-        let at = ProbeEndpoint::Address(peer);
-        let answer =
-            send_request(stream, if followed == 0 { endpoint } else { at }, &url, &target, headers).await;
-        let redirected = |failure: WithOutput| match followed {
+        let current = if redirects == 0 { endpoint } else { ProbeEndpoint::Address(peer) };
+        let answer = send_request(stream, current, &url, &target, headers).await;
+        let redirected = |failure: WithOutput| match redirects {
             0 => failure,
             _ => WithOutput { why: format!("GET {path} was redirected: {}", failure.why), ..failure },
         };
-        let reference = match answer.map_err(redirected)? {
+        let location = match answer.map_err(redirected)? {
             HttpOutcome::Passes(remark) => return Ok(remark),
-            HttpOutcome::Redirects(reference) => reference,
+            HttpOutcome::Redirects(location) => location,
         };
-        let shown = shorten(&reference, LINE_MAX);
-        let next = url.join(&reference);
+
+        let shown = shorten(&location, LINE_MAX);
+        let next = url.join(&location);
         let next = next.map_err(|error| format!("GET {path} was redirected to \"{shown}\": {error}"))?;
         if next.host() != url.host() {
             return Ok(Some(format!("GET {path} redirects to another host, not followed: {shown}")));
         }
-        let Some(port) = next.port_or_known_default().filter(|_| next.scheme() == "http") else {
-            return Ok(Some(format!(
-                "GET {path} redirects to what is not plain HTTP, not followed: {shown}"
-            )));
+        let port = match next.port_or_known_default() {
+            Some(port) if next.scheme() == "http" => port,
+            _ => {
+                let remark = format!("GET {path} redirects to what is not plain HTTP, not followed: {shown}");
+                return Ok(Some(remark));
+            }
         };
-        if followed == REDIRECTS_MAX {
+        if redirects == REDIRECTS_MAX {
             return Err(format!("GET {path} was redirected more than {REDIRECTS_MAX} times").into());
         }
-        followed += 1;
+
+        redirects += 1;
         next[Position::BeforePath..Position::AfterQuery].clone_into(&mut target);
         // The port of a name in `Host` is a public one.
         if next.port_or_known_default() != url.port_or_known_default() {
@@ -102,6 +106,7 @@ pub(super) async fn get(
     }
 }
 
+/// Sends one `GET target`, and judges the response. `url` gives the `Host`, and `endpoint` is for messages.
 async fn send_request(
     stream: TcpStream,
     endpoint: ProbeEndpoint,
@@ -122,6 +127,7 @@ async fn send_request(
             header.ok_or_else(|| format!("GET {title} cannot be asked with the header {name}"))?;
         request.headers_mut().insert(name, value);
     }
+
     let answer = client::send(Box::new(stream), request, HEAD_MAX).await;
     let mut answer = answer.map_err(|error| format!("GET {title} on {endpoint} broke off: {error}"))?;
     let status = answer.status().as_u16();
@@ -135,6 +141,7 @@ async fn send_request(
         (300..400, _) => return Ok(HttpOutcome::Passes(Some(format!("GET {title} answered {status}")))),
         _ => {}
     }
+
     let line = tokio::time::timeout(BODY_TIME, first_line(answer)).await.ok().flatten();
     let last_line = line.map(|line| shorten(&line, LINE_MAX));
     Err(WithOutput { why: format!("GET {title} answered {status}"), output: last_line })

@@ -11,7 +11,7 @@
 //!   timeout or when the monitor is dropped.
 //! - Without configured probes, a component with a process gets a `process` probe; one without is healthy at once.
 //!
-//! The core acts on the reports and `service` restarts processes. `measure` takes the counts of attempts.
+//! The core acts on the reports and `service` restarts processes. `groundswell_measuring` takes the counts of attempts.
 
 mod counts;
 mod endpoint;

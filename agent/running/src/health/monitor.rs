@@ -64,30 +64,31 @@ impl Monitor {
     /// If a probe's settings are out of range. Nothing is started.
     pub fn start(
         probes: Vec<Probe>,
-        subject: ProbeTarget,
+        target: ProbeTarget,
         reports: mpsc::Sender<HealthReport>,
     ) -> Result<Self, ProbeFault> {
-        Self::start_logged(probes, subject, reports, &ProbeLog::default())
+        Self::start_logged(probes, target, reports, &ProbeLog::default())
     }
 
     /// Like [`Self::start`], and counts every attempt in `log`.
     pub fn start_logged(
         probes: Vec<Probe>,
-        subject: ProbeTarget,
+        target: ProbeTarget,
         reports: mpsc::Sender<HealthReport>,
         log: &ProbeLog,
     ) -> Result<Self, ProbeFault> {
         check_probes(&probes)?;
-        let probes = if probes.is_empty() { implicit_probes(&subject) } else { probes };
+        let probes = if probes.is_empty() { implicit_probes(&target) } else { probes };
         let probes_only_the_process = probes.len() == 1 && probes[0].action == ProbeAction::Process;
+
         let stop = CancellationToken::new();
-        let (tries, gathered) = mpsc::channel(QUEUED_ATTEMPTS_MAX);
-        let aggregator = Aggregator::new(&probes, &subject, reports, log);
-        tokio::spawn(aggregator.run(gathered, stop.clone()));
-        let subject = Arc::new(subject);
+        let (attempts, received) = mpsc::channel(QUEUED_ATTEMPTS_MAX);
+        let aggregator = Aggregator::new(&probes, &target, reports, log);
+        tokio::spawn(aggregator.run(received, stop.clone()));
+        let target = Arc::new(target);
         for (index, probe) in probes.into_iter().enumerate() {
-            let prober = Prober::new(probe, Arc::clone(&subject), stop.clone());
-            tokio::spawn(prober.run(index, tries.clone()));
+            let prober = Prober::new(probe, Arc::clone(&target), stop.clone());
+            tokio::spawn(prober.run(index, attempts.clone()));
         }
         Ok(Self { probes_only_the_process, _stop: stop.drop_guard() })
     }
@@ -98,36 +99,37 @@ impl Monitor {
     }
 }
 
-fn implicit_probes(subject: &ProbeTarget) -> Vec<Probe> {
+/// Returns the probes of a component that defines none.
+fn implicit_probes(target: &ProbeTarget) -> Vec<Probe> {
     let process = Probe {
         period_ms: IMPLICIT_PERIOD_MS,
         success_threshold: IMPLICIT_SUCCESSES,
         failure_threshold: IMPLICIT_FAILURES,
         ..Probe::new(ProbeAction::Process)
     };
-    subject.service.iter().map(|_| process.clone()).collect()
+    if target.service.is_some() { vec![process] } else { Vec::new() }
 }
 
 /// One probe's task.
 struct Prober {
     probe: Probe,
-    subject: Arc<ProbeTarget>,
+    target: Arc<ProbeTarget>,
     process: ProcessWatch,
     stop: CancellationToken,
 }
 
 impl Prober {
-    fn new(probe: Probe, subject: Arc<ProbeTarget>, stop: CancellationToken) -> Self {
-        let process = ProcessWatch::new(subject.service.clone());
-        Self { probe, subject, process, stop }
+    fn new(probe: Probe, target: Arc<ProbeTarget>, stop: CancellationToken) -> Self {
+        let process = ProcessWatch::new(target.service.clone());
+        Self { probe, target, process, stop }
     }
 
-    async fn run(mut self, index: usize, tries: mpsc::Sender<Attempt>) {
+    async fn run(mut self, index: usize, attempts: mpsc::Sender<Attempt>) {
         let first = Instant::now() + milliseconds(self.probe.initial_delay_ms);
         let mut ticks = interval_at(first, milliseconds(self.probe.period_ms));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let stop = self.stop.clone();
-        let mut logged = None;
+        let mut last_logged_output = None;
         loop {
             tokio::select! {
                 biased;
@@ -135,37 +137,42 @@ impl Prober {
                 _ = ticks.tick() => {}
             }
             let begun = Instant::now();
-            let tried = self.try_once().await.map(|remark| (begun.elapsed(), remark));
-            let outcome = tried.map_err(|failure| {
-                if let Some(output) = failure.output.filter(|output| logged.as_ref() != Some(output)) {
+            let attempt = self.try_once().await.map(|remark| (begun.elapsed(), remark));
+            let outcome = attempt.map_err(|failure| {
+                if let Some(output) =
+                    failure.output.filter(|output| last_logged_output.as_ref() != Some(output))
+                {
                     tracing::info!("The probe failed: {}. Output: {}", failure.why, note(&output));
-                    logged = Some(output);
+                    last_logged_output = Some(output);
                 }
                 failure.why
             });
-            if stop.is_cancelled() || tries.send(Attempt { probe: index, outcome }).await.is_err() {
+            if stop.is_cancelled() || attempts.send(Attempt { probe: index, outcome }).await.is_err() {
                 break;
             }
         }
     }
 
+    /// Makes one attempt. A success may come with a remark.
     async fn try_once(&mut self) -> Result<Option<String>, WithOutput> {
         let time = milliseconds(self.probe.timeout_ms);
         match &self.probe.action {
             ProbeAction::Http { port, path } => {
-                let endpoint = resolve_endpoint(*port, &self.subject.addresses)?;
+                let endpoint = resolve_endpoint(*port, &self.target.addresses)?;
                 let answer = timeout(time, http::get(endpoint, path, &self.probe.headers)).await;
                 answer.unwrap_or_else(|_| Err(format!("GET {path} did not answer within {time:?}").into()))
             }
             ProbeAction::Tcp { port } => {
-                let endpoint = resolve_endpoint(*port, &self.subject.addresses)?;
-                let connected = timeout(time, http::connect(endpoint)).await;
-                let late = |_| Err(format!("{endpoint} did not accept within {time:?}"));
-                Ok(connected.unwrap_or_else(late).map(|_| None)?)
+                let endpoint = resolve_endpoint(*port, &self.target.addresses)?;
+                match timeout(time, http::connect(endpoint)).await {
+                    Ok(Ok(_stream)) => Ok(None),
+                    Ok(Err(why)) => Err(why.into()),
+                    Err(_) => Err(format!("{endpoint} did not accept within {time:?}").into()),
+                }
             }
             // No outer timeout: `run` must finish to kill its processes.
             ProbeAction::Exec { command } => {
-                exec::run(command, &self.subject, time, &self.stop).await.map(|()| None)
+                exec::run(command, &self.target, time, &self.stop).await.map(|()| None)
             }
             ProbeAction::Process => Ok(self.process.check().map(|()| None)?),
         }
@@ -186,7 +193,7 @@ struct Aggregator {
 impl Aggregator {
     fn new(
         probes: &[Probe],
-        subject: &ProbeTarget,
+        target: &ProbeTarget,
         reports: mpsc::Sender<HealthReport>,
         log: &ProbeLog,
     ) -> Self {
@@ -195,13 +202,13 @@ impl Aggregator {
             counters: probes.iter().map(|probe| log.counter(probe)).collect(),
             numbers: HealthNumbers::default(),
             started: Instant::now(),
-            restarts_before: subject.service.as_ref().map_or(0, |service| service.borrow().restarts),
-            service: subject.service.clone(),
+            restarts_before: target.service.as_ref().map_or(0, |service| service.borrow().restarts),
+            service: target.service.clone(),
             reports,
         }
     }
 
-    async fn run(mut self, mut tries: mpsc::Receiver<Attempt>, stop: CancellationToken) {
+    async fn run(mut self, mut attempts: mpsc::Receiver<Attempt>, stop: CancellationToken) {
         // A component with nothing to probe is reported healthy immediately.
         let first = if self.tallies.is_empty() { self.started } else { self.started + REPORT_PERIOD };
         let mut refresh = interval_at(first, REPORT_PERIOD);
@@ -211,7 +218,7 @@ impl Aggregator {
                 biased;
                 () = stop.cancelled() => break,
                 () = self.reports.closed() => break,
-                Some(tried) = tries.recv() => self.count(tried),
+                Some(attempt) = attempts.recv() => self.count(attempt),
                 _ = refresh.tick() => true,
             };
             if due && !self.report(&stop).await {
@@ -221,12 +228,12 @@ impl Aggregator {
         stop.cancel();
     }
 
-    /// Counts an attempt; true if the overall health changed, or whether any probe fails.
-    fn count(&mut self, tried: Attempt) -> bool {
+    /// Counts an attempt. Returns whether a report is due: the overall health has changed, or failures began or ended.
+    fn count(&mut self, attempt: Attempt) -> bool {
         let before = (overall_health(&self.tallies), self.numbers.failed_in_a_row > 0);
-        let Some(tally) = self.tallies.get_mut(tried.probe) else { return false };
-        self.counters[tried.probe].count(tried.outcome.as_ref().ok().map(|(took, _)| *took));
-        match tried.outcome {
+        let Some(tally) = self.tallies.get_mut(attempt.probe) else { return false };
+        self.counters[attempt.probe].count(attempt.outcome.as_ref().ok().map(|(took, _)| *took));
+        match attempt.outcome {
             Ok((took, remark)) => {
                 tally.succeeded(remark);
                 self.numbers.passed = self.numbers.passed.saturating_add(1);

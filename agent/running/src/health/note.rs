@@ -5,7 +5,10 @@ use groundswell_secrets::mask::{mask, mask_cut};
 
 /// The text without secrets and control characters, cut to [`NOTE_MAX`] bytes at a character's boundary.
 pub fn note(text: &str) -> String {
-    let clean: String = mask(text).chars().map(|one| if one.is_control() { '\u{b7}' } else { one }).collect();
+    let clean: String = mask(text)
+        .chars()
+        .map(|character| if character.is_control() { '\u{b7}' } else { character })
+        .collect();
     shorten(&clean, NOTE_MAX)
 }
 
@@ -22,7 +25,8 @@ pub(super) fn shorten(text: &str, bytes: usize) -> String {
     format!("{}{ellipsis}", &text[..end])
 }
 
-/// Trimmed, and with secrets masked.
+/// Returns the lines that are not blank, trimmed and with secrets masked. `is_cut` says that `bytes` are an excerpt,
+/// which may begin or end within a secret.
 pub(super) fn non_blank_lines(bytes: &[u8], is_cut: bool) -> Vec<String> {
     let text = String::from_utf8_lossy(bytes);
     let text = mask_cut(&text, is_cut);

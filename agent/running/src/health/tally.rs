@@ -6,21 +6,22 @@ use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 /// One probe's results so far.
 #[derive(Clone, Debug)]
 pub(super) struct Tally {
-    is_of_process: bool,
+    is_process_probe: bool,
     success_threshold: u32,
     failure_threshold: u32,
     successes: u32,
     failures: u32,
     health: Health,
+    /// The reason for the last failure.
     failure: String,
-    /// From the last success.
+    /// The remark that came with the last success.
     remark: Option<String>,
 }
 
 impl Tally {
     pub(super) fn new(probe: &Probe) -> Self {
         Self {
-            is_of_process: probe.action == ProbeAction::Process,
+            is_process_probe: probe.action == ProbeAction::Process,
             success_threshold: probe.success_threshold,
             failure_threshold: probe.failure_threshold,
             successes: 0,
@@ -60,8 +61,8 @@ impl Tally {
                 format!("{}; {} of {} successes since", self.failure, self.successes, self.success_threshold)
             }
             1 => self.failure.clone(),
-            // It counts restarts itself, and a second number would be taken for that of its exits.
-            _ if self.is_of_process => self.failure.clone(),
+            // A process probe's reason counts restarts, and a second number would be taken for the exits.
+            _ if self.is_process_probe => self.failure.clone(),
             failures => format!("{}, {failures} times in a row", self.failure),
         }
     }
@@ -69,10 +70,10 @@ impl Tally {
 
 /// The worst health of all probes; `Unknown` is worse than `Healthy`.
 pub(super) fn overall_health(tallies: &[Tally]) -> Health {
-    let worst = |health| tallies.iter().any(|tally| tally.health == health);
-    if worst(Health::Unhealthy) {
+    let any_is = |health| tallies.iter().any(|tally| tally.health == health);
+    if any_is(Health::Unhealthy) {
         Health::Unhealthy
-    } else if worst(Health::Unknown) {
+    } else if any_is(Health::Unknown) {
         Health::Unknown
     } else {
         Health::Healthy
@@ -90,9 +91,9 @@ pub(super) fn explanation(tallies: &[Tally]) -> String {
     let passing = tallies.iter().filter(|tally| tally.health == Health::Healthy).count();
     let summary = match (passing, tallies.len()) {
         (_, 0) => "there is nothing to probe".to_owned(),
-        (1, 1) if tallies[0].is_of_process => "the process runs, and nothing else is probed".to_owned(),
+        (1, 1) if tallies[0].is_process_probe => "the process runs, and nothing else is probed".to_owned(),
         (1, 1) => "the probe passes".to_owned(),
-        (passing, all) => format!("{passing} of {all} probes pass"),
+        (passing, total) => format!("{passing} of {total} probes pass"),
     };
     match tallies.iter().find_map(|tally| tally.remark.as_ref()) {
         Some(remark) => format!("{summary}; {remark}"),

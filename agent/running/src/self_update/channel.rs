@@ -15,19 +15,21 @@ use serde::{Deserialize, Serialize};
 
 use super::record::{AgentRecord, Failure, Program};
 
-/// The event loop sends one of these two twice a second.
+/// The agent runs, but has no contact to the fleet. The event loop sends this or [`CONNECTED`] twice a second.
 pub(super) const ISOLATED: u8 = b'i';
 pub(super) const CONNECTED: u8 = b'c';
 pub(super) const STOPPING: u8 = b's';
 
+/// The line that the launcher sends to a new agent.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Greeting {
-    /// `None` for the installed program.
+    /// Which release the agent is, or `None` for the installed program.
     pub(super) program: Option<Program>,
+    /// The releases of the agent that have failed on this machine.
     pub(super) failed: Vec<Failure>,
 }
 
-/// What an agent knows that a launcher has started.
+/// The agent's end of the socket, with what its launcher has told it.
 #[derive(Debug)]
 pub struct Launched {
     pub program: Option<Program>,
@@ -44,7 +46,7 @@ pub struct LaunchState {
 }
 
 impl Launched {
-    /// Must be called on the main thread.
+    /// Reads the launcher's greeting, and makes this process end with the launcher. Must be called on the main thread.
     pub fn from_stdin(config: &Path, data: &Path) -> io::Result<Self> {
         // Otherwise this agent would hold the data folder against the next launcher.
         set_parent_process_death_signal(Some(Signal::KILL))?;
@@ -59,10 +61,12 @@ impl Launched {
         Ok(Self { program, config: config.to_owned(), socket, was_connected: false.into(), state })
     }
 
+    /// Returns the digest of this agent's release, or `None` for the installed program.
     pub fn tree(&self) -> Option<Digest> {
         self.program.as_ref().map(|program| program.tree)
     }
 
+    /// Tells the launcher that the agent is alive, and whether it has contact to the fleet.
     pub fn report(&self, is_connected: bool) {
         self.was_connected.fetch_or(is_connected, Ordering::Relaxed);
         self.send(if is_connected { CONNECTED } else { ISOLATED });
@@ -76,7 +80,7 @@ impl Launched {
         self.was_connected.load(Ordering::Relaxed)
     }
 
-    /// Until this agent is confirmed: the version that must be able to take over from it.
+    /// Returns the version that must be able to take over from this agent, until this one is confirmed.
     pub fn fallback_version(&self) -> Option<AgentVersion> {
         Some(self.state().record.trial?.fallback_version)
     }

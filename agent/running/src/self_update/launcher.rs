@@ -22,21 +22,29 @@ use super::{LAUNCHED_FLAG, SWITCH_EXIT};
 use crate::notify;
 use crate::service::OWN_BINARY;
 
-/// An agent finishes the hook that it is in before it ends.
+const CONFIG_BYTES_MAX: usize = 1 << 20;
+const JOURNAL_LOCK_ATTEMPTS: u32 = 100;
+const JOURNAL_LOCK_PAUSE: Duration = Duration::from_millis(20);
+/// How long an agent may take to stop. It first finishes the hook that it is in.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 
+/// The parent process of an agent that updates itself.
 pub struct Launcher {
     data: PathBuf,
+    /// The agent's control socket. A mark beside it tells clients that a switch is under way.
     socket: PathBuf,
 }
 
+/// How an agent has ended.
 enum Ending {
+    /// It has asked for the next program in the record.
     Switch,
     /// The launcher ends with this code.
     Exit(u8),
     Failed {
         why: String,
         code: u8,
+        /// It had sent at least one report.
         was_up: bool,
     },
 }
@@ -46,27 +54,31 @@ struct Child {
     pid: Pid,
     channel: Option<UnixStream>,
     last_report: Option<(u8, Instant)>,
+    /// The launcher was asked to end, and has passed the signal on.
     is_signalled: bool,
 }
 
 impl Launcher {
-    /// `None` unless a component is the agent. Reads only what it needs, since the file may be for a newer agent.
+    /// Returns a launcher if `agent.toml` makes the agent a component. Reads only what it needs, since the file may be
+    /// for a newer agent.
     pub fn for_config(path: &Path) -> Option<Self> {
-        let text =
-            groundswell_release::text::decode(groundswell_release::disk::read_bounded(path, 1 << 20).ok()?)
-                .ok()?;
+        let bytes = groundswell_release::disk::read_bounded(path, CONFIG_BYTES_MAX).ok()?;
+        let text = groundswell_release::text::decode(bytes).ok()?;
         let file: toml::Table = text.parse().ok()?;
         let path = std::path::absolute(path).ok()?;
-        file.get("component")?
-            .as_array()?
-            .iter()
-            .find(|component| component.get("agent") == Some(&true.into()))?;
-        let named = |key: &str| Some(path.parent()?.join(file.get(key)?.as_str()?));
-        let data = named("data")?;
-        Some(Self { socket: named("socket").unwrap_or_else(|| data.join("agent.sock")), data })
+        let components = file.get("component")?.as_array()?;
+        let updates_itself = components.iter().any(|component| component.get("agent") == Some(&true.into()));
+        if !updates_itself {
+            return None;
+        }
+
+        let path_setting = |key: &str| Some(path.parent()?.join(file.get(key)?.as_str()?));
+        let data = path_setting("data")?;
+        Some(Self { socket: path_setting("socket").unwrap_or_else(|| data.join("agent.sock")), data })
     }
 
-    /// Returns the exit code. Agents get this process's arguments. Must run on the main thread, with which they end.
+    /// Runs one agent after another, until one ends for good. Returns the exit code. Agents get this process's
+    /// arguments. Must run on the main thread, with which they end.
     pub async fn run(&self) -> io::Result<u8> {
         let code = self.start_agents(&mut signals()?).await;
         let _ = fs::remove_file(switch_mark(&self.socket));
@@ -79,12 +91,14 @@ impl Launcher {
             self.wait_for_journal().await;
             let record = AgentRecord::read(&self.data);
             let has_failed = |program: &Program| failed.iter().any(|failure| failure.tree == program.tree);
-            let program = [record.current, record.previous]
-                .into_iter()
-                .find(|one| !one.as_ref().is_some_and(has_failed))
-                .flatten();
+            // `None` stands for the installed program, which is the last resort.
+            let mut program = record.current;
+            if program.as_ref().is_some_and(has_failed) {
+                program = record.previous.filter(|previous| !has_failed(previous));
+            }
             let greeting =
                 Greeting { program, failed: failed.iter().cloned().chain(record.failed).collect() };
+
             let ending = match self.start(&greeting) {
                 Ok(child) => self.watch(child, greeting.program.as_ref(), signals).await,
                 Err(error) if greeting.program.is_none() => return Err(error),
@@ -93,10 +107,11 @@ impl Launcher {
                 }
             };
             notify::notify(notify::WATCHDOG_OFF);
+
             match (ending, greeting.program) {
                 (Ending::Switch, _) => failed.clear(),
                 (Ending::Failed { why, was_up, .. }, Some(program))
-                    if !was_up || self.timeout_of(Some(&program)).is_some() =>
+                    if !was_up || self.trial_timeout(Some(&program)).is_some() =>
                 {
                     let _ = fs::write(switch_mark(&self.socket), []);
                     failed.push(Failure { tree: program.tree, why: format!("the new agent {why}") });
@@ -107,6 +122,7 @@ impl Launcher {
         }
     }
 
+    /// Spawns the agent that the greeting names, with the greeting on its standard input.
     fn start(&self, greeting: &Greeting) -> io::Result<Child> {
         let (mut ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         writeln!(ours, "{}", serde_json::to_string(greeting)?)?;
@@ -124,15 +140,16 @@ impl Launcher {
         Ok(Child { pid: Pid::from_child(&child), channel, last_report: None, is_signalled: false })
     }
 
+    /// Waits until the agent ends. Kills one on trial that is silent, or cut off from the fleet, for too long.
     async fn watch(
         &self,
         mut child: Child,
         program: Option<&Program>,
         signals: &mut mpsc::UnboundedReceiver<Signal>,
     ) -> Ending {
-        let mut timeout = self.timeout_of(program);
+        let mut timeout = self.trial_timeout(program);
         let mut since = Instant::now();
-        let mut killed_for = None;
+        let mut kill_reason = None;
         loop {
             tokio::select! {
                 biased;
@@ -140,22 +157,30 @@ impl Launcher {
                     if report == CONNECTED || child.last_report.is_none() {
                         since = Instant::now();
                     }
-                    self.note(&mut child, report);
-                    timeout = timeout.map(|time| if report == STOPPING { STOP_TIMEOUT } else { time });
+                    self.record_report(&mut child, report);
+                    if report == STOPPING && timeout.is_some() {
+                        timeout = Some(STOP_TIMEOUT);
+                    }
                 }
-                Some(signal) = signals.recv() => if let Some(status) = child.handle(signal) {
-                    return child.ending(status, killed_for);
+                Some(signal) = signals.recv() => if let Some(status) = child.handle_signal(signal) {
+                    return child.ending(status, kill_reason);
                 },
                 () = sleep_until(since + timeout.unwrap_or_default()), if timeout.is_some() => {
+                    timeout = None;
                     // It may have been confirmed meanwhile.
-                    killed_for = timeout.take().and(self.timeout_of(program)).map(|time| child.kill(time));
+                    if let Some(time) = self.trial_timeout(program) {
+                        kill_reason = Some(child.kill(time));
+                    }
                 }
             }
         }
     }
 
-    fn note(&self, child: &mut Child, report: u8) {
-        if child.last_report.replace((report, Instant::now())).is_none() {
+    /// Remembers the agent's report, and passes it on to the service manager.
+    fn record_report(&self, child: &mut Child, report: u8) {
+        let is_first = child.last_report.is_none();
+        child.last_report = Some((report, Instant::now()));
+        if is_first {
             notify::notify(notify::READY);
             notify::notify(notify::WATCHDOG_ON);
             let _ = fs::remove_file(switch_mark(&self.socket));
@@ -163,28 +188,31 @@ impl Launcher {
         notify::notify(if report == STOPPING { notify::WATCHDOG_OFF } else { notify::ALIVE });
     }
 
-    /// `None` unless the program is on trial.
-    fn timeout_of(&self, program: Option<&Program>) -> Option<Duration> {
+    /// Returns how long the program may be silent or isolated, or `None` unless it is on trial.
+    fn trial_timeout(&self, program: Option<&Program>) -> Option<Duration> {
         let record = AgentRecord::read(&self.data);
-        record
-            .trial
-            .filter(|_| record.current.as_ref() == program)
-            .map(|trial| Duration::from_millis(trial.timeout_ms))
+        if record.current.as_ref() != program {
+            return None;
+        }
+        Some(Duration::from_millis(record.trial?.timeout_ms))
     }
 
-    /// A killed agent, or a child that it had just forked, holds the lock a moment longer. That is no fault of the next.
+    /// Waits briefly until the journal is unlocked. A killed agent, or a child that it had just forked, holds the lock
+    /// a moment longer. That is no fault of the next.
     async fn wait_for_journal(&self) {
-        for _ in 0..100 {
-            if !File::open(self.data.join("journal")).is_ok_and(|journal| journal.try_lock_shared().is_err())
-            {
+        for _ in 0..JOURNAL_LOCK_ATTEMPTS {
+            let is_locked =
+                File::open(self.data.join("journal")).is_ok_and(|journal| journal.try_lock_shared().is_err());
+            if !is_locked {
                 return;
             }
-            sleep(Duration::from_millis(20)).await;
+            sleep(JOURNAL_LOCK_PAUSE).await;
         }
     }
 }
 
 impl Child {
+    /// Waits for the agent's next report. Never returns once the socket has closed.
     async fn next_report(&mut self) -> u8 {
         while let Some(channel) = &mut self.channel {
             match channel.read_u8().await {
@@ -196,22 +224,25 @@ impl Child {
         std::future::pending().await
     }
 
-    /// Returns how the agent ended, if it has.
-    fn handle(&mut self, signal: Signal) -> Option<ExitStatus> {
+    /// Passes a request to end on to the agent, and reaps all children that have ended. Returns how the agent ended, if
+    /// it has.
+    fn handle_signal(&mut self, signal: Signal) -> Option<ExitStatus> {
         if signal != Signal::CHILD {
             self.is_signalled = true;
             notify::notify(notify::STOPPING);
             let _ = kill_process(self.pid, signal);
         }
         // As the first process of a container, it also inherits the services of earlier agents.
-        let ended = std::iter::from_fn(|| wait(WaitOptions::NOHANG).ok().flatten());
-        ended
-            .filter(|(pid, _)| *pid == self.pid)
-            .last()
-            .map(|(_, status)| ExitStatus::from_raw(status.as_raw()))
+        let mut agent_status = None;
+        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+            if pid == self.pid {
+                agent_status = Some(ExitStatus::from_raw(status.as_raw()));
+            }
+        }
+        agent_status
     }
 
-    /// Returns the reason.
+    /// Kills the agent for exceeding `timeout`, and returns the reason in words.
     fn kill(&self, timeout: Duration) -> String {
         let _ = kill_process(self.pid, Signal::KILL);
         let what = match self.last_report {
@@ -222,7 +253,7 @@ impl Child {
         format!("{what} {} s", timeout.as_secs())
     }
 
-    fn ending(&self, status: ExitStatus, killed_for: Option<String>) -> Ending {
+    fn ending(&self, status: ExitStatus, kill_reason: Option<String>) -> Ending {
         let code = status
             .code()
             .or(status.signal().map(|signal| 128 + signal))
@@ -234,7 +265,7 @@ impl Child {
             0 if has_stopped => Ending::Exit(0),
             SWITCH_EXIT if has_stopped => Ending::Switch,
             _ => Ending::Failed {
-                why: killed_for.unwrap_or_else(|| format!("ended ({status})")),
+                why: kill_reason.unwrap_or_else(|| format!("ended ({status})")),
                 code,
                 was_up: self.last_report.is_some(),
             },
@@ -242,6 +273,7 @@ impl Child {
     }
 }
 
+/// Returns a channel with the signals that the launcher handles.
 fn signals() -> io::Result<mpsc::UnboundedReceiver<Signal>> {
     let (sender, receiver) = mpsc::unbounded_channel();
     for kind in [Signal::TERM, Signal::INT, Signal::HUP, Signal::CHILD] {

@@ -1,4 +1,4 @@
-//! The agent as a component.
+//! Lets the agent update itself, as one of its own components.
 //!
 //! The installed program becomes a [`launcher`], and runs the agent as its child. To switch, the agent names the next
 //! program in its `record`, and ends with [`SWITCH_EXIT`], leaving its services running. The next one adopts them and
@@ -15,10 +15,11 @@ pub mod record;
 use groundswell_protocol::version::AgentVersion;
 use serde::{Deserialize, Serialize};
 
-/// Of `swell agent`: a launcher is on standard input.
+/// Tells `swell agent` that a launcher is on its standard input.
 const LAUNCHED_FLAG: &str = "--launched";
-/// Of `swell agent`: read the configuration, print a [`Description`] and end.
+/// Makes `swell agent` read the configuration, print a [`Description`] and end.
 const DESCRIBE_FLAG: &str = "--describe";
+/// The exit code by which an agent asks its launcher to start the program that the record names.
 pub const SWITCH_EXIT: u8 = 75;
 
 /// What a program tells the agent that it is to replace.
@@ -30,7 +31,7 @@ pub struct Description {
 }
 
 impl Description {
-    /// A new stored format must not be written while `Launched::fallback_version` names an agent that lacks it. When
-    /// the old format can no longer be written, raise `readable_by`.
+    /// Describes this program. A new stored format must not be written while `Launched::fallback_version` names an
+    /// agent that lacks it. When the old format can no longer be written, raise `readable_by`.
     pub const OWN: Self = Self { version: AgentVersion::OWN, readable_by: AgentVersion::EXTENSIBLE };
 }

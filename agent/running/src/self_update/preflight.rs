@@ -10,9 +10,13 @@ use groundswell_protocol::version::AgentVersion;
 
 use super::{DESCRIBE_FLAG, Description};
 
+/// The exit codes of `swell` for a wrong command line, and for a file that it cannot use.
+const EXIT_USAGE: i32 = 2;
+const EXIT_BAD_INPUT: i32 = 3;
+const LOGGED_CHARACTERS_MAX: usize = 1_000;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A release for several architectures has a program for each.
+/// Returns the agent's executable in a release's folder. A release for several architectures has one for each.
 pub fn find_program(slot: &Path) -> Result<PathBuf, String> {
     let names = [format!("swell-{ARCH}"), "swell".to_owned()];
     names
@@ -22,7 +26,8 @@ pub fn find_program(slot: &Path) -> Result<PathBuf, String> {
         .ok_or_else(|| format!("the release has no file {}", names.join(" or ")))
 }
 
-/// `fallback` must be able to take over from it.
+/// Checks that `program` runs here and reads `config`, that it can take over from this agent, and that `fallback` can
+/// take over from it.
 pub async fn check(program: &Path, config: &Path, fallback: AgentVersion) -> Result<(), String> {
     if let (Some(theirs), Some(ours)) =
         (elf_machine(program), elf_machine(Path::new(crate::service::OWN_BINARY)))
@@ -32,26 +37,8 @@ pub async fn check(program: &Path, config: &Path, fallback: AgentVersion) -> Res
             "the new agent is built for another architecture: add swell-{ARCH} to the release"
         ));
     }
-    let mut command = tokio::process::Command::new(program);
-    command.args(["agent", DESCRIBE_FLAG, "--config"]).arg(config).stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(TIMEOUT, command.output())
-        .await
-        .map_err(|_| "the new agent hangs at its start")?;
-    let output = output.map_err(|error| format!("the new agent cannot be run here: {error}"))?;
-    let Ok(Description { version, readable_by }) = serde_json::from_slice(&output.stdout) else {
-        // It may quote the configuration, so it stays on this machine.
-        tracing::warn!(
-            "The new agent printed: {}",
-            String::from_utf8_lossy(&output.stderr).chars().take(1_000).collect::<String>().trim()
-        );
-        return Err(match output.status.code() {
-            Some(0 | 2) => "the released program is not an agent of 0.2.0 or later".to_owned(),
-            Some(3) => {
-                "the new agent cannot read this machine's agent.toml: see this machine's log".to_owned()
-            }
-            _ => format!("the new agent does not run here ({}): see this machine's log", output.status),
-        });
-    };
+
+    let Description { version, readable_by } = describe(program, config).await?;
     if readable_by > fallback {
         return Err(format!(
             "agent {fallback} could not read what agent {version} writes: release {readable_by} first"
@@ -63,6 +50,32 @@ pub async fn check(program: &Path, config: &Path, fallback: AgentVersion) -> Res
     Ok(())
 }
 
+/// Runs `program agent --describe`, and returns what it prints.
+async fn describe(program: &Path, config: &Path) -> Result<Description, String> {
+    let mut command = tokio::process::Command::new(program);
+    command.args(["agent", DESCRIBE_FLAG, "--config"]).arg(config).stdin(Stdio::null()).kill_on_drop(true);
+    let output = tokio::time::timeout(TIMEOUT, command.output())
+        .await
+        .map_err(|_| "the new agent hangs at its start")?;
+    let output = output.map_err(|error| format!("the new agent cannot be run here: {error}"))?;
+    if let Ok(description) = serde_json::from_slice(&output.stdout) {
+        return Ok(description);
+    }
+
+    // It may quote the configuration, so it stays on this machine.
+    let printed: String =
+        String::from_utf8_lossy(&output.stderr).chars().take(LOGGED_CHARACTERS_MAX).collect();
+    tracing::warn!("The new agent printed: {}", printed.trim());
+    Err(match output.status.code() {
+        Some(0 | EXIT_USAGE) => "the released program is not an agent of 0.2.0 or later".to_owned(),
+        Some(EXIT_BAD_INPUT) => {
+            "the new agent cannot read this machine's agent.toml: see this machine's log".to_owned()
+        }
+        _ => format!("the new agent does not run here ({}): see this machine's log", output.status),
+    })
+}
+
+/// Returns the field `e_machine` of an ELF file's header, which names its architecture.
 fn elf_machine(path: &Path) -> Option<[u8; 2]> {
     let mut head = [0; 20];
     std::fs::File::open(path).ok()?.read_exact(&mut head).ok()?;

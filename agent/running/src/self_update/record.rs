@@ -23,6 +23,7 @@ pub struct AgentRecord {
     pub failed: Option<Failure>,
 }
 
+/// The executable of a released agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Program {
     pub tree: Digest,
@@ -30,6 +31,7 @@ pub struct Program {
     pub path: PathBuf,
 }
 
+/// The conditions under which a new agent runs until it is confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trial {
     /// How long it may be silent, or without contact to the fleet.
@@ -38,6 +40,7 @@ pub struct Trial {
     pub fallback_version: AgentVersion,
 }
 
+/// A release of the agent that has failed, and why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     pub tree: Digest,
@@ -45,7 +48,8 @@ pub struct Failure {
 }
 
 impl AgentRecord {
-    /// Without a usable one the installed program starts, and the journal leads it to the right version.
+    /// Reads the record, or returns an empty one. The installed program then starts, and the journal leads it to the
+    /// right version.
     pub fn read(data: &Path) -> Self {
         read_json(&data.join(FILE)).ok().flatten().unwrap_or_default()
     }
