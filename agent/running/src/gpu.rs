@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
+use crate::directory::readable_entries;
 use crate::service::tool;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -13,22 +14,23 @@ const DRM: &str = "/sys/class/drm";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gpu {
-    /// Used and total, in bytes. A GPU that shares the machine's memory has none.
+    /// The used and the total memory, in bytes. A GPU that shares the machine's memory has none.
     pub memory: Option<(u64, u64)>,
     pub millidegrees: Option<u64>,
 }
 
-/// What can be said without running a program.
+/// Returns whether this machine may have a GPU, as far as that shows without running a program.
 pub fn may_exist() -> bool {
-    tool::find(NVIDIA_TOOL).is_some() || !of_amd(Path::new(DRM)).is_empty()
+    tool::find(NVIDIA_TOOL).is_some() || !read_amd_cards(Path::new(DRM)).is_empty()
 }
 
+/// Measures all GPUs. A failure of `nvidia-smi` is an error only if there is no GPU of AMD.
 pub async fn all() -> Result<Vec<Gpu>, String> {
-    let mut found = of_amd(Path::new(DRM));
+    let mut found = read_amd_cards(Path::new(DRM));
     if let Some(program) = tool::find(NVIDIA_TOOL) {
         let query = ["--query-gpu=memory.used,memory.total,temperature.gpu", "--format=csv,noheader,nounits"];
         match tool::output(Command::new(program).args(query), TIMEOUT).await {
-            Ok(text) => found.extend(of_nvidia(&text)),
+            Ok(text) => found.extend(parse_nvidia(&text)),
             Err(why) if found.is_empty() => return Err(why),
             Err(_) => {}
         }
@@ -36,7 +38,8 @@ pub async fn all() -> Result<Vec<Gpu>, String> {
     Ok(found)
 }
 
-fn of_nvidia(text: &str) -> impl Iterator<Item = Gpu> {
+/// Parses the output of `nvidia-smi`: a line for each GPU, with its used and total MiB and its temperature.
+fn parse_nvidia(text: &str) -> impl Iterator<Item = Gpu> {
     text.lines().filter_map(|line| {
         // What a GPU does not report is "[N/A]".
         let fields: Vec<Option<u32>> = line.split(',').map(|field| field.trim().parse().ok()).collect();
@@ -46,21 +49,26 @@ fn of_nvidia(text: &str) -> impl Iterator<Item = Gpu> {
     })
 }
 
-fn of_amd(drm: &Path) -> Vec<Gpu> {
-    let entries = |folder: &Path| folder.read_dir().into_iter().flatten().flatten();
-    let number =
-        |folder: &Path, name| std::fs::read_to_string(folder.join(name)).ok()?.trim().parse::<u64>().ok();
-    // Connectors, like card0-DP-1, and render nodes are the same device again.
-    let is_card = |name: &str| name.strip_prefix("card").is_some_and(|rest| rest.parse::<u32>().is_ok());
-    let cards = entries(drm).filter(|entry| entry.file_name().to_str().is_some_and(is_card));
-    let read = |card: std::fs::DirEntry| {
-        let device = card.path().join("device");
-        let memory = number(&device, "mem_info_vram_used").zip(number(&device, "mem_info_vram_total"))?;
-        let millidegrees =
-            entries(&device.join("hwmon")).find_map(|sensor| number(&sensor.path(), "temp1_input"));
-        Some(Gpu { memory: Some(memory), millidegrees })
-    };
-    cards.filter_map(read).collect()
+fn read_amd_cards(drm: &Path) -> Vec<Gpu> {
+    let cards = readable_entries(drm).filter(|entry| entry.file_name().to_str().is_some_and(is_card));
+    cards.filter_map(|card| read_amd_device(&card.path().join("device"))).collect()
+}
+
+/// Accepts names like `card0`. Connectors, like `card0-DP-1`, and render nodes are the same device again.
+fn is_card(name: &str) -> bool {
+    name.strip_prefix("card").is_some_and(|rest| rest.parse::<u32>().is_ok())
+}
+
+fn read_amd_device(device: &Path) -> Option<Gpu> {
+    let used = read_number(&device.join("mem_info_vram_used"))?;
+    let total = read_number(&device.join("mem_info_vram_total"))?;
+    let mut sensors = readable_entries(device.join("hwmon"));
+    let millidegrees = sensors.find_map(|sensor| read_number(&sensor.path().join("temp1_input")));
+    Some(Gpu { memory: Some((used, total)), millidegrees })
+}
+
+fn read_number(file: &Path) -> Option<u64> {
+    std::fs::read_to_string(file).ok()?.trim().parse().ok()
 }
 
 #[cfg(test)]
@@ -70,7 +78,7 @@ mod tests {
     #[test]
     fn both_makers_are_read() {
         let found: Vec<_> =
-            of_nvidia("1024, 24564, 61\r\n[N/A], [N/A], 40\nNo devices were found\n").collect();
+            parse_nvidia("1024, 24564, 61\r\n[N/A], [N/A], 40\nNo devices were found\n").collect();
         let first = Gpu { memory: Some((1 << 30, 24_564 << 20)), millidegrees: Some(61_000) };
         assert_eq!(found, [first, Gpu { memory: None, millidegrees: Some(40_000) }]);
 
@@ -86,6 +94,6 @@ mod tests {
                 std::fs::write(device.join(name), text).unwrap();
             }
         }
-        assert_eq!(of_amd(drm.path()), [Gpu { memory: Some((5, 9)), millidegrees: Some(48_000) }]);
+        assert_eq!(read_amd_cards(drm.path()), [Gpu { memory: Some((5, 9)), millidegrees: Some(48_000) }]);
     }
 }

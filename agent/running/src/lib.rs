@@ -1,5 +1,62 @@
 //! Runs programs on this machine, and probes them. What to run, and when, is decided in `groundswell_components`.
 //!
+//! # From `Supervisor::start` to a started process
+//!
+//! Each component has a [`service::Supervisor`]. Below, each function calls those that are indented under it, in that
+//! order. The files are in `service/`.
+//!
+//! ```text
+//! supervisor/mod.rs    Supervisor::start, replace      stops the old version unless the two can overlap
+//! supervisor/ports.rs    open_ports                    reuses the old sockets, or calls Runner::open_socket
+//! supervisor/mod.rs      scale                         calls Runner::start for each instance
+//! ```
+//!
+//! Under systemd:
+//!
+//! ```text
+//! systemd/mod.rs       SystemdRunner::start
+//!                        start_unit, write_and_start
+//! systemd/program.rs       prepare                     turns the Program into a unit's settings
+//! systemd/units.rs         write_unit                  writes them to /run/systemd/system
+//!                          Units::start                calls StartUnit: systemd STARTS THE PROCESS
+//! systemd/instance.rs    spawn                         a task that reports the unit's state
+//! ```
+//!
+//! Without systemd, in three processes:
+//!
+//! ```text
+//! process/mod.rs       ProcessRunner::start            in the agent
+//! process/child.rs       Launcher::start
+//! sandbox/mod.rs           keeper_command              builds `swell exec-service --keep -- PROGRAM`
+//! group.rs                 start_keeper                spawns that, with the sockets
+//! process/instance.rs    spawn                         a task that reports the state, and restarts after an exit
+//!
+//! shim.rs              exec_shim                       in the keeper
+//! keeper.rs              run_keeper, supervise
+//!                          start_shim                  spawns `swell exec-service -- PROGRAM`
+//!
+//! shim.rs              exec_shim, become_service       in the shim
+//! sandbox/mod.rs         Confinement::enter            changes mounts, user and capabilities
+//! shim.rs                exec_with_retries             BECOMES THE PROCESS
+//! ```
+//!
+//! The program may itself be a proxy (`groundswell_proxy`) or a container's wrapper ([`service::image`]), which then
+//! starts the release's own.
+//!
+//! # Terms
+//!
+//! | term | meaning |
+//! |---|---|
+//! | runner | what starts and restarts processes: systemd, or the agent with its keepers |
+//! | instance | one process of a version, across its restarts |
+//! | keeper | a service's parent process without systemd; it outlives the agent |
+//! | shim | `swell exec-service`, which confines itself and then execs a program |
+//! | orphan | a process or unit of an earlier agent, until this one *adopts* or stops it |
+//! | slot | the folder that holds a version's files |
+//! | share | the percentage of new connections that a new version gets while the old one still runs |
+//!
+//! # Modules
+//!
 //! | module | job |
 //! |---|---|
 //! | [`service`] | a component's processes and sockets, under systemd or under keepers |
@@ -10,6 +67,7 @@
 
 #![cfg(target_os = "linux")]
 
+mod directory;
 pub mod gpu;
 pub mod health;
 pub mod notify;

@@ -27,7 +27,10 @@ use super::own_user;
 pub(super) const ACCOUNT_VARIABLE: &str = "SWELL_ACCOUNT";
 /// The user database may be on another machine.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
-/// The right to enter a folder, for others than its owner and group.
+/// Bits of a file's mode.
+const GROUP_READ: u32 = 0o040;
+const OWNER_ENTER: u32 = 0o100;
+const GROUP_ENTER: u32 = 0o010;
 const OTHERS_ENTER: u32 = 0o001;
 
 /// The configured user and group of a component.
@@ -62,7 +65,7 @@ pub(super) struct Rights {
 impl RunAs {
     pub const AGENT: Self = Self { user: None, group: None, no_new_privileges: false };
 
-    /// `None` for the agent's own user and privileges.
+    /// Returns whom a definition's programs run as, or `None` for the agent's own user and privileges.
     pub fn of(definition: &Definition) -> Option<Self> {
         let Definition { user, group, no_new_privileges, .. } = definition;
         let is_named = user.is_some() || group.is_some() || *no_new_privileges == Some(true);
@@ -74,7 +77,8 @@ impl RunAs {
         })
     }
 
-    /// Fails if the account does not exist, or the agent may not start programs as it.
+    /// Finds the account, and makes it first if it is a component's own user. Fails if the account does not exist, or
+    /// the agent may not start programs as it.
     pub async fn look_up(&self) -> Result<Account, ServiceError> {
         let wanted = self.clone();
         let found = tokio::task::spawn_blocking(move || wanted.look_up_blocking());
@@ -94,27 +98,32 @@ impl RunAs {
     pub fn look_up_blocking(&self) -> Result<Account, String> {
         let mut wanted = self.user_name_or_id();
         if wanted.starts_with(OWN_USER_PREFIX) {
-            match geteuid().is_root() {
-                true => own_user::make_if_missing(&wanted)?,
+            if geteuid().is_root() {
+                own_user::make_if_missing(&wanted)?;
+            } else {
                 // Such an agent has no other user to give.
-                false => wanted = geteuid().as_raw().to_string(),
+                wanted = geteuid().as_raw().to_string();
             }
         }
+
         let failed = |error: nix::Error| format!("the user {wanted} cannot be looked up: {error}");
-        let by_number = || wanted.parse().ok().map(nix::unistd::Uid::from_raw).map(User::from_uid);
-        let user = match User::from_name(&wanted).map_err(failed)? {
-            None => by_number().transpose().map_err(failed)?.flatten(),
-            found => found,
-        };
+        let mut user = User::from_name(&wanted).map_err(failed)?;
+        if user.is_none()
+            && let Ok(uid) = wanted.parse()
+        {
+            user = User::from_uid(nix::unistd::Uid::from_raw(uid)).map_err(failed)?;
+        }
         let user =
             user.ok_or_else(|| format!("this machine has no user {wanted}: create it, or change `user`"))?;
         let group = self.group.as_deref().map(find_group).transpose()?.unwrap_or(user.gid);
+
         let own_user = geteuid().as_raw();
         let own_group = getegid().as_raw();
         let is_own = user.uid.as_raw() == own_user && group.as_raw() == own_group;
         if !is_own && own_user != 0 {
             return Err(format!("only an agent that runs as root can start programs as {}", user.name));
         }
+
         let name = CString::new(user.name.as_str()).map_err(|error| error.to_string())?;
         let groups = getgrouplist(&name, group).map_err(failed)?;
         let rights = Rights {
@@ -129,11 +138,12 @@ impl RunAs {
 
 fn find_group(name: &str) -> Result<nix::unistd::Gid, String> {
     let failed = |error: nix::Error| format!("the group {name} cannot be looked up: {error}");
-    let by_number = || name.parse().ok().map(nix::unistd::Gid::from_raw).map(Group::from_gid);
-    let group = match Group::from_name(name).map_err(failed)? {
-        None => by_number().transpose().map_err(failed)?.flatten(),
-        found => found,
-    };
+    let mut group = Group::from_name(name).map_err(failed)?;
+    if group.is_none()
+        && let Ok(gid) = name.parse()
+    {
+        group = Group::from_gid(nix::unistd::Gid::from_raw(gid)).map_err(failed)?;
+    }
     group
         .map(|group| group.gid)
         .ok_or_else(|| format!("this machine has no group {name}: create it, or change `group`"))
@@ -153,11 +163,12 @@ impl Account {
         self.rights.group
     }
 
-    /// By its owner and group alone. A file that is gone counts as readable.
+    /// Returns whether the account can read a file as its owner or by its group. A file that is gone counts as
+    /// readable.
     pub fn can_read(&self, file: &Path) -> bool {
         let Ok(found) = file.metadata() else { return true };
         let is_in_group = found.gid() == self.gid() || self.groups().contains(&found.gid());
-        self.uid() == 0 || found.uid() == self.uid() || is_in_group && found.mode() & 0o040 != 0
+        self.uid() == 0 || found.uid() == self.uid() || is_in_group && found.mode() & GROUP_READ != 0
     }
 
     pub(super) fn groups(&self) -> &[u32] {
@@ -196,17 +207,21 @@ impl Account {
 impl Rights {
     fn may_enter(&self, folder: &Path) -> bool {
         let Ok(found) = fs::metadata(folder) else { return true };
-        let bit = match () {
-            () if self.user == 0 => return true,
-            () if found.uid() == self.user => OTHERS_ENTER << 6,
-            () if found.gid() == self.group || self.groups.contains(&found.gid()) => OTHERS_ENTER << 3,
-            () => OTHERS_ENTER,
+        if self.user == 0 {
+            return true;
+        }
+        let bit = if found.uid() == self.user {
+            OWNER_ENTER
+        } else if found.gid() == self.group || self.groups.contains(&found.gid()) {
+            GROUP_ENTER
+        } else {
+            OTHERS_ENTER
         };
         // An ACL may grant more than the mode shows.
         found.mode() & bit != 0 || getxattr(folder, "system.posix_acl_access", &mut [0_u8; 0][..]).is_ok()
     }
 
-    /// From the variable set by [`Account::apply`].
+    /// Reads the credentials from the variable that [`Account::apply`] has set.
     pub(super) fn inherited() -> io::Result<Option<Self>> {
         let invalid =
             || io::Error::new(io::ErrorKind::InvalidData, format!("{ACCOUNT_VARIABLE} names no account"));
@@ -217,6 +232,7 @@ impl Rights {
         self.user
     }
 
+    /// Parses `UID GID NO_NEW_PRIVILEGES GROUP…`, as `Display` writes it.
     fn parse(text: &OsStr) -> Option<Self> {
         let mut parts = text.to_str()?.split(' ');
         let mut number = || parts.next()?.parse::<u32>().ok();
@@ -248,10 +264,10 @@ impl Rights {
 }
 
 fn chown_output(output: impl AsFd, rights: &Rights) {
-    let owned = fstat(&output).is_ok_and(|found| {
+    let is_file_or_pipe = fstat(&output).is_ok_and(|found| {
         matches!(FileType::from_raw_mode(found.st_mode), FileType::RegularFile | FileType::Fifo)
     });
-    if owned {
+    if is_file_or_pipe {
         // If this fails, the inherited descriptor still works.
         let _ = fchown(output, Some(Uid::from_raw(rights.user)), Some(Gid::from_raw(rights.group)));
     }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-/// The default of systemd's `RestartSec=`.
+/// The first pause, which is the default of systemd's `RestartSec=`.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(100);
-/// Reached at the tenth exit in a row.
+/// The longest pause, which is reached at the tenth exit in a row.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A process that ran this long resets the backoff.
 pub(super) const STABLE_UPTIME: Duration = Duration::from_secs(60);
@@ -20,6 +20,7 @@ impl Backoff {
         Self { next: PAUSE_MIN, exits_in_a_row: 0 }
     }
 
+    /// Counts an exit after a run of `uptime`, and returns the pause before the restart.
     pub(super) fn next_pause(&mut self, uptime: Duration) -> Duration {
         if uptime >= STABLE_UPTIME {
             *self = Self::new();

@@ -26,15 +26,17 @@ pub struct Service {
 }
 
 impl Service {
+    /// Returns the ports that the agent opens and passes to the program.
     pub(super) fn inherited_ports(&self) -> impl Iterator<Item = &Port> {
         self.ports.iter().filter(|port| port.opened_by == OpenedBy::Agent)
     }
 }
 
-pub(super) fn socket_spec(port: &Port, all: &[Port]) -> SocketSpec {
+/// Describes the socket for one of a service's `ports`. An IPv6 socket leaves IPv4 to another port with its number.
+pub(super) fn socket_spec(port: &Port, ports: &[Port]) -> SocketSpec {
     let Port { name, address, .. } = port.clone();
     let has_own_ipv4 =
-        all.iter().any(|other| other.address.is_ipv4() && other.address.port() == address.port());
+        ports.iter().any(|other| other.address.is_ipv4() && other.address.port() == address.port());
     SocketSpec { name, address, v6_only: address.is_ipv6() && has_own_ipv4, joins: false }
 }
 
@@ -47,7 +49,7 @@ pub(super) struct OpenPort {
 }
 
 impl OpenPort {
-    /// With the real port number where the definition says 0.
+    /// Returns the socket's address, with the real port number where the definition says 0.
     pub(super) fn address(&self) -> SocketAddr {
         self.socket.listener.local_addr().unwrap_or(self.port.address)
     }
@@ -56,6 +58,7 @@ impl OpenPort {
         self.port == *port || self.address() == port.address
     }
 
+    /// Returns whether this socket can be reused for `port` under `runner`.
     pub(super) fn fits(&self, port: &Port, runner: RunnerKind) -> bool {
         self.runner == runner && self.port.name == port.name && self.has_address_of(port)
     }
@@ -71,6 +74,7 @@ pub(super) fn sockets_of(ports: &[OpenPort]) -> Vec<Arc<Socket>> {
     ports.iter().map(|port| Arc::clone(&port.socket)).collect()
 }
 
+/// One version that has been started.
 #[derive(Debug)]
 pub(super) struct Deployment {
     pub(super) service: Service,
@@ -104,6 +108,7 @@ async fn wait_for_one(instance: &Instance, settle: Duration) -> Result<(), Insta
     }
 }
 
+/// Stops the instances side by side, and waits until all have ended.
 pub(super) async fn stop_instances(instances: Vec<Instance>) {
     let stopped = join_all(instances.iter().map(|instance| {
         let (done, stopped) = oneshot::channel();

@@ -10,7 +10,7 @@ use super::account::Account;
 use super::error::ServiceError;
 use super::ownership::{chown_folder, share_version};
 
-/// Only restoring a snapshot removes anything from these.
+/// The three folders of a component. Only restoring a snapshot removes anything from them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Folders {
     /// Data that must not be lost, such as uploads and databases.
@@ -41,7 +41,9 @@ impl Folders {
         let own = [&self.state, &self.cache, &self.logs];
         let missing = extra.iter().filter(|path| !path.exists());
         for folder in own.into_iter().chain(missing) {
-            if own.contains(&folder) { create_private(folder) } else { fs::create_dir_all(folder) }
+            let created =
+                if own.contains(&folder) { create_private(folder) } else { fs::create_dir_all(folder) };
+            created
                 .and_then(|()| account.map_or(Ok(()), |account| chown_folder(folder, account)))
                 .map_err(|source| ServiceError::StateDirectory { path: folder.clone(), source })?;
         }

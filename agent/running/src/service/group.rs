@@ -78,13 +78,14 @@ pub(super) async fn kill_members(group: Pid) {
     let _ = tokio::time::timeout(KILL_WAIT, rounds).await;
 }
 
-/// The processes below this one. They stay watched when their parents end.
+/// The processes below this one, each with its process group. They stay watched when their parents end.
 pub struct Descendants(Vec<(i32, ExitWatch)>);
 
 impl Descendants {
     pub fn watch() -> Self {
-        let all = proc::descendants(rustix::process::getpid()).into_iter().take(proc::GROUP_MEMBERS_MAX);
-        Self(all.filter_map(|(pid, stat)| Some((stat.group, watch_exit(pid).ok()?))).collect())
+        let processes =
+            proc::descendants(rustix::process::getpid()).into_iter().take(proc::GROUP_MEMBERS_MAX);
+        Self(processes.filter_map(|(pid, stat)| Some((stat.group, watch_exit(pid).ok()?))).collect())
     }
 
     /// Waits until all have ended. Those outside the group that was `signalled` get SIGTERM first.

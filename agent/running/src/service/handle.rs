@@ -28,7 +28,8 @@ pub(super) struct ProcessHandle {
 }
 
 impl ProcessHandle {
-    /// The caller must check *afterwards* that the pid still belongs to the recorded process.
+    /// Opens a process that an earlier agent has started. The caller must check *afterwards* that the pid still belongs
+    /// to the recorded process.
     pub(super) fn open(pid: Pid, records: Records) -> io::Result<Self> {
         let exit = watch_exit(pid)?;
         let line = proc::command_line(pid);
@@ -54,11 +55,14 @@ impl ProcessHandle {
 
     /// The pid of the service itself, for display.
     pub(super) fn service_pid(&self) -> u32 {
+        if !self.is_keeper {
+            return self.pid();
+        }
         // The service is the keeper's oldest child, since it started all the others.
         let own = self.pid.as_raw_nonzero().get();
         let children = proc::descendants(self.pid).into_iter().filter(|(_, stat)| stat.parent == own);
         let first = children.min_by_key(|(pid, stat)| (stat.started_ticks, pid.as_raw_nonzero()));
-        match first.filter(|_| self.is_keeper) {
+        match first {
             Some((pid, _)) => pid.as_raw_nonzero().get().unsigned_abs(),
             None => self.pid(),
         }
@@ -72,7 +76,7 @@ impl ProcessHandle {
             || proc::descendants(self.pid).iter().any(|(descendant, _)| *descendant == pid)
     }
 
-    /// Cancel-safe.
+    /// Waits until the process has ended. Cancel-safe.
     pub(super) async fn exited(&self) {
         wait_for_exit(&self.exit).await;
     }
@@ -112,7 +116,7 @@ impl ProcessHandle {
         Some(status.as_raw())
     }
 
-    /// Ignores errors: the process may be gone already.
+    /// Sends a signal, and ignores errors: the process may be gone already.
     fn signal(&self, signal: Signal) {
         let _ = pidfd_send_signal(self.exit.get_ref(), signal);
     }

@@ -114,14 +114,17 @@ pub(super) fn run_keeper(program: &[OsString]) -> io::Result<u8> {
     let confinement = Confinement::inherited()?;
     block_on(async {
         let code = supervise(program, &confinement, reports).await?;
-        if let Some(cleanup) = confinement.cleanup.as_deref().filter(|_| code != 0) {
+        if let Some(cleanup) = confinement.cleanup.as_deref()
+            && code != 0
+        {
             clean_up(cleanup).await;
         }
         Ok(code)
     })
 }
 
-/// Confined like the service itself, since a release can imitate the command line of a container.
+/// Runs the command that removes a container. It is confined like the service itself, since a release can imitate the
+/// command line of a container.
 async fn clean_up(words: &[String]) {
     if let Err(why) = tool::output(&mut shim_command(words).into(), CLEANUP_WAIT).await {
         print_error(&format_args!("a container may be left until the next start: {why}"));
@@ -137,27 +140,31 @@ impl ReportPipe {
     }
 }
 
+/// Starts the service, and handles its output, messages, limits and signals until no descendant is left.
 async fn supervise(
     program: &[OsString],
     confinement: &Confinement,
     mut reports: ReportPipe,
 ) -> io::Result<u8> {
     // Install the handlers first, or an early signal would kill the keeper and orphan the service.
-    let mut children = signal(SignalKind::child())?;
+    let mut child_exits = signal(SignalKind::child())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut kill = signal(SignalKind::quit())?;
     write_process_record();
+
     let notify = std::env::var_os(NOTIFY_VARIABLE).map(PathBuf::from);
     let notify = notify.map(|directory| NotifySocket::open(&directory)).transpose()?;
     let mut command = shim_command(program);
-    command.envs(notify.as_ref().map(|socket| ("NOTIFY_SOCKET", socket.path())));
+    if let Some(socket) = &notify {
+        command.env("NOTIFY_SOCKET", socket.path());
+    }
     let _secrets = provide_secrets(confinement, &mut command)?;
     let mut relay = Relay::attach(&mut command)?;
-    let (main, exec_pipe) = start(command)?;
+    let (main, exec_pipe) = start_shim(command)?;
     let mut limits = Limits::new(confinement);
-    let mut begun = false;
+    let mut has_executed = false;
 
-    let mut ended: Option<i32> = None;
+    let mut main_status: Option<i32> = None;
     let mut is_terminating = false;
     let mut reported_ready = false;
     let mut kill_at: Option<Instant> = None;
@@ -167,14 +174,17 @@ async fn supervise(
         tokio::select! {
             _ = output_checks.tick() => rotate_own_output(),
             () = Relay::pass_on(&mut relay) => {}
-            _ = children.recv() => {
+            _ = child_exits.recv() => {
                 let Reaped { main: status, childless } = reap(main);
-                relay.iter_mut().for_each(Relay::flush);
+                if let Some(relay) = &mut relay {
+                    relay.flush();
+                }
                 if let Some(status) = status {
                     // After SIGTERM the remaining processes are already shutting down, unless only a proxy got it.
-                    let left = if is_terminating && !confinement.is_proxy { 0 } else { proc::descendants(getpid()).len() };
+                    let all_were_signalled = is_terminating && !confinement.is_proxy;
+                    let left = if all_were_signalled { 0 } else { proc::descendants(getpid()).len() };
                     reports.send(KeeperReport::Ended { status, left });
-                    ended = Some(status);
+                    main_status = Some(status);
                     if left > 0 {
                         signal_descendants(Signal::TERM);
                         // In a shutdown they have the rest of the grace, which the agent times.
@@ -184,24 +194,24 @@ async fn supervise(
                     }
                 }
                 if childless {
-                    return Ok(exit_code(ended));
+                    return Ok(exit_code(main_status));
                 }
             }
-            _ = exec_pipe.readable(), if !begun => {
-                begun = true;
+            _ = exec_pipe.readable(), if !has_executed => {
+                has_executed = true;
                 reports.send(KeeperReport::Started(main.as_raw_nonzero().get().unsigned_abs()));
             }
             _ = terminate.recv() => {
                 is_terminating = true;
                 limits.stop_watchdog();
-                if (confinement.cleanup.is_some() || confinement.is_proxy) && ended.is_none() {
+                if (confinement.cleanup.is_some() || confinement.is_proxy) && main_status.is_none() {
                     // Each process of an engine would pass it on, and many programs take a second one as "abort".
                     let _ = kill_process(main, Signal::TERM);
                 } else {
                     signal_descendants(Signal::TERM);
                 }
             }
-            reason = limits.exceeded(), if begun && ended.is_none() && kill_at.is_none() => {
+            reason = limits.exceeded(), if has_executed && main_status.is_none() && kill_at.is_none() => {
                 reports.send(KeeperReport::Killed(reason));
                 print_error(&format_args!("the service is killed: {reason}"));
                 is_terminating = true;
@@ -212,14 +222,9 @@ async fn supervise(
                 signal_descendants(Signal::KILL);
                 kill_at = Some(Instant::now() + KILL_PAUSE);
             }
-            said = async {
-                match &notify {
-                    Some(socket) => socket.receive().await,
-                    None => std::future::pending().await,
-                }
-            } => {
-                limits.notified(&said);
-                if !reported_ready && is_ready_message(&said) {
+            message = next_notification(notify.as_ref()) => {
+                limits.notified(&message);
+                if !reported_ready && is_ready_message(&message) {
                     reported_ready = true;
                     reports.send(KeeperReport::Ready);
                 }
@@ -228,7 +233,16 @@ async fn supervise(
     }
 }
 
-/// Only warns on failure: serving on a full disk matters more than being found by the next agent.
+/// Waits for the service's next sd_notify(3) message. Without a socket it never returns.
+async fn next_notification(socket: Option<&NotifySocket>) -> Vec<u8> {
+    match socket {
+        Some(socket) => socket.receive().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Writes the keeper's pid file. Only warns on failure: serving on a full disk matters more than being found by the
+/// next agent.
 fn write_process_record() {
     if let Some(directory) = std::env::var_os(RECORDS_VARIABLE)
         && let Err(error) = record_self(Path::new(&directory))
@@ -246,6 +260,7 @@ fn shim_command(program: &[impl AsRef<OsStr>]) -> Command {
     command
 }
 
+/// Copies the service's secrets to a folder that its user can read. They stay until the result is dropped.
 fn provide_secrets(confinement: &Confinement, command: &mut Command) -> io::Result<Option<PrivateFolder>> {
     if confinement.secrets.is_empty() {
         return Ok(None);
@@ -257,7 +272,7 @@ fn provide_secrets(confinement: &Confinement, command: &mut Command) -> io::Resu
 }
 
 /// Starts the shim in its own process group. The returned pipe closes when it execs the service.
-fn start(mut command: Command) -> io::Result<(Pid, Receiver)> {
+fn start_shim(mut command: Command) -> io::Result<(Pid, Receiver)> {
     let (reader, writer) = io::pipe()?;
     command.stdin(writer).process_group(0);
     // Reaped below with all others.
@@ -268,6 +283,7 @@ fn start(mut command: Command) -> io::Result<(Pid, Receiver)> {
 pub(super) struct Reaped {
     /// The service's wait status, if it was reaped.
     pub(super) main: Option<i32>,
+    /// No child is left.
     pub(super) childless: bool,
 }
 
@@ -294,7 +310,8 @@ pub(super) fn signal_descendants(signal: Signal) {
     }
 }
 
-/// Follows the shell's convention: 128 plus the signal number for a killed process.
+/// Turns a wait status into an exit code. Follows the shell's convention: 128 plus the signal number for a killed
+/// process.
 pub(super) fn exit_code(status: Option<i32>) -> u8 {
     let Some(status) = status else { return 1 };
     let code = match status & 0x7f {

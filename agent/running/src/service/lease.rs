@@ -2,6 +2,9 @@
 //!
 //! The agent keeps the lease's end in a file. `swell exec-service --leased` starts a guard that watches the file, and then
 //! becomes the service under the same pid, so sockets and notifications work as they do without it.
+//!
+//! An exclusive service may run only while its machine holds a lease from the fleet. The file has one line: the boot id
+//! and the [`Deadline`].
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions, Permissions};
@@ -19,53 +22,72 @@ use super::proc;
 use super::shim::{GUARD_FLAG, LEASED_FLAG, SHIM_COMMAND, print_error};
 use super::watcher::Deadline;
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const READ_ATTEMPTS: u32 = 3;
 const ENDED: &str = "its lease has ended, and it is exclusive";
 
 fn path(data: &Path, component: &str) -> PathBuf {
     data.join("services").join(component).join("lease")
 }
 
-/// Overwrites the file in place, so a full disk does not matter. It need not survive a reboot.
+/// Moves the lease's end to `until`. Overwrites the file in place, so a full disk does not matter. It need not survive
+/// a reboot.
 pub fn extend(data: &Path, component: &str, until: Deadline) -> io::Result<()> {
     let path = path(data, component);
-    path.parent().map(std::fs::create_dir_all).transpose()?;
+    if let Some(folder) = path.parent() {
+        std::fs::create_dir_all(folder)?;
+    }
     let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
     file.set_permissions(Permissions::from_mode(0o644))?;
     file.write_all_at(format!("{} {:020}\n", proc::boot_id()?, until.milliseconds()).as_bytes(), 0)
 }
 
+/// Returns whether the file holds a deadline of this boot that has not passed.
 fn is_in_force(file: &File, boot: &str) -> bool {
-    let read = || {
-        let mut bytes = [0; 128];
-        let length = file.read_at(&mut bytes, 0).ok()?;
-        str::from_utf8(&bytes[..length]).ok()?.strip_prefix(boot)?.trim().parse().ok().map(Deadline::at)
-    };
-    // A read may fall into a write, so two must agree.
-    (0..3)
-        .find_map(|_| read().filter(|first| read() == Some(*first)))
-        .is_some_and(|until| !until.has_passed())
+    for _ in 0..READ_ATTEMPTS {
+        // A read may fall into a write, so two must agree.
+        if let Some(deadline) = read_deadline(file, boot)
+            && read_deadline(file, boot) == Some(deadline)
+        {
+            return !deadline.has_passed();
+        }
+    }
+    false
 }
 
-/// What goes before the command. `swell` must be a copy that its user may run.
+fn read_deadline(file: &File, boot: &str) -> Option<Deadline> {
+    let mut bytes = [0; 128];
+    let length = file.read_at(&mut bytes, 0).ok()?;
+    let line = str::from_utf8(&bytes[..length]).ok()?;
+    let milliseconds = line.strip_prefix(boot)?.trim().parse().ok()?;
+    Some(Deadline::at(milliseconds))
+}
+
+/// Returns the words to put before a command so that it ends with its lease. `swell` must be a copy that its user may
+/// run.
 pub fn words(swell: &Path, data: &Path, component: &str) -> io::Result<[String; 4]> {
     let file = std::path::absolute(path(data, component))?;
     Ok([&swell.display().to_string(), SHIM_COMMAND, LEASED_FLAG, &file.display().to_string()]
         .map(str::to_owned))
 }
 
-/// `words` are the file and the command. Returns only on failure.
+/// Starts the guard, and execs the service. `words` are the file and the command. Returns only on failure.
 pub(super) fn run_leased(words: &[OsString]) -> io::Error {
     let [file, program, arguments @ ..] = words else { return io::ErrorKind::InvalidInput.into() };
-    let guarded = || {
-        if !is_in_force(&File::open(file)?, &proc::boot_id()?) {
-            return Err(io::Error::other(ENDED));
-        }
-        let started =
-            guard_command([file.clone(), std::process::id().to_string().into(), "detach".into()]).status()?;
-        if started.success() { Ok(()) } else { Err(io::Error::other("the guard of its lease did not start")) }
-    };
-    guarded().err().unwrap_or_else(|| Command::new(program).args(arguments).exec())
+    if let Err(error) = start_guard(file) {
+        return error;
+    }
+    Command::new(program).args(arguments).exec()
+}
+
+/// Starts a guard for this process. Fails if the lease in `file` has already ended.
+fn start_guard(file: &OsString) -> io::Result<()> {
+    if !is_in_force(&File::open(file)?, &proc::boot_id()?) {
+        return Err(io::Error::other(ENDED));
+    }
+    let started =
+        guard_command([file.clone(), std::process::id().to_string().into(), "detach".into()]).status()?;
+    if started.success() { Ok(()) } else { Err(io::Error::other("the guard of its lease did not start")) }
 }
 
 fn guard_command(words: impl IntoIterator<Item = OsString>) -> Command {
@@ -74,13 +96,16 @@ fn guard_command(words: impl IntoIterator<Item = OsString>) -> Command {
     command
 }
 
-/// `words` are the file and the service's pid. With a third word it starts itself again and returns, so that the service
-/// has no child that it does not know.
+/// Runs as long as the service does, and kills it when the lease ends.
+///
+/// `words` are the file and the service's pid. With a third word it starts itself again and returns, so that the
+/// service has no child that it does not know.
 pub(super) async fn run_guard(words: &[OsString]) -> io::Result<u8> {
     let [file, pid, rest @ ..] = words else { return Err(io::ErrorKind::InvalidInput.into()) };
     if !rest.is_empty() {
         return guard_command([file.clone(), pid.clone()]).spawn().map(|_| 0);
     }
+
     // A runner may send it to all of a service's processes, and the service may take long to end.
     let _ignored = signal(SignalKind::terminate())?;
     let pid =
@@ -88,16 +113,19 @@ pub(super) async fn run_guard(words: &[OsString]) -> io::Result<u8> {
     let lease = File::open(file).ok();
     let boot = proc::boot_id()?;
     let began = proc::stat(pid).map(|stat| stat.started_ticks);
+
     while proc::stat(pid).is_some_and(|stat| !stat.zombie && Some(stat.started_ticks) == began) {
         if !lease.as_ref().is_some_and(|lease| is_in_force(lease, &boot)) {
             // Its runner then removes what else is left, such as its container.
             let _ = kill_process(pid, Signal::STOP);
-            proc::descendants(pid).into_iter().for_each(|(child, _)| _ = kill_process(child, Signal::KILL));
+            for (child, _) in proc::descendants(pid) {
+                let _ = kill_process(child, Signal::KILL);
+            }
             let _ = kill_process(pid, Signal::KILL);
             print_error(&format_args!("it was killed: {ENDED}"));
             break;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(0)
 }

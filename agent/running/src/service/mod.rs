@@ -2,7 +2,19 @@
 //!
 //! [`Supervisor`] passes the sockets from version to version, as in sd_listen_fds(3), so that no connection is refused
 //! and queued ones survive. Processes are started by a [`runner::Runner`]: [`systemd`], or the agent's own
-//! [`process`]. What to run, and when, is decided in `component`.
+//! [`process`]. What to run, and when, is decided in `groundswell_components`.
+//!
+//! | subject | modules |
+//! |---|---|
+//! | versions side by side | `supervisor`, `deployment`, `retirement`, `status` |
+//! | ports | `binding`, `traffic`, `port_owner` |
+//! | runners | [`runner`], [`systemd`], [`process`], `backoff` |
+//! | inside a keeper | `keeper`, `shim`, [`sandbox`], `readiness`, `output`, [`stamps`] |
+//! | the agent's hold on keepers | `group`, `handle`, `record`, `one_shot`, [`leftovers`] |
+//! | what a program is given | `account`, [`own_user`], `folders`, `ownership`, `environment`, `variables` |
+//! | containers and packages | [`image`], [`package`] |
+//! | deadlines that hold without the agent | [`lease`], [`watcher`] |
+//! | the machine | [`proc`], `identity`, [`tool`], `own_copy` |
 
 mod account;
 mod backoff;
@@ -13,6 +25,7 @@ mod error;
 mod folders;
 mod group;
 mod handle;
+mod identity;
 pub mod image;
 mod keeper;
 pub mod lease;
@@ -28,7 +41,7 @@ pub mod proc;
 pub mod process;
 mod readiness;
 mod record;
-mod retiring;
+mod retirement;
 pub mod runner;
 pub mod sandbox;
 mod shim;

@@ -24,14 +24,14 @@ const FILE_MAX: u64 = 512 * 1024;
 const UNWATCHED_MAX: u64 = 8 * FILE_MAX;
 /// Size of the tail that rotation saves.
 const ROTATED_BYTES: u64 = FILE_MAX / 2;
-/// Per component. Each start creates one.
+/// How many files a component keeps. Each start creates one.
 const FILES_MAX: usize = 8;
 /// Files reserved for the first run of a version. A crash loop creates a file per restart, and the first says most
 /// about the cause.
 const FIRST_RUNS_MAX: usize = 3;
 const RESTART_SUFFIX: &str = ".again";
 const SIZE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-const LOCK_PATIENCE: Duration = Duration::from_millis(500);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// How much of the file's end is searched for last lines.
 const TAIL_BYTES: u64 = 4 * 1024;
 /// How many last lines are reported, and how many characters of each.
@@ -66,15 +66,16 @@ impl OutputDirectory {
         in_use.retain(|(_, file)| file.strong_count() > 0);
         let mut files = self.files()?;
         let number = files.last().map_or(1, |last| last.number + 1);
+
+        // Only files that are not in use count towards the limit, and may be deleted.
         files.retain(|file| !in_use.iter().any(|(path, _)| *path == self.path_of(*file)));
         while files.len() + 1 > FILES_MAX {
-            let firsts = files.iter().filter(|file| !file.is_restart).count();
-            let of_firsts = firsts > FIRST_RUNS_MAX || firsts == files.len();
-            let Some(index) = files.iter().position(|file| file.is_restart != of_firsts) else { break };
+            let Some(index) = next_to_delete(&files) else { break };
             let old = self.path_of(files.remove(index));
             fs::remove_file(&old)?;
             let _ = fs::remove_file(rotated_path(&old));
         }
+
         let output = Output::create(self.path_of(LogFile { number, is_restart }))?;
         in_use.push((output.path.clone(), Arc::downgrade(&output.file)));
         Ok(output)
@@ -100,9 +101,10 @@ impl OutputDirectory {
         for entry in fs::read_dir(&self.path)? {
             let name = entry?.file_name();
             let Some(stem) = name.to_str().and_then(|name| name.strip_suffix(".log")) else { continue };
-            let number = stem.strip_suffix(RESTART_SUFFIX).unwrap_or(stem).parse().ok();
-            let number = number.filter(|number| *number < u32::MAX);
-            files.extend(number.map(|number| LogFile { number, is_restart: stem.ends_with(RESTART_SUFFIX) }));
+            let Ok(number) = stem.strip_suffix(RESTART_SUFFIX).unwrap_or(stem).parse() else { continue };
+            if number < u32::MAX {
+                files.push(LogFile { number, is_restart: stem.ends_with(RESTART_SUFFIX) });
+            }
         }
         files.sort_unstable();
         Ok(files)
@@ -114,6 +116,17 @@ impl OutputDirectory {
 struct LogFile {
     number: u32,
     is_restart: bool,
+}
+
+/// Returns the index of the oldest file of a restart. If there is none, or first runs have more than their reserved
+/// number, it is the oldest of a first run.
+fn next_to_delete(files: &[LogFile]) -> Option<usize> {
+    let first_runs = files.iter().filter(|file| !file.is_restart).count();
+    if first_runs > FIRST_RUNS_MAX || first_runs == files.len() {
+        files.iter().position(|file| !file.is_restart)
+    } else {
+        files.iter().position(|file| file.is_restart)
+    }
 }
 
 /// One process's output file, rotated for as long as this value lives.
@@ -152,7 +165,7 @@ impl Output {
         let mut bytes = vec![0; usize::try_from(length - start).unwrap_or(0)];
         let read = self.file.read_at(&mut bytes, start).unwrap_or(0);
         let mut lines = bytes[..read].split_inclusive(|byte| *byte == b'\n').peekable();
-        // It may begin within a time, or within a secret.
+        // The first line is dropped, since it may begin within a time, or within a secret.
         lines.next_if(|first| start > 0 && first.len() < read);
         let text: Vec<u8> = lines.flat_map(|line| stamps::take_off(line).1).copied().collect();
         tail_lines(&String::from_utf8_lossy(&text))
@@ -165,6 +178,7 @@ impl Drop for Output {
     }
 }
 
+/// Returns the last lines that are not blank, shortened, and without secrets or control characters.
 pub(super) fn tail_lines(text: &str) -> Vec<String> {
     let text = groundswell_secrets::mask::mask_cut(text, text.len() as u64 >= TAIL_BYTES);
     let filled: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
@@ -260,10 +274,10 @@ pub(super) fn rotate_own_output() {
     }
 }
 
-/// Neither the agent nor a keeper may hang because the other does.
+/// Locks the file, or gives up after [`LOCK_TIMEOUT`]: neither the agent nor a keeper may hang because the other does.
 fn lock_if_possible(file: &File) {
     let began = Instant::now();
-    while matches!(file.try_lock(), Err(TryLockError::WouldBlock)) && began.elapsed() < LOCK_PATIENCE {
+    while matches!(file.try_lock(), Err(TryLockError::WouldBlock)) && began.elapsed() < LOCK_TIMEOUT {
         std::thread::sleep(Duration::from_millis(1));
     }
 }
@@ -272,8 +286,10 @@ fn lock_if_possible(file: &File) {
 pub fn rotate(path: &Path, file: &File) -> io::Result<()> {
     // Opened anew, since the keeper's descriptor shares its position and its lock with `file`.
     let source = File::open(path).inspect(lock_if_possible);
-    let kept =
-        source.as_ref().map_or_else(|error| Err(error.kind().into()), |source| save_tail(path, source));
+    let kept = match &source {
+        Ok(source) => save_tail(path, source),
+        Err(error) => Err(error.kind().into()),
+    };
     file.set_len(0)?;
     kept
 }
@@ -336,10 +352,10 @@ mod tests {
             let path = &path;
             let shared = file;
             scope.spawn(move || rotate(path, shared).expect("cut"));
-            std::thread::sleep(LOCK_PATIENCE / 20);
+            std::thread::sleep(LOCK_TIMEOUT / 20);
             file.write_all(b"late\n").and_then(|()| file.unlock()).expect("write");
         });
-        assert!(fs::read(rotated_path(&path)).expect("kept") == b"late\n" || began.elapsed() > LOCK_PATIENCE);
+        assert!(fs::read(rotated_path(&path)).expect("kept") == b"late\n" || began.elapsed() > LOCK_TIMEOUT);
     }
 
     #[tokio::test]

@@ -9,10 +9,10 @@ use groundswell_storage::access::OWN_COPY;
 
 use super::ServiceError;
 
-/// Its path stays the same when the agent is updated.
+/// Brings the copy of `shim` up to date, and returns its path. That stays the same when the agent is updated.
 pub async fn own_copy(shim: &Path, data: &Path) -> Result<PathBuf, ServiceError> {
-    static ALONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-    let _alone = ALONE.lock().await;
+    static LOCK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let _guard = LOCK.lock().await;
     let shim = shim.to_owned();
     let path = data.join(OWN_COPY);
     let copied = async {
@@ -30,13 +30,15 @@ pub async fn own_copy(shim: &Path, data: &Path) -> Result<PathBuf, ServiceError>
     copied.await.map_err(failed)
 }
 
+/// Replaces the copy atomically, unless it has the original's size and time.
 fn refresh_copy(original: &Path, copy: &Path) -> io::Result<()> {
-    let stamp = |path: &Path| path.metadata().and_then(|found| Ok((found.len(), found.modified()?)));
-    let (length, modified) = stamp(original)?;
-    if stamp(copy).ok() == Some((length, modified)) {
+    let size_and_time = |path: &Path| path.metadata().and_then(|found| Ok((found.len(), found.modified()?)));
+    let (length, modified) = size_and_time(original)?;
+    if size_and_time(copy).ok() == Some((length, modified)) {
         // Earlier agents closed it to other users.
         return fs::set_permissions(copy, Permissions::from_mode(0o755));
     }
+
     let partial = copy.with_extension("partial");
     let written = fs::copy(original, &partial).and_then(|_| {
         let file = fs::File::open(&partial)?;
@@ -45,5 +47,8 @@ fn refresh_copy(original: &Path, copy: &Path) -> io::Result<()> {
         file.sync_all()?;
         fs::rename(&partial, copy)
     });
-    written.inspect_err(|_| drop(fs::remove_file(&partial)))
+    if written.is_err() {
+        let _ = fs::remove_file(&partial);
+    }
+    written
 }

@@ -15,11 +15,12 @@ use super::{RunAs, proc, tool};
 const HOME: &str = "/nonexistent";
 const SHELL: &str = "/bin/false";
 
-/// `PATH` may lack the folders of system tools.
+/// Looks for a system tool in the usual folders, which `PATH` may lack.
 fn find(program: &str) -> Option<PathBuf> {
     std::env::split_paths(tool::SYSTEM_PATH).map(|folder| folder.join(program)).find(|path| path.is_file())
 }
 
+/// Runs a system tool. The error is the first line of its standard error.
 fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
     let program = find(program).ok_or_else(|| format!("there is no {program}"))?;
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
@@ -30,11 +31,12 @@ fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
     Err(String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or_default().to_owned())
 }
 
-/// It gets a group of its own, and neither a home nor a login. It outlasts its component, since files may belong to it.
+/// Creates the user unless it exists. It gets a group of its own, and neither a home nor a login. It outlasts its
+/// component, since files may belong to it.
 pub(super) fn make_if_missing(name: &str) -> Result<(), String> {
     // The tools lock the user database, and fail if another has it.
-    static ALONE: Mutex<()> = Mutex::new(());
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    static LOCK: Mutex<()> = Mutex::new(());
+    let _guard = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let exists = || User::from_name(name).is_ok_and(|found| found.is_some());
     if exists() {
         return Ok(());
@@ -43,6 +45,7 @@ pub(super) fn make_if_missing(name: &str) -> Result<(), String> {
         let why = "there is neither useradd nor adduser";
         return Err(format!("the user {name} cannot be made ({why}): create it, or change `user`"));
     }
+
     let made = if find("useradd").is_some() {
         run("useradd", &["--system", "--user-group", "-M", "--home-dir", HOME, "--shell", SHELL, name])
     } else {
@@ -66,6 +69,7 @@ pub struct OwnUser {
     gid: u32,
 }
 
+/// Lists the users that agents have made on this machine.
 pub fn all() -> Vec<OwnUser> {
     let text = std::fs::read("/etc/passwd").unwrap_or_default();
     String::from_utf8_lossy(&text).lines().filter_map(OwnUser::parse).collect()
@@ -84,8 +88,9 @@ impl OwnUser {
 
     /// A process that runs as this user. In a container the same id is somebody else.
     pub fn process(&self) -> Option<i32> {
-        let mut all = proc::all_processes();
-        let found = all.find(|pid| proc::user_of(*pid) == Some(self.uid) && proc::shares_namespace(*pid))?;
+        let mut processes = proc::all_processes();
+        let found =
+            processes.find(|pid| proc::user_of(*pid) == Some(self.uid) && proc::shares_namespace(*pid))?;
         Some(found.as_raw_nonzero().get())
     }
 

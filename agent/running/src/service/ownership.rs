@@ -14,7 +14,8 @@ use rustix::process::{Gid, Uid, getegid, geteuid};
 
 use super::account::Account;
 
-/// What lies deeper keeps its owner: no program's folders may keep the next version from starting.
+/// How deep a walk goes. What lies deeper keeps its owner: no program's folders may keep the next version from
+/// starting.
 const DEPTH_MAX: u32 = 256;
 const FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 const OTHERS_READ: u32 = 0o004;
@@ -24,12 +25,13 @@ type Visit<'a> = &'a mut dyn FnMut(&OwnedFd, &Stat) -> io::Result<()>;
 /// Chowns a folder and everything in it that its previous owner owned. Does nothing if the account owns the folder.
 pub(super) fn chown_folder(folder: &Path, account: &Account) -> io::Result<()> {
     let folder = openat(CWD, folder, FOLDER, Mode::empty())?;
-    let before = fstat(&folder)?.st_uid;
-    if before == account.uid() {
+    let previous_owner = fstat(&folder)?.st_uid;
+    if previous_owner == account.uid() {
         return Ok(());
     }
-    let mut hand_over =
-        |file: &OwnedFd, found: &Stat| if found.st_uid == before { give_to(file, account) } else { Ok(()) };
+    let mut hand_over = |file: &OwnedFd, found: &Stat| {
+        if found.st_uid == previous_owner { give_to(file, account) } else { Ok(()) }
+    };
     // The folder itself comes last, so that an interrupted run is repeated.
     walk(&folder, &mut hand_over, DEPTH_MAX)?;
     give_to(&folder, account)
@@ -46,6 +48,7 @@ pub fn share_version(slot: &Path, account: &Account) -> io::Result<()> {
     if account.uid() == geteuid().as_raw() {
         return Ok(());
     }
+
     let mut lacks_acls = false;
     let mut share = |file: &OwnedFd, found: &Stat| match share_entry(file, found, account) {
         Err(error) if Errno::from_io_error(&error) == Some(Errno::NOTSUP) => {
@@ -65,12 +68,14 @@ pub fn share_version(slot: &Path, account: &Account) -> io::Result<()> {
     Ok(())
 }
 
+/// Makes the agent the owner of one file or folder. If others cannot read it, an ACL lets the account do so.
 fn share_entry(file: &OwnedFd, found: &Stat, account: &Account) -> io::Result<()> {
     let is_folder = FileType::from_raw_mode(found.st_mode) == FileType::Directory;
     // A file with several hard links may be someone else's.
     if found.st_nlink > 1 && !is_folder && found.st_uid != account.uid() {
         return Ok(());
     }
+
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     let is_private = |mode: u32| mode & OTHERS_READ == 0;
     let mut mode = found.st_mode;

@@ -1,6 +1,7 @@
 //! Finds the process and the addresses that listen on a TCP port, as far as /proc shows them to this user.
 
 use super::proc;
+use crate::directory::readable_entries;
 use rustix::process::Pid;
 use std::collections::BTreeSet;
 use std::fs;
@@ -35,7 +36,7 @@ pub(super) fn find_owner(port: u16) -> Option<Pid> {
     let targets: Vec<String> =
         listeners().filter(|(at, _)| at.port() == port).map(|(_, target)| target).collect();
     proc::all_processes()
-        .flat_map(|pid| descriptors(pid).map(move |target| (pid, target)))
+        .flat_map(|pid| descriptor_links(pid).map(move |target| (pid, target)))
         .take(DESCRIPTORS_MAX)
         .find_map(|(pid, target)| targets.contains(&target).then_some(pid))
 }
@@ -47,8 +48,8 @@ pub(crate) fn listening_addresses(port: u16) -> Vec<SocketAddr> {
 
 /// Where the descendants of a process listen.
 pub fn ports_below(ancestor: Pid) -> Vec<SocketAddr> {
-    let inherited: Vec<String> = descriptors(ancestor).collect();
-    let open = proc::descendants(ancestor).into_iter().flat_map(|(pid, _)| descriptors(pid));
+    let inherited: Vec<String> = descriptor_links(ancestor).collect();
+    let open = proc::descendants(ancestor).into_iter().flat_map(|(pid, _)| descriptor_links(pid));
     let open: Vec<String> = open.take(DESCRIPTORS_MAX).filter(|target| !inherited.contains(target)).collect();
     listeners().filter_map(|(at, target)| open.contains(&target).then_some(at)).collect()
 }
@@ -59,11 +60,11 @@ pub(super) fn has_clients(process: Pid, ports: &[u16]) -> bool {
     let clients = sockets.filter(|socket| socket.is_connected && ports.contains(&socket.address.port()));
     let clients: BTreeSet<String> = clients.map(|socket| socket.link).collect();
     let processes = proc::descendants(process).into_iter().map(|(pid, _)| pid).chain([process]);
-    processes.flat_map(descriptors).take(DESCRIPTORS_MAX).any(|target| clients.contains(&target))
+    processes.flat_map(descriptor_links).take(DESCRIPTORS_MAX).any(|target| clients.contains(&target))
 }
 
 /// A TCP socket in a table of the kernel.
-pub(super) struct Listed {
+pub(super) struct SocketEntry {
     pub(super) address: SocketAddr,
     pub(super) listens: bool,
     pub(super) is_connected: bool,
@@ -71,13 +72,13 @@ pub(super) struct Listed {
     link: String,
 }
 
-/// Those of the network that a process is in. `None` if that cannot be seen.
-pub(super) fn sockets_of(pid: Pid) -> Option<Vec<Listed>> {
+/// Lists the TCP sockets in a process's network namespace, or returns `None` if that cannot be seen.
+pub(super) fn sockets_of(pid: Pid) -> Option<Vec<SocketEntry>> {
     let folder = format!("/proc/{}/net", pid.as_raw_nonzero());
     fs::metadata(format!("{folder}/tcp")).is_ok().then(|| sockets_in(&folder))
 }
 
-fn sockets_in(folder: &str) -> Vec<Listed> {
+fn sockets_in(folder: &str) -> Vec<SocketEntry> {
     let read = |table| {
         let mut text = Vec::new();
         let _ = fs::File::open(format!("{folder}/{table}"))
@@ -87,15 +88,20 @@ fn sockets_in(folder: &str) -> Vec<Listed> {
     ["tcp", "tcp6"].into_iter().flat_map(read).collect()
 }
 
+/// Lists the address of each listening socket, and what a descriptor of it links to.
 fn listeners() -> impl Iterator<Item = (SocketAddr, String)> {
-    sockets_in("/proc/net").into_iter().filter(|one| one.listens).map(|one| (one.address, one.link))
+    sockets_in("/proc/net")
+        .into_iter()
+        .filter(|socket| socket.listens)
+        .map(|socket| (socket.address, socket.link))
 }
 
-fn parse_line(line: &str) -> Option<Listed> {
+/// Parses a line of `/proc/net/tcp`. Counted from 0, field 1 is the local address, 3 the state and 9 the inode.
+fn parse_line(line: &str) -> Option<SocketEntry> {
     let fields: Vec<&str> = line.split_ascii_whitespace().collect();
     let (ip, port) = fields.get(1)?.split_once(':')?;
     let state = *fields.get(3)?;
-    Some(Listed {
+    Some(SocketEntry {
         address: SocketAddr::new(parse_ip(ip)?, u16::from_str_radix(port, 16).ok()?),
         listens: state == LISTEN,
         is_connected: state == ESTABLISHED,
@@ -120,8 +126,9 @@ pub fn parse_ip(text: &str) -> Option<IpAddr> {
     }
 }
 
-fn descriptors(pid: Pid) -> impl Iterator<Item = String> {
-    let entries = fs::read_dir(format!("/proc/{}/fd", pid.as_raw_nonzero())).into_iter().flatten().flatten();
+/// Lists what a process's descriptors link to, such as `socket:[1234]`.
+fn descriptor_links(pid: Pid) -> impl Iterator<Item = String> {
+    let entries = readable_entries(format!("/proc/{}/fd", pid.as_raw_nonzero()));
     entries.filter_map(|entry| Some(fs::read_link(entry.path()).ok()?.to_str()?.to_owned()))
 }
 

@@ -1,5 +1,6 @@
 //! Reads process information from /proc, without caching.
 
+use crate::directory::readable_entries;
 use rustix::param::clock_ticks_per_second;
 use rustix::process::Pid;
 use rustix::time::{ClockId, clock_gettime};
@@ -117,7 +118,7 @@ pub fn command_line(pid: Pid) -> Vec<String> {
 }
 
 pub fn all_processes() -> impl Iterator<Item = Pid> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let entries = readable_entries("/proc");
     entries.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?))
 }
 
@@ -136,12 +137,13 @@ pub fn resident_bytes(pid: u32) -> Option<u64> {
     kibibytes.checked_mul(1_024)
 }
 
-/// Cheap, but counts shared pages for each process. Pages of files are left out, since the kernel can drop them.
+/// Returns a process's memory in bytes. This is cheap, but counts shared pages for each process. Pages of files are
+/// left out, since the kernel can drop them.
 pub fn resident(pid: i32) -> Option<u64> {
     sum_of_fields(pid, "status", ["RssAnon:", "RssShmem:"])
 }
 
-/// Counts shared pages once, but walks the page tables.
+/// Like [`resident`], but divides shared pages among their users, for which the kernel walks the page tables.
 pub fn proportional(pid: i32) -> Option<u64> {
     sum_of_fields(pid, "smaps_rollup", ["Pss_Anon:", "Pss_Shmem:"]).or_else(|| resident(pid))
 }

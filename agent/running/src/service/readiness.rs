@@ -27,21 +27,21 @@ impl NotifySocket {
     /// Binds the socket below `directory`, or in the system's temporary directory if that path is too long.
     pub(super) fn open(directory: &Path) -> io::Result<Self> {
         let prefix = format!("notify-{}-", std::process::id());
-        let mut own = tempfile::Builder::new().prefix(&prefix).tempdir_in(directory)?;
-        if own.path().as_os_str().len() + SECRET_LETTERS + "//s".len() > SOCKET_PATH_MAX {
+        let mut outer = tempfile::Builder::new().prefix(&prefix).tempdir_in(directory)?;
+        if outer.path().as_os_str().len() + SECRET_LETTERS + "//s".len() > SOCKET_PATH_MAX {
             // A deep state directory does not fit into a socket address.
-            own = tempfile::Builder::new().prefix("swell-notify-").tempdir()?;
+            outer = tempfile::Builder::new().prefix("swell-notify-").tempdir()?;
         }
         // A service that drops privileges must reach the socket, but other users must not. So it is world-writable,
         // under a name that only the service knows.
         let inner =
-            tempfile::Builder::new().prefix("").rand_bytes(SECRET_LETTERS).tempdir_in(own.path())?.keep();
+            tempfile::Builder::new().prefix("").rand_bytes(SECRET_LETTERS).tempdir_in(outer.path())?.keep();
         let path = inner.join("s");
         let socket = UnixDatagram::bind(&path)?;
-        for (path, mode) in [(own.path(), 0o711), (&inner, 0o711), (&path, 0o666)] {
+        for (path, mode) in [(outer.path(), 0o711), (&inner, 0o711), (&path, 0o666)] {
             std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
         }
-        Ok(Self { socket, path, _directory: own })
+        Ok(Self { socket, path, _directory: outer })
     }
 
     /// `NOTIFY_SOCKET` for the service.
@@ -49,7 +49,7 @@ impl NotifySocket {
         &self.path
     }
 
-    /// Cancel-safe.
+    /// Waits for the next message. Cancel-safe.
     pub(super) async fn receive(&self) -> Vec<u8> {
         let mut buffer = [0; NOTIFICATION_MAX];
         loop {

@@ -11,7 +11,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 const FOLDER: &str = "processes";
-/// Read limit. Enough for the most instances of several versions.
+/// How many records are read. It is enough for the most instances of several versions.
 const RECORDS_MAX: usize = 1_024;
 
 /// The directory of one component's records.
@@ -89,7 +89,7 @@ fn temporary_name(pid: u32) -> String {
     format!("{pid}.new")
 }
 
-/// For the removal of what a process that is just ending may remove too.
+/// Treats the removal of a missing file as a success. A process that is just ending may have removed it too.
 pub(super) fn accept_missing(removed: io::Result<()>) -> io::Result<()> {
     match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -32,7 +32,7 @@ pub struct Program {
     pub unit: Option<String>,
     /// A runner adds only what a login sets, and the variables of sockets, notification, watchdog and secrets.
     pub environment: BTreeMap<String, String>,
-    /// `None` for the agent's own.
+    /// The user that it runs as, or `None` for the agent's own.
     pub account: Option<Account>,
     /// `writable` includes the component's own folders.
     pub sandbox: Sandbox,
@@ -44,16 +44,21 @@ pub struct Program {
     pub secret_variables: BTreeMap<String, String>,
     /// The process sends `READY=1` within this time of each start.
     pub notify_within: Option<Duration>,
+    /// The process is killed unless it sends `WATCHDOG=1` this often.
     pub watchdog: Option<Duration>,
+    /// The time between SIGTERM and SIGKILL.
     pub grace: Duration,
     /// Restarts in a row before the runner gives up; `None` for no limit.
     pub restarts_max: Option<u32>,
-    /// The limit is only recorded, since an agent before 0.4 restarts a service whose record lacks it.
+    /// Turns `restarts_max` off. That is still recorded, since an agent before 0.4 restarts a service whose record
+    /// lacks it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub restarts_for_ever: bool,
-    /// Processes that share a socket need it non-blocking; a plain accept loop needs it blocking.
+    /// Whether its sockets are non-blocking, as they are where two versions overlap. Processes that share a socket need
+    /// it non-blocking; a plain accept loop needs it blocking.
     pub nonblocking: bool,
-    /// It alone gets SIGTERM, and passes that on to its server when the requests are answered.
+    /// The main process is our proxy. It alone gets SIGTERM, and passes that on to its server when the requests are
+    /// answered.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_proxy: bool,
     /// It runs in a container of its own. A runner starts what [`super::image::on_machine`] makes of it.
@@ -69,6 +74,7 @@ impl Program {
         if self.restarts_for_ever { None } else { self.restarts_max }
     }
 
+    /// Fails if the program is forbidden, or belongs in a container.
     pub(super) fn check_permitted(&self) -> Result<(), ServiceError> {
         if self.container.is_some() {
             return Err(ServiceError::Settings {
@@ -166,10 +172,10 @@ pub trait Runner: Debug + Send + Sync {
     /// A socket that an earlier agent opened, if it still listens.
     fn adopt_socket(&self, id: String, spec: SocketSpec) -> BoxFuture<'_, Option<Socket>>;
 
-    /// Called when no instance uses the socket any more. Afterwards it does not listen.
+    /// Closes a socket that no instance uses any more. Afterwards it does not listen.
     fn close_socket(&self, socket: Arc<Socket>) -> BoxFuture<'_, ()>;
 
-    /// Does not wait for the program. It gets `sockets` as descriptors 3, 4, … in this order.
+    /// Starts an instance, and does not wait for the program. It gets `sockets` as descriptors 3, 4, … in this order.
     fn start(
         &self,
         program: Program,

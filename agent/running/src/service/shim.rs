@@ -24,12 +24,19 @@ use std::time::Duration;
 pub const SHIM_COMMAND: &str = "exec-service";
 /// Makes the subcommand run as a keeper.
 pub(super) const KEEP_FLAG: &str = "--keep";
+/// Runs a command until a deadline that the agent moves.
 pub(super) const WATCH_FLAG: &str = "--watch";
+/// Runs a service that must end with its lease.
 pub(super) const LEASED_FLAG: &str = "--leased";
+/// Watches that lease.
 pub(super) const GUARD_FLAG: &str = "--guard";
+/// Installs Debian packages.
 pub(super) const INSTALL_FLAG: &str = "--install";
+/// Runs a container.
 pub(super) const CONTAINER_FLAG: &str = "--container";
+/// Runs a command in a container that serves.
 pub(super) const INSIDE_FLAG: &str = "--inside";
+/// Removes the containers of killed processes.
 pub(super) const CLEANUP_FLAG: &str = "--remove-containers";
 /// Passes the records directory to the keeper; hidden from the service.
 pub(super) const RECORDS_VARIABLE: &str = "SWELL_PROCESS_RECORDS";
@@ -76,6 +83,7 @@ pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
     let Some((program, arguments)) = argv.split_first() else {
         return io::Error::new(io::ErrorKind::InvalidInput, "exec-service: no program was named");
     };
+
     let ended = match flag {
         Some(KEEP_FLAG) => run_keeper(&argv),
         Some(WATCH_FLAG) => block_on(watcher::run(&argv)),
@@ -97,12 +105,19 @@ pub(super) fn block_on<T>(work: impl Future<Output = io::Result<T>>) -> io::Resu
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
 }
 
-/// Fails with exit code 1, since 127 would suggest a missing program.
+/// Installs packages, and returns the exit code. A failure gives 1, since 127 would suggest a missing program.
 fn install(files: &[OsString]) -> u8 {
     let files: Vec<PathBuf> = files.iter().map(PathBuf::from).collect();
-    block_on(package::install(&files)).inspect_err(|error| print_error(error)).is_err().into()
+    match block_on(package::install(&files)) {
+        Ok(()) => 0,
+        Err(error) => {
+            print_error(&error);
+            1
+        }
+    }
 }
 
+/// Confines this process, and execs the program. Returns only on failure.
 fn become_service(program: &OsStr, arguments: &[OsString]) -> io::Result<Infallible> {
     let mut confinement = Confinement::inherited()?;
     confinement.fill_in_secrets()?;
@@ -118,6 +133,7 @@ fn become_service(program: &OsStr, arguments: &[OsString]) -> io::Result<Infalli
         // it.
         None => drop(set_parent_process_death_signal(Some(Signal::KILL))),
     }
+
     let mut command = Command::new(program);
     // Replacing stdin closes the keeper's pipe, which signals that the program is starting.
     command.args(arguments).env_remove(RECORDS_VARIABLE).env_remove(ACCOUNT_VARIABLE).stdin(Stdio::null());

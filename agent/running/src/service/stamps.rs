@@ -4,7 +4,7 @@
 
 use jiff::Timestamp;
 
-/// With the space after it.
+/// The length of a time in bytes, with the space after it.
 const LENGTH: usize = 25;
 
 /// Puts the time before each line that begins in the output.
@@ -18,10 +18,11 @@ impl Stamper {
         let time = format!("{now:.3} ");
         let mut stamped = Vec::new();
         for line in output.split_inclusive(|byte| *byte == b'\n') {
-            if !std::mem::replace(&mut self.is_within_line, !line.ends_with(b"\n")) {
+            if !self.is_within_line {
                 stamped.extend(time.as_bytes());
             }
             stamped.extend(line);
+            self.is_within_line = !line.ends_with(b"\n");
         }
         stamped
     }

@@ -49,7 +49,9 @@ impl ServiceStatus {
 pub struct Overview {
     pub runner: Option<RunnerKind>,
     pub ports: Vec<Port>,
+    /// The ports that reach only the new version, while two versions share the traffic.
     pub preview_ports: Vec<Port>,
+    /// The new version's percentage of new connections during that time.
     pub share: Option<u8>,
     pub instances: Vec<WatchedInstance>,
     /// The serving version has been ready once.
@@ -58,6 +60,7 @@ pub struct Overview {
     pub(super) draining: Weak<()>,
 }
 
+/// An instance of either version, with its live status.
 #[derive(Clone, Debug)]
 pub struct WatchedInstance {
     pub id: String,
@@ -77,34 +80,46 @@ impl Overview {
         self.draining.strong_count() > 0 || self.instances.iter().any(|instance| !instance.is_serving)
     }
 
+    /// Sums up the serving version's instances.
     pub fn status(&self) -> ServiceStatus {
-        let all: Vec<InstanceStatus> =
+        let instances: Vec<InstanceStatus> =
             self.serving().map(|instance| instance.status.borrow().clone()).collect();
-        let any = |state| all.iter().any(|instance| instance.state == state);
-        let state = match () {
-            () if any(InstanceState::GaveUp) => ServiceState::GaveUp,
-            () if any(InstanceState::Waiting) => ServiceState::Waiting,
-            () if any(InstanceState::Starting) => ServiceState::Starting,
-            () if !any(InstanceState::Running) => ServiceState::Stopped,
-            () if self.was_ready => ServiceState::Running,
-            () => ServiceState::Starting,
+        let any = |state| instances.iter().any(|instance| instance.state == state);
+        let state = if any(InstanceState::GaveUp) {
+            ServiceState::GaveUp
+        } else if any(InstanceState::Waiting) {
+            ServiceState::Waiting
+        } else if any(InstanceState::Starting) {
+            ServiceState::Starting
+        } else if !any(InstanceState::Running) {
+            ServiceState::Stopped
+        } else if self.was_ready {
+            ServiceState::Running
+        } else {
+            ServiceState::Starting
         };
-        let worst = all
+
+        let worst = instances
             .iter()
             .max_by_key(|instance| (instance.state != InstanceState::Running, instance.exits))
             .cloned()
             .unwrap_or_default();
         ServiceStatus {
             state,
-            pid: all.iter().find_map(|instance| instance.pid).filter(|_| self.was_ready),
-            restarts: all.iter().fold(0, |sum, instance| sum.saturating_add(instance.exits)),
+            pid: if self.was_ready { instances.iter().find_map(|instance| instance.pid) } else { None },
+            restarts: instances.iter().fold(0, |sum, instance| sum.saturating_add(instance.exits)),
             last_exit: worst.last_exit,
             last_lines: worst.last_lines,
         }
     }
 
     pub(super) fn publish(&self, status: &watch::Sender<ServiceStatus>) {
-        status.send_if_modified(|status| std::mem::replace(status, self.status()) != *status);
+        status.send_if_modified(|published| {
+            let current = self.status();
+            let has_changed = current != *published;
+            *published = current;
+            has_changed
+        });
     }
 }
 
@@ -115,9 +130,14 @@ pub(super) async fn follow_instances(
 ) {
     loop {
         let mut instances = overview.borrow_and_update().instances.clone();
+
+        // The channel of an instance that has ended would wake this loop without end.
         instances.retain(|instance| instance.status.has_changed().is_ok());
-        instances.iter_mut().for_each(|instance| instance.status.mark_unchanged());
+        for instance in &mut instances {
+            instance.status.mark_unchanged();
+        }
         overview.borrow().publish(&status);
+
         let changes: Vec<_> =
             instances.iter_mut().map(|instance| Box::pin(instance.status.changed())).collect();
         let has_instances = !changes.is_empty();

@@ -9,13 +9,13 @@ use groundswell_secrets::mask::mask_cut;
 use tokio::process::Command;
 
 pub const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// For a command that only asks.
+/// The timeout for a command that only asks.
 pub const QUICK: Duration = Duration::from_secs(60);
-/// For a command that reads a whole archive.
+/// The timeout for a command that reads a whole archive.
 pub(crate) const SLOW: Duration = Duration::from_secs(15 * 60);
-const COMPLAINT_MAX: usize = 400;
+const STDERR_BYTES_MAX: usize = 400;
 
-/// Looks in `PATH`.
+/// Returns the absolute path of an executable in `PATH`.
 pub fn find(name: &str) -> Option<PathBuf> {
     let folders = std::env::var_os("PATH").unwrap_or_else(|| SYSTEM_PATH.into());
     std::env::split_paths(&folders).map(|folder| folder.join(name)).find(|path| {
@@ -24,7 +24,7 @@ pub fn find(name: &str) -> Option<PathBuf> {
     })
 }
 
-/// The standard output of a command, or the end of its complaint.
+/// Runs a command for at most `limit`, and returns its standard output. An error holds the end of its standard error.
 pub async fn output(command: &mut Command, limit: Duration) -> Result<String, String> {
     run(command.stdout(Stdio::piped()), limit).await
 }
@@ -53,8 +53,8 @@ async fn finish(command: &mut Command, limit: Duration) -> Result<String, String
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    let tail = &output.stderr[output.stderr.len().saturating_sub(COMPLAINT_MAX)..];
-    let complaint = String::from_utf8_lossy(tail);
-    let complaint = mask_cut(&complaint, tail.len() == COMPLAINT_MAX).replace(char::is_control, " ");
-    Err(format!("{name} failed ({}): {}", output.status, complaint.trim()))
+    let tail = &output.stderr[output.stderr.len().saturating_sub(STDERR_BYTES_MAX)..];
+    let stderr = String::from_utf8_lossy(tail);
+    let stderr = mask_cut(&stderr, tail.len() == STDERR_BYTES_MAX).replace(char::is_control, " ");
+    Err(format!("{name} failed ({}): {}", output.status, stderr.trim()))
 }

@@ -23,6 +23,11 @@ use super::runner::SocketSpec;
 /// needs no privilege.
 const PREVIEW_HOP_LIMIT: u8 = 83;
 const PREVIEW_CONNECTIONS_MAX: usize = 64;
+/// Offsets in the headers of IP packets.
+const IPV4_TTL: i32 = 8;
+const IPV4_SOURCE: i32 = 12;
+const IPV6_HOP_LIMIT: i32 = 7;
+const IPV6_SOURCE: i32 = 8;
 /// Spreads neighbouring addresses evenly: 2^32 divided by the golden ratio.
 const HASH_FACTOR: u32 = 0x9E37_79B1;
 
@@ -71,18 +76,25 @@ pub(super) fn steer(member: &TcpListener, index: u32, percent: u8, by: TrafficBy
     Ok(setsockopt(member, AttachReusePortCbpf, &sock_fprog { len, filter: code.as_mut_ptr() })?)
 }
 
+/// Returns the BPF program that picks the socket at `index` for `percent` of connections.
 fn program(index: u32, percent: u8, by: TrafficBy) -> Vec<sock_filter> {
-    let mut code = if_ipv6(&[header(libc::BPF_B, 7)], &[header(libc::BPF_B, 8)]);
+    // A connection from the preview port always goes to `index`.
+    let mut code =
+        if_ipv6(&[load_header(libc::BPF_B, IPV6_HOP_LIMIT)], &[load_header(libc::BPF_B, IPV4_TTL)]);
     code.extend([
         jump(libc::BPF_JEQ, PREVIEW_HOP_LIMIT.into(), 0, 3),
-        extension(libc::SKF_AD_HATYPE),
+        load_extension(libc::SKF_AD_HATYPE),
         jump(libc::BPF_JEQ, libc::ARPHRD_LOOPBACK.into(), 0, 1),
         statement(libc::BPF_RET, index),
     ]);
+
+    // Any other gets a 32-bit number: a random one, or a hash of the client's address.
     match by {
-        TrafficBy::Random => code.push(extension(libc::SKF_AD_RANDOM)),
-        TrafficBy::Client => code.extend(if_ipv6(&hash_words(8, 4), &hash_words(12, 1))),
+        TrafficBy::Random => code.push(load_extension(libc::SKF_AD_RANDOM)),
+        TrafficBy::Client => code.extend(if_ipv6(&hash_words(IPV6_SOURCE, 4), &hash_words(IPV4_SOURCE, 1))),
     }
+
+    // Its upper 16 bits are compared with the share.
     code.extend([
         statement(libc::BPF_ALU | libc::BPF_RSH, 16),
         jump(libc::BPF_JGE, (u32::from(percent) << 16) / 100, 1, 0),
@@ -92,11 +104,11 @@ fn program(index: u32, percent: u8, by: TrafficBy) -> Vec<sock_filter> {
     code
 }
 
-/// Decided for each packet, since `[::]` takes IPv4 too.
+/// Returns code that branches on the packet's IP version. That is decided for each packet, since `[::]` takes IPv4 too.
 fn if_ipv6(then: &[sock_filter], otherwise: &[sock_filter]) -> Vec<sock_filter> {
     let length = |code: &[sock_filter]| u8::try_from(code.len()).expect("a few instructions");
     let test = [
-        header(libc::BPF_B, 0),
+        load_header(libc::BPF_B, 0),
         statement(libc::BPF_ALU | libc::BPF_RSH, 4),
         jump(libc::BPF_JEQ, 6, 0, length(then) + 1),
     ];
@@ -108,7 +120,7 @@ fn hash_words(offset: i32, words: i32) -> Vec<sock_filter> {
     let mix = |word| {
         [
             statement(libc::BPF_MISC | libc::BPF_TAX, 0),
-            header(libc::BPF_W, offset + 4 * word),
+            load_header(libc::BPF_W, offset + 4 * word),
             statement(libc::BPF_ALU | libc::BPF_ADD | libc::BPF_X, 0),
             statement(libc::BPF_ALU | libc::BPF_MUL, HASH_FACTOR),
         ]
@@ -116,11 +128,11 @@ fn hash_words(offset: i32, words: i32) -> Vec<sock_filter> {
     (0..words).flat_map(mix).collect()
 }
 
-fn header(size: u32, offset: i32) -> sock_filter {
+fn load_header(size: u32, offset: i32) -> sock_filter {
     statement(libc::BPF_LD | libc::BPF_ABS | size, (libc::SKF_NET_OFF + offset).cast_unsigned())
 }
 
-fn extension(number: i32) -> sock_filter {
+fn load_extension(number: i32) -> sock_filter {
     statement(libc::BPF_LD | libc::BPF_ABS, (libc::SKF_AD_OFF + number).cast_unsigned())
 }
 
@@ -161,6 +173,7 @@ async fn relay_all(listener: tokio::net::TcpListener, shared: SocketAddr) {
     }
 }
 
+/// Connects a client of the preview port to the shared port, with the hop limit that marks it.
 async fn relay(mut client: TcpStream, shared: SocketAddr) -> io::Result<()> {
     let socket = if shared.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     match shared {

@@ -1,9 +1,10 @@
-//! `${NAME}` in commands and environments.
+//! Expands `${NAME}` in commands and environments, and names the variables of ports.
 
 use std::collections::BTreeMap;
 
 use groundswell_release::definition::variable_name;
 
+/// Returns `SWELL_PORT_NAME` and `SWELL_ADDRESS_NAME` for a port, with their values.
 pub fn port_variables(name: &str, address: std::net::SocketAddr) -> [(String, String); 2] {
     [
         (variable_name("SWELL_PORT", name), address.port().to_string()),
@@ -11,7 +12,7 @@ pub fn port_variables(name: &str, address: std::net::SocketAddr) -> [(String, St
     ]
 }
 
-/// Unknown names are left for the program, which may be a shell.
+/// Replaces each `${NAME}` by its value. Unknown names are left for the program, which may be a shell.
 pub fn expand(text: &str, variables: &BTreeMap<String, String>) -> String {
     let mut parts = text.split("${");
     let mut expanded = parts.next().unwrap_or_default().to_owned();

@@ -22,12 +22,12 @@ use tokio::sync::{mpsc, watch};
 use super::keeper::{exit_code, reap, signal_descendants};
 use super::shim::{SHIM_COMMAND, WATCH_FLAG, print_error};
 
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// For the last output to reach a slow reader.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the last output may take to reach a slow reader.
 const OUTPUT_WAIT: Duration = Duration::from_secs(10);
 const LINE_BYTES_MAX: u64 = 8 * 1024;
 
-/// Milliseconds since the boot, with the time that the machine slept.
+/// A moment, in milliseconds since the boot. The time that the machine has slept counts too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Deadline(u64);
 
@@ -52,7 +52,7 @@ impl Deadline {
     }
 }
 
-/// The agent's end.
+/// The agent's end of the socket.
 pub struct Watch {
     name: String,
     listener: tokio::net::UnixListener,
@@ -69,36 +69,38 @@ impl Watch {
         Ok(Self { name, listener: tokio::net::UnixListener::from_std(listener)? })
     }
 
-    /// What goes before the command. `swell` must be a copy that its user may run.
+    /// Returns the words to put before a command so that it runs under a watcher. `swell` must be a copy that its user
+    /// may run.
     pub fn words(&self, swell: &Path) -> [String; 4] {
         [&swell.display().to_string(), SHIM_COMMAND, WATCH_FLAG, &self.name].map(str::to_owned)
     }
 
-    /// Serves the watcher that runs as `user`, until its output ends.
+    /// Sends each `deadline` to the watcher that runs as `user`, and passes its output to `lines` until that ends.
     pub async fn serve(
         self,
         user: u32,
         mut deadline: watch::Receiver<Deadline>,
         lines: Option<mpsc::Sender<String>>,
     ) -> io::Result<()> {
-        let (from, mut to) = loop {
+        let (reader, mut writer) = loop {
             let (stream, _) = self.listener.accept().await?;
             if stream.peer_cred()?.uid() == user {
                 break stream.into_split();
             }
         };
+
         let send = async {
             loop {
                 let Deadline(at) = *deadline.borrow_and_update();
-                if to.write_u64_le(at).await.is_err() || deadline.changed().await.is_err() {
+                if writer.write_u64_le(at).await.is_err() || deadline.changed().await.is_err() {
                     return std::future::pending().await;
                 }
             }
         };
         let receive = async {
-            let mut from = BufReader::new(from);
+            let mut reader = BufReader::new(reader);
             let mut line = Vec::new();
-            while (&mut from).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await? > 0 {
+            while (&mut reader).take(LINE_BYTES_MAX).read_until(b'\n', &mut line).await? > 0 {
                 let text = String::from_utf8_lossy(&line).trim_end_matches(['\n', '\r']).to_owned();
                 if let Some(lines) = &lines {
                     // The command goes on when its reader has gone.
@@ -114,7 +116,8 @@ impl Watch {
     }
 }
 
-/// `words` are the socket's name and the command. Returns the command's exit code, once all its processes are gone.
+/// Runs the command, and kills it at the deadline. `words` are the socket's name and the command. Returns the command's
+/// exit code, once all its processes are gone.
 pub(super) async fn run(words: &[OsString]) -> io::Result<u8> {
     let [name, program, arguments @ ..] = words else { return Err(io::ErrorKind::InvalidInput.into()) };
     set_child_subreaper(Some(getpid()))?;
@@ -125,6 +128,7 @@ pub(super) async fn run(words: &[OsString]) -> io::Result<u8> {
     if is_late() {
         return Err(io::Error::other("its lease has ended"));
     }
+
     let (output, input) = io::pipe()?;
     let child = Command::new(program).args(arguments).stdout(input.try_clone()?).stderr(input).spawn();
     let cannot_run = |error| {
@@ -135,39 +139,40 @@ pub(super) async fn run(words: &[OsString]) -> io::Result<u8> {
     };
     let main = Pid::from_child(&child.map_err(cannot_run)?);
     let copying = std::thread::spawn(move || copy_output(output, agent));
+
     let mut status = None;
-    let mut was_late = false;
+    let mut missed_deadline = false;
     loop {
         let reaped = reap(main);
         status = status.or(reaped.main);
         if reaped.childless {
             break;
         }
-        was_late |= status.is_none() && is_late();
-        if was_late || status.is_some() {
+        missed_deadline |= status.is_none() && is_late();
+        if missed_deadline || status.is_some() {
             signal_descendants(Signal::KILL);
         }
-        if tokio::time::timeout(LOOK_EVERY, terminate.recv()).await.is_ok() && status.is_none() {
+        let got_sigterm = tokio::time::timeout(POLL_INTERVAL, terminate.recv()).await.is_ok();
+        if got_sigterm && status.is_none() {
             let _ = kill_process(main, Signal::TERM);
         }
     }
-    if was_late {
-        super::image::remove_after_kill(
-            &words.iter().map(|word| word.to_string_lossy().into_owned()).collect::<Vec<_>>(),
-        )
-        .await;
+
+    if missed_deadline {
+        let command: Vec<String> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+        super::image::remove_after_kill(&command).await;
     }
     let give_up = Deadline::after(OUTPUT_WAIT);
     while !copying.is_finished() && !give_up.has_passed() {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    if was_late {
+    if missed_deadline {
         print_error(&"it was killed, since its lease was not renewed");
     }
     Ok(exit_code(status))
 }
 
-/// Waits for the first.
+/// Waits for the agent's first deadline, and returns a value that a thread keeps at the latest one.
 fn follow_deadlines(mut agent: UnixStream) -> io::Result<Arc<AtomicU64>> {
     let mut next = move || {
         let mut bytes = [0; 8];
@@ -183,7 +188,7 @@ fn follow_deadlines(mut agent: UnixStream) -> io::Result<Arc<AtomicU64>> {
     Ok(deadline)
 }
 
-/// On a thread of its own, since either write may block.
+/// Copies the command's output to standard output and to the agent. It needs a thread, since either write may block.
 fn copy_output(mut output: io::PipeReader, mut agent: UnixStream) {
     let mut buffer = [0; 8 * 1024];
     while let Ok(length @ 1..) = output.read(&mut buffer) {

@@ -1,4 +1,4 @@
-//! `swell exec-service --container`: the foreground process that stands for one container.
+//! `swell exec-service --container`: the wrapper, a foreground process that runs one container and ends with it.
 //!
 //! A container need not descend from the engine's client, so a runner's signals do not reliably reach it. This process
 //! stops it through the engine. The container is named after the service's main process, so that others can remove it after
@@ -21,58 +21,67 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::engine::Engine;
-use super::serving::{News, Proxy, Started, leave_killed_note};
-use super::setup::Setup;
-use super::steering::Steering;
+use super::engine::{ContainerInfo, Engine};
+use super::killed_note::leave_killed_note;
+use super::links::LinkTable;
+use super::proxy_channel::{News, ProxyChannel};
+use super::readiness::{RunningContainer, addresses_for_proxy};
+use super::setup::{Serving, Setup};
 use super::{inherited_program, network, options, volumes};
 use crate::service::group::{wait_for_exit, watch_exit};
+use crate::service::identity::identity;
 use crate::service::keeper::exit_code;
 use crate::service::readiness::{NotifySocket, has_line};
 use crate::service::runner::Program;
-use crate::service::sandbox::secrets::{self, PrivateFolder, identity};
+use crate::service::sandbox::secrets::{self, PrivateFolder};
 use crate::service::{print_error, tool};
 
 const POLL_PAUSE: Duration = Duration::from_millis(50);
-const ENGINE_PAUSE: Duration = Duration::from_secs(1);
-const REPAIR_EVERY: Duration = Duration::from_secs(5);
-const KILLED: u8 = 137;
+const ENGINE_RETRY_PAUSE: Duration = Duration::from_secs(1);
+const LINK_REPAIR_INTERVAL: Duration = Duration::from_secs(5);
+/// The exit code after SIGKILL: 128 plus the signal's number.
+const KILLED_EXIT_CODE: u8 = 137;
 
+/// The state of the wrapper.
 struct Container {
     engine: Engine,
     name: String,
     program: Program,
+    /// Receives the container's sd_notify(3) messages.
     notify: NotifySocket,
+    /// Holds the container's secrets and its file of variables.
     private: PrivateFolder,
-    proxy: Proxy,
-    steering: Mutex<Steering>,
-    /// Cancelled when it is asked to end.
+    proxy: ProxyChannel,
+    links: Mutex<LinkTable>,
+    /// Cancelled when the runner or the proxy asks the wrapper to end.
     ending: CancellationToken,
-    /// Its first process.
+    /// The container's first process.
     pid: OnceLock<Pid>,
+    /// When the engine was first told to stop the container.
     signalled_at: OnceLock<Instant>,
 }
 
-/// `words` are engine, scope and image. Returns the container's exit code.
+/// Runs the inherited program in a new container, and returns its exit code. `words` are engine, scope and image.
 pub(crate) async fn run_container(words: &[OsString]) -> io::Result<u8> {
     if std::env::var_os("LISTEN_FDS").is_some() {
         return Err(io::Error::other("a container cannot inherit sockets: let the program open its ports"));
     }
-    let [engine, scope, image] = texts(words)?;
+    let [engine, scope, image] = exact_arguments(words)?;
     let engine = Engine { program: engine, scope };
     let program = inherited_program()?;
     let mut terminate = signal(SignalKind::terminate())?;
     // If the keeper is killed, live long enough to stop the container.
     set_parent_process_death_signal(Some(rustix::process::Signal::TERM))?;
-    let proxy = Proxy::inherited(program.container.as_ref().and_then(|setup| setup.serving()))?;
-    let main = if proxy.is_there() { getppid() } else { Some(getpid()) };
-    let name = engine.container_of(
-        &main.and_then(identity).ok_or_else(|| io::Error::other("/proc shows no entry of its process"))?,
-    );
+
+    let proxy = ProxyChannel::inherited(program.container.as_ref().and_then(|setup| setup.serving()))?;
+    let main = if proxy.exists() { getppid() } else { Some(getpid()) };
+    let owner =
+        main.and_then(identity).ok_or_else(|| io::Error::other("/proc shows no entry of its process"))?;
+    let name = engine.container_name(&owner);
     let private = PrivateFolder::create()?;
     let container = Container {
         notify: NotifySocket::open(private.path())?,
-        steering: Mutex::new(Steering::new(&name)),
+        links: Mutex::new(LinkTable::new(&name)),
         ending: CancellationToken::new(),
         pid: OnceLock::new(),
         signalled_at: OnceLock::new(),
@@ -82,30 +91,38 @@ pub(crate) async fn run_container(words: &[OsString]) -> io::Result<u8> {
         private,
         proxy,
     };
+
     let asked_to_end = async {
-        tokio::select! { _ = terminate.recv() => {}, () = container.proxy.has_hung_up() => {} }
+        tokio::select! { _ = terminate.recv() => {}, () = container.proxy.closed() => {} }
         container.ending.cancel();
         std::future::pending().await
     };
-    tokio::select! { biased; never = asked_to_end => never, code = container.live(&image) => code }
+    tokio::select! {
+        biased;
+        never = asked_to_end => never,
+        code = container.create_run_and_remove(&image) => code,
+    }
 }
 
 /// Removes what killed processes left. `words` are engine and scope.
 pub(crate) async fn clean_up(words: &[OsString]) -> io::Result<()> {
-    let [program, scope] = texts(words)?;
+    let [program, scope] = exact_arguments(words)?;
     secrets::remove_abandoned();
     // An engine that is down must not hold the unit's restart up. The next start removes them too.
     let engine = Engine { program, scope };
-    warn(tokio::time::timeout(super::STOP_ALLOWANCE / 2, engine.remove_abandoned()).await.unwrap_or(Ok(())));
+    if let Ok(removed) = tokio::time::timeout(super::STOP_ALLOWANCE / 2, engine.remove_abandoned()).await {
+        warn_if_not_removed(removed);
+    }
     Ok(())
 }
 
-pub(super) fn texts<const N: usize>(words: &[OsString]) -> io::Result<[String; N]> {
+/// Returns the words as text. Fails unless there are exactly `N`.
+pub(super) fn exact_arguments<const N: usize>(words: &[OsString]) -> io::Result<[String; N]> {
     let texts: Vec<String> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     texts.try_into().map_err(|_| io::Error::other(format!("exec-service: expected {N} arguments")))
 }
 
-pub(super) fn warn(removed: Result<(), String>) {
+pub(super) fn warn_if_not_removed(removed: Result<(), String>) {
     if let Err(why) = removed {
         print_error(&format_args!("a container may be left until the next start: {why}"));
     }
@@ -116,27 +133,34 @@ impl Container {
         self.program.container.as_deref()
     }
 
+    /// Returns whether the service may, or must, exit with 0 instead of running on.
     fn completes(&self) -> Completes {
-        self.setup()
-            .filter(|setup| setup.serving().is_some())
-            .map_or(Completes::Never, |setup| setup.own.completes)
+        match self.setup() {
+            Some(setup) if setup.serving().is_some() => setup.container.completes,
+            _ => Completes::Never,
+        }
     }
 
-    async fn live(&self, image: &str) -> io::Result<u8> {
+    /// Takes the container through its whole life, and returns its exit code.
+    async fn create_run_and_remove(&self, image: &str) -> io::Result<u8> {
         if self.ending.run_until_cancelled(self.wait_for_engine()).await.is_none() {
             return Ok(0);
         }
-        warn(self.engine.remove_abandoned().await);
+        warn_if_not_removed(self.engine.remove_abandoned().await);
+
         let code = match self.create(image).await {
             Ok(_) if self.ending.is_cancelled() => Ok(0),
-            Ok(networks) => self.run(networks).await,
+            Ok(network_lock) => self.run(network_lock).await,
             Err(error) => Err(error),
         };
+
         self.proxy.hang_up();
-        self.steering.lock().await.remove().await;
+        self.links.lock().await.remove().await;
         let removed = self.engine.remove(&self.name).await;
         let code = code?;
-        warn(removed);
+        warn_if_not_removed(removed);
+
+        // The wrapper of a completed container lives on, or the runner would start it again.
         if code == 0 && self.completes() != Completes::Never && !self.ending.is_cancelled() {
             print_error(&"the container has completed");
             notify_runner("READY=1");
@@ -145,21 +169,22 @@ impl Container {
         Ok(code)
     }
 
-    /// That it is down is no fault of the release, so it must not use up the restarts.
+    /// Waits until the engine answers. Its outage is no fault of the release, so it must not use up the restarts.
     async fn wait_for_engine(&self) {
-        let mut has_said = false;
+        let mut has_reported = false;
         while let Err(why) = self.engine.check().await {
-            if !std::mem::replace(&mut has_said, true) {
+            if !has_reported {
+                has_reported = true;
                 print_error(&why);
-                self.proxy.tell(&News::WaitsFor("the container engine is down".to_owned()));
+                self.proxy.send(&News::WaitsFor("the container engine is down".to_owned()));
             }
             notify_runner(&format!("EXTEND_TIMEOUT_USEC={}", super::START_ALLOWANCE.as_micros()));
-            sleep(ENGINE_PAUSE).await;
+            sleep(ENGINE_RETRY_PAUSE).await;
         }
     }
 
-    /// `image` is an id, or for a container of its own a path. Returns the lock that keeps its networks from being
-    /// removed before it runs.
+    /// Creates the container, with its volumes and networks. `image` is an id, or for a container of its own a path.
+    /// Returns the lock that keeps its networks from being removed before it runs.
     async fn create(&self, image: &str) -> io::Result<Option<std::fs::File>> {
         let engine = &self.engine;
         let mut command = self.engine.command();
@@ -169,44 +194,42 @@ impl Container {
         if let Some(setup) = self.setup() {
             let files = self.program.slot.join(image);
             id = super::load(&files, &setup.component, &setup.data).await.map_err(io::Error::other)?;
-            volumes::make_missing(engine, setup, (&id, &files), &self.name).await?;
-            if !setup.own.networks.is_empty() {
+            volumes::make_missing(engine, setup, &id, &files, &self.name).await?;
+            if !setup.container.networks.is_empty() {
                 lock = Some(network::lock(&setup.data).await?);
                 network::make_missing(engine, setup).await?;
             }
-            command.args(network::options(setup)).args(self.steering.lock().await.add_links(setup).await);
+            command.args(network::create_options(setup));
+            command.args(self.links.lock().await.add_links(setup).await);
         }
-        options::add_all(&mut command, (engine, &id), &self.program, &self.private, self.notify.path())?;
+
+        options::add_all(&mut command, engine, &id, &self.program, &self.private, self.notify.path())?;
         tool::output(&mut command, tool::SLOW).await.map_err(io::Error::other)?;
         if let Some(setup) = self.setup() {
-            network::connect_others(engine, setup, &self.name).await?;
+            network::connect_remaining(engine, setup, &self.name).await?;
         }
         Ok(lock)
     }
 
-    async fn run(&self, networks: Option<std::fs::File>) -> io::Result<u8> {
+    /// Starts the created container, and returns its exit code once it has ended.
+    async fn run(&self, network_lock: Option<std::fs::File>) -> io::Result<u8> {
         let engine_started_at = self.engine.started_at();
         let status = tokio::select! {
             status = self.attach() => status?,
-            failure = self.watch(networks) => return Err(failure),
+            failure = self.watch(network_lock) => return Err(failure),
             never = self.relay_notifications() => match never {},
             never = self.stop_when_asked() => match never {},
         };
         self.proxy.hang_up();
+
         let code = exit_code(Some(status.into_raw()));
-        let has_ignored =
-            code == KILLED && self.signalled_at.get().is_some_and(|at| at.elapsed() >= self.program.grace);
-        if has_ignored {
-            let Program { version, grace, .. } = &self.program;
-            let note = format!(
-                "version {version} ignored its stop signal for {grace:?}, and was killed: let it handle that, or give it the option --init, in Compose `init: true`"
-            );
-            print_error(&note);
-            self.setup().into_iter().for_each(|setup| leave_killed_note(setup, &note));
+        if code == KILLED_EXIT_CODE {
+            self.warn_if_stop_signal_was_ignored();
         }
         if self.ending.is_cancelled() {
             return Ok(code);
         }
+
         let state = self.engine.inspect(&self.name).await;
         if state.is_err() || self.engine.started_at() != engine_started_at {
             print_error(&"the container has ended with its engine");
@@ -223,88 +246,142 @@ impl Container {
         Ok(code)
     }
 
-    /// Starts it, and passes its output on until it ends. With `live-restore` it outlives its engine.
+    /// Tells the log and the agent if the container was killed at the end of its grace period.
+    fn warn_if_stop_signal_was_ignored(&self) {
+        let Program { version, grace, .. } = &self.program;
+        let is_grace_over = self.signalled_at.get().is_some_and(|at| at.elapsed() >= *grace);
+        if !is_grace_over {
+            return;
+        }
+        let note = format!(
+            "version {version} ignored its stop signal for {grace:?}, and was killed: let it handle that, or give it the option --init, in Compose `init: true`"
+        );
+        print_error(&note);
+        if let Some(setup) = self.setup() {
+            leave_killed_note(setup, &note);
+        }
+    }
+
+    /// Starts the container, and passes its output on until it ends. With Docker's `live-restore` it outlives its
+    /// engine, and is then attached to again.
     async fn attach(&self) -> io::Result<ExitStatus> {
         let mut words = ["start", "--attach"];
         loop {
             let mut client = self.engine.command();
             client.current_dir(self.private.path()).stdin(Stdio::null()).kill_on_drop(true);
             let status = client.args(words).arg(&self.name).status().await?;
-            let Some(first) =
-                self.pid.get().filter(|pid| identity(**pid).is_some()).and_then(|pid| watch_exit(*pid).ok())
-            else {
-                return Ok(status);
+
+            let living = self.pid.get().filter(|pid| identity(**pid).is_some());
+            let Some(exit) = living.and_then(|pid| watch_exit(*pid).ok()) else { return Ok(status) };
+            let engine_is_back = async {
+                sleep(ENGINE_RETRY_PAUSE).await;
+                self.wait_for_engine().await;
             };
             tokio::select! {
-                () = wait_for_exit(&first) => return Ok(status),
-                () = async { sleep(ENGINE_PAUSE).await; self.wait_for_engine().await; } => words = ["attach", "--no-stdin"],
+                () = wait_for_exit(&exit) => return Ok(status),
+                () = engine_is_back => words = ["attach", "--no-stdin"],
             }
         }
     }
 
-    /// Says when it runs and when it serves. Returns only if it cannot serve.
-    async fn watch(&self, networks: Option<std::fs::File>) -> io::Error {
-        let (state, pid) = loop {
-            sleep(POLL_PAUSE).await;
-            if let Ok(state) = self.engine.inspect(&self.name).await
-                && let Some(pid) = state.pid()
-            {
-                break (state, *self.pid.get_or_init(|| pid));
-            }
-        };
-        drop(networks);
-        let serving = self.setup().and_then(|setup| Some((setup, setup.serving()?)));
-        // Otherwise the agent has a way of its own to ask.
-        let is_awaited =
-            serving.is_some_and(|(_, serving)| serving.proxied.is_empty() && serving.check.is_none());
-        let report_ready = |is_due: bool| {
-            if is_due && self.program.notify_within.is_none() && self.completes() != Completes::Must {
-                notify_runner("READY=1");
-            }
-        };
-        report_ready(!is_awaited);
-        let Some((setup, serving)) = serving else { return std::future::pending().await };
-        let serve = async {
-            if self.ending.run_until_cancelled(self.started(pid).until_ready(setup, serving)).await.is_some()
-            {
-                match Started::addresses(serving, &state) {
-                    Ok(addresses) => self.proxy.tell(&News::Listens(addresses)),
-                    Err(error) => return error,
-                }
-                self.steering.lock().await.lead_here(setup, &state).await;
-                report_ready(is_awaited);
-            }
-            loop {
-                sleep(REPAIR_EVERY).await;
-                self.steering.lock().await.repair().await;
-            }
-        };
-        // An engine that is going down says so late.
+    /// Tells the runner and the proxy when the container runs, serves and ends. Returns only if it cannot serve.
+    async fn watch(&self, network_lock: Option<std::fs::File>) -> io::Error {
+        let (info, pid) = self.wait_until_started().await;
+        drop(network_lock);
+
+        if !self.decides_readiness() {
+            self.report_ready();
+        }
+        let Some(setup) = self.setup() else { return std::future::pending().await };
+        let Some(serving) = setup.serving() else { return std::future::pending().await };
+
+        // The process is watched directly, since an engine that is going down reports its end late.
         let ended = async {
             match watch_exit(pid) {
-                Ok(first) => wait_for_exit(&first).await,
+                Ok(exit) => wait_for_exit(&exit).await,
                 Err(_) => std::future::pending().await,
             }
         };
-        tokio::select! { failure = serve => return failure, () = ended => {} }
+        tokio::select! {
+            failure = self.serve(setup, serving, &info, pid) => return failure,
+            () = ended => {}
+        }
         self.proxy.hang_up();
-        self.steering.lock().await.remove().await;
+        self.links.lock().await.remove().await;
         std::future::pending().await
     }
 
-    fn started(&self, pid: Pid) -> Started<'_> {
-        Started { engine: &self.engine, name: &self.name, program: &self.program, pid, proxy: &self.proxy }
+    /// Polls the engine until the container has a first process, and remembers that.
+    async fn wait_until_started(&self) -> (ContainerInfo, Pid) {
+        loop {
+            sleep(POLL_PAUSE).await;
+            if let Ok(info) = self.engine.inspect(&self.name).await
+                && let Some(pid) = info.pid()
+            {
+                return (info, *self.pid.get_or_init(|| pid));
+            }
+        }
     }
 
-    /// The engine sends the image's stop signal, and kills after the grace period.
+    /// Sends clients to the container once it is ready, and keeps its links working. Returns only on failure.
+    async fn serve(&self, setup: &Setup, serving: &Serving, info: &ContainerInfo, pid: Pid) -> io::Error {
+        let running = self.running(pid);
+        let is_ready = self.ending.run_until_cancelled(running.until_ready(setup, serving)).await.is_some();
+        if is_ready {
+            match addresses_for_proxy(serving, info) {
+                Ok(addresses) => self.proxy.send(&News::Listens(addresses)),
+                Err(error) => return error,
+            }
+            self.links.lock().await.start_routing(setup, info).await;
+            if self.decides_readiness() {
+                self.report_ready();
+            }
+        }
+        loop {
+            sleep(LINK_REPAIR_INTERVAL).await;
+            self.links.lock().await.repair().await;
+        }
+    }
+
+    /// Returns whether only this process can tell when the service is ready. Otherwise the agent asks the proxy, or runs
+    /// the health check itself.
+    fn decides_readiness(&self) -> bool {
+        let serving = self.setup().and_then(Setup::serving);
+        serving.is_some_and(|serving| serving.proxied.is_empty() && serving.check.is_none())
+    }
+
+    /// Sends the runner `READY=1`, unless the program sends that itself or must complete first.
+    fn report_ready(&self) {
+        if self.program.notify_within.is_none() && self.completes() != Completes::Must {
+            notify_runner("READY=1");
+        }
+    }
+
+    fn running(&self, pid: Pid) -> RunningContainer<'_> {
+        RunningContainer {
+            engine: &self.engine,
+            name: &self.name,
+            program: &self.program,
+            pid,
+            proxy: &self.proxy,
+        }
+    }
+
+    /// Stops the container once the wrapper is asked to end. The engine sends the image's stop signal, and kills after
+    /// the grace period.
     async fn stop_when_asked(&self) -> Infallible {
         self.ending.cancelled().await;
-        let had_links = self.steering.lock().await.lead_away().await;
-        // Only where another version serves meanwhile.
-        if let Some(pid) = self.pid.get().filter(|_| had_links && self.program.nonblocking) {
-            self.started(*pid).until_unused().await;
+        let had_links = self.links.lock().await.stop_routing().await;
+        // Clients are waited for only where another version serves meanwhile.
+        let overlaps_next_version = self.program.nonblocking;
+        if had_links
+            && overlaps_next_version
+            && let Some(pid) = self.pid.get()
+        {
+            self.running(*pid).until_unused().await;
         }
-        let seconds = options::seconds(&self.program).to_string();
+
+        let seconds = options::grace_seconds(&self.program).to_string();
         let limit = self.program.grace.saturating_add(tool::QUICK);
         self.signalled_at.get_or_init(Instant::now);
         // Repeated, because it does nothing to a container that is only about to start.
@@ -315,19 +392,22 @@ impl Container {
         }
     }
 
-    /// systemd listens only to processes of the unit, which the container's are not.
+    /// Passes the container's notifications on to the runner. systemd listens only to processes of the unit, which the
+    /// container's are not.
     async fn relay_notifications(&self) -> Infallible {
         loop {
             let message = self.notify.receive().await;
             // Only these: others, such as MAINPID, would speak with this process's authority.
-            ["READY=1", "WATCHDOG=1"]
-                .into_iter()
-                .filter(|line| has_line(&message, line))
-                .for_each(notify_runner);
+            for line in ["READY=1", "WATCHDOG=1"] {
+                if has_line(&message, line) {
+                    notify_runner(line);
+                }
+            }
         }
     }
 }
 
+/// Sends an sd_notify(3) message to systemd or to the keeper.
 fn notify_runner(line: &str) {
     let Some(path) = std::env::var_os("NOTIFY_SOCKET") else { return };
     let address = match path.as_encoded_bytes().strip_prefix(b"@") {

@@ -1,4 +1,4 @@
-//! The commands that podman and docker have in common.
+//! Finds the machine's container engine, podman or docker, and runs the commands that the two have in common.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,13 +10,13 @@ use rustix::process::Pid;
 use serde_json::Value;
 use tokio::process::Command;
 
-use super::steering;
+use super::links;
 use crate::service::base_environment;
-use crate::service::sandbox::secrets::is_alive;
+use crate::service::identity::is_alive;
 use crate::service::tool::{self, QUICK};
 
 /// Variables of the agent that say where the engine and its settings are.
-const SETTINGS: [&str; 6] = [
+const SETTING_VARIABLES: [&str; 6] = [
     "CONTAINERS_CONF",
     "CONTAINERS_STORAGE_CONF",
     "DOCKER_CONFIG",
@@ -24,9 +24,10 @@ const SETTINGS: [&str; 6] = [
     "DOCKER_HOST",
     "XDG_RUNTIME_DIR",
 ];
-/// The first whose manual has `rm --time`, and quotes in `--mount`.
+/// The oldest podman that is accepted: the first whose manual has `rm --time`, and quotes in `--mount`.
 const PODMAN_MIN: (u32, u32) = (4, 1);
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const TAG_LENGTH: usize = 8;
+const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The machine's engine, as one component uses it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,23 +38,38 @@ pub struct Engine {
     pub(super) scope: String,
 }
 
-/// What the engine says of a container.
-pub(super) struct Inspected(Value);
+/// The JSON that `container inspect` prints for one container.
+pub(super) struct ContainerInfo(Value);
 
+/// A container's address in one of its networks.
+pub(super) struct NetworkAddress<'a> {
+    pub(super) network: &'a str,
+    pub(super) ip: IpAddr,
+    pub(super) prefix_length: u64,
+}
+
+/// Returns those of [`SETTING_VARIABLES`] that are set, with their values.
 pub(super) fn settings() -> BTreeMap<String, String> {
     // For root it comes and goes with a login, which must not restart containers.
     let applies = |name: &&str| *name != "XDG_RUNTIME_DIR" || !rustix::process::geteuid().is_root();
     let value = |name: &str| Some((name.to_owned(), std::env::var(name).ok()?));
-    SETTINGS.into_iter().filter(applies).filter_map(value).collect()
+    SETTING_VARIABLES.into_iter().filter(applies).filter_map(value).collect()
 }
 
-/// Tells the agents of one machine apart.
-pub(super) fn digits_for(data: &Path, name: &str) -> String {
-    let place = data.canonicalize().unwrap_or_else(|_| data.to_owned()).join(name);
-    blake3::hash(place.as_os_str().as_encoded_bytes()).to_hex()[..8].to_owned()
+/// Returns a short hash of the data folder's path, which tells the agents of one machine apart.
+pub(super) fn agent_tag(data: &Path) -> String {
+    // The empty name ends the path with a slash. The names of existing networks depend on that.
+    component_tag(data, "")
+}
+
+/// Returns a short hash that tells a component from all others on this machine, of any agent.
+fn component_tag(data: &Path, component: &str) -> String {
+    let path = data.canonicalize().unwrap_or_else(|_| data.to_owned()).join(component);
+    blake3::hash(path.as_os_str().as_encoded_bytes()).to_hex()[..TAG_LENGTH].to_owned()
 }
 
 impl Engine {
+    /// Finds the engine in `PATH`, preferring podman. `data` is the agent's data folder.
     pub fn of(component: &str, data: &Path) -> Self {
         let program =
             tool::find("podman").or_else(|| tool::find("docker")).unwrap_or_else(|| "docker".into());
@@ -61,7 +77,7 @@ impl Engine {
             component.to_ascii_lowercase().replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
         Self {
             program: program.to_string_lossy().into_owned(),
-            scope: format!("swell-{name}-{}", digits_for(data, component)),
+            scope: format!("swell-{name}-{}", component_tag(data, component)),
         }
     }
 
@@ -80,10 +96,12 @@ impl Engine {
                 "`image` needs podman or docker, and neither is in the agent's PATH: install one".to_owned()
             );
         }
+
         let side = if self.is_podman() { "Client" } else { "Server" };
         let format = format!("--format={{{{.{side}.Version}}}}");
-        let version = tool::output(self.command().args(["version", &format]), ANSWER_WITHIN).await;
+        let version = tool::output(self.command().args(["version", &format]), VERSION_TIMEOUT).await;
         let version = version.map_err(|why| format!("the container engine is down: {why}"))?;
+
         let mut numbers = version.trim().split('.').map_while(|number| number.parse().ok());
         match numbers.next().zip(numbers.next()) {
             Some(found) if self.is_podman() && found < PODMAN_MIN => Err(format!(
@@ -94,15 +112,18 @@ impl Engine {
         }
     }
 
-    /// When Docker's daemon last started. Podman has none.
+    /// Returns when Docker's daemon last started, by its pid file. Podman has no daemon.
     pub fn started_at(&self) -> Option<SystemTime> {
-        let of_user = settings().remove("XDG_RUNTIME_DIR").map(PathBuf::from);
-        let folders = of_user.into_iter().chain(["/run".into(), "/var/snap/docker/current/run".into()]);
-        let mut times =
-            folders.filter_map(|folder| folder.join("docker.pid").metadata().ok()?.modified().ok());
-        times.next().filter(|_| !self.is_podman())
+        if self.is_podman() {
+            return None;
+        }
+        let user_folder = settings().remove("XDG_RUNTIME_DIR").map(PathBuf::from);
+        let mut folders =
+            user_folder.into_iter().chain(["/run".into(), "/var/snap/docker/current/run".into()]);
+        folders.find_map(|folder| folder.join("docker.pid").metadata().ok()?.modified().ok())
     }
 
+    /// Returns the engine's command, with a clean environment and no arguments yet.
     pub(super) fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
         // podman would act on NOTIFY_SOCKET, and pass proxy variables on.
@@ -110,49 +131,54 @@ impl Engine {
         command
     }
 
-    pub(super) async fn ask(&self, arguments: &[&str]) -> Result<String, String> {
+    /// Runs a quick command of the engine, and returns its standard output.
+    pub(super) async fn run(&self, arguments: &[&str]) -> Result<String, String> {
         tool::output(self.command().args(arguments), QUICK).await
     }
 
-    /// The name of the container that a process runs. `owner` is its identity.
-    pub(super) fn container_of(&self, owner: &str) -> String {
-        format!("{}_{owner}", self.scope)
+    /// Returns the name of the container that the process with the identity `owner` runs.
+    pub(super) fn container_name(&self, owner: &str) -> String {
+        self.container_prefix() + owner
     }
 
-    pub(super) async fn inspect(&self, container: &str) -> Result<Inspected, String> {
-        let text = self.ask(&["container", "inspect", container]).await?;
-        let mut all: Vec<Value> = serde_json::from_str(&text).map_err(|error| error.to_string())?;
-        all.pop().map(Inspected).ok_or_else(|| "the container is gone".to_owned())
+    fn container_prefix(&self) -> String {
+        format!("{}_", self.scope)
     }
 
-    /// Kills it if it runs.
+    pub(super) async fn inspect(&self, container: &str) -> Result<ContainerInfo, String> {
+        let text = self.run(&["container", "inspect", container]).await?;
+        let mut containers: Vec<Value> = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+        containers.pop().map(ContainerInfo).ok_or_else(|| "the container is gone".to_owned())
+    }
+
+    /// Removes a container, and kills it first if it runs.
     pub(super) async fn remove(&self, container: &str) -> Result<(), String> {
         let at_once: &[&str] = if self.is_podman() { &["--time=0"] } else { &[] };
-        self.ask(&[&["rm", "--force", "--volumes"], at_once, &[container]].concat()).await.map(drop)
+        self.run(&[&["rm", "--force", "--volumes"], at_once, &[container]].concat()).await.map(drop)
     }
 
-    /// The identities of the processes that the component's containers belong to.
+    /// Returns the identities of the processes that own the component's containers. `options` are passed to `ps`.
     pub(super) async fn owners(&self, options: &[&str]) -> Result<Vec<String>, String> {
-        let prefix = self.container_of("");
-        let names = self
-            .ask(&[&["ps", &format!("--filter=name={prefix}"), "--format", "{{.Names}}"], options].concat())
-            .await?;
+        let prefix = self.container_prefix();
+        let filter = format!("--filter=name={prefix}");
+        let arguments = [&["ps", &filter, "--format", "{{.Names}}"], options].concat();
+        let names = self.run(&arguments).await?;
         Ok(names.lines().filter_map(|name| Some(name.strip_prefix(&prefix)?.to_owned())).collect())
     }
 
     /// Removes the component's containers whose process was killed, or lost in a power cut.
     pub(super) async fn remove_abandoned(&self) -> Result<(), String> {
-        steering::remove_abandoned(&self.container_of("")).await;
+        links::remove_abandoned(&self.container_prefix()).await;
         let mut outcome = Ok(());
         for owner in self.owners(&["--all"]).await?.iter().filter(|owner| !is_alive(owner)) {
-            outcome = outcome.and(self.remove(&self.container_of(owner)).await);
+            outcome = outcome.and(self.remove(&self.container_name(owner)).await);
         }
         outcome
     }
 }
 
-impl Inspected {
-    /// Set while it runs.
+impl ContainerInfo {
+    /// Returns the container's first process, while it runs.
     pub(super) fn pid(&self) -> Option<Pid> {
         Pid::from_raw(self.0["State"]["Pid"].as_i64().filter(|pid| *pid > 0)?.try_into().ok()?)
     }
@@ -161,20 +187,24 @@ impl Inspected {
         self.0["State"]["OOMKilled"] == true
     }
 
-    /// For each of its networks: the name, its address there, and the length of the prefix.
-    pub(super) fn addresses(&self) -> Vec<(&str, IpAddr, u64)> {
-        let networks = self.0["NetworkSettings"]["Networks"].as_object().into_iter().flatten();
-        let networks = networks.filter_map(|(name, own)| {
-            Some((name.as_str(), own["IPAddress"].as_str()?.parse().ok()?, own["IPPrefixLen"].as_u64()?))
+    /// Returns the container's address in each of its networks.
+    pub(super) fn addresses(&self) -> Vec<NetworkAddress<'_>> {
+        let Some(networks) = self.0["NetworkSettings"]["Networks"].as_object() else { return Vec::new() };
+        let addresses = networks.iter().filter_map(|(network, settings)| {
+            let ip = settings["IPAddress"].as_str()?.parse().ok()?;
+            let prefix_length = settings["IPPrefixLen"].as_u64()?;
+            Some(NetworkAddress { network, ip, prefix_length })
         });
-        networks.collect()
+        addresses.collect()
     }
 
-    /// The port of the machine's loopback that leads to this one.
+    /// Returns the port on the machine's loopback that leads to `port` in the container.
     pub(super) fn published(&self, port: u16) -> io::Result<u16> {
-        let all = self.0["NetworkSettings"]["Ports"][format!("{port}/tcp")].as_array().into_iter().flatten();
-        let mut own = all.filter(|one| one["HostIp"] == "127.0.0.1");
-        own.find_map(|one| one["HostPort"].as_str()?.parse().ok())
+        let bindings =
+            self.0["NetworkSettings"]["Ports"][format!("{port}/tcp")].as_array().into_iter().flatten();
+        let mut on_loopback = bindings.filter(|binding| binding["HostIp"] == "127.0.0.1");
+        on_loopback
+            .find_map(|binding| binding["HostPort"].as_str()?.parse().ok())
             .ok_or_else(|| io::Error::other(format!("the engine has not published the port {port}")))
     }
 }

@@ -1,7 +1,7 @@
-//! Brings an image into the engine, at the cost of the layers that are new there.
+//! Loads a release's image into the engine, and removes old ones. Only the layers that the engine lacks are sent.
 //!
-//! A component holds an image by a tag of its own, and no other tag ever reaches the engine. That removes an image with
-//! its last tag, so one that the machine or another component also uses stays.
+//! A component holds an image by a tag of its own, and no other tag ever reaches the engine. The engine removes an
+//! image with its last tag, so one that the machine or another component also uses stays.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,8 +18,10 @@ const SEARCHED_MAX: usize = 200;
 /// The time for loading grows with the image, as on a disk of this speed.
 const BYTES_PER_SECOND_MIN: u64 = 2_000_000;
 
+/// Why an image was not loaded, by whose fault that is.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
+    /// The release's image is unusable.
     #[error("{0}")]
     Image(String),
     /// The engine is down, or its disk is full.
@@ -27,63 +29,80 @@ pub enum LoadError {
     Machine(String),
 }
 
-/// An image, once for each of its tags.
-struct Listed {
+/// A line in the engine's list of images. An image has one for each of its tags.
+struct ListedImage {
     id: String,
     tag: Option<String>,
 }
 
-async fn list(engine: &Engine) -> Result<Vec<Listed>, String> {
+async fn list(engine: &Engine) -> Result<Vec<ListedImage>, String> {
     let format = "{{.ID}} {{.Repository}}:{{.Tag}}";
-    let lines = engine.ask(&["images", "--all", "--no-trunc", "--format", format]).await?;
-    let listed = lines.lines().filter_map(|line| line.split_once(' ')).map(|(id, tag)| Listed {
+    let lines = engine.run(&["images", "--all", "--no-trunc", "--format", format]).await?;
+    let listed = lines.lines().filter_map(|line| line.split_once(' ')).map(|(id, tag)| ListedImage {
         id: id.trim_start_matches("sha256:").to_owned(),
         tag: (!tag.contains("<none>")).then(|| tag.to_owned()),
     });
     Ok(listed.collect())
 }
 
-fn own_tag(engine: &Engine, id: &str) -> String {
-    format!("localhost/{}:{id:.32}", engine.scope)
+/// Lists the images. If that fails because the engine is missing, down or too old, the error says so.
+async fn list_or_diagnose(engine: &Engine) -> Result<Vec<ListedImage>, LoadError> {
+    match list(engine).await {
+        Ok(listed) => Ok(listed),
+        Err(why) => Err(LoadError::Machine(engine.check().await.err().unwrap_or(why))),
+    }
 }
 
+/// Returns the tag by which the component holds the image `id`.
+fn own_tag(engine: &Engine, id: &str) -> String {
+    format!("{}{id:.32}", own_tag_prefix(engine))
+}
+
+fn own_tag_prefix(engine: &Engine) -> String {
+    format!("localhost/{}:", engine.scope)
+}
+
+fn id_with_tag(listed: &[ListedImage], tag: &str) -> Option<String> {
+    let entry = listed.iter().find(|entry| entry.tag.as_deref() == Some(tag))?;
+    Some(entry.id.clone())
+}
+
+/// Opens the image at `path`, a folder or an archive, for this machine's platform.
 pub(super) async fn open(path: &Path) -> Result<Image, LoadError> {
     let owned = path.to_owned();
     let opened = tokio::task::spawn_blocking(move || Image::open(&owned, &platforms::own())).await;
     opened.unwrap_or_else(|panic| Err(panic.into())).map_err(|error| {
+        if path.is_dir() {
+            return LoadError::Image(format!("its image cannot be read: {error}"));
+        }
         let name = path.file_name().unwrap_or_default().display();
-        LoadError::Image(match path.is_dir() {
-            true => format!("its image cannot be read: {error}"),
-            false => format!(
-                "{name} is no usable image archive: {error}; write one image with `docker save` or `podman save`, and do \
-                 not compress the file"
-            ),
-        })
+        LoadError::Image(format!(
+            "{name} is no usable image archive: {error}; write one image with `docker save` or `podman save`, and do \
+             not compress the file"
+        ))
     })
 }
 
-/// Returns the engine's id for it. With containerd's store that is the digest of a manifest.
+/// Loads the image at `path`, unless the engine has it. Returns the engine's id for it. With containerd's store that is
+/// the digest of a manifest.
 pub(super) async fn load(engine: &Engine, path: &Path) -> Result<String, LoadError> {
     let image = open(path).await?;
     let tag = own_tag(engine, &image.config.id);
-    let listed = async || match list(engine).await {
-        Ok(listed) => Ok(listed),
-        Err(why) => Err(LoadError::Machine(engine.check().await.err().unwrap_or(why))),
-    };
-    let held = |listed: &[Listed]| Some(listed.iter().find(|one| one.tag.as_ref() == Some(&tag))?.id.clone());
-    let before = listed().await?;
-    if let Some(id) = held(&before) {
+    let before = list_or_diagnose(engine).await?;
+    if let Some(id) = id_with_tag(&before, &tag) {
         return Ok(id);
     }
+
     engine.check().await.map_err(LoadError::Machine)?;
-    if let Some(same) = before.iter().find(|one| one.id == image.config.id) {
+    if let Some(same) = before.iter().find(|entry| entry.id == image.config.id) {
         // If ours were its only tag, pruning would remove an image of somebody else.
         if same.tag.is_some() {
-            engine.ask(&["tag", &same.id, &tag]).await.map_err(LoadError::Machine)?;
+            engine.run(&["tag", &same.id, &tag]).await.map_err(LoadError::Machine)?;
         }
         return Ok(same.id.clone());
     }
-    let known = layers_known(engine, &before, &image).await;
+
+    let known = count_known_layers(engine, &before, &image).await;
     tracing::info!(image = tag, layers = image.layers.len() - known, "loading a container image");
     let mut outcome = send(engine, &image, &tag, known).await;
     if outcome.is_err() && known > 0 {
@@ -92,31 +111,40 @@ pub(super) async fn load(engine: &Engine, path: &Path) -> Result<String, LoadErr
     }
     if let Err(why) = outcome {
         // containerd names an image before it unpacks it.
-        let _ = engine.ask(&["rmi", &tag]).await;
+        let _ = engine.run(&["rmi", &tag]).await;
         engine.check().await.map_err(LoadError::Machine)?;
-        let is_full =
-            ["no space left", "quota exceeded"].iter().any(|words| why.to_lowercase().contains(words));
-        return Err(match is_full {
-            true => LoadError::Machine(
-                "the container engine has no space left for its image: free some on that disk".to_owned(),
-            ),
-            false => LoadError::Image(format!("the image could not be loaded: {why}")),
-        });
+        return Err(classify_failure(&why));
     }
-    held(&listed().await?)
+
+    let after = list_or_diagnose(engine).await?;
+    id_with_tag(&after, &tag)
         .ok_or_else(|| LoadError::Machine("the engine has lost the image that it loaded".to_owned()))
 }
 
-/// How many of its lowest layers some image of the engine begins with.
-async fn layers_known(engine: &Engine, listed: &[Listed], image: &Image) -> usize {
-    let mut tagged: Vec<&Listed> = listed.iter().filter(|one| one.tag.is_some()).collect();
-    tagged.sort_by_key(|one| !one.tag.as_ref().is_some_and(|tag| tag.starts_with("localhost/swell-")));
-    let ids: Vec<&str> = tagged.iter().take(SEARCHED_MAX).map(|one| one.id.as_str()).collect();
+/// Tells a full disk from a bad image, by the engine's error message.
+fn classify_failure(why: &str) -> LoadError {
+    let is_full = ["no space left", "quota exceeded"].iter().any(|words| why.to_lowercase().contains(words));
+    if is_full {
+        LoadError::Machine(
+            "the container engine has no space left for its image: free some on that disk".to_owned(),
+        )
+    } else {
+        LoadError::Image(format!("the image could not be loaded: {why}"))
+    }
+}
+
+/// Returns how many of the image's lowest layers some image of the engine begins with.
+async fn count_known_layers(engine: &Engine, listed: &[ListedImage], image: &Image) -> usize {
+    let mut tagged: Vec<&ListedImage> = listed.iter().filter(|entry| entry.tag.is_some()).collect();
+
+    // The images of components are searched first.
+    tagged.sort_by_key(|entry| !entry.tag.as_ref().is_some_and(|tag| tag.starts_with("localhost/swell-")));
+    let ids: Vec<&str> = tagged.iter().take(SEARCHED_MAX).map(|entry| entry.id.as_str()).collect();
     if ids.is_empty() {
         return 0;
     }
     let lines =
-        engine.ask(&[&["image", "inspect", "--format={{json .RootFS.Layers}}"], &ids[..]].concat()).await;
+        engine.run(&[&["image", "inspect", "--format={{json .RootFS.Layers}}"], &ids[..]].concat()).await;
     let in_common = |line: &str| {
         let layers: Vec<String> = serde_json::from_str(line).unwrap_or_default();
         layers.iter().zip(&image.config.layers).take_while(|(theirs, own)| theirs.ends_with(*own)).count()
@@ -124,6 +152,7 @@ async fn layers_known(engine: &Engine, listed: &[Listed], image: &Image) -> usiz
     lines.unwrap_or_default().lines().map(in_common).max().unwrap_or(0)
 }
 
+/// Pipes the image into the engine's `load`, without its lowest `known` layers.
 async fn send(engine: &Engine, image: &Image, tag: &str, known: usize) -> Result<(), String> {
     let (reader, writer) = io::pipe().map_err(|error| error.to_string())?;
     let bytes: u64 = image.layers.iter().skip(known).map(|layer| layer.bytes).sum();
@@ -132,31 +161,39 @@ async fn send(engine: &Engine, image: &Image, tag: &str, known: usize) -> Result
     let writing = tokio::task::spawn_blocking(move || {
         image.write_archive(&tag, known, io::BufWriter::with_capacity(1 << 20, writer))
     });
+
     let mut command = engine.command();
     let limit = SLOW + std::time::Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
     let loaded = tool::output_for(command.args(["load", "--quiet"]), reader.into(), limit).await;
     // It holds the pipe open, so the writer would wait for ever.
     drop(command);
     let written = writing.await.map_err(io::Error::from).flatten();
-    // Docker may report a failure to unpack with success.
-    match loaded? {
-        said if said.lines().any(|line| line.starts_with("Error")) => Err(said.trim().replace('\n', "; ")),
-        _ => written.or_else(|error| {
-            (error.kind() == io::ErrorKind::BrokenPipe).then_some(()).ok_or(error.to_string())
-        }),
+
+    // Docker may exit with 0 although it has failed to unpack the image.
+    let output = loaded?;
+    if output.lines().any(|line| line.starts_with("Error")) {
+        return Err(output.trim().replace('\n', "; "));
+    }
+    match written {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error.to_string()),
+        _ => Ok(()),
     }
 }
 
+/// Removes the component's abandoned containers, its tags on all images but those at `keep`, and unused networks.
 pub(super) async fn prune(engine: &Engine, data: &Path, keep: Vec<PathBuf>) -> Result<(), String> {
     let mut kept = Vec::new();
     for path in &keep {
         // One that cannot be read was never loaded.
-        kept.extend(open(path).await.ok().map(|image| own_tag(engine, &image.config.id)));
+        if let Ok(image) = open(path).await {
+            kept.push(own_tag(engine, &image.config.id));
+        }
     }
+
     let mut outcome = engine.remove_abandoned().await;
-    let tags = list(engine).await?.into_iter().filter_map(|one| one.tag);
-    for tag in tags.filter(|tag| tag.starts_with(&own_tag(engine, "")) && !kept.contains(tag)) {
-        outcome = outcome.and(engine.ask(&["rmi", &tag]).await.map(drop));
+    let tags = list(engine).await?.into_iter().filter_map(|entry| entry.tag);
+    for tag in tags.filter(|tag| tag.starts_with(&own_tag_prefix(engine)) && !kept.contains(tag)) {
+        outcome = outcome.and(engine.run(&["rmi", &tag]).await.map(drop));
     }
     network::remove_unused(engine, data).await;
     outcome

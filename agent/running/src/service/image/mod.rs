@@ -1,23 +1,33 @@
 //! Container images in a release, run by the machine's podman or docker. Nothing is ever pulled.
 //!
+//! A runner knows nothing of containers. It starts a *wrapper*, `swell exec-service --container`, which lives as long
+//! as its container does. There are two ways to make one:
+//!
+//! - [`on_machine`] is for a *container of its own*, whose definition has `[container]` with its networks and volumes.
+//! - [`wrap`] runs an ordinary program in an image, on the machine's network and with its version's folder mounted.
+//!
 //! | module | job |
 //! |---|---|
-//! | `engine` | the commands that both engines have, and whether one answers |
-//! | `loading` | brings an image into the engine, and gives it up |
-//! | `setup`, `options` | what a container of its own has; the options that follow |
-//! | `container`, `serving` | the process that stands for a container; how that becomes ready and leaves |
+//! | `engine` | runs the commands that both engines have |
+//! | `loading` | loads images into the engine, and removes them |
+//! | `setup`, `options` | the settings of a container of its own; the engine's options for a program |
+//! | `container` | the wrapper |
+//! | `readiness`, `proxy_channel` | waits until a container can serve; tells the proxy so |
+//! | `killed_note` | tells the agent that a container had to be killed |
 //! | `inside` | runs a command in a container that serves |
-//! | `volumes`, `network`, `steering` | its folders; its networks; addresses that outlast an update |
+//! | `volumes`, `network`, `links` | its folders; its networks; addresses that outlast an update |
 
 mod container;
 mod engine;
 mod inside;
+mod killed_note;
+mod links;
 mod loading;
 mod network;
 mod options;
-mod serving;
+mod proxy_channel;
+mod readiness;
 mod setup;
-mod steering;
 mod volumes;
 
 use std::io;
@@ -26,15 +36,17 @@ use std::time::Duration;
 
 use rustix::process::Pid;
 
+use super::identity::identity;
 use super::runner::Program;
-use super::sandbox::secrets::identity;
 use super::shim::{CLEANUP_FLAG, CONTAINER_FLAG, INSIDE_FLAG, SHIM_COMMAND, own_command};
 pub(super) use container::{clean_up, run_container};
 pub use engine::Engine;
 pub(super) use inside::run_inside;
-pub use serving::{News, take_killed_note};
+pub use killed_note::take_killed_note;
+pub use links::can_steer;
+pub use loading::LoadError;
+pub use proxy_channel::News;
 pub use setup::{Role, Serving, Setup};
-pub use steering::can_steer;
 
 /// Passes the container's [`Program`] as data, so that its variables do not act on the engine, which runs as root.
 const PROGRAM_VARIABLE: &str = "SWELL_CONTAINER";
@@ -50,7 +62,7 @@ pub(super) const ENGINE_UNITS: &str = "docker.service containerd.service";
 /// `READY=1` once the container runs or, if `program` notifies, once that has.
 #[must_use]
 pub fn wrap(engine: &Engine, id: &str, program: Program) -> Program {
-    let mut wrapped = outer(engine, CONTAINER_FLAG, id, &program);
+    let mut wrapped = wrapper(engine, CONTAINER_FLAG, id, &program);
     wrapped.notify_within = Some(program.notify_within.unwrap_or_default().saturating_add(START_ALLOWANCE));
     Program {
         secrets: program.secrets,
@@ -68,8 +80,8 @@ pub fn on_machine(program: Program) -> Program {
     let engine = Engine::of(&setup.component, &setup.data);
     let image = setup.image.to_string_lossy();
     match &setup.role {
-        Role::Inside => outer(&engine, INSIDE_FLAG, &image, &program),
-        Role::Once => outer(&engine, CONTAINER_FLAG, &image, &program),
+        Role::Inside => wrapper(&engine, INSIDE_FLAG, &image, &program),
+        Role::Once => wrapper(&engine, CONTAINER_FLAG, &image, &program),
         Role::Service(serving) => Program {
             notify_within: Some(serving.within.saturating_add(ENGINE_WAIT)),
             // Once for the proxy's clients, once for other containers, and once for the program.
@@ -77,12 +89,13 @@ pub fn on_machine(program: Program) -> Program {
             watchdog: program.watchdog,
             restarts_max: program.restarts_max,
             restarts_for_ever: program.restarts_for_ever,
-            ..outer(&engine, CONTAINER_FLAG, &image, &program)
+            ..wrapper(&engine, CONTAINER_FLAG, &image, &program)
         },
     }
 }
 
-fn outer(engine: &Engine, flag: &str, image: &str, program: &Program) -> Program {
+/// Returns the program `swell exec-service FLAG ENGINE SCOPE IMAGE`, which gets `program` in a variable.
+fn wrapper(engine: &Engine, flag: &str, image: &str, program: &Program) -> Program {
     let mut environment = engine::settings();
     // Fails only for a path that is not UTF-8, which the start then reports.
     environment.insert(PROGRAM_VARIABLE.to_owned(), serde_json::to_string(program).unwrap_or_default());
@@ -97,6 +110,7 @@ fn outer(engine: &Engine, flag: &str, image: &str, program: &Program) -> Program
     }
 }
 
+/// Reads the program that [`wrapper`] has passed to this process.
 fn inherited_program() -> io::Result<Program> {
     serde_json::from_str(&std::env::var(PROGRAM_VARIABLE).unwrap_or_default()).map_err(|error| {
         io::Error::other(format!(
@@ -105,48 +119,56 @@ fn inherited_program() -> io::Result<Program> {
     })
 }
 
-/// The `swell` program and the engine, if the command ends in a container. A proxy or a watcher may stand before that.
-fn engine_in(command: &[String]) -> Option<(&String, Engine)> {
-    let [.., own, verb, flag, program, scope, _] = command else { return None };
-    (verb == SHIM_COMMAND && flag == CONTAINER_FLAG)
-        .then(|| (own, Engine { program: program.clone(), scope: scope.clone() }))
+/// Returns the path of `swell` and the engine, if `command` ends in a wrapper's. A proxy or a watcher may stand before
+/// that.
+fn parse_wrapper_command(command: &[String]) -> Option<(&String, Engine)> {
+    let [.., swell, verb, flag, program, scope, _] = command else { return None };
+    if verb != SHIM_COMMAND || flag != CONTAINER_FLAG {
+        return None;
+    }
+    Some((swell, Engine { program: program.clone(), scope: scope.clone() }))
 }
 
-/// For a program that stands for a container, the command that removes that if it was killed. A runner runs it with
-/// the same environment after each exit, and sends SIGTERM only to the main process of such a program.
+/// Returns the command that removes a killed wrapper's container, or `None` if `program` is no wrapper.
+///
+/// A runner runs it with the same environment after each exit, and sends SIGTERM only to a wrapper's main process.
 #[must_use]
 pub fn cleanup_command(program: &Program) -> Option<Vec<String>> {
-    let (own, engine) =
-        engine_in(&program.command).filter(|_| program.environment.contains_key(PROGRAM_VARIABLE))?;
-    Some([own, SHIM_COMMAND, CLEANUP_FLAG, &engine.program, &engine.scope].map(str::to_owned).into())
+    if !program.environment.contains_key(PROGRAM_VARIABLE) {
+        return None;
+    }
+    let (swell, engine) = parse_wrapper_command(&program.command)?;
+    Some([swell, SHIM_COMMAND, CLEANUP_FLAG, &engine.program, &engine.scope].map(str::to_owned).into())
 }
 
-/// For a process that has killed its descendants, which does not end their container.
+/// Removes the container of `command`, if it has one. Killing the command's processes does not end that.
 pub(super) async fn remove_after_kill(command: &[String]) {
-    if let Some((_, engine)) = engine_in(command).filter(|_| std::env::var_os(PROGRAM_VARIABLE).is_some()) {
-        container::warn(engine.remove_abandoned().await);
+    if let Some((_, engine)) = parse_wrapper_command(command)
+        && std::env::var_os(PROGRAM_VARIABLE).is_some()
+    {
+        container::warn_if_not_removed(engine.remove_abandoned().await);
     }
 }
 
 /// The first process of the container that the service's process `main` stands for.
 pub async fn container_pid(program: &Program, main: u32) -> Result<u32, String> {
-    let (_, engine) = engine_in(&program.command).ok_or("it is no container")?;
+    let (_, engine) = parse_wrapper_command(&program.command).ok_or("it is no container")?;
     let owner = Pid::from_raw(main.cast_signed()).and_then(identity).ok_or("its process has ended")?;
-    let state = engine.inspect(&engine.container_of(&owner)).await?;
+    let state = engine.inspect(&engine.container_name(&owner)).await?;
     state
         .pid()
         .map(|pid| pid.as_raw_nonzero().get().unsigned_abs())
         .ok_or_else(|| "its container does not run".to_owned())
 }
 
-/// Exists if the component has ever had an image. Other components never call the engine.
-fn marker(component: &str, data: &Path) -> std::path::PathBuf {
+/// Returns the path that exists if the component has ever had an image. Other components never call the engine.
+fn images_marker(component: &str, data: &Path) -> std::path::PathBuf {
     data.join("services").join(component).join("has-images")
 }
 
 /// Loads the image at `path`, unless the engine has it. Returns its id there.
 pub async fn load(path: &Path, component: &str, data: &Path) -> Result<String, LoadError> {
-    let marker = marker(component, data);
+    let marker = images_marker(component, data);
     std::fs::create_dir_all(&marker)
         .map_err(|error| LoadError::Machine(format!("cannot create {}: {error}", marker.display())))?;
     loading::load(&Engine::of(component, data), path).await
@@ -162,7 +184,7 @@ pub async fn prune(component: &str, data: &Path, keep: Vec<std::path::PathBuf>) 
 }
 
 pub fn has_images(component: &str, data: &Path) -> bool {
-    marker(component, data).exists()
+    images_marker(component, data).exists()
 }
 
 /// Removes the component's containers, firewall tables and images, and the agent's networks that no container uses. Its
@@ -172,7 +194,5 @@ pub async fn remove_all(component: &str, data: &Path) -> Result<(), String> {
     if engine.is_installed() {
         loading::prune(&engine, data, Vec::new()).await?;
     }
-    std::fs::remove_dir_all(marker(component, data)).map_err(|error| error.to_string())
+    std::fs::remove_dir_all(images_marker(component, data)).map_err(|error| error.to_string())
 }
-
-pub use loading::LoadError;

@@ -1,63 +1,81 @@
-//! The engine's networks, in which containers of one machine find each other by name.
+//! Creates, joins and removes the engine's networks, in which the containers of one machine find each other by name.
+//!
+//! A definition lists them as `networks` in `[container]`. All components of an agent share them. Their names and
+//! labels carry the agent's tag, which keeps two agents on one machine apart.
 
 use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use super::engine::{Engine, digits_for};
+use super::engine::{Engine, agent_tag};
 use super::setup::Setup;
 
-pub(super) fn name_of(setup: &Setup, network: &str) -> String {
-    format!("swell-{network}-{}", digits_for(&setup.data, ""))
+/// Returns the engine's name for a network that the definition names, such as `swell-shop-5f0c21aa`.
+pub(super) fn name_in_engine(setup: &Setup, network: &str) -> String {
+    format!("swell-{network}-{}", agent_tag(&setup.data))
 }
 
-fn label(data: &Path) -> String {
-    format!("swell.agent={}", digits_for(data, ""))
+/// Returns the label that marks a network as this agent's.
+fn agent_label(data: &Path) -> String {
+    format!("swell.agent={}", agent_tag(data))
 }
 
-/// Whoever holds it has the agent's networks to itself. Docker before 25 would make two of one name.
+/// Keeps other processes from creating or removing the agent's networks, until the returned file is dropped.
+///
+/// Without the lock, Docker before 25 could make two networks of one name.
 pub(super) async fn lock(data: &Path) -> io::Result<File> {
     let folder = File::open(data.join("services"))?;
     tokio::task::spawn_blocking(move || folder.lock().map(|()| folder)).await?
 }
 
+/// Creates those of the container's networks that do not exist yet. The caller holds the [`lock`].
 pub(super) async fn make_missing(engine: &Engine, setup: &Setup) -> io::Result<()> {
-    for name in setup.own.networks.iter().map(|network| name_of(setup, network)) {
-        if engine.ask(&["network", "inspect", &name]).await.is_err() {
-            let label = format!("--label={}", label(&setup.data));
-            engine.ask(&["network", "create", &label, &name]).await.map_err(io::Error::other)?;
+    for network in &setup.container.networks {
+        let name = name_in_engine(setup, network);
+        let exists = engine.run(&["network", "inspect", &name]).await.is_ok();
+        if !exists {
+            let label = format!("--label={}", agent_label(&setup.data));
+            engine.run(&["network", "create", &label, &name]).await.map_err(io::Error::other)?;
         }
     }
     Ok(())
 }
 
-/// Hooks and tasks do not answer to the service's names.
-fn names(setup: &Setup) -> &[String] {
-    setup.serving().map_or(&[], |_| &setup.own.names)
+/// Returns the names by which other containers reach this one. Only the service has any, not its hooks and tasks.
+fn aliases(setup: &Setup) -> &[String] {
+    if setup.serving().is_some() { &setup.container.names } else { &[] }
 }
 
-/// For `create`, which takes only one network.
-pub(super) fn options(setup: &Setup) -> Vec<String> {
-    let first = setup.own.networks.first().map(|network| format!("--network={}", name_of(setup, network)));
-    first.into_iter().chain(names(setup).iter().map(|name| format!("--network-alias={name}"))).collect()
+/// Returns the options of `create` that put the container into its first network.
+///
+/// `create` takes only one network, so [`connect_remaining`] must follow.
+pub(super) fn create_options(setup: &Setup) -> Vec<String> {
+    let mut options = Vec::new();
+    if let Some(first) = setup.container.networks.first() {
+        options.push(format!("--network={}", name_in_engine(setup, first)));
+    }
+    for alias in aliases(setup) {
+        options.push(format!("--network-alias={alias}"));
+    }
+    options
 }
 
-pub(super) async fn connect_others(engine: &Engine, setup: &Setup, container: &str) -> io::Result<()> {
-    let aliases: Vec<String> = names(setup).iter().map(|name| format!("--alias={name}")).collect();
-    for network in setup.own.networks.iter().skip(1).map(|network| name_of(setup, network)) {
-        let words = ["network", "connect"].into_iter().chain(aliases.iter().map(String::as_str));
-        engine
-            .ask(&words.chain([network.as_str(), container]).collect::<Vec<_>>())
-            .await
-            .map_err(io::Error::other)?;
+/// Connects a created container to all of its networks after the first.
+pub(super) async fn connect_remaining(engine: &Engine, setup: &Setup, container: &str) -> io::Result<()> {
+    let alias_options: Vec<String> = aliases(setup).iter().map(|name| format!("--alias={name}")).collect();
+    for network in setup.container.networks.iter().skip(1) {
+        let name = name_in_engine(setup, network);
+        let mut arguments = vec!["network", "connect"];
+        arguments.extend(alias_options.iter().map(String::as_str));
+        arguments.extend([name.as_str(), container]);
+        engine.run(&arguments).await.map_err(io::Error::other)?;
     }
     Ok(())
 }
 
-/// What fails is tried again next time.
+/// Removes the agent's networks that no container uses. Failures are ignored, since the next call tries again.
 pub(super) async fn remove_unused(engine: &Engine, data: &Path) {
-    if let Ok(_turn) = lock(data).await {
-        let _ =
-            engine.ask(&["network", "prune", "--force", &format!("--filter=label={}", label(data))]).await;
-    }
+    let Ok(_lock) = lock(data).await else { return };
+    let filter = format!("--filter=label={}", agent_label(data));
+    let _ = engine.run(&["network", "prune", "--force", &filter]).await;
 }

@@ -9,7 +9,7 @@ use tokio::process::Command;
 
 use super::engine::Engine;
 use super::setup::{Role, Setup};
-use super::volumes::{self, Mount};
+use super::volumes::{self, Access, Mount};
 use crate::service::runner::Program;
 use crate::service::sandbox::config_folders;
 use crate::service::sandbox::secrets::{self, PrivateFolder, Reader};
@@ -19,106 +19,156 @@ const NOTIFY_INSIDE: &str = "/run/swell/notify";
 /// The engines read lines of up to 64 KiB from a file of variables.
 const LINE_MAX: usize = 60_000;
 /// Variables that begin so act on an engine's client, or on any program.
-const OF_CLIENTS: [&str; 8] = ["LD_", "DOCKER", "CONTAINER", "PODMAN", "XDG_", "GCONV", "HOME", "TMP"];
+const CLIENT_VARIABLE_PREFIXES: [&str; 8] =
+    ["LD_", "DOCKER", "CONTAINER", "PODMAN", "XDG_", "GCONV", "HOME", "TMP"];
 
-/// By this label, probes find the container that serves a version.
+/// Returns the label by which probes find the container that serves a version.
 pub(super) fn version_label(program: &Program) -> String {
     format!("swell.serves={}", program.slot.file_name().unwrap_or_default().display())
 }
 
-/// The words, with the secrets that they name.
-pub(super) fn fill_in(words: &[String], program: &Program) -> io::Result<Vec<String>> {
+/// Replaces each `${secret:NAME}` in the words by that secret.
+pub(super) fn fill_in_secrets(words: &[String], program: &Program) -> io::Result<Vec<String>> {
     words.iter().map(|word| secrets::fill_in_text(word, &program.secrets)).collect()
 }
 
 /// Adds the options, the image and the command. Writes the files that they refer to into `private`.
 pub(super) fn add_all(
     command: &mut Command,
-    (engine, image): (&Engine, &str),
+    engine: &Engine,
+    image: &str,
     program: &Program,
     private: &PrivateFolder,
     notify: &Path,
 ) -> io::Result<()> {
     let mut environment = program.environment.clone();
-    let setup = program.container.as_deref();
+
     let mut mounts = folders(program);
-    // The runner's copies are readable only by root, and under systemd invisible to the engine.
-    let copies =
-        (!program.secrets.is_empty()).then(|| private.copy_secrets(&program.secrets, Reader::Container));
-    match (setup, copies.transpose()?) {
-        (Some(setup), copies) => {
-            mounts.extend(volumes::mounts(setup, &program.slot, &copies.unwrap_or_default())?);
-            let has_files = !setup.secret_files.is_empty();
-            environment
-                .extend(has_files.then(|| (secrets::VARIABLE.to_owned(), volumes::SECRETS.to_owned())));
-        }
-        (None, Some(copies)) => {
-            mounts.push(Mount::own(copies, SECRETS_INSIDE, false));
-            environment.insert(secrets::VARIABLE.to_owned(), SECRETS_INSIDE.to_owned());
-        }
-        (None, None) => {}
-    }
+    mount_volumes_and_secrets(program, private, &mut mounts, &mut environment)?;
     if program.notify_within.is_some() || program.watchdog.is_some() {
-        mounts.push(Mount::own(notify.to_owned(), NOTIFY_INSIDE, true));
+        mounts.push(Mount::relabelled(notify.to_owned(), NOTIFY_INSIDE, Access::Writable));
         environment.insert("NOTIFY_SOCKET".to_owned(), NOTIFY_INSIDE.to_owned());
     }
     if let Some(interval) = program.watchdog {
         environment.insert("WATCHDOG_USEC".to_owned(), interval.as_micros().to_string());
     }
+
     // The runner keeps the output. The engine needs the grace when it is stopped itself.
-    command.args(["--pull=never", "--log-driver=none", &format!("--stop-timeout={}", seconds(program))]);
+    command.args([
+        "--pull=never",
+        "--log-driver=none",
+        &format!("--stop-timeout={}", grace_seconds(program)),
+    ]);
     command.args(mounts.iter().map(|mount| mount.option(engine)));
     command.args([read_only_root(program, &mounts), privileges(program), limits(program.resources)].concat());
-    let hidden = secrets::fill_in(&program.secret_variables, &program.secrets)?;
-    add_variables(command, &environment, &hidden, &private.path().join("environment"))?;
-    let Some(setup) = setup else {
-        command.args(["--network=host", "--", image]).args(&program.command);
-        return Ok(());
+    let secret = secrets::fill_in(&program.secret_variables, &program.secrets)?;
+    add_variables(command, &environment, &secret, &private.path().join("environment"))?;
+
+    match &program.container {
+        Some(setup) => {
+            command.args(fill_in_secrets(&setup_options(engine, setup, program), program)?);
+            add_image_and_command(command, image, setup, program)?;
+        }
+        None => {
+            command.args(["--network=host", "--", image]).args(&program.command);
+        }
+    }
+    Ok(())
+}
+
+/// Adds the mounts of the program's volumes and secrets, and the variable that says where the secrets are.
+fn mount_volumes_and_secrets(
+    program: &Program,
+    private: &PrivateFolder,
+    mounts: &mut Vec<Mount>,
+    environment: &mut BTreeMap<String, String>,
+) -> io::Result<()> {
+    // The runner's copies are readable only by root, and under systemd invisible to the engine.
+    let copies = if program.secrets.is_empty() {
+        None
+    } else {
+        Some(private.copy_secrets(&program.secrets, Reader::Container)?)
     };
-    command.args(fill_in(&of_its_own(engine, setup, program), program)?);
-    // A hook names its program itself.
-    let replaced = if setup.role == Role::Once { Some(&[][..]) } else { setup.own.entrypoint.as_deref() };
-    let mut words = fill_in(&[replaced.unwrap_or_default(), &program.command].concat(), program)?.into_iter();
-    command.args(replaced.map(|_| format!("--entrypoint={}", words.next().unwrap_or_default())));
+
+    if let Some(setup) = &program.container {
+        mounts.extend(volumes::mounts(setup, &program.slot, &copies.unwrap_or_default())?);
+        if !setup.secret_files.is_empty() {
+            environment.insert(secrets::VARIABLE.to_owned(), volumes::SECRETS.to_owned());
+        }
+    } else if let Some(copies) = copies {
+        mounts.push(Mount::relabelled(copies, SECRETS_INSIDE, Access::ReadOnly));
+        environment.insert(secrets::VARIABLE.to_owned(), SECRETS_INSIDE.to_owned());
+    }
+    Ok(())
+}
+
+/// Ends the command line for a container of its own.
+fn add_image_and_command(
+    command: &mut Command,
+    image: &str,
+    setup: &Setup,
+    program: &Program,
+) -> io::Result<()> {
+    // A hook names its program itself, so the image's entrypoint is replaced by an empty one.
+    let entrypoint =
+        if setup.role == Role::Once { Some(&[][..]) } else { setup.container.entrypoint.as_deref() };
+    let words = [entrypoint.unwrap_or_default(), &program.command].concat();
+    let mut words = fill_in_secrets(&words, program)?.into_iter();
+    if entrypoint.is_some() {
+        command.arg(format!("--entrypoint={}", words.next().unwrap_or_default()));
+    }
     command.args(["--", image]).args(words);
     Ok(())
 }
 
-pub(super) fn seconds(program: &Program) -> u128 {
+pub(super) fn grace_seconds(program: &Program) -> u128 {
     program.grace.as_millis().div_ceil(1000)
 }
 
-fn of_its_own(engine: &Engine, setup: &Setup, program: &Program) -> Vec<String> {
+/// Returns the options that only a container of its own has: the definition's `options`, its user and its ports.
+fn setup_options(engine: &Engine, setup: &Setup, program: &Program) -> Vec<String> {
     let is_service = setup.serving().is_some();
-    let given = setup.own.options.iter().filter(|option| is_service || !option.starts_with("--publish="));
+    let given =
+        setup.container.options.iter().filter(|option| is_service || !option.starts_with("--publish="));
     let mut options: Vec<String> = given.flat_map(|option| spelled_for(engine, option)).collect();
-    // The agent asks for itself.
+    // The agent runs the health checks itself.
     options.push("--no-healthcheck".to_owned());
-    options.extend(setup.user.iter().map(|user| format!("--user={user}")));
-    options.extend(setup.no_new_privileges.then(|| "--security-opt=no-new-privileges".to_owned()));
+    if let Some(user) = &setup.user {
+        options.push(format!("--user={user}"));
+    }
+    if setup.no_new_privileges {
+        options.push("--security-opt=no-new-privileges".to_owned());
+    }
+
     if let Some(serving) = setup.serving() {
         options.push(format!("--label={}", version_label(program)));
-        let for_proxy =
-            serving.proxied.iter().filter(|_| !reaches_containers()).map(|port| format!("127.0.0.1::{port}"));
-        options.extend(
-            serving.published.iter().cloned().chain(for_proxy).map(|ports| format!("--publish={ports}")),
-        );
+        options.extend(serving.published.iter().map(|ports| format!("--publish={ports}")));
+        if !can_reach_containers() {
+            // The proxy then connects through ports on loopback, which the engine chooses.
+            options.extend(serving.proxied.iter().map(|port| format!("--publish=127.0.0.1::{port}")));
+        }
     }
     options
 }
 
 /// Whether the machine can connect to a container's own address. That of a rootless engine lies in a namespace.
-pub(super) fn reaches_containers() -> bool {
+pub(super) fn can_reach_containers() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// Podman finds GPUs by the Container Device Interface.
+/// Translates an option of the definition for this engine. Only `--gpus` differs: podman finds GPUs by the Container
+/// Device Interface.
 fn spelled_for(engine: &Engine, option: &str) -> Vec<String> {
     let Some(gpus) = option.strip_prefix("--gpus=") else { return vec![option.to_owned()] };
     let listed = gpus.trim_matches('"').strip_prefix("device=");
+    if !engine.is_podman() {
+        return match listed {
+            Some(ids) => vec![format!("--gpus=\"device={ids}\"")],
+            None => vec![option.to_owned()],
+        };
+    }
+
     let ids: Vec<String> = match (listed, gpus.parse::<u8>()) {
-        (Some(ids), _) if !engine.is_podman() => return vec![format!("--gpus=\"device={ids}\"")],
-        _ if !engine.is_podman() => return vec![option.to_owned()],
         (Some(ids), _) => ids.split(',').map(str::to_owned).collect(),
         (None, Ok(count)) => (0..count).map(|index| index.to_string()).collect(),
         (None, Err(_)) => vec!["all".to_owned()],
@@ -126,22 +176,26 @@ fn spelled_for(engine: &Engine, option: &str) -> Vec<String> {
     ids.iter().map(|id| format!("--device=nvidia.com/gpu={id}")).collect()
 }
 
-/// Every user can read a command line, so it gets only plain values that the file's format cannot hold. Such a secret
-/// goes through the client's own environment.
+/// Passes the container its variables, through `file` wherever that format can hold them.
+///
+/// Of the others, a plain one goes on the command line. Every user can read that, so a secret goes through the
+/// environment of the engine's client instead.
 fn add_variables(
     command: &mut Command,
     plain: &BTreeMap<String, String>,
-    hidden: &BTreeMap<String, String>,
+    secret: &BTreeMap<String, String>,
     file: &Path,
 ) -> io::Result<()> {
     let mut lines = String::new();
-    for (name, value) in plain.iter().chain(hidden) {
+    for (name, value) in plain.iter().chain(secret) {
         let line = format!("{name}={value}");
         if line.len() <= LINE_MAX && !line.contains(['\n', '\r']) {
             lines.extend([&line, "\n"]);
-        } else if !hidden.contains_key(name) {
+        } else if !secret.contains_key(name) {
             command.arg(format!("--env={line}"));
-        } else if name.ends_with("PATH") || OF_CLIENTS.iter().any(|start| name.starts_with(start)) {
+        } else if name.ends_with("PATH")
+            || CLIENT_VARIABLE_PREFIXES.iter().any(|start| name.starts_with(start))
+        {
             return Err(io::Error::other(format!(
                 "a container takes the secret in {name} only as a file: it is long, or has line ends"
             )));
@@ -153,35 +207,48 @@ fn add_variables(
     std::fs::write(file, lines)
 }
 
-/// These have the same path inside as outside, so the variables that name them hold.
+/// Returns the mounts of the program's version, settings and writable folders. Each has the same path inside as outside,
+/// so the variables that name them hold.
 fn folders(program: &Program) -> Vec<Mount> {
-    let version = program.container.is_none().then(|| program.slot.clone());
-    let readable = config_folders(&program.environment).chain(version).map(|path| (path, false));
-    let writable = program.sandbox.writable.iter().map(|path| (path.clone(), true));
-    let all: BTreeMap<PathBuf, bool> = readable.chain(writable).collect();
+    let mut readable: Vec<PathBuf> = config_folders(&program.environment).collect();
+    if program.container.is_none() {
+        readable.push(program.slot.clone());
+    }
+    let readable = readable.into_iter().map(|path| (path, Access::ReadOnly));
+    let writable = program.sandbox.writable.iter().map(|path| (path.clone(), Access::Writable));
+    let folders: BTreeMap<PathBuf, Access> = readable.chain(writable).collect();
+
     // The version lies in components/NAME/slots of the agent's data.
     let data = program.slot.ancestors().nth(4).unwrap_or(&program.slot);
-    let mount = |(path, is_writable): (PathBuf, bool)| Mount {
+    let mounts = folders.into_iter().map(|(path, access)| Mount {
         relabels: path.starts_with(data),
-        ..Mount::own(path.clone(), &path.to_string_lossy(), is_writable)
-    };
-    all.into_iter().map(mount).collect()
+        target: path.to_string_lossy().into_owned(),
+        source: path,
+        access,
+    });
+    mounts.collect()
 }
 
+/// Returns the options for `read_only_root`. Temporary folders get a tmpfs, unless something else is mounted there.
 fn read_only_root(program: &Program, mounts: &[Mount]) -> Vec<String> {
-    let given = || program.container.iter().flat_map(|setup| setup.own.option_values("--tmpfs"));
-    let is_free = |path: &&str| {
-        mounts.iter().all(|mount| mount.target != *path)
-            && given().all(|one| one.split(':').next() != Some(path))
-    };
-    let temporary =
-        ["/tmp", "/var/tmp"].into_iter().filter(is_free).map(|path| format!("--tmpfs={path}:exec,mode=1777"));
-    std::iter::once("--read-only".to_owned())
-        .chain(temporary)
-        .filter(|_| program.sandbox.read_only_root)
-        .collect()
+    if !program.sandbox.read_only_root {
+        return Vec::new();
+    }
+
+    let mut options = vec!["--read-only".to_owned()];
+    for path in ["/tmp", "/var/tmp"] {
+        let has_mount = mounts.iter().any(|mount| mount.target == path);
+        let mut tmpfs_values =
+            program.container.iter().flat_map(|setup| setup.container.option_values("--tmpfs"));
+        let has_tmpfs = tmpfs_values.any(|value| value.split(':').next() == Some(path));
+        if !has_mount && !has_tmpfs {
+            options.push(format!("--tmpfs={path}:exec,mode=1777"));
+        }
+    }
+    options
 }
 
+/// Returns the options for the program's user, groups and capabilities.
 fn privileges(program: &Program) -> Vec<String> {
     let mut options = Vec::new();
     if let Some(account) = &program.account {
@@ -198,6 +265,7 @@ fn privileges(program: &Program) -> Vec<String> {
     options
 }
 
+/// Returns the options for CPU and memory. `resources` counts CPU in thousandths of a core.
 fn limits(resources: Resources) -> Vec<String> {
     let options = [
         // The kernel takes these shares, and no quota below a hundredth of a core.

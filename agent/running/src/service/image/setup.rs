@@ -1,4 +1,7 @@
-//! What a program needs to run in a container of its own.
+//! The settings of a program that runs in a container of its own, taken from its definition.
+//!
+//! They are part of its `Program`, which is recorded and passed to the wrapper process as JSON. So the serialised names
+//! must not change.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -7,23 +10,29 @@ use groundswell_protocol::trust::probe::ProbeAction;
 use groundswell_release::definition::{Container, Definition, OpenedBy, Ready};
 use serde::{Deserialize, Serialize};
 
+/// Describes the container in which a program runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setup {
+    /// The agent's data folder.
     pub(super) data: PathBuf,
     pub(super) component: String,
-    /// In the version's folder.
+    /// The image's path, relative to the version's folder.
     pub(super) image: PathBuf,
-    pub(super) own: Container,
+    /// The definition's `[container]` table.
+    #[serde(rename = "own")]
+    pub(super) container: Container,
     /// `USER` or `USER:GROUP` of the image.
     pub(super) user: Option<String>,
     pub(super) no_new_privileges: bool,
-    /// Those that it gets as files.
+    /// The names of the secrets that the container gets as files.
     pub(super) secret_files: Vec<String>,
     pub role: Role,
 }
 
+/// What the program is run for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
+    /// The service itself.
     Service(Serving),
     /// A hook or a task, in a new container.
     Once,
@@ -31,19 +40,21 @@ pub enum Role {
     Inside,
 }
 
+/// How a service's container is reached, and when it is ready.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Serving {
-    /// Where it listens for each port of the proxy.
+    /// The container's port for each port of the proxy.
     pub(super) proxied: Vec<u16>,
-    /// For `--publish`: its other ports.
+    /// Its other ports, as values for `--publish`.
     pub(super) published: Vec<String>,
-    /// Must succeed in it before it gets clients, each try within this time.
+    /// A command that must succeed in the container before that gets clients, and the timeout of each attempt.
     pub(super) check: Option<(Vec<String>, Duration)>,
+    /// How long the container may take to become ready.
     pub(super) within: Duration,
 }
 
 impl Setup {
-    /// For commands that run once. `None` unless it has a container of its own.
+    /// Returns the setup with [`Role::Once`], or `None` unless the component has a container of its own.
     pub fn of(definition: &Definition, component: &str, data: &Path) -> Option<Self> {
         let user = definition.user.as_ref().map(|user| {
             definition.group.as_ref().map_or_else(|| user.clone(), |group| format!("{user}:{group}"))
@@ -52,7 +63,7 @@ impl Setup {
             data: std::path::absolute(data).unwrap_or_else(|_| data.to_owned()),
             component: component.to_owned(),
             image: definition.image()?.path().to_owned(),
-            own: Container { inside: [].into(), ..definition.container()?.clone() },
+            container: Container { inside: [].into(), ..definition.container()?.clone() },
             user,
             no_new_privileges: definition.no_new_privileges == Some(true),
             secret_files: definition.secrets.clone(),
@@ -60,6 +71,7 @@ impl Setup {
         })
     }
 
+    /// Returns `None` for a hook, a task or a probe.
     pub(super) fn serving(&self) -> Option<&Serving> {
         if let Role::Service(serving) = &self.role { Some(serving) } else { None }
     }
@@ -71,27 +83,26 @@ impl Setup {
 }
 
 impl Serving {
-    /// `fill` puts the variables into a word.
-    pub fn of(definition: &Definition, container: &Container, fill: impl Fn(&String) -> String) -> Self {
-        let (proxied, others): (Vec<_>, Vec<_>) =
-            definition.ports.iter().partition(|port| port.opened_by == OpenedBy::Agent);
-        let published = others.into_iter().filter(|_| !container.has_host_network());
-        let check = match &definition.ready {
-            Ready::Probe { probe, .. } => match &probe.action {
-                ProbeAction::Exec { command } => {
-                    Some((command.iter().map(fill).collect(), Duration::from_millis(probe.timeout_ms.into())))
-                }
-                _ => None,
-            },
-            _ => None,
-        };
-        Self {
-            proxied: proxied.into_iter().map(|port| container.inside_of(port)).collect(),
-            published: published
-                .map(|port| format!("{}:{}", port.address, container.inside_of(port)))
-                .collect(),
-            check,
-            within: definition.ready.within(),
+    /// Reads a service's ports and its check from the definition. `expand` fills in the variables of a command's word.
+    pub fn of(definition: &Definition, container: &Container, expand: impl Fn(&String) -> String) -> Self {
+        let mut proxied = Vec::new();
+        let mut published = Vec::new();
+        for port in &definition.ports {
+            let inside = container.inside_of(port);
+            if port.opened_by == OpenedBy::Agent {
+                proxied.push(inside);
+            } else if !container.has_host_network() {
+                published.push(format!("{}:{inside}", port.address));
+            }
         }
+
+        let mut check = None;
+        if let Ready::Probe { probe, .. } = &definition.ready
+            && let ProbeAction::Exec { command } = &probe.action
+        {
+            let timeout = Duration::from_millis(probe.timeout_ms.into());
+            check = Some((command.iter().map(expand).collect(), timeout));
+        }
+        Self { proxied, published, check, within: definition.ready.within() }
     }
 }

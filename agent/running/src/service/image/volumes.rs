@@ -12,46 +12,71 @@ use std::process::Stdio;
 use groundswell_release::definition::{Source, Volume};
 use groundswell_release::unfinished;
 use groundswell_storage::access::create_private;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::engine::Engine;
 use super::loading;
 use super::setup::Setup;
 use crate::service::Folders;
 
-/// Where Compose puts them.
+/// The folder of secrets inside a container, as with Compose.
 pub(super) const SECRETS: &str = "/run/secrets";
 const VOLUMES: &str = "volumes";
 const PASSWD_BYTES_MAX: u64 = 1 << 20;
 
+/// What the engines' `cp` prints, in lower case, for a path that a container lacks.
+const NO_SUCH_PATH: [&str; 3] = ["could not find the file", "no such file", "no such container:path"];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    ReadOnly,
+    Writable,
+}
+
+/// The ids that a new volume is given to.
+#[derive(Clone, Copy)]
+struct Owner {
+    user: u32,
+    group: Option<u32>,
+}
+
+/// A path of the machine, `source`, that appears at `target` in a container.
 pub(super) struct Mount {
     pub(super) source: PathBuf,
     pub(super) target: String,
-    pub(super) is_writable: bool,
-    /// SELinux lets containers use it only with their label. The machine's own folders would be spoilt by that.
+    pub(super) access: Access,
+    /// Whether it gets the SELinux label without which containers cannot use it. That would spoil the machine's own
+    /// folders.
     pub(super) relabels: bool,
 }
 
 impl Mount {
-    pub(super) fn own(source: PathBuf, target: &str, is_writable: bool) -> Self {
-        Self { source, target: target.to_owned(), is_writable, relabels: true }
+    /// Returns a mount of the agent's own files, which may be relabelled.
+    pub(super) fn relabelled(source: PathBuf, target: &str, access: Access) -> Self {
+        Self { source, target: target.to_owned(), access, relabels: true }
     }
 
-    /// Docker labels only with `--volume`, which takes no colon. `--mount` is a line of CSV, and makes no missing folder.
+    /// Returns the engine's option for this mount.
+    ///
+    /// Docker labels only with `--volume`, which takes no colon. `--mount` is a line of CSV, and makes no missing
+    /// folder.
     pub(super) fn option(&self, engine: &Engine) -> String {
         let source = self.source.to_string_lossy();
         let target = &self.target;
+        let is_writable = self.access == Access::Writable;
         if self.relabels && self.source.exists() && !source.contains(':') && !target.contains(':') {
-            return format!("--volume={source}:{target}:{},z", if self.is_writable { "rw" } else { "ro" });
+            return format!("--volume={source}:{target}:{},z", if is_writable { "rw" } else { "ro" });
         }
+
         let [source, target] = [&*source, target].map(|path| path.replace('"', "\"\""));
-        let access = if self.is_writable { "" } else { ",readonly" };
+        let access = if is_writable { "" } else { ",readonly" };
         let label = if self.relabels && engine.is_podman() { ",relabel=shared" } else { "" };
         format!("--mount=type=bind,\"source={source}\",\"target={target}\"{access}{label}")
     }
 }
 
-/// `None` unless it is state.
-fn folder_of(setup: &Setup, volume: &Volume) -> io::Result<Option<PathBuf>> {
+/// Returns the folder of a named volume, or `None` for any other kind.
+fn named_volume_folder(setup: &Setup, volume: &Volume) -> io::Result<Option<PathBuf>> {
     let (owner, name) = match &volume.source {
         Source::Own(name) => (setup.component.as_str(), name),
         Source::Shared(owner, name)
@@ -69,62 +94,94 @@ fn folder_of(setup: &Setup, volume: &Volume) -> io::Result<Option<PathBuf>> {
     Ok(Some(Folders::of(&setup.data, owner).state.join(VOLUMES).join(name)))
 }
 
-/// The engine follows links with the rights of root, and a release or a container may have put one there.
-fn inside(root: &Path, path: &Path) -> io::Result<PathBuf> {
+/// Resolves the links in `path`, and fails if it then lies outside `root`. The engine follows links with the rights of
+/// root, and a release or a container may have put one there.
+fn resolve_within(root: &Path, path: &Path) -> io::Result<PathBuf> {
     let real =
         path.canonicalize().map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
-    match real.starts_with(root.canonicalize()?) {
-        true => Ok(real),
-        false => Err(io::Error::other(format!("{} is a link that leads out of its folder", path.display()))),
+    if !real.starts_with(root.canonicalize()?) {
+        return Err(io::Error::other(format!("{} is a link that leads out of its folder", path.display())));
     }
+    Ok(real)
 }
 
-/// `secrets` is the folder with a copy of each.
+/// Returns the mounts of the container's volumes and secrets. `secrets` is the folder with a copy of each secret.
 pub(super) fn mounts(setup: &Setup, slot: &Path, secrets: &Path) -> io::Result<Vec<Mount>> {
-    let mut all = Vec::new();
-    for volume in &setup.own.volumes {
-        let own = |source| Mount::own(source, &volume.target, !volume.is_read_only);
-        all.push(match (&volume.source, folder_of(setup, volume)?) {
-            (_, Some(folder)) => own(inside(folder.parent().unwrap_or(&folder), &folder)?),
-            (Source::Files(path), _) => own(inside(slot, &slot.join(path))?),
-            (Source::Secret(name), _) => own(secrets.join(name)),
-            (Source::Machine(path), _) => {
-                // Not every machine has /etc/timezone. Otherwise it is made, as by `docker run --volume`.
-                match path.exists() {
-                    false if path.starts_with("/etc") && volume.is_read_only => continue,
-                    false if !volume.is_engine_socket() => fs::create_dir_all(path)?,
-                    _ => {}
-                }
-                Mount { relabels: volume.relabels, ..own(path.clone()) }
-            }
-            (Source::Own(_) | Source::Shared(..), None) => continue,
-        });
+    let volumes = &setup.container.volumes;
+    let mut mounts = Vec::new();
+    for volume in volumes {
+        let Some(source) = prepare_source(setup, volume, slot, secrets)? else { continue };
+        let access = if volume.is_read_only { Access::ReadOnly } else { Access::Writable };
+        let relabels = volume.relabels || !matches!(volume.source, Source::Machine(_));
+        mounts.push(Mount { source, target: volume.target.clone(), access, relabels });
     }
-    let is_placed = |name: &&String| {
-        setup.own.volumes.iter().any(|one| matches!(&one.source, Source::Secret(own) if own == *name))
-    };
-    let others = setup.secret_files.iter().filter(|name| !is_placed(name));
-    all.extend(others.map(|name| Mount::own(secrets.join(name), &format!("{SECRETS}/{name}"), false)));
-    Ok(all)
+
+    for name in &setup.secret_files {
+        let has_volume =
+            volumes.iter().any(|volume| matches!(&volume.source, Source::Secret(secret) if secret == name));
+        if !has_volume {
+            mounts.push(Mount::relabelled(
+                secrets.join(name),
+                &format!("{SECRETS}/{name}"),
+                Access::ReadOnly,
+            ));
+        }
+    }
+    Ok(mounts)
 }
 
-/// Makes the volumes that are missing, each with what the image has at its path. `container` is a free name.
+/// Returns the path on the machine to mount for a volume, or `None` if the volume is left out.
+fn prepare_source(
+    setup: &Setup,
+    volume: &Volume,
+    slot: &Path,
+    secrets: &Path,
+) -> io::Result<Option<PathBuf>> {
+    let source = match &volume.source {
+        Source::Own(_) | Source::Shared(..) => {
+            let Some(folder) = named_volume_folder(setup, volume)? else { return Ok(None) };
+            resolve_within(folder.parent().unwrap_or(&folder), &folder)?
+        }
+        Source::Files(path) => resolve_within(slot, &slot.join(path))?,
+        Source::Secret(name) => secrets.join(name),
+        Source::Machine(path) if path.exists() => path.clone(),
+        // Not every machine has files like /etc/timezone.
+        Source::Machine(path) if path.starts_with("/etc") && volume.is_read_only => return Ok(None),
+        Source::Machine(path) => {
+            // A missing folder is made, as by `docker run --volume`.
+            if !volume.is_engine_socket() {
+                fs::create_dir_all(path)?;
+            }
+            path.clone()
+        }
+    };
+    Ok(Some(source))
+}
+
+/// Makes the named volumes that are missing, each with what the image has at its path.
+///
+/// That is copied out of a temporary container, for which `container` is an unused name.
 pub(super) async fn make_missing(
     engine: &Engine,
     setup: &Setup,
-    (image, files): (&str, &Path),
+    image_id: &str,
+    image_path: &Path,
     container: &str,
 ) -> io::Result<()> {
     let mut missing = Vec::new();
-    for volume in &setup.own.volumes {
-        let folder = folder_of(setup, volume)?.filter(|folder| folder.symlink_metadata().is_err());
-        missing.extend(folder.map(|folder| (folder, volume.target.clone())));
+    for volume in &setup.container.volumes {
+        if let Some(folder) = named_volume_folder(setup, volume)?
+            && folder.symlink_metadata().is_err()
+        {
+            missing.push((folder, volume.target.clone()));
+        }
     }
     if missing.is_empty() {
         return Ok(());
     }
-    let of_image = loading::open(files).await.map_err(io::Error::other)?.config.defaults.user;
-    let user = setup.user.clone().or(of_image).unwrap_or_default();
+
+    let image_user = loading::open(image_path).await.map_err(io::Error::other)?.config.defaults.user;
+    let user = setup.user.clone().or(image_user).unwrap_or_default();
     let create = [
         "create",
         &format!("--name={container}"),
@@ -132,15 +189,16 @@ pub(super) async fn make_missing(
         "--network=none",
         "--entrypoint=none",
         "--",
-        image,
+        image_id,
     ];
-    engine.ask(&create).await.map_err(io::Error::other)?;
-    let own = engine.clone();
+    engine.run(&create).await.map_err(io::Error::other)?;
+
+    let thread_engine = engine.clone();
     let name = container.to_owned();
     let made = tokio::task::spawn_blocking(move || {
-        let owner = ids_of(&own, &name, &user);
+        let owner = look_up_owner(&thread_engine, &name, &user);
         missing.iter().try_for_each(|(folder, target)| {
-            make(&own, &format!("{name}:{target}"), folder, owner).map_err(|error| {
+            make_volume(&thread_engine, &format!("{name}:{target}"), folder, owner).map_err(|error| {
                 io::Error::other(format!("the volume {} cannot be made: {error}", folder.display()))
             })
         })
@@ -149,54 +207,65 @@ pub(super) async fn make_missing(
     engine.remove(container).await.map_err(io::Error::other).and(made)
 }
 
-/// Lets `read` have a path of a container as a tar file. `None` if it has no such path.
+/// Passes `from`, which is `CONTAINER:PATH`, to `read` as a tar archive. Returns `None` if there is no such path.
 fn copy_out<T>(
     engine: &Engine,
     from: &str,
     read: impl FnOnce(&mut tar::Archive<&mut dyn Read>) -> io::Result<T>,
 ) -> io::Result<Option<T>> {
     let mut command = engine.command().into_std();
-    command.arg("cp").args((!engine.is_podman()).then_some("--follow-link")).args([from, "-"]);
+    command.arg("cp");
+    if !engine.is_podman() {
+        command.arg("--follow-link");
+    }
+    command.args([from, "-"]);
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let found = child.stdout.as_mut().map(|output| read(&mut tar::Archive::new(output))).transpose();
     let ended = child.wait_with_output()?;
-    let complaint = String::from_utf8_lossy(&ended.stderr).to_lowercase();
-    match ended.status.success() {
-        true => found,
-        false
-            if ["could not find the file", "no such file", "no such container:path"]
-                .iter()
-                .any(|words| complaint.contains(words)) =>
-        {
-            Ok(None)
-        }
-        false => Err(io::Error::other(complaint.trim().to_owned())),
+    if ended.status.success() {
+        return found;
     }
+
+    let stderr = String::from_utf8_lossy(&ended.stderr).to_lowercase();
+    if NO_SUCH_PATH.iter().any(|words| stderr.contains(words)) {
+        return Ok(None);
+    }
+    Err(io::Error::other(stderr.trim().to_owned()))
 }
 
-/// Of `USER` or `USER:GROUP`, by the image's own list.
-fn ids_of(engine: &Engine, container: &str, user: &str) -> Option<(u32, Option<u32>)> {
+/// Returns the ids for `USER` or `USER:GROUP`. A name is looked up in the container's `/etc/passwd`.
+fn look_up_owner(engine: &Engine, container: &str, user: &str) -> Option<Owner> {
     let (user, group) = user.split_once(':').unwrap_or((user, ""));
     if let Ok(id) = user.parse() {
-        return Some((id, group.parse().ok()));
+        return Some(Owner { user: id, group: group.parse().ok() });
     }
+    if user.is_empty() {
+        return None;
+    }
+
     let read = |archive: &mut tar::Archive<&mut dyn Read>| match archive.entries()?.next() {
         Some(file) => io::read_to_string(file?.take(PASSWD_BYTES_MAX)),
         None => Ok(String::new()),
     };
-    let list =
-        (!user.is_empty()).then(|| copy_out(engine, &format!("{container}:/etc/passwd"), read))?.ok()??;
-    let fields: Vec<&str> =
-        list.lines().find(|line| line.split(':').next() == Some(user))?.split(':').collect();
-    Some((fields.get(2)?.parse().ok()?, fields.get(3)?.parse().ok()))
+    let passwd = copy_out(engine, &format!("{container}:/etc/passwd"), read).ok()??;
+    let line = passwd.lines().find(|line| line.split(':').next() == Some(user))?;
+    let fields: Vec<&str> = line.split(':').collect();
+    let [_name, _password, uid, gid, ..] = fields[..] else { return None };
+    Some(Owner { user: uid.parse().ok()?, group: gid.parse().ok() })
 }
 
-/// It appears whole, or not at all. Unlike Docker's, one that would be root's goes to the container's user.
-fn make(engine: &Engine, from: &str, folder: &Path, owner: Option<(u32, Option<u32>)>) -> io::Result<()> {
+/// Creates `folder` with the contents of `from`. It appears whole, or not at all. Unlike with Docker, a volume that
+/// would be root's goes to the container's user.
+fn make_volume(engine: &Engine, from: &str, folder: &Path, owner: Option<Owner>) -> io::Result<()> {
     let volumes = folder.parent().unwrap_or(folder);
     let is_root = rustix::process::geteuid().is_root();
-    volumes.parent().filter(|state| !state.exists()).map_or(Ok(()), create_private)?;
+    if let Some(state) = volumes.parent()
+        && !state.exists()
+    {
+        create_private(state)?;
+    }
     fs::create_dir_all(volumes)?;
+
     let (scratch, _in_use) = unfinished::folder(volumes)?;
     copy_out(engine, from, |archive| {
         archive.set_preserve_permissions(true);
@@ -212,19 +281,18 @@ fn make(engine: &Engine, from: &str, folder: &Path, owner: Option<(u32, Option<u
         // A rootless engine maps its users to ones that the agent cannot give files to.
         fs::set_permissions(&new, fs::Permissions::from_mode(if is_root { 0o755 } else { 0o777 }))?;
     }
-    if let Some((user, group)) =
-        owner.filter(|_| is_root && new.metadata().is_ok_and(|found| found.uid() == 0))
+    if let Some(Owner { user, group }) = owner
+        && is_root
+        && new.metadata().is_ok_and(|found| found.uid() == 0)
     {
         chown(&new, Some(user), group)?;
     }
+
     groundswell_release::disk::sync_file_system(fs::File::open(&new)?)?;
+    let is_renamed = renameat_with(CWD, &new, CWD, folder, RenameFlags::NOREPLACE).is_ok();
     // Another container may have made it meanwhile.
-    rustix::fs::renameat_with(
-        rustix::fs::CWD,
-        &new,
-        rustix::fs::CWD,
-        folder,
-        rustix::fs::RenameFlags::NOREPLACE,
-    )
-    .or_else(|_| if folder.is_dir() { Ok(()) } else { fs::rename(&new, folder) })
+    if is_renamed || folder.is_dir() {
+        return Ok(());
+    }
+    fs::rename(&new, folder)
 }

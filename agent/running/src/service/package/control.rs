@@ -6,8 +6,10 @@ use tokio::process::Command;
 
 use crate::service::tool::{self, QUICK};
 
+/// Makes dpkg print the fields of a [`Package`] on one line, separated by tabs.
 const FORMAT: &str = "--showformat=${Package}\t${Version}\t${Architecture}\t${Status}\t${Pre-Depends}\t${Depends}\t${Provides}\t${Breaks}\t${Conflicts}\t${Replaces}\n";
 
+/// A package in a `.deb` file or in dpkg's database.
 #[derive(Debug)]
 pub(super) struct Package {
     pub(super) name: String,
@@ -30,6 +32,7 @@ struct Relation<'a> {
     constraint: Option<(&'a str, &'a str)>,
 }
 
+/// Reads the control fields of `.deb` files.
 pub(super) async fn read_files(files: &[PathBuf]) -> Result<Vec<Package>, String> {
     let mut packages = Vec::new();
     for file in files {
@@ -41,6 +44,7 @@ pub(super) async fn read_files(files: &[PathBuf]) -> Result<Vec<Package>, String
     Ok(packages)
 }
 
+/// Lists the packages that dpkg knows on this machine.
 pub(super) async fn read_database() -> Result<Vec<Package>, String> {
     let lines = tool::output(Command::new("dpkg-query").args(["--show", FORMAT]), QUICK).await?;
     Ok(lines.lines().filter_map(Package::parse).collect())
@@ -79,7 +83,7 @@ impl Package {
         })
     }
 
-    /// Names it alone, on dpkg's command line.
+    /// Returns `NAME:ARCHITECTURE`, which is unambiguous on dpkg's command line.
     pub(super) fn qualified_name(&self) -> String {
         format!("{}:{}", self.name, self.architecture)
     }
@@ -117,8 +121,8 @@ impl Package {
     }
 
     pub(super) fn dependencies(&self) -> Vec<&str> {
-        let all = self.pre_depends.split(',').chain(self.depends.split(','));
-        all.map(str::trim).filter(|dependency| !dependency.is_empty()).collect()
+        let listed = self.pre_depends.split(',').chain(self.depends.split(','));
+        listed.map(str::trim).filter(|dependency| !dependency.is_empty()).collect()
     }
 
     /// The versions in which it is or provides `name`.
@@ -136,6 +140,7 @@ impl<'a> Relation<'a> {
         Some(Self { name, constraint })
     }
 
+    /// Returns whether `version` meets the constraint, by dpkg's own comparison.
     async fn accepts(&self, version: Option<&str>) -> bool {
         let Some((operator, wanted)) = self.constraint else { return true };
         let Some(version) = version else { return false };
@@ -144,15 +149,17 @@ impl<'a> Relation<'a> {
     }
 }
 
-/// dpkg has normalised the blanks.
+/// Parses all relations in a field, including alternatives. dpkg has normalised the blanks.
 fn relations(text: &str) -> Vec<Relation<'_>> {
     text.split([',', '|']).filter_map(Relation::parse).collect()
 }
 
+/// Returns whether a relation names the package or something that it provides, in whatever version.
 pub(super) fn mentions(dependencies: &str, package: &Package) -> bool {
     relations(dependencies).iter().any(|relation| !package.offers(relation.name).is_empty())
 }
 
+/// Returns whether one of the packages meets one of the relations in `dependency`.
 pub(super) async fn is_satisfied(dependency: &str, packages: &[&Package]) -> bool {
     for relation in relations(dependency) {
         let offered: Vec<_> = packages.iter().flat_map(|package| package.offers(relation.name)).collect();

@@ -21,7 +21,8 @@ const STARTERS: [&str; 2] = ["invoke-rc.d", "deb-systemd-invoke"];
 /// Packages that arrive together may break each other's old versions. `make_way` has seen that no other is broken.
 const INSTALL: [&str; 2] = ["--install", "--auto-deconfigure"];
 
-/// `words` are from [`super::install_command`].
+/// Installs packages under dpkg's lock, after removing those of the old version that are in the way. `words` are from
+/// [`super::install_command`].
 pub(crate) async fn install(words: &[PathBuf]) -> io::Result<()> {
     let mut lists = words.split(|word| word.as_os_str() == LEAVING);
     let files = lists.next().unwrap_or_default();
@@ -29,6 +30,7 @@ pub(crate) async fn install(words: &[PathBuf]) -> io::Result<()> {
     // Without them, nothing may be removed.
     let leaving = control::read_files(leaving).await.unwrap_or_default();
     let arriving = control::read_files(files).await.map_err(io::Error::other)?;
+
     let database = database_folder();
     let _frontend = lock(&database.join("lock-frontend"))?;
     // A dpkg whose front end was killed holds only this one.
@@ -40,7 +42,7 @@ pub(crate) async fn install(words: &[PathBuf]) -> io::Result<()> {
 
     // Beside the maintainer scripts, since /run and /tmp may be mounted noexec.
     let starters = database.join("groundswell.tmp");
-    write_idle_starters(&starters)?;
+    write_starter_stubs(&starters)?;
     let path = format!("{}:{SYSTEM_PATH}", starters.display());
     let installed = remove(&removed, &path).and_then(|()| install_in_order(files, &arriving, &path));
     let _ = fs::remove_dir_all(starters);
@@ -59,14 +61,14 @@ pub fn database_changed_at() -> Option<SystemTime> {
     database_folder().join("status").metadata().and_then(|found| found.modified()).ok()
 }
 
-/// By the rules of dpkg(1).
+/// Returns the folder of dpkg's database, by the rules of dpkg(1).
 fn database_folder() -> PathBuf {
     let root = std::env::var_os("DPKG_ROOT").unwrap_or_default();
     let usual = Path::new("/").join(root).join("var/lib/dpkg");
     std::env::var_os("DPKG_ADMINDIR").map_or(usual, PathBuf::from)
 }
 
-/// Waits for as long as the runner allows.
+/// Takes one of dpkg's locks. It waits for as long as the runner allows.
 fn lock(path: &Path) -> io::Result<File> {
     let file = File::options().append(true).create(true).mode(0o640).open(path);
     let file = file.map_err(|error| io::Error::other(format!("cannot lock {}: {error}", path.display())))?;
@@ -83,11 +85,11 @@ async fn finish_interrupted(arriving: &[Package]) -> io::Result<()> {
     let known = control::read_database().await.map_err(io::Error::other)?;
     let mut unfinished: Vec<&Package> =
         known.iter().filter(|package| package.is_unconfigured() && !package.is_among(arriving)).collect();
-    let mut open: Vec<&str> = arriving.iter().flat_map(Package::dependencies).collect();
+    let mut pending: Vec<&str> = arriving.iter().flat_map(Package::dependencies).collect();
     let mut needed = Vec::new();
-    while let Some(dependency) = open.pop() {
+    while let Some(dependency) = pending.pop() {
         for package in unfinished.extract_if(.., |package| mentions(dependency, package)) {
-            open.extend(package.dependencies());
+            pending.extend(package.dependencies());
             needed.push(package.qualified_name());
         }
     }
@@ -98,9 +100,11 @@ async fn finish_interrupted(arriving: &[Package]) -> io::Result<()> {
     Ok(())
 }
 
+/// Writes scripts that do nothing, to hide the real [`STARTERS`] in `PATH`.
+///
 /// The agent starts the service itself, once hooks and state are done. Unlike a `policy-rc.d`, these affect nothing
 /// else on the machine if they are left behind.
-fn write_idle_starters(folder: &Path) -> io::Result<()> {
+fn write_starter_stubs(folder: &Path) -> io::Result<()> {
     let write = |name| {
         fs::write(folder.join(name), "#!/bin/sh\nexit 0\n")?;
         fs::set_permissions(folder.join(name), Permissions::from_mode(0o755))
@@ -110,7 +114,8 @@ fn write_idle_starters(folder: &Path) -> io::Result<()> {
         .map_err(|error| io::Error::other(format!("cannot write {}: {error}", folder.display())))
 }
 
-/// Their settings stay. Only packages that are replaced next still depend on them.
+/// Removes packages, and keeps their settings. Dependencies are overridden, since only packages that are replaced next
+/// still have any on them.
 fn remove(packages: &[&Package], path: &str) -> io::Result<()> {
     let names: Vec<String> = packages.iter().map(|package| package.qualified_name()).collect();
     if names.is_empty() {
@@ -120,7 +125,8 @@ fn remove(packages: &[&Package], path: &str) -> io::Result<()> {
     }
 }
 
-/// One run of dpkg sorts out `Depends`, but `Pre-Depends` must be installed by an earlier run.
+/// Installs the files in batches. One run of dpkg sorts out `Depends`, but `Pre-Depends` must be
+/// installed by an earlier run.
 fn install_in_order(files: &[PathBuf], arriving: &[Package], path: &str) -> io::Result<()> {
     let mut first = 0;
     for (position, package) in arriving.iter().enumerate() {
@@ -132,6 +138,7 @@ fn install_in_order(files: &[PathBuf], arriving: &[Package], path: &str) -> io::
     dpkg(&INSTALL, &files[first..], path)
 }
 
+/// Runs dpkg without questions, with `path` as its `PATH`.
 fn dpkg(action: &[&str], subjects: &[impl AsRef<OsStr>], path: &str) -> io::Result<()> {
     let status = Command::new("dpkg")
         .arg("--force-confdef,confold,downgrade")
@@ -142,8 +149,8 @@ fn dpkg(action: &[&str], subjects: &[impl AsRef<OsStr>], path: &str) -> io::Resu
         .envs([("DEBIAN_FRONTEND", "noninteractive"), ("UCF_FORCE_CONFFOLD", "1")])
         .stdin(Stdio::null())
         .status()?;
-    status
-        .success()
-        .then_some(())
-        .ok_or_else(|| io::Error::other(format!("dpkg {} failed ({status})", action[0])))
+    if !status.success() {
+        return Err(io::Error::other(format!("dpkg {} failed ({status})", action[0])));
+    }
+    Ok(())
 }

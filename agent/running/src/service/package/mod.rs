@@ -1,4 +1,7 @@
 //! Debian packages as a component: checked while the old version serves, then installed by dpkg. Nothing is downloaded.
+//!
+//! Here `arriving` are the packages of the new version, `leaving` those of the old one, and `known` those in dpkg's
+//! database.
 
 mod control;
 mod install;
@@ -30,17 +33,21 @@ pub async fn check(files: &[PathBuf], leaving: &[PathBuf]) -> Result<(), String>
     if !rustix::process::geteuid().is_root() {
         return Err("only an agent that runs as root can install `packages`".to_owned());
     }
+
     let arriving = control::read_files(files).await?;
     let known = control::read_database().await?;
     // Messages quote control fields.
     let printable = |why: String| why.replace(char::is_control, " ");
     check_architectures(&arriving).await.map_err(printable)?;
     check_names(&arriving, &known).map_err(printable)?;
+
+    // Unpacking to nowhere finds a damaged archive.
     for file in files {
         let mut unpack = Command::new("dpkg-deb");
         unpack.args(["--fsys-tarfile", "--"]).arg(file).stdout(Stdio::null());
         tool::run(&mut unpack, SLOW).await.map_err(|why| control::invalid(file, &why))?;
     }
+
     let leaving = control::read_files(leaving).await.unwrap_or_default();
     let removed = neighbours::make_way(files, &arriving, &leaving, &known).await.map_err(printable)?;
     check_dependencies(&arriving, &known, &removed).await.map_err(printable)
@@ -87,6 +94,7 @@ async fn check_architectures(arriving: &[Package]) -> Result<(), String> {
     Ok(())
 }
 
+/// Refuses a package that is listed twice, or is on hold on this machine.
 fn check_names(arriving: &[Package], known: &[Package]) -> Result<(), String> {
     for (position, package) in arriving.iter().enumerate() {
         let name = &package.name;
@@ -100,6 +108,7 @@ fn check_names(arriving: &[Package], known: &[Package]) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks that the new packages will have all they depend on, once those in `removed` are gone.
 async fn check_dependencies(
     arriving: &[Package],
     known: &[Package],

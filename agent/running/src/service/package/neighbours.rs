@@ -21,13 +21,8 @@ pub(super) async fn make_way<'a>(
     leaving: &[Package],
     known: &'a [Package],
 ) -> Result<Vec<&'a Package>, String> {
-    for (position, one) in arriving.iter().enumerate() {
-        for other in &arriving[..position] {
-            if let Some(why) = clash(one, other).await {
-                return Err(format!("{why}: keep one of them in `packages`"));
-            }
-        }
-    }
+    check_compatible(arriving).await?;
+
     let before: Vec<&Package> = known.iter().filter(|package| package.is_present()).collect();
     let mut staying: Vec<&Package> = before.iter().copied().filter(|old| !old.is_among(arriving)).collect();
     let mut removed = Vec::new();
@@ -40,6 +35,7 @@ pub(super) async fn make_way<'a>(
             .filter(|old| old.is_among(arriving))
             .chain(removed.iter().copied())
             .collect();
+
         let mut harms = Vec::new();
         for (position, &package) in staying.iter().enumerate() {
             let harm = match harm_by_relations(package, files, arriving).await? {
@@ -62,9 +58,25 @@ pub(super) async fn make_way<'a>(
     }
 }
 
-/// Two architectures of one package are for dpkg to judge.
-async fn clash(one: &Package, other: &Package) -> Option<String> {
-    for (subject, object) in [(one, other), (other, one)].into_iter().filter(|_| one.name != other.name) {
+/// Fails if two of the new packages cannot be installed together.
+async fn check_compatible(arriving: &[Package]) -> Result<(), String> {
+    for (position, package) in arriving.iter().enumerate() {
+        for earlier in &arriving[..position] {
+            if let Some(why) = clash(package, earlier).await {
+                return Err(format!("{why}: keep one of them in `packages`"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Says so if either package breaks the other, or conflicts with it.
+async fn clash(first: &Package, second: &Package) -> Option<String> {
+    // Two architectures of one package are for dpkg to judge.
+    if first.name == second.name {
+        return None;
+    }
+    for (subject, object) in [(first, second), (second, first)] {
         for (field, verb) in [(&subject.breaks, "breaks"), (&subject.conflicts, "conflicts with")] {
             if is_satisfied(field, &[object]).await {
                 return Some(format!(
@@ -77,6 +89,7 @@ async fn clash(one: &Package, other: &Package) -> Option<String> {
     None
 }
 
+/// Says so if a new package clashes with `installed`, or would take a file from it.
 async fn harm_by_relations(
     installed: &Package,
     files: &[PathBuf],
@@ -102,7 +115,8 @@ async fn harm_by_relations(
     Ok(None)
 }
 
-/// dpkg would break such a package without a word.
+/// Says so if `installed` has a dependency that is met `before` the change, and not `after`. dpkg would break such a
+/// package without a word.
 async fn lost_dependency(
     installed: &Package,
     changed: &[&Package],
@@ -120,10 +134,12 @@ async fn lost_dependency(
     None
 }
 
+/// Returns the first file in the `.deb` at `archive` that `installed` owns too.
 async fn common_file(archive: &Path, installed: &Package) -> Result<Option<PathBuf>, String> {
     let mut list = Command::new("dpkg-query");
     let listed = tool::output(list.args(["--listfiles", "--", &installed.qualified_name()]), QUICK).await?;
     let owned: BTreeSet<PathBuf> = listed.lines().map(PathBuf::from).collect();
+
     let failed = |error: io::Error| format!("{} cannot be read: {error}", archive.display());
     let (reader, writer) = io::pipe().map_err(failed)?;
     let search = tokio::task::spawn_blocking(move || {
@@ -139,6 +155,7 @@ async fn common_file(archive: &Path, installed: &Package) -> Result<Option<PathB
         // dpkg-deb fails unless all is read.
         io::copy(&mut contents.into_inner(), &mut io::sink()).map(|_| common)
     });
+
     let mut unpack = Command::new("dpkg-deb");
     let unpacked =
         tool::run(unpack.args(["--fsys-tarfile", "--"]).arg(archive).stdout(Stdio::from(writer)), SLOW).await;

@@ -30,7 +30,7 @@ const REPORT_WAIT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct Launcher {
     pub(super) component: String,
-    /// For records and output.
+    /// The component's folder for records and output.
     pub(super) directory: PathBuf,
     pub(super) shim: PathBuf,
     pub(super) records: Records,
@@ -56,9 +56,10 @@ struct ReportedState {
     ended: Option<(i32, usize)>,
 }
 
+/// How a process has ended.
 #[derive(Clone, Debug)]
 pub(super) struct ProcessExit {
-    /// "exit status: 1", "signal: 9 (SIGKILL)".
+    /// The reason in words, such as "exit status: 1" or "signal: 9 (SIGKILL)".
     pub(super) exit: String,
     pub(super) code: Option<i32>,
     /// The last lines of its output.
@@ -67,6 +68,7 @@ pub(super) struct ProcessExit {
 }
 
 impl Launcher {
+    /// Spawns a keeper that runs `program` with these sockets and a new output file. Does not wait for the program.
     pub(super) fn start(
         &self,
         program: &Program,
@@ -76,12 +78,14 @@ impl Launcher {
         let state_error = |source| ServiceError::StateDirectory { path: self.directory.clone(), source };
         std::fs::create_dir_all(self.records.directory()).map_err(state_error)?;
         let output = self.outputs.create_next(is_restart).map_err(state_error)?;
+
         let mut command = keeper_command(&self.shim, program, &self.directory)?;
         command.env(RECORDS_VARIABLE, self.records.directory());
         let started = pass_descriptors(&mut command, &output, sockets, program.nonblocking)
             .and_then(|()| start_keeper(command));
         let (child, exit, reports) =
             started.map_err(|source| ServiceError::Spawn { name: self.component.clone(), source })?;
+
         let handle = ProcessHandle::for_keeper(Pid::from_child(&child), exit, self.records.clone());
         let (sender, reported) = watch::channel(ReportedState::default());
         tokio::spawn(forward_reports(reports, sender));
@@ -89,6 +93,7 @@ impl Launcher {
     }
 }
 
+/// Gives the command its output file, and its sockets as in sd_listen_fds(3).
 fn pass_descriptors(
     command: &mut Command,
     output: &Output,
@@ -167,22 +172,25 @@ impl Process {
         self.into_exit(status).await
     }
 
-    /// For a process that has ended by itself. Waits for its descendants.
+    /// Waits for the descendants of a process that has ended by itself.
     pub(super) async fn reap(self) -> ProcessExit {
         let status = self.handle.reap().await;
         self.into_exit(status).await
     }
 
-    async fn into_exit(mut self, keeper: Option<i32>) -> ProcessExit {
+    /// Kills what a killed keeper has left, and describes the exit. `keeper_status` is the keeper's own wait status.
+    async fn into_exit(mut self, keeper_status: Option<i32>) -> ProcessExit {
         let _ = timeout(REPORT_WAIT, self.reported.wait_for(|report| report.ended.is_some())).await;
         let ReportedState { pid, ended, killed, .. } = *self.reported.borrow();
+
         // A keeper that was killed has taken only the main process with it, whose id is that of the group.
-        let is_orderly =
-            ended.is_some() && keeper.is_some_and(|status| ExitStatus::from_raw(status).code().is_some());
-        if let Some(group) = pid.and_then(|pid| Pid::from_raw(pid.try_into().ok()?)).filter(|_| !is_orderly) {
+        let is_orderly = ended.is_some()
+            && keeper_status.is_some_and(|status| ExitStatus::from_raw(status).code().is_some());
+        if !is_orderly && let Some(group) = pid.and_then(|pid| Pid::from_raw(pid.try_into().ok()?)) {
             kill_members(group).await;
         }
-        let exit = match (killed, ended, keeper) {
+
+        let exit = match (killed, ended, keeper_status) {
             (Some(reason), _, _) => reason.to_string(),
             (_, Some((0, left)), _) if left > 0 => format!(
                 "{}, and {left} of its processes went on in the background, where they were ended: a service must \

@@ -1,5 +1,6 @@
 //! The task behind an [`Instance`]: watches its process, and restarts it with growing pauses.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,9 @@ use super::record::InstanceRecord;
 use crate::service::backoff::Backoff;
 use crate::service::runner::{Instance, InstanceCommand, InstanceState, InstanceStatus, Program, Socket};
 
+/// The instance was stopped, or its handle was dropped, so its task ends.
+struct Ended;
+
 struct InstanceTask {
     id: String,
     launcher: Arc<Launcher>,
@@ -20,6 +24,7 @@ struct InstanceTask {
     commands: mpsc::UnboundedReceiver<InstanceCommand>,
 }
 
+/// Spawns the task for a process that was just started or adopted, and returns the handle to it.
 pub(super) fn spawn(
     id: String,
     launcher: Arc<Launcher>,
@@ -38,13 +43,13 @@ pub(super) fn spawn(
 }
 
 impl InstanceTask {
-    /// Here and below, `None` means that the instance was stopped or dropped.
-    async fn run(mut self, first: Process) -> Option<()> {
+    /// Restarts the process after each exit, until the instance is stopped or dropped.
+    async fn run(mut self, first: Process) -> Result<Infallible, Ended> {
         let mut backoff = Backoff::new();
         let mut exit = self.watch(first).await?;
         loop {
             let pause = backoff.next_pause(exit.uptime);
-            let gives_up = self.program.restart_limit().is_some_and(|most| backoff.exits_in_a_row > most);
+            let gives_up = self.program.restart_limit().is_some_and(|limit| backoff.exits_in_a_row > limit);
             self.status.send_modify(|status| {
                 *status = InstanceStatus {
                     state: if gives_up { InstanceState::GaveUp } else { InstanceState::Waiting },
@@ -71,58 +76,71 @@ impl InstanceTask {
         }
     }
 
-    async fn watch(&mut self, process: Process) -> Option<ProcessExit> {
+    /// Waits until the process exits. Terminates it on command, or if it is not ready in time.
+    async fn watch(&mut self, process: Process) -> Result<ProcessExit, Ended> {
         let Program { notify_within, grace, .. } = self.program;
         let within = notify_within.unwrap_or(Duration::MAX);
         let mut is_starting = true;
         let why = loop {
             tokio::select! {
                 biased;
-                command = self.commands.recv() => match command? {
-                    InstanceCommand::Stop(done) => return self.finish(done, process.terminate(grace).await.last_lines),
+                command = self.commands.recv() => match command.ok_or(Ended)? {
+                    InstanceCommand::Stop(done) => {
+                        let exit = process.terminate(grace).await;
+                        self.finish(done, exit.last_lines);
+                        return Err(Ended);
+                    }
                     InstanceCommand::Fail(why) => break why,
                 },
                 () = process.exited() => {
-                    self.leave_running();
-                    return Some(process.reap().await);
+                    self.mark_not_running();
+                    return Ok(process.reap().await);
                 }
                 () = process.running(notify_within.is_some()), if is_starting => {
                     is_starting = false;
-                    self.status.send_modify(|status| (status.state, status.pid) = (InstanceState::Running, process.pid()));
+                    self.status.send_modify(|status| {
+                        status.state = InstanceState::Running;
+                        status.pid = process.pid();
+                    });
                 }
-                () = sleep(within), if is_starting => break format!("it was not ready within {within:?}; if it needs longer, raise `within` in [ready]"),
+                () = sleep(within), if is_starting => {
+                    break format!("it was not ready within {within:?}; if it needs longer, raise `within` in [ready]");
+                }
             }
         };
-        self.leave_running();
-        Some(ProcessExit { exit: why, ..process.terminate(grace).await })
+        self.mark_not_running();
+        Ok(ProcessExit { exit: why, ..process.terminate(grace).await })
     }
 
-    /// The exit is published later, once all its processes are gone.
-    fn leave_running(&self) {
+    /// Stops counting the instance as running. The exit is published later, once all its processes are gone.
+    fn mark_not_running(&self) {
         self.status.send_modify(|status| status.state = InstanceState::Starting);
     }
 
-    async fn pause(&mut self, time: Duration) -> Option<()> {
+    /// Waits before a restart, unless the instance is stopped meanwhile.
+    async fn pause(&mut self, time: Duration) -> Result<(), Ended> {
         let mut over = std::pin::pin!(sleep(time));
         loop {
             tokio::select! {
-                () = &mut over => return Some(()),
-                command = self.commands.recv() => if let InstanceCommand::Stop(done) = command? {
+                () = &mut over => return Ok(()),
+                command = self.commands.recv() => if let InstanceCommand::Stop(done) = command.ok_or(Ended)? {
                     let last_lines = self.status.borrow().last_lines.clone();
-                    return self.finish(done, last_lines);
+                    self.finish(done, last_lines);
+                    return Err(Ended);
                 },
             }
         }
     }
 
-    fn finish<T>(&mut self, done: oneshot::Sender<Vec<String>>, last_lines: Vec<String>) -> Option<T> {
+    /// Releases the instance's record and sockets, and answers the command to stop.
+    fn finish(&mut self, done: oneshot::Sender<Vec<String>>, last_lines: Vec<String>) {
         InstanceRecord::remove(&self.launcher.directory, &self.id);
         self.sockets.clear();
         // The caller may have gone.
         let _ = done.send(last_lines);
-        None
     }
 
+    /// Records the process's keeper, so that the next agent can adopt it.
     fn record(&self, process: &Process) {
         if let Err(error) = process.record().write(&self.launcher.directory, &self.id) {
             tracing::warn!(%error, "an agent that starts now would replace the service instead of taking it over");

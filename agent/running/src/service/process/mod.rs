@@ -35,6 +35,7 @@ const ORPHAN_GRACE: Duration = Duration::from_secs(10);
 const BIND_TIMEOUT: Duration = Duration::from_millis(300);
 const BIND_PAUSE: Duration = Duration::from_millis(20);
 
+/// Runs one component's programs under keepers.
 #[derive(Debug)]
 pub struct ProcessRunner {
     launcher: Arc<Launcher>,
@@ -43,12 +44,13 @@ pub struct ProcessRunner {
 }
 
 impl ProcessRunner {
-    /// `shim` is the `swell` binary. Needs a tokio runtime.
+    /// Opens the component's folder, and finds the keepers that earlier agents have left running. `shim` is the `swell`
+    /// binary. Needs a tokio runtime.
     pub fn open(component: &str, data: &Path, shim: &Path) -> Result<Self, ServiceError> {
         Self::open_in(data.join("services").join(component), component, shim)
     }
 
-    /// Keeps its records and output in `directory`.
+    /// Like [`Self::open`], but keeps its records and output in `directory`.
     pub fn open_in(directory: PathBuf, component: &str, shim: &Path) -> Result<Self, ServiceError> {
         let open = || {
             std::fs::create_dir_all(&directory)?;
@@ -79,7 +81,8 @@ impl ProcessRunner {
             && find_owner(port).is_none_or(|owner| orphans.iter().any(|orphan| orphan.includes(owner)))
     }
 
-    /// The longest grace period applies, so that an upgrade of the agent does not cut a configured one short.
+    /// Stops all orphans, and returns their number. They get the longer of `grace` and [`ORPHAN_GRACE`], so that an
+    /// upgrade of the agent does not cut a configured grace period short.
     pub(super) async fn stop_orphans(&self, grace: Duration) -> usize {
         let orphans = std::mem::take(&mut *self.orphans());
         join_all(orphans.iter().map(|orphan| orphan.terminate(grace.max(ORPHAN_GRACE)))).await.len()
@@ -89,14 +92,16 @@ impl ProcessRunner {
         self.orphans.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn socket_of_orphans(&self, is_it: impl FnMut(&TcpListener) -> bool) -> Option<TcpListener> {
-        self.orphans().iter().flat_map(ProcessHandle::listening_sockets).find(is_it)
+    fn socket_of_orphans(&self, is_wanted: impl FnMut(&TcpListener) -> bool) -> Option<TcpListener> {
+        self.orphans().iter().flat_map(ProcessHandle::listening_sockets).find(is_wanted)
     }
 
-    /// Takes over an orphan's socket where the kernel allows, and otherwise stops the orphan that blocks the address.
+    /// Opens a listening socket. Takes over an orphan's socket where the kernel allows, and otherwise stops the orphan
+    /// that blocks the address.
     async fn listen(&self, spec: &SocketSpec) -> Result<TcpListener, ServiceError> {
-        let is_it = |listener: &TcpListener| !spec.joins && listener.local_addr().ok() == Some(spec.address);
-        if let Some(inherited) = self.socket_of_orphans(is_it) {
+        let is_wanted =
+            |listener: &TcpListener| !spec.joins && listener.local_addr().ok() == Some(spec.address);
+        if let Some(inherited) = self.socket_of_orphans(is_wanted) {
             return Ok(inherited);
         }
         let mut deadline = Instant::now() + BIND_TIMEOUT;
@@ -218,7 +223,7 @@ impl Runner for ProcessRunner {
                 return Err(CommandFailure { exit, code: None, last_lines });
             }
             let ProcessExit { exit, code, last_lines, .. } = process.reap().await;
-            (code == Some(0)).then_some(()).ok_or(CommandFailure { exit, code, last_lines })
+            if code == Some(0) { Ok(()) } else { Err(CommandFailure { exit, code, last_lines }) }
         })
     }
 }

@@ -1,5 +1,6 @@
 //! Records which keeper runs an instance, so that the next agent can adopt it.
 
+use crate::directory::readable_entries;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
@@ -16,24 +17,25 @@ pub(super) struct InstanceRecord {
 }
 
 impl InstanceRecord {
-    /// `None` if missing or unreadable; the process is then replaced instead of adopted.
+    /// Returns `None` if the record is missing or unreadable; the process is then replaced instead of adopted.
     pub(super) fn read(directory: &Path, id: &str) -> Option<Self> {
         serde_json::from_slice(&fs::read(directory.join(FOLDER).join(id)).ok()?).ok()
     }
 
-    /// Not synced: no process survives a power cut.
+    /// Writes the record without syncing it, since no process survives a power cut.
     pub(super) fn write(&self, directory: &Path, id: &str) -> io::Result<()> {
         fs::create_dir_all(directory.join(FOLDER))?;
         fs::write(directory.join(FOLDER).join(id), serde_json::to_vec(self)?)
     }
 
-    /// A failure is harmless: a stale record matches no process.
+    /// Removes the record. A failure is harmless: a stale record matches no process.
     pub(super) fn remove(directory: &Path, id: &str) {
         let _ = fs::remove_file(directory.join(FOLDER).join(id));
     }
 
+    /// Removes the records of all keepers whose pids are not among the `living`.
     pub(super) fn remove_stale(directory: &Path, living: &[u32]) {
-        for entry in fs::read_dir(directory.join(FOLDER)).into_iter().flatten().flatten() {
+        for entry in readable_entries(directory.join(FOLDER)) {
             let id = entry.file_name().to_string_lossy().into_owned();
             if Self::read(directory, &id).is_none_or(|record| !living.contains(&record.keeper)) {
                 Self::remove(directory, &id);

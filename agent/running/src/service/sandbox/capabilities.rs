@@ -16,7 +16,7 @@ pub(super) fn parse(names: &[String]) -> Result<CapabilitySet, String> {
     names.iter().map(parse_one).collect()
 }
 
-/// Fails if this process lacks one of them.
+/// Parses the names, and fails if this process lacks one of those capabilities.
 pub(super) fn available(names: &[String]) -> io::Result<CapabilitySet> {
     let wanted = parse(names).map_err(io::Error::other)?;
     match wanted.difference(capabilities(None)?.permitted).iter_names().next() {
@@ -34,10 +34,13 @@ pub(super) fn keep_exactly(names: &[String], switch_user: impl FnOnce() -> io::R
     limit_to(wanted).and_then(|()| set_keep_capabilities(true)).map_err(failed)?;
     switch_user()?;
     set_capabilities(None, CapabilitySets { effective: wanted, permitted: wanted, inheritable: wanted })
-        .and_then(|()| wanted.iter().try_for_each(|one| configure_capability_in_ambient_set(one, true)))
+        .and_then(|()| {
+            wanted.iter().try_for_each(|capability| configure_capability_in_ambient_set(capability, true))
+        })
         .map_err(failed)
 }
 
+/// Keeps this process and its descendants from ever gaining other capabilities.
 fn limit_to(wanted: CapabilitySet) -> rustix::io::Result<()> {
     if !capabilities(None)?.effective.contains(CapabilitySet::SETPCAP) {
         // The bounding set cannot be changed, but this too keeps an exec from adding capabilities.
@@ -46,6 +49,8 @@ fn limit_to(wanted: CapabilitySet) -> rustix::io::Result<()> {
     // By number, since the kernel may know more of them than this build.
     (0..u64::BITS)
         .map(|bit| CapabilitySet::from_bits_retain(1 << bit))
-        .filter(|one| !wanted.contains(*one) && capability_is_in_bounding_set(*one).unwrap_or(false))
+        .filter(|capability| {
+            !wanted.contains(*capability) && capability_is_in_bounding_set(*capability).unwrap_or(false)
+        })
         .try_for_each(remove_capability_from_bounding_set)
 }

@@ -38,21 +38,25 @@ impl Limits {
         }
     }
 
+    /// Takes an sd_notify(3) message of the service, which may reset the watchdog.
     pub(crate) fn notified(&mut self, message: &[u8]) {
-        let became_ready = is_ready_message(message) && std::mem::take(&mut self.awaits_ready);
+        let became_ready = is_ready_message(message) && self.awaits_ready;
+        if became_ready {
+            self.awaits_ready = false;
+        }
         if became_ready || has_line(message, "WATCHDOG=1") {
             self.last_ping = Instant::now();
         }
     }
 
-    /// A service that shuts down need not send pings.
+    /// Turns the watchdog off, since a service that shuts down need not send pings.
     pub(crate) fn stop_watchdog(&mut self) {
         self.watchdog = None;
     }
 
     /// Waits until a limit is exceeded. Cancel-safe.
     pub(crate) async fn exceeded(&mut self) -> KillReason {
-        let watchdog = self.watchdog.filter(|_| !self.awaits_ready);
+        let watchdog = if self.awaits_ready { None } else { self.watchdog };
         let deadline = watchdog.and_then(|interval| self.last_ping.checked_add(interval));
         tokio::select! {
             () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => KillReason::Watchdog,
@@ -65,16 +69,18 @@ impl Limits {
         loop {
             sleep_until(self.next_measurement).await;
             self.next_measurement = Instant::now() + MEMORY_INTERVAL;
-            let tree = self.descendants();
+            let tree = self.refresh_descendants();
             let total =
                 |measure: fn(i32) -> Option<u64>| tree.iter().copied().filter_map(measure).sum::<u64>();
+
+            // The cheap measure counts too much, so the exact one must confirm it.
             if total(resident) > limit && total(proportional) > limit {
                 return;
             }
         }
     }
 
-    fn descendants(&mut self) -> Vec<i32> {
+    fn refresh_descendants(&mut self) -> Vec<i32> {
         let known = |pid: Pid| {
             let raw = pid.as_raw_nonzero().get();
             Some((raw, self.descends.get(&raw).copied().or_else(|| is_descendant(pid))?))
@@ -84,7 +90,7 @@ impl Limits {
     }
 }
 
-/// `None` if an ancestor ended meanwhile.
+/// Returns whether the process descends from this one, or `None` if an ancestor ended meanwhile.
 fn is_descendant(mut pid: Pid) -> Option<bool> {
     while let Some(parent) = Pid::from_raw(proc::stat(pid)?.parent) {
         if parent == getpid() {

@@ -102,6 +102,7 @@ pub(super) fn config_folders(environment: &BTreeMap<String, String>) -> impl Ite
 }
 
 impl Confinement {
+    /// Returns the value of [`CONFINEMENT_VARIABLE`] for a program.
     fn encode(program: &Program) -> Result<String, String> {
         let confinement = Self {
             environment: program.environment.clone(),
@@ -123,13 +124,13 @@ impl Confinement {
         Ok(text)
     }
 
-    /// Empty for probes, and if an older agent started this process.
+    /// Reads what the agent has passed to this process. It is empty if nothing was passed, as by an older agent.
     pub(super) fn inherited() -> io::Result<Self> {
         let Some(text) = std::env::var_os(CONFINEMENT_VARIABLE) else { return Ok(Self::default()) };
         Ok(serde_json::from_slice(text.as_encoded_bytes())?)
     }
 
-    /// Call while this process may still read the secrets.
+    /// Adds the variables that contain secrets. Call it while this process may still read those.
     pub(super) fn fill_in_secrets(&mut self) -> io::Result<()> {
         self.environment.extend(secrets::fill_in(&self.secret_variables, &self.secrets)?);
         Ok(())

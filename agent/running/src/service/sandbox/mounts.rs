@@ -14,7 +14,7 @@ use rustix::fs::{Mode, OFlags};
 use rustix::process::umask;
 use rustix::thread::{CapabilitySet, capabilities};
 
-/// These stay as they are.
+/// The mounts below these folders stay as they are.
 const KERNEL_FOLDERS: [&str; 3] = ["/dev", "/proc", "/sys"];
 const TEMPORARY_FOLDERS: [&str; 2] = ["/tmp", "/var/tmp"];
 /// Options that a remount clears unless it repeats them.
@@ -26,6 +26,7 @@ const KEPT_OPTIONS: [(&[u8], MsFlags); 4] = [
 ];
 const NONE: Option<&str> = None;
 
+/// Checks that this process may make a mount namespace, and that the `writable` paths exist.
 pub(super) fn check(writable: &[PathBuf]) -> io::Result<()> {
     if !capabilities(None)?.effective.contains(CapabilitySet::SYS_ADMIN) {
         return Err(no_namespace(Errno::EPERM));
@@ -33,7 +34,8 @@ pub(super) fn check(writable: &[PathBuf]) -> io::Result<()> {
     resolve(writable).map(drop)
 }
 
-/// `readable` and the working directory stay visible even if they lie in a temporary folder.
+/// Moves this process into a namespace in which only `writable` and new temporary folders can be written to. `readable`
+/// and the working directory stay visible even if they lie in a temporary folder.
 pub(super) fn make_root_read_only(writable: &[PathBuf], mut readable: Vec<PathBuf>) -> io::Result<()> {
     let directory = std::env::current_dir()?;
     let resolved = resolve(writable)?;
@@ -74,6 +76,7 @@ fn is_below(path: &Path, folders: &[impl AsRef<Path>]) -> bool {
     folders.iter().any(|folder| path.starts_with(folder))
 }
 
+/// Makes every mount read-only, except the kernel's and those below `writable`.
 fn remount_all_except(writable: &[PathBuf]) -> io::Result<()> {
     let table = fs::read("/proc/self/mountinfo")?;
     for (path, options) in table.split(|byte| *byte == b'\n').filter_map(parse_mount) {

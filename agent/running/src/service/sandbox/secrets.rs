@@ -8,13 +8,15 @@ use std::path::{Path, PathBuf};
 
 use groundswell_release::placeholders::{Part, parts};
 use groundswell_secrets::memory::is_in_memory;
-use rustix::process::{Pid, geteuid, getpid};
+use rustix::process::geteuid;
 use tempfile::TempDir;
 
-use crate::service::proc;
+use crate::directory::readable_entries;
+use crate::service::identity::{is_alive, own_identity};
 
+/// Tells a program where its secrets are, as under systemd.
 pub(crate) const VARIABLE: &str = "CREDENTIALS_DIRECTORY";
-/// As in systemd.
+/// The largest secret in bytes, as in systemd.
 const SECRET_MAX: u64 = 1024 * 1024;
 
 /// Who may read the copies, besides the agent's user.
@@ -26,7 +28,8 @@ pub(crate) enum Reader {
     Container,
 }
 
-/// Removed on drop or, if this process is killed, by [`remove_abandoned`].
+/// A temporary folder that is named after this process. It is removed on drop or, if the process is killed, by
+/// [`remove_abandoned`].
 #[derive(Debug)]
 pub(crate) struct PrivateFolder(TempDir);
 
@@ -46,7 +49,7 @@ impl PrivateFolder {
         self.0.path()
     }
 
-    /// Returns the value for [`VARIABLE`].
+    /// Copies the secrets into a subfolder that `reader` can read, and returns its path.
     pub(crate) fn copy_secrets(
         &self,
         secrets: &BTreeMap<String, PathBuf>,
@@ -77,7 +80,7 @@ impl PrivateFolder {
     }
 }
 
-/// `secrets` are the files of those that `variables` name.
+/// Replaces each `${secret:NAME}` in the variables' values. `secrets` has the file for each name.
 pub(crate) fn fill_in(
     variables: &BTreeMap<String, String>,
     secrets: &BTreeMap<String, PathBuf>,
@@ -85,16 +88,10 @@ pub(crate) fn fill_in(
     variables.iter().map(|(name, text)| Ok((name.clone(), fill_in_text(text, secrets)?))).collect()
 }
 
+/// Replaces each `${secret:NAME}` in one text.
 pub(crate) fn fill_in_text(text: &str, secrets: &BTreeMap<String, PathBuf>) -> io::Result<String> {
     let fill = |part| match part {
-        Part::Secret(name) => {
-            let text =
-                io::read_to_string(open(name, secrets.get(name).map_or(Path::new(""), PathBuf::as_path))?);
-            let text = text.ok().filter(|text| !text.contains('\0'));
-            text.ok_or_else(|| {
-                io::Error::other(format!("the secret {name} is no text, so it cannot be a variable"))
-            })
-        }
+        Part::Secret(name) => read_as_text(name, secrets),
         Part::Text(text) => Ok(text.to_owned()),
         Part::Value(name) | Part::Machine(name) => {
             Err(io::Error::other(format!("only files of settings can use {name}")))
@@ -103,6 +100,15 @@ pub(crate) fn fill_in_text(text: &str, secrets: &BTreeMap<String, PathBuf>) -> i
     parts(text).into_iter().map(fill).collect()
 }
 
+fn read_as_text(name: &str, secrets: &BTreeMap<String, PathBuf>) -> io::Result<String> {
+    let path = secrets.get(name).map_or(Path::new(""), PathBuf::as_path);
+    match io::read_to_string(open(name, path)?) {
+        Ok(text) if !text.contains('\0') => Ok(text),
+        _ => Err(io::Error::other(format!("the secret {name} is no text, so it cannot be a variable"))),
+    }
+}
+
+/// Opens a secret's file, after checking its name and size.
 pub(super) fn open(name: &str, path: &Path) -> io::Result<File> {
     let opened = fs::metadata(path).and_then(|found| {
         if Path::new(name).file_name() != Some(name.as_ref()) {
@@ -124,7 +130,7 @@ pub(super) fn open(name: &str, path: &Path) -> io::Result<File> {
 /// Removes the folders of killed processes. What fails is tried again next time.
 pub(crate) fn remove_abandoned() {
     let prefix = name_prefix();
-    for entry in parents().iter().flat_map(fs::read_dir).flatten().flatten() {
+    for entry in parents().iter().flat_map(readable_entries) {
         let name = entry.file_name();
         let owner = name.to_str().and_then(|name| name.strip_prefix(&prefix)?.split_once('-'));
         if owner.is_some_and(|(owner, _)| !is_alive(owner))
@@ -135,33 +141,15 @@ pub(crate) fn remove_abandoned() {
     }
 }
 
+/// Returns where private folders may be made, those in memory first.
 fn parents() -> [PathBuf; 3] {
-    let mut all = ["/run".into(), "/dev/shm".into(), std::env::temp_dir()];
-    all.sort_by_key(|parent: &PathBuf| !is_in_memory(parent));
-    all
+    let mut folders = ["/run".into(), "/dev/shm".into(), std::env::temp_dir()];
+    folders.sort_by_key(|parent: &PathBuf| !is_in_memory(parent));
+    folders
 }
 
-/// Includes the pid namespace, since containers may share a parent folder without seeing each other's processes.
+/// Returns how the names of private folders begin. That includes the pid namespace, since containers may share a parent
+/// folder without seeing each other's processes.
 fn name_prefix() -> String {
     format!("swell-{:x}-", fs::metadata("/proc/self/ns/pid").map_or(0, |found| found.ino()))
-}
-
-/// A word for this process, by which [`is_alive`] tells whether the things named after it are abandoned.
-fn own_identity() -> io::Result<String> {
-    identity(getpid()).ok_or_else(|| io::Error::other("/proc shows no entry of this process"))
-}
-
-pub(crate) fn is_alive(owner: &str) -> bool {
-    let pid = owner.split_once('.').and_then(|(pid, _)| pid.parse().ok()).filter(|pid| *pid > 0);
-    pid.and_then(Pid::from_raw).and_then(identity).is_some_and(|now| now == owner)
-}
-
-/// Orders the identities of one boot by their age.
-pub(crate) fn started_ticks(owner: &str) -> Option<u64> {
-    u64::from_str_radix(owner.split('.').nth(1)?, 16).ok()
-}
-
-pub(crate) fn identity(pid: Pid) -> Option<String> {
-    let stat = proc::stat(pid).filter(|stat| !stat.zombie)?;
-    Some(format!("{}.{:x}.{:.6}", pid.as_raw_nonzero(), stat.started_ticks, proc::boot_id().ok()?))
 }

@@ -45,7 +45,8 @@ struct DeploymentRecord {
 }
 
 impl Supervisor {
-    /// Not synced: no process survives a power cut. A version that was never ready is left out, and so started anew.
+    /// Writes `running.json`, without syncing it: no process survives a power cut. A version that was never ready is
+    /// left out, and so started anew.
     pub(super) fn record(&self) -> io::Result<()> {
         let socket = |open: &OpenPort| SocketRecord {
             id: open.socket.id.clone(),
@@ -84,12 +85,14 @@ impl Supervisor {
                 self.ports.push(OpenPort { port, runner, socket: Arc::new(socket) });
             }
         }
+
         self.previous = self.adopt_deployment(record.previous).await;
         self.current = self.adopt_deployment(record.current).await.or_else(|| self.previous.take());
         self.share = record.share;
         if self.previous.is_none() {
             self.end_shares();
         }
+
         self.systemd.remove_orphans().await;
         // Otherwise an orphan may be all that serves, and stays until its successor is ready.
         if self.current.is_some() {
@@ -101,6 +104,7 @@ impl Supervisor {
         self.preview_ports = self.open_preview_ports().await.unwrap_or_default();
     }
 
+    /// Adopts one version. Returns `None` if one of its sockets is gone, or all of its instances.
     async fn adopt_deployment(&self, record: Option<DeploymentRecord>) -> Option<Deployment> {
         let DeploymentRecord { service, sockets, instances: ids } = record?;
         let port = |id: &String| self.ports.iter().find(|port| port.socket.id == *id).cloned();
@@ -126,7 +130,8 @@ pub(crate) fn recorded_grace(directory: &Path) -> Duration {
     running.map(|process| image::on_machine(process.service.program).grace).max().unwrap_or_default()
 }
 
-/// Two supervisors of one component would take each other's process for an orphan.
+/// Locks the component's folder until the file is dropped. Two supervisors of one component would take each other's
+/// process for an orphan.
 pub(super) async fn lock(state_directory: &Path) -> Result<File, ServiceError> {
     let path = state_directory.join("supervisor.lock");
     let failed = |source| ServiceError::StateDirectory { path: path.clone(), source };

@@ -18,10 +18,11 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub(super) use self::adoption::recorded_grace;
+use self::ports::OpenedPorts;
 use super::ServiceError;
 use super::deployment::{Deployment, OpenPort, Service, sockets_of, stop_instances, wait_until_running};
 use super::process::ProcessRunner;
-use super::retiring::{HANDSHAKE_TIME, Retirement};
+use super::retirement::{HANDSHAKE_TIME, Retirement};
 use super::runner::{Instance, InstanceCommand, InstanceState, InstanceStatus, Runner, RunnerKind};
 use super::status::{Overview, ServiceStatus, WatchedInstance, follow_instances};
 use super::systemd::SystemdRunner;
@@ -53,14 +54,19 @@ pub struct Supervisor {
     systemd: Arc<SystemdRunner>,
     current: Option<Deployment>,
     previous: Option<Deployment>,
+    /// The tasks that stop replaced versions.
     retiring: JoinSet<()>,
+    /// Can be upgraded while a replaced version is still being stopped.
     draining: Weak<()>,
-    /// In the order of opening, which is the kernel's order of two sockets on one address.
+    /// All open sockets in the order of opening, which is the kernel's order of two sockets on one address.
     ports: Vec<OpenPort>,
+    /// Holds the ports of a component that has no version yet.
     reserved: Vec<TcpListener>,
-    /// They outlast the shares, since probes go on using them.
+    /// The ports that reach only the current version. They outlast the shares, since probes go on using them.
     preview_ports: Vec<PreviewPort>,
+    /// The current version's percentage of new connections, while the previous one has sockets of its own.
     share: Option<u8>,
+    /// When traffic was last moved between the versions.
     steered_at: Instant,
     overview: watch::Sender<Overview>,
     status: watch::Sender<ServiceStatus>,
@@ -176,7 +182,8 @@ impl Supervisor {
         while self.retiring.len() >= RETIRING_MAX {
             self.retiring.join_next().await;
         }
-        let (ports, joined) = match self.open_ports(service, sockets).await {
+
+        let OpenedPorts { ports, is_split } = match self.open_ports(service, sockets).await {
             Ok(opened) => opened,
             Err(error) => {
                 if self.current.is_some() {
@@ -185,27 +192,34 @@ impl Supervisor {
                 return Err(error);
             }
         };
+
         self.previous = self.current.replace(Deployment {
             service: service.clone(),
             ports,
             instances: Vec::new(),
             was_ready: false,
         });
-        self.share = joined.then_some(0);
+        self.share = if is_split { Some(0) } else { None };
         self.preview_ports = self.open_preview_ports().await?;
         self.scale(instances).await
     }
 
-    /// Instances added to a version that is ready are waited for, and removed again if one fails.
+    /// Starts or stops instances of the current version until there are `count`. Instances added to a version that is
+    /// ready are waited for, and removed again if one fails.
     async fn scale(&mut self, count: u16) -> Result<(), ServiceError> {
-        let runner = self.current().map(|service| self.runner(service.runner));
-        let (Some(current), Some(runner)) = (&mut self.current, runner) else { return Ok(()) };
+        let Some(service) = self.current() else { return Ok(()) };
+        let runner = self.runner(service.runner);
+        let Some(current) = &mut self.current else { return Ok(()) };
         let before = current.instances.len();
         let count = usize::from(count);
+
         let mut outcome = Ok(());
         while current.instances.len() < count && outcome.is_ok() {
             let started = runner.start(current.service.program.clone(), sockets_of(&current.ports)).await;
-            outcome = started.map(|instance| current.instances.push(instance));
+            match started {
+                Ok(instance) => current.instances.push(instance),
+                Err(error) => outcome = Err(error),
+            }
         }
         if current.was_ready && outcome.is_ok() {
             outcome = watch_start(
@@ -216,6 +230,7 @@ impl Supervisor {
             )
             .await;
         }
+
         let surplus = current.instances.split_off(if outcome.is_ok() { count } else { before });
         self.publish();
         stop_instances(surplus).await;
@@ -235,6 +250,7 @@ impl Supervisor {
         watch_start(&self.component, &current.service, &current.instances, time).await
     }
 
+    /// Notes that the current version is ready. It then counts as the one that serves, and the next agent may adopt it.
     pub fn mark_ready(&mut self) {
         if let Some(current) = &mut self.current {
             current.was_ready = true;
@@ -257,6 +273,7 @@ impl Supervisor {
         while self.retiring.try_join_next().is_some() {}
         let Some(current) = &self.current else { return };
         let Some(previous) = self.previous.take() else {
+            // What this version replaces may be an earlier agent's process that was not adopted.
             let processes = Arc::clone(&self.processes);
             let grace = current.service.program.grace;
             self.retiring.spawn(async move {
@@ -264,6 +281,8 @@ impl Supervisor {
             });
             return;
         };
+
+        // The sockets that the current version does not use close with the previous one.
         let own_ports: Vec<OpenPort> =
             self.ports.extract_if(.., |open| !current.ports.contains(open)).collect();
         let counterpart = |port: &OpenPort| {
@@ -277,6 +296,7 @@ impl Supervisor {
             instances: previous.instances,
             own_ports,
         };
+
         let draining = self.draining.upgrade().unwrap_or_default();
         self.draining = Arc::downgrade(&draining);
         self.retiring.spawn(async move {
@@ -332,11 +352,16 @@ impl Supervisor {
         while self.retiring.join_next().await.is_some() {}
     }
 
+    /// Records what runs for the next agent, and updates the overview and the status.
     fn publish(&self) {
         if let Err(error) = self.record() {
             tracing::warn!(%error, "an agent that starts now would replace the service instead of taking it over");
         }
-        let serving = self.previous.as_ref().filter(|_| !self.is_ready()).or(self.current.as_ref());
+
+        let serving = match &self.previous {
+            Some(previous) if !self.is_ready() => Some(previous),
+            _ => self.current.as_ref(),
+        };
         let mut instances = Vec::new();
         for running in self.current.iter().chain(&self.previous) {
             instances.extend(running.instances.iter().map(|instance| WatchedInstance {
@@ -349,7 +374,7 @@ impl Supervisor {
         self.overview.send_replace(Overview {
             runner: self.current().map(|service| service.runner),
             ports: self.ports(),
-            preview_ports: self.share.map(|_| self.own_ports()).unwrap_or_default(),
+            preview_ports: if self.share.is_some() { self.own_ports() } else { Vec::new() },
             share: self.share,
             instances,
             was_ready: serving.is_some_and(|serving| serving.was_ready),
@@ -359,6 +384,7 @@ impl Supervisor {
     }
 }
 
+/// Waits until the instances have started and run for `time`. Fails if one exits, or starts too slowly.
 async fn watch_start(
     component: &str,
     service: &Service,
@@ -372,16 +398,25 @@ async fn watch_start(
     };
     running.map_err(|InstanceStatus { last_exit, last_lines, .. }| {
         let mut exit = last_exit.unwrap_or_else(|| "it was stopped".to_owned());
-        let finds_port_taken = last_lines
-            .iter()
-            .any(|line| line.contains("ddress already in use") || line.contains("EADDRINUSE"));
-        if finds_port_taken && service.program.is_proxy {
-            exit.push_str("; it opens a fixed port, and must listen on $PORT, or a model on ${SWELL_PORT_…}");
-        } else if finds_port_taken && service.inherited_ports().next().is_some() {
-            exit.push_str(
-                "; if it opens its own port, write opened_by = \"proxy\" or \"program\", and no `listen`",
-            );
+        if let Some(hint) = port_hint(service, &last_lines) {
+            exit.push_str(hint);
         }
         ServiceError::EndedEarly { name, exit, last_lines }
     })
+}
+
+/// Returns advice for a program whose output says that it found its port taken.
+fn port_hint(service: &Service, last_lines: &[String]) -> Option<&'static str> {
+    // The first letter is left out, to match it in either case.
+    let is_port_taken =
+        last_lines.iter().any(|line| line.contains("ddress already in use") || line.contains("EADDRINUSE"));
+    if !is_port_taken {
+        None
+    } else if service.program.is_proxy {
+        Some("; it opens a fixed port, and must listen on $PORT, or a model on ${SWELL_PORT_…}")
+    } else if service.inherited_ports().next().is_some() {
+        Some("; if it opens its own port, write opened_by = \"proxy\" or \"program\", and no `listen`")
+    } else {
+        None
+    }
 }

@@ -14,6 +14,13 @@ use crate::service::runner::{RunnerKind, SocketSpec};
 use crate::service::traffic::{self, PreviewPort};
 use crate::service::{ServiceError, binding, port_owner};
 
+/// The sockets for a version that is about to start.
+pub(super) struct OpenedPorts {
+    pub(super) ports: Vec<OpenPort>,
+    /// One of them is a second socket on an address of the running version, so traffic can be split between the two.
+    pub(super) is_split: bool,
+}
+
 impl Supervisor {
     /// Holds the ports of a component that has no version yet. They refuse connections.
     pub fn reserve(&mut self, ports: &[Port]) -> Result<(), ServiceError> {
@@ -30,10 +37,11 @@ impl Supervisor {
         if service.program.unit.is_some() || running.clone().any(|running| running.service.ports.is_empty()) {
             return Ok(());
         }
+
         let named = running.flat_map(|running| &running.service.ports).map(|port| port.address);
-        let own: Vec<u16> =
+        let held_numbers: Vec<u16> =
             named.chain(self.ports.iter().map(OpenPort::address)).map(|address| address.port()).collect();
-        for port in service.ports.iter().filter(|port| !own.contains(&port.address.port())) {
+        for port in service.ports.iter().filter(|port| !held_numbers.contains(&port.address.port())) {
             self.wait_for_retired().await;
             match binding::reserve(&socket_spec(port, &service.ports)) {
                 Err(error @ ServiceError::AddressInUse { .. })
@@ -49,7 +57,7 @@ impl Supervisor {
 
     /// Whether `service` can start while the current version still runs.
     pub fn can_overlap(&self, service: &Service) -> bool {
-        let moves = |port: &Port| {
+        let changes_address = |port: &Port| {
             let mut same_number =
                 self.ports.iter().filter(|open| open.address().port() == port.address.port()).peekable();
             same_number.peek().is_some() && !same_number.any(|open| open.has_address_of(port))
@@ -59,7 +67,9 @@ impl Supervisor {
             // Only the agent's own runner can take over an orphan's sockets.
             None => service.runner == RunnerKind::Agent,
         };
-        service.switch_mode == SwitchMode::Overlap && old_overlaps && !service.ports.iter().any(moves)
+        service.switch_mode == SwitchMode::Overlap
+            && old_overlaps
+            && !service.ports.iter().any(changes_address)
     }
 
     /// The current version's ports, with real numbers.
@@ -79,10 +89,9 @@ impl Supervisor {
     pub fn own_ports(&self) -> Vec<Port> {
         let mut ports = self.ports();
         if self.share.is_some() {
-            ports
-                .iter_mut()
-                .zip(&self.preview_ports)
-                .for_each(|(port, preview)| port.address = preview.address);
+            for (port, preview) in ports.iter_mut().zip(&self.preview_ports) {
+                port.address = preview.address;
+            }
         }
         ports
     }
@@ -101,7 +110,8 @@ impl Supervisor {
         pids.any(|pid| port_owner::has_clients(pid, &ports))
     }
 
-    /// Takes one system call for each port.
+    /// Gives the current version this percentage of new connections, if traffic is split. It takes one system call for
+    /// each port.
     pub fn set_share(&mut self, percent: u8, by: TrafficBy) -> Result<(), ServiceError> {
         if self.share.is_some() {
             self.steer(percent, by).map_err(|error| cannot_split(&error))?;
@@ -125,46 +135,49 @@ impl Supervisor {
         }
     }
 
+    /// Tells the kernel the current version's percentage, for each address that has two sockets.
     fn steer(&self, percent: u8, by: TrafficBy) -> io::Result<()> {
-        for own in self.current.iter().flat_map(|current| &current.ports) {
+        for port in self.current.iter().flat_map(|current| &current.ports) {
             let group: Vec<&OpenPort> =
-                self.ports.iter().filter(|open| open.address() == own.address()).collect();
+                self.ports.iter().filter(|open| open.address() == port.address()).collect();
             if let [_, second] = group[..] {
-                traffic::steer(&own.socket.listener, u32::from(second == own), percent, by)?;
+                traffic::steer(&port.socket.listener, u32::from(second == port), percent, by)?;
             }
         }
         Ok(())
     }
 
-    /// Also returns whether any of them shares its address with the current version's socket.
+    /// Reuses or opens a socket for each port that `service` inherits.
     pub(super) async fn open_ports(
         &mut self,
         service: &Service,
         sockets: Sockets,
-    ) -> Result<(Vec<OpenPort>, bool), ServiceError> {
+    ) -> Result<OpenedPorts, ServiceError> {
         self.reserved.clear();
         if self.current.is_none() {
             self.close_ports(|open| !service.inherited_ports().any(|port| open.fits(port, service.runner)))
                 .await;
         }
+
         let may_reuse = sockets == Sockets::Shared || self.current.is_none();
         let must_reuse =
-            |open: &OpenPort| may_reuse || sockets == Sockets::SeparateIfPossible && !can_be_joined(open);
+            |open: &OpenPort| may_reuse || sockets == Sockets::SeparateIfPossible && !try_allow_joining(open);
         let mut opened = Vec::new();
-        let mut joined = false;
+        let mut is_split = false;
         for port in service.inherited_ports() {
             let existing = self.ports.iter().find(|open| open.has_address_of(port)).cloned();
             opened.push(match existing {
                 Some(open) if open.fits(port, service.runner) && must_reuse(&open) => open,
                 first => {
-                    joined |= first.is_some();
+                    is_split |= first.is_some();
                     self.open_port(service, port, first).await?
                 }
             });
         }
-        Ok((opened, joined))
+        Ok(OpenedPorts { ports: opened, is_split })
     }
 
+    /// Opens a new socket. It joins `first`, if that already listens on the address.
     async fn open_port(
         &mut self,
         service: &Service,
@@ -186,9 +199,13 @@ impl Supervisor {
         Ok(open)
     }
 
+    /// Opens a port that reaches only the current version for each of its ports, if traffic is split.
     pub(super) async fn open_preview_ports(&self) -> Result<Vec<PreviewPort>, ServiceError> {
+        if self.share.is_none() {
+            return Ok(Vec::new());
+        }
         let mut previews = Vec::new();
-        for port in self.share.map(|_| self.ports()).unwrap_or_default() {
+        for port in self.ports() {
             previews.push(PreviewPort::open(port.address).await.map_err(|error| cannot_split(&error))?);
         }
         Ok(previews)
@@ -200,9 +217,10 @@ impl Supervisor {
         self.close_ports(|open| !used.contains(open)).await;
     }
 
+    /// Closes all but the first socket on each address.
     pub(super) async fn close_second_sockets(&mut self) {
-        let all = self.ports.clone();
-        self.close_ports(|open| all.iter().find(|first| first.address() == open.address()) != Some(open))
+        let ports = self.ports.clone();
+        self.close_ports(|open| ports.iter().find(|first| first.address() == open.address()) != Some(open))
             .await;
     }
 
@@ -214,7 +232,8 @@ impl Supervisor {
     }
 }
 
-fn can_be_joined(first: &OpenPort) -> bool {
+/// Prepares a socket for a second one on its address. Returns whether the kernel allows that.
+fn try_allow_joining(first: &OpenPort) -> bool {
     let second = SocketSpec { address: first.address(), joins: true, ..first.socket.spec.clone() };
     traffic::allow_joining(&first.socket.listener, &second).is_ok()
 }

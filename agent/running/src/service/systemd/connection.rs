@@ -18,12 +18,15 @@ use zbus::message::{Message, PrimaryHeader};
 
 pub(super) const PRIVATE_SOCKET: &str = "/run/systemd/private";
 const FIXED_HEADER_BYTES: usize = 16;
+/// The code of the header field that names a message's sender.
+const SENDER_FIELD: u8 = 7;
 const GREETING_MAX: u64 = 512;
 const PING_PAUSE: Duration = Duration::from_millis(20);
 
 /// Gets replies and signals in the order in which systemd sent them, and `None` when the connection ends.
 pub(super) type Inbox = mpsc::UnboundedSender<Option<Message>>;
 
+/// A connection to systemd or to a bus. A task of its own reads and writes the socket.
 #[derive(Debug)]
 pub(super) struct Connection {
     outgoing: mpsc::UnboundedSender<Message>,
@@ -31,10 +34,12 @@ pub(super) struct Connection {
     _task: AbortOnDropHandle<()>,
 }
 
+/// Where incoming messages are delivered.
 #[derive(Debug, Default)]
 struct Routes {
+    /// The callers that await a reply, by the serial number of their call.
     replies: HashMap<NonZeroU32, Inbox>,
-    /// By object path.
+    /// The subscribers, each with the path of the object whose signals it wants.
     signals: Vec<(String, Inbox)>,
 }
 
@@ -46,12 +51,14 @@ fn lock(routes: &SharedRoutes) -> MutexGuard<'_, Option<Routes>> {
 }
 
 impl Connection {
+    /// Connects to systemd, and waits until it answers.
     pub(super) async fn open() -> io::Result<Self> {
         let connection = Self::at(Path::new(PRIVATE_SOCKET)).await?;
         connection.ping().await?;
         Ok(connection)
     }
 
+    /// Connects to any D-Bus socket, and authenticates.
     pub(super) async fn at(socket: &Path) -> io::Result<Self> {
         let mut stream = BufReader::new(UnixStream::connect(socket).await?);
         authenticate(&mut stream).await?;
@@ -61,7 +68,8 @@ impl Connection {
         Ok(Self { outgoing, routes, _task: AbortOnDropHandle::new(task) })
     }
 
-    /// Repeats, since systemd may leave a message that it read together with the handshake until the next arrives.
+    /// Pings until systemd replies. It may leave a message that it read together with the handshake until the next
+    /// arrives.
     async fn ping(&self) -> io::Result<()> {
         let (inbox, mut replies) = mpsc::unbounded_channel();
         loop {
@@ -77,6 +85,7 @@ impl Connection {
         lock(&self.routes).is_some()
     }
 
+    /// Queues a call, whose reply goes to `inbox`.
     pub(super) fn send(&self, call: Message, inbox: &Inbox) {
         match &mut *lock(&self.routes) {
             Some(routes) => {
@@ -88,6 +97,7 @@ impl Connection {
         }
     }
 
+    /// Has the signals of the object at `path` delivered to `inbox`.
     pub(super) fn subscribe(&self, path: &str, inbox: &Inbox) {
         match &mut *lock(&self.routes) {
             Some(routes) => {
@@ -104,13 +114,14 @@ impl Routes {
         let header = message.header();
         let caller = header.reply_serial().and_then(|serial| self.replies.remove(&serial));
         let path = header.path().map(zbus::ObjectPath::as_str);
-        let subscribers = self.signals.iter().filter(|(own, _)| Some(own.as_str()) == path);
+        let subscribers = self.signals.iter().filter(|(subscribed, _)| Some(subscribed.as_str()) == path);
         for inbox in subscribers.map(|(_, inbox)| inbox).chain(&caller) {
             let _ = inbox.send(Some(message.clone()));
         }
     }
 }
 
+/// Performs the D-Bus handshake, which names this process's user id in hexadecimal ASCII.
 async fn authenticate(stream: &mut BufReader<UnixStream>) -> io::Result<()> {
     let user: String =
         rustix::process::geteuid().as_raw().to_string().bytes().map(|digit| format!("{digit:x}")).collect();
@@ -123,6 +134,7 @@ async fn authenticate(stream: &mut BufReader<UnixStream>) -> io::Result<()> {
     stream.write_all(b"BEGIN\r\n").await
 }
 
+/// Writes calls and delivers messages until the connection ends. Then it tells every inbox.
 async fn exchange(
     stream: BufReader<UnixStream>,
     mut queued: mpsc::UnboundedReceiver<Message>,
@@ -162,11 +174,12 @@ async fn read_message(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Messa
     Message::from_parts(bytes, &mut Vec::new()).map_err(io::Error::other)
 }
 
-/// zbus accepts only senders that begin with a colon. A header field begins at a multiple of 8 with its code and type,
-/// and a string's length and text follow.
+/// Overwrites the first letter of the sender with a colon, since zbus accepts no other senders.
+///
+/// A header field begins at a multiple of 8 with its code and type, and a string's length and text follow.
 fn make_sender_unique(fields: &mut [u8]) {
     for start in (0..fields.len()).step_by(8) {
-        if let [7, 1, b's', 0, _, _, _, _, first, ..] = &mut fields[start..] {
+        if let [SENDER_FIELD, 1, b's', 0, _, _, _, _, first, ..] = &mut fields[start..] {
             *first = b':';
         }
     }

@@ -31,6 +31,7 @@ pub(super) async fn restart(manager: &Manager, unit: &str) -> Result<(), CallErr
     manager.queue("RestartUnit", unit).await
 }
 
+/// Stops the unit, and kills its processes if that takes longer than `grace`.
 pub(super) async fn stop(manager: &Arc<Manager>, unit: &str, grace: Duration) -> Result<(), CallError> {
     let mut watch = UnitWatch::open(manager, unit).await?;
     manager.queue("StopUnit", unit).await?;
@@ -48,7 +49,7 @@ impl super::SystemdRunner {
         state.await.is_ok_and(|state| state.is_up())
     }
 
-    /// Starts a unit that is no longer followed.
+    /// Restarts a unit that the agent no longer manages, so that it runs on by itself.
     pub async fn hand_back(&self, unit: &str) -> Result<(), ServiceError> {
         Ok(restart(self.units.manager(), unit).await?)
     }

@@ -6,12 +6,15 @@ use std::process::ExitStatus;
 use super::watch::UnitState;
 use crate::service::runner::Program;
 
+/// The `si_code` of a process that has exited by itself, and was not killed: waitid(2).
 const CLD_EXITED: i32 = 1;
 
+/// Returns the main process's exit code, if it has exited by itself.
 pub(super) fn code(state: &UnitState) -> Option<i32> {
     (state.exit_code == CLD_EXITED).then_some(state.exit_status)
 }
 
+/// Explains the end of a run by the unit's `Result`, or else by the status of its main process.
 pub(super) fn describe(state: &UnitState, program: &Program) -> String {
     match (state.result.as_str(), program) {
         ("oom-kill", Program { resources, .. }) => match resources.memory_max {
@@ -47,7 +50,7 @@ pub(super) fn describe(state: &UnitState, program: &Program) -> String {
     }
 }
 
-/// systemd.exec(5), "Process Exit Codes".
+/// Returns the step before exec whose failure systemd reports with this status: systemd.exec(5), "Process Exit Codes".
 fn set_up_step(status: i32) -> Option<&'static str> {
     Some(match status {
         200 => "enter the working directory",

@@ -10,6 +10,7 @@ use super::{exit, journal, program};
 use crate::service::ServiceError;
 use crate::service::runner::{CommandFailure, Program};
 
+/// Runs the hook `name` in a new unit, and removes that again. Cancelling `stop` ends it early.
 pub(super) async fn run(
     units: &Units,
     name: &str,
@@ -27,7 +28,7 @@ pub(super) async fn run(
     Err(CommandFailure { last_lines, ..failure })
 }
 
-/// Returns how it failed, if it did.
+/// Writes and starts the unit, and waits for its end. Returns `None` if the command succeeded.
 async fn run_unit(
     units: &Units,
     unit: &str,
@@ -43,6 +44,7 @@ async fn run_unit(
     text.command("ExecStart", &program::command(program)?);
     write_unit(unit, &text)?;
     units.update_slice().await?;
+
     let mut watch = units.start(unit).await?;
     // systemd forgets a unit that succeeded, which then looks like one whose start was cancelled.
     let mut has_run = false;
@@ -53,8 +55,9 @@ async fn run_unit(
     let Some(end) = stop.run_until_cancelled(end).await.transpose()? else {
         return Ok(Some(CommandFailure::without_code(CommandFailure::STOPPED.to_owned())));
     };
+
     Ok(match end.result.as_str() {
-        "success" if has_run || watch.has_gap => None,
+        "success" if has_run || watch.may_have_missed_states => None,
         "timeout" => Some(CommandFailure::without_code(format!("it did not end within {timeout:?}"))),
         _ => Some(CommandFailure {
             exit: exit::describe(&end, program),

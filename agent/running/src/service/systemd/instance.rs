@@ -1,6 +1,7 @@
 //! The task behind an [`Instance`]: reports what systemd does with its unit, and carries out commands.
 //!
-//! An existing unit may have no `Restart=`, and knows nothing of `restarts_max`. This task makes up for both.
+//! systemd restarts the agent's own units. An existing unit of the machine may have no `Restart=`, and knows nothing
+//! of `restarts_max`, so this task restarts it and counts its exits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::manager::CallError;
-use super::runs::{Exit, Phase, Runs};
+use super::runs::{Exit, Phase, RunTracker};
 use super::units::Units;
 use super::watch::{UnitState, UnitWatch};
 use super::{existing, exit, journal, restarts};
@@ -19,47 +20,62 @@ use crate::service::runner::{Instance, InstanceCommand, InstanceState, InstanceS
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// A unit that was just started or adopted.
-pub(super) struct Followed {
-    pub(super) unit: String,
+/// A unit that was started or adopted, with what is needed to follow its state.
+pub(super) struct WatchedUnit {
+    pub(super) name: String,
+    /// Delivers the unit's states.
     pub(super) watch: UnitWatch,
-    pub(super) runs: Runs,
-    /// Earlier output is not of the latest run.
-    pub(super) since_unix_us: u64,
+    /// Turns those states into starts and exits.
+    pub(super) runs: RunTracker,
+    /// When the output of the latest run begins in the journal.
+    pub(super) output_since_unix_us: u64,
 }
 
+/// What to do when the task's one timer expires.
 #[derive(Clone, Copy)]
 enum Alarm {
+    /// The run has lasted long enough to reset the backoff.
     Stable,
+    /// The grace period after SIGTERM is over.
     Kill,
+    /// The pause before an existing unit's restart is over.
     Restart,
 }
 
 struct Task {
     units: Arc<Units>,
     program: Program,
-    followed: Followed,
+    watched: WatchedUnit,
     status: watch::Sender<InstanceStatus>,
     alarm: Option<(Instant, Alarm)>,
     /// Why the agent is ending this run.
     failure: Option<String>,
-    /// A confirmed state was at rest, and all since.
+    /// systemd has confirmed that the unit is down with no start pending, and no later state says otherwise.
     is_at_rest: bool,
-    /// Of an existing unit.
+    /// Counted only for an existing unit.
     exits_in_a_row: u32,
 }
 
-pub(super) fn spawn(units: Arc<Units>, program: Program, followed: Followed) -> Instance {
-    let id = program.unit.clone().unwrap_or_else(|| followed.unit.clone());
-    let (status, watched) = watch::channel(InstanceStatus::default());
+/// Spawns the task for a unit, and returns the handle to it.
+pub(super) fn spawn(units: Arc<Units>, program: Program, unit: WatchedUnit) -> Instance {
+    let id = program.unit.clone().unwrap_or_else(|| unit.name.clone());
+    let (status, status_receiver) = watch::channel(InstanceStatus::default());
     let (commands, received) = mpsc::unbounded_channel();
-    let is_at_rest = followed.runs.phase != Phase::Requested && followed.runs.last.is_at_rest();
-    let mut task =
-        Task { units, program, followed, status, alarm: None, failure: None, is_at_rest, exits_in_a_row: 0 };
+    let is_at_rest = unit.runs.phase != Phase::Requested && unit.runs.last.is_at_rest();
+    let mut task = Task {
+        units,
+        program,
+        watched: unit,
+        status,
+        alarm: None,
+        failure: None,
+        is_at_rest,
+        exits_in_a_row: 0,
+    };
     task.enter_phase();
     task.publish();
     tokio::spawn(task.run(received));
-    Instance { id, status: watched, commands }
+    Instance { id, status: status_receiver, commands }
 }
 
 impl Task {
@@ -69,17 +85,20 @@ impl Task {
                 biased;
                 command = commands.recv() => match command {
                     None => return,
-                    Some(InstanceCommand::Stop(done)) => return drop(done.send(self.stop().await)),
+                    Some(InstanceCommand::Stop(done)) => {
+                        let _ = done.send(self.stop().await);
+                        return;
+                    }
                     Some(InstanceCommand::Fail(why)) => self.fail(why).await,
                 },
-                state = self.followed.watch.next() => match state {
+                state = self.watched.watch.next() => match state {
                     Ok(state) => self.observe(state).await,
                     Err(error) => Err(error),
                 },
-                alarm = ring(self.alarm) => self.act(alarm).await,
+                alarm = wait_for_alarm(self.alarm) => self.handle_alarm(alarm).await,
             };
             if let Err(error) = handled {
-                tracing::warn!(unit = self.followed.unit, %error, "a unit cannot be steered for now");
+                tracing::warn!(unit = self.watched.name, %error, "a unit cannot be steered for now");
                 sleep(RETRY_PAUSE).await;
             }
         }
@@ -89,68 +108,82 @@ impl Task {
         self.program.unit.is_some()
     }
 
+    /// Returns whether the unit has used up its restarts.
     fn gave_up(&self) -> bool {
         if self.is_existing() {
-            return self.program.restart_limit().is_some_and(|most| self.exits_in_a_row > most);
+            return self.program.restart_limit().is_some_and(|limit| self.exits_in_a_row > limit);
         }
-        restarts::gave_up(&self.followed.unit)
+        restarts::gave_up(&self.watched.name)
     }
 
     fn set_alarm(&mut self, after: Duration, alarm: Alarm) {
         self.alarm = Instant::now().checked_add(after).map(|time| (time, alarm));
     }
 
+    /// Handles a new state of the unit.
     async fn observe(&mut self, state: UnitState) -> Result<(), CallError> {
-        let runs = &mut self.followed.runs;
-        let phase = runs.phase;
-        let changed = runs.last.changed_unix_us;
+        let runs = &mut self.watched.runs;
+        let phase_before = runs.phase;
+        let last_change_unix_us = runs.last.changed_unix_us;
+
+        // A signal may show a state that the unit only passes through, so systemd is asked to confirm it.
         self.is_at_rest = state.is_at_rest() && (state.is_confirmed || self.is_at_rest);
-        if state.is_at_rest() && !self.is_at_rest && !self.followed.watch.awaits_answer() {
-            self.followed.watch.ask()?;
+        if state.is_at_rest() && !self.is_at_rest && !self.watched.watch.awaits_answer() {
+            self.watched.watch.request_state()?;
         }
+
         let exit = runs.observe(state);
-        if matches!(phase, Phase::Exited | Phase::Stopped)
-            && matches!(runs.phase, Phase::Starting | Phase::Running)
-        {
-            self.followed.since_unix_us = self.followed.since_unix_us.max(changed);
+        let was_down = matches!(phase_before, Phase::Exited | Phase::Stopped);
+        if was_down && matches!(runs.phase, Phase::Starting | Phase::Running) {
+            self.watched.output_since_unix_us = self.watched.output_since_unix_us.max(last_change_unix_us);
         }
-        if exit.is_some() || runs.phase != phase {
+        if exit.is_some() || runs.phase != phase_before {
             self.enter_phase();
         }
         if let Some(exit) = exit {
-            self.report(exit).await?;
+            self.report_exit(exit).await?;
         }
         self.publish();
         Ok(())
     }
 
+    /// Sets the alarm for the phase that has just begun, and counts an existing unit's exit.
     fn enter_phase(&mut self) {
-        match self.followed.runs.phase {
+        match self.watched.runs.phase {
             Phase::Exited if self.is_existing() => {
                 self.exits_in_a_row = self.exits_in_a_row.saturating_add(1);
                 self.set_alarm(restarts::pause_after(self.exits_in_a_row), Alarm::Restart);
             }
             Phase::Exited => self.alarm = None,
-            Phase::Stopped => (self.alarm, self.failure) = (None, None),
+            Phase::Stopped => {
+                self.alarm = None;
+                self.failure = None;
+            }
             Phase::Running if self.failure.is_none() => self.set_alarm(STABLE_UPTIME, Alarm::Stable),
             _ => {}
         }
     }
 
-    async fn report(&mut self, exit: Exit) -> Result<(), CallError> {
+    /// Publishes an exit with its reason and last output. Stops an existing unit that has used up its restarts.
+    async fn report_exit(&mut self, exit: Exit) -> Result<(), CallError> {
         // The journal takes a moment, during which the instance must not count as running.
-        self.status.send_modify(|status| (status.state, status.pid) = (InstanceState::Starting, None));
+        self.status.send_modify(|status| {
+            status.state = InstanceState::Starting;
+            status.pid = None;
+        });
         let why = self.failure.take().unwrap_or_else(|| match exit {
-            Exit::Seen => exit::describe(&self.followed.runs.last, &self.program),
+            Exit::Seen => exit::describe(&self.watched.runs.last, &self.program),
             Exit::Missed => "it ended while systemd could not be reached".to_owned(),
         });
+
         let mut stopped = Ok(());
         if exit == Exit::Missed {
             self.set_alarm(STABLE_UPTIME, Alarm::Stable);
         } else if self.is_existing() && self.gave_up() {
             self.alarm = None;
-            stopped = self.units.manager().queue("StopUnit", &self.followed.unit).await;
+            stopped = self.units.manager().queue("StopUnit", &self.watched.name).await;
         }
+
         let last_lines = self.last_lines(journal::SYNC_AFTER_FAILURE).await;
         let exits = self.status.borrow().exits.saturating_add(1);
         self.status.send_replace(InstanceStatus {
@@ -163,8 +196,9 @@ impl Task {
         stopped
     }
 
+    /// Publishes the instance's state and pid, if either has changed.
     fn publish(&self) {
-        let runs = &self.followed.runs;
+        let runs = &self.watched.runs;
         let state = match runs.phase {
             Phase::Running if self.failure.is_none() => InstanceState::Running,
             Phase::Exited | Phase::Stopped if self.is_at_rest && self.gave_up() => InstanceState::GaveUp,
@@ -183,52 +217,56 @@ impl Task {
         });
     }
 
-    async fn act(&mut self, alarm: Alarm) -> Result<(), CallError> {
+    async fn handle_alarm(&mut self, alarm: Alarm) -> Result<(), CallError> {
         self.alarm = None;
         match alarm {
             Alarm::Stable if self.is_existing() => self.exits_in_a_row = 0,
-            Alarm::Stable => restarts::forget(&self.units, &self.followed.unit).await,
-            Alarm::Kill => self.units.manager().kill(&self.followed.unit, Signal::KILL).await,
-            Alarm::Restart if self.followed.runs.phase == Phase::Exited => self.restart_existing().await?,
+            Alarm::Stable => restarts::reset_backoff(&self.units, &self.watched.name).await,
+            Alarm::Kill => self.units.manager().kill(&self.watched.name, Signal::KILL).await,
+            Alarm::Restart if self.watched.runs.phase == Phase::Exited => self.restart_existing().await?,
             Alarm::Restart => {}
         }
         Ok(())
     }
 
+    /// Restarts an existing unit if it is down, and otherwise tries again later.
     async fn restart_existing(&mut self) -> Result<(), CallError> {
         self.set_alarm(RETRY_PAUSE, Alarm::Restart);
         // Otherwise it is still ending, or its own `Restart=` is at work.
         if self.is_at_rest {
-            self.followed.since_unix_us = journal::now_unix_us();
-            existing::restart(self.units.manager(), &self.followed.unit).await?;
-            self.followed.runs.phase = Phase::Requested;
+            self.watched.output_since_unix_us = journal::now_unix_us();
+            existing::restart(self.units.manager(), &self.watched.name).await?;
+            self.watched.runs.phase = Phase::Requested;
             self.is_at_rest = false;
-            self.followed.watch.ask()?;
+            self.watched.watch.request_state()?;
         }
         Ok(())
     }
 
-    /// Uses signals instead of a job, so that systemd counts an exit and pauses before the restart.
+    /// Ends the current run for this reason. Uses signals instead of a job, so that systemd counts an exit and pauses
+    /// before the restart.
     async fn fail(&mut self, why: String) -> Result<(), CallError> {
-        if self.failure.is_some() || !matches!(self.followed.runs.phase, Phase::Starting | Phase::Running) {
+        if self.failure.is_some() || !matches!(self.watched.runs.phase, Phase::Starting | Phase::Running) {
             return Ok(());
         }
         self.failure = Some(why);
         self.publish();
-        if self.is_existing() && self.followed.runs.last.pid == 0 {
+        if self.is_existing() && self.watched.runs.last.pid == 0 {
             // There is no main process whose exit would end it.
-            self.followed.runs.phase = Phase::Exited;
+            self.watched.runs.phase = Phase::Exited;
             self.enter_phase();
-            self.report(Exit::Seen).await?;
-            return self.units.manager().queue("StopUnit", &self.followed.unit).await;
+            self.report_exit(Exit::Seen).await?;
+            return self.units.manager().queue("StopUnit", &self.watched.name).await;
         }
+
         self.set_alarm(self.program.grace, Alarm::Kill);
-        self.units.manager().kill(&self.followed.unit, Signal::TERM).await;
+        self.units.manager().kill(&self.watched.name, Signal::TERM).await;
         Ok(())
     }
 
+    /// Stops the unit, removes it if it is the agent's own, and returns its last lines of output.
     async fn stop(&self) -> Vec<String> {
-        let unit = &self.followed.unit;
+        let unit = &self.watched.name;
         if !self.is_existing() {
             self.units.remove(unit).await;
         } else if let Err(error) = existing::stop(self.units.manager(), unit, self.program.grace).await {
@@ -238,11 +276,12 @@ impl Task {
     }
 
     async fn last_lines(&self, sync: Duration) -> Vec<String> {
-        journal::last_lines(&self.units.names, &self.followed.unit, self.followed.since_unix_us, sync).await
+        journal::last_lines(&self.units.names, &self.watched.name, self.watched.output_since_unix_us, sync)
+            .await
     }
 }
 
-async fn ring(alarm: Option<(Instant, Alarm)>) -> Alarm {
+async fn wait_for_alarm(alarm: Option<(Instant, Alarm)>) -> Alarm {
     let Some((time, alarm)) = alarm else { return std::future::pending().await };
     sleep_until(time).await;
     alarm

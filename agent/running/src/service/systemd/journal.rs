@@ -17,6 +17,7 @@ pub(super) const SYNC_AFTER_STOP: Duration = Duration::from_millis(50);
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const READ_MAX: u64 = 4 * 1024 * 1024;
 
+/// A line of `journalctl --output=json`.
 #[derive(Deserialize)]
 struct Entry {
     #[serde(rename = "MESSAGE")]
@@ -45,7 +46,8 @@ pub(super) fn unix_us(time: SystemTime) -> u64 {
         .map_or(0, |time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
 }
 
-/// A slow or missing journal gives fewer lines.
+/// Returns the unit's last lines since that time, after giving journald up to `sync` to catch up. A slow or missing
+/// journal gives fewer lines.
 pub(super) async fn last_lines(names: &Names, unit: &str, since_unix_us: u64, sync: Duration) -> Vec<String> {
     let _ = timeout(sync, journalctl().arg("--sync").status()).await;
     let mut command = journalctl();
@@ -60,6 +62,7 @@ pub(super) async fn last_lines(names: &Names, unit: &str, since_unix_us: u64, sy
         .arg(format!("_SYSTEMD_UNIT={unit}"))
         .arg("+")
         .arg(format!("SYSLOG_IDENTIFIER={}", names.syslog_identifier()));
+
     let mut lines = Vec::new();
     let _ = timeout(READ_TIMEOUT, read(command, unit, &mut lines)).await;
     lines.reverse();
@@ -73,19 +76,20 @@ fn journalctl() -> Command {
     command
 }
 
-async fn read(mut command: Command, unit: &str, lines: &mut Vec<String>) -> Option<()> {
-    let mut child = command.stdout(Stdio::piped()).spawn().ok()?;
-    let mut entries = BufReader::new(child.stdout.take()?.take(READ_MAX)).lines();
-    while lines.len() < TAIL_LINES {
-        if let Ok(entry) = serde_json::from_str::<Entry>(&entries.next_line().await.ok()??)
-            && entry.unit.is_none_or(|own| own == unit)
-            && entry.event.is_none()
-        {
+/// Runs `journalctl`, and adds the unit's lines to `lines` one by one, so that a timeout keeps those read so far.
+async fn read(mut command: Command, unit: &str, lines: &mut Vec<String>) {
+    let Ok(mut child) = command.stdout(Stdio::piped()).spawn() else { return };
+    let Some(stdout) = child.stdout.take() else { return };
+    let mut entries = BufReader::new(stdout.take(READ_MAX)).lines();
+    while lines.len() < TAIL_LINES
+        && let Ok(Some(json)) = entries.next_line().await
+    {
+        let Ok(entry) = serde_json::from_str::<Entry>(&json) else { continue };
+        if entry.unit.is_none_or(|name| name == unit) && entry.event.is_none() {
             lines.push(match entry.message {
                 Text::Printable(text) => text,
                 Text::Bytes(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
             });
         }
     }
-    Some(())
 }

@@ -43,26 +43,29 @@ impl From<CallError> for ServiceError {
     }
 }
 
+/// A client of systemd's manager interface: org.freedesktop.systemd1(5).
 #[derive(Debug, Default)]
 pub(super) struct Manager {
     connection: tokio::sync::Mutex<Option<Arc<Connection>>>,
 }
 
 impl Manager {
-    /// One for each runtime, since a connection ends with the runtime that opened it.
+    /// Returns this tokio runtime's manager. Each has its own, since a connection ends with the runtime that opened it.
     pub(super) fn shared() -> Arc<Self> {
-        static ALL: Mutex<Vec<(Id, Weak<Manager>)>> = Mutex::new(Vec::new());
+        static MANAGERS: Mutex<Vec<(Id, Weak<Manager>)>> = Mutex::new(Vec::new());
         let runtime = Handle::current().id();
-        let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|(_, manager)| manager.strong_count() > 0);
-        let known = all.iter().filter(|(id, _)| *id == runtime).find_map(|(_, manager)| manager.upgrade());
+        let mut managers = MANAGERS.lock().unwrap_or_else(PoisonError::into_inner);
+        managers.retain(|(_, manager)| manager.strong_count() > 0);
+        let known =
+            managers.iter().filter(|(id, _)| *id == runtime).find_map(|(_, manager)| manager.upgrade());
         known.unwrap_or_else(|| {
             let manager = Arc::default();
-            all.push((runtime, Arc::downgrade(&manager)));
+            managers.push((runtime, Arc::downgrade(&manager)));
             manager
         })
     }
 
+    /// Returns the open connection, or tries to connect for up to [`CALL_TIMEOUT`].
     pub(super) async fn connection(&self) -> Result<Arc<Connection>, CallError> {
         let deadline = Instant::now() + CALL_TIMEOUT;
         let mut current = self.connection.lock().await;
@@ -80,7 +83,7 @@ impl Manager {
         }
     }
 
-    /// Repeats the call if the connection ends before the reply.
+    /// Calls a method of the manager, and returns its reply. Repeats the call if the connection ends before the reply.
     pub(super) async fn call<B: Serialize + DynamicType>(
         &self,
         method: &str,
@@ -131,7 +134,7 @@ impl Manager {
         Ok(reply.body().deserialize::<OwnedObjectPath>()?.as_str().to_owned())
     }
 
-    /// Such as 257, or 0 if it cannot be told.
+    /// Returns systemd's version, such as 257, or 0 if it cannot be told.
     pub(super) async fn version(&self) -> Result<u32, CallError> {
         let call = Message::method_call(PATH, "Get").interface(PROPERTIES).build(&(INTERFACE, "Version"))?;
         let body = self.send(call).await?.body();
@@ -140,6 +143,7 @@ impl Manager {
     }
 }
 
+/// Turns an error reply into [`CallError::Refused`].
 pub(super) fn check_reply(reply: Message) -> Result<Message, CallError> {
     if reply.message_type() != Type::Error {
         return Ok(reply);

@@ -1,12 +1,22 @@
 //! The [`Runner`] for machines booted by systemd: each instance, hook and port is a unit of its own.
 //!
-//! The units are files in `/run`, so they outlive the agent but not a reboot. agent/running/DESIGN.md lists them.
+//! The units are files in `/run`, so they outlive the agent but not a reboot. agent/running/DESIGN.md lists them. A
+//! definition may instead name an *existing unit* of the machine, which the agent only starts and stops.
+//!
+//! | modules | job |
+//! |---|---|
+//! | `instance`, `hook`, `sockets`, `existing`, [`timers`] | one kind of unit each |
+//! | `program`, `restarts`, `syntax` | write the text of units |
+//! | `units`, `names`, `slices`, `leftovers` | name, create and remove units |
+//! | `watch`, `runs`, `exit`, `journal` | tell what a unit does, how it ended and what it printed |
+//! | `socket_passer` | passes sockets from systemd to the agent or to a program |
+//! | `manager`, `connection`, `version` | talk to systemd |
+//! | [`bus`] | hears of the network and of sleep, for devices |
 
 pub mod bus;
 mod connection;
 mod existing;
 mod exit;
-mod helper;
 mod hook;
 mod instance;
 mod journal;
@@ -17,6 +27,7 @@ mod program;
 mod restarts;
 mod runs;
 mod slices;
+mod socket_passer;
 mod sockets;
 mod syntax;
 pub mod timers;
@@ -31,12 +42,12 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
-use self::helper::Helper;
-pub use self::helper::{PASS_SOCKETS_COMMAND, pass_sockets};
-use self::instance::Followed;
+use self::instance::WatchedUnit;
 pub use self::leftovers::AgentUnits;
 use self::names::{Label, Names};
-use self::runs::Runs;
+use self::runs::RunTracker;
+use self::socket_passer::SocketPasser;
+pub use self::socket_passer::{PASS_SOCKETS_COMMAND, pass_sockets};
 use self::units::{UNIT_FOLDER, Units};
 pub use self::version::check_version;
 use self::watch::{UnitState, UnitWatch};
@@ -56,7 +67,8 @@ pub fn is_available() -> Result<(), String> {
     })
 }
 
-/// Matches for `journalctl` that select the output of the component's instances and hooks, but not of an existing unit.
+/// Returns the arguments for `journalctl` that select the output of the component's instances and hooks, but not of an
+/// existing unit.
 pub fn journal_arguments(component: &str, data: &Path) -> Vec<String> {
     let names = Names::new(component, data);
     // A line lacks the slice if its process was short-lived, and the identifier if it came through syslog(3).
@@ -70,42 +82,49 @@ pub fn journal_arguments(component: &str, data: &Path) -> Vec<String> {
     ]
 }
 
+/// Runs one component's programs as units.
 #[derive(Debug)]
 pub struct SystemdRunner {
     units: Arc<Units>,
-    helper: Helper,
+    passer: SocketPasser,
 }
 
 impl SystemdRunner {
-    /// `shim` is the `swell` program. The path of `data` is part of the units' names; symbolic links are not resolved.
+    /// Makes the runner, without calling systemd yet. `shim` is the `swell` program. The path of `data` is part of the
+    /// units' names; symbolic links are not resolved.
     pub fn new(component: &str, data: &Path, shim: &Path) -> Self {
         let units = Arc::new(Units::new(Names::new(component, data)));
-        Self { units, helper: Helper { shim: shim.to_owned(), data: data.to_owned() } }
+        Self { units, passer: SocketPasser { shim: shim.to_owned(), data: data.to_owned() } }
     }
 
-    async fn start_unit(&self, program: &Program, sockets: &[Arc<Socket>]) -> Result<Followed, ServiceError> {
-        let since_unix_us = journal::now_unix_us();
-        if let Some(unit) = &program.unit {
-            let (watch, before) = existing::start(self.units.manager(), unit).await?;
-            return Ok(Followed {
-                unit: before.id.clone(),
-                watch,
-                runs: Runs::requested(before),
-                since_unix_us,
-            });
+    /// Starts a new unit for `program`, or the existing one that it names. Does not wait for the process.
+    async fn start_unit(
+        &self,
+        program: &Program,
+        sockets: &[Arc<Socket>],
+    ) -> Result<WatchedUnit, ServiceError> {
+        let output_since_unix_us = journal::now_unix_us();
+        if let Some(existing_unit) = &program.unit {
+            let (watch, state_before) = existing::start(self.units.manager(), existing_unit).await?;
+            let name = state_before.id.clone();
+            let runs = RunTracker::requested(state_before);
+            return Ok(WatchedUnit { name, watch, runs, output_since_unix_us });
         }
-        let unit = self.units.reserve(Label::Version(&program.version), "service").await?;
-        match self.write_and_start(&unit, program, sockets).await {
+
+        let name = self.units.reserve(Label::Version(&program.version), "service").await?;
+        match self.write_and_start(&name, program, sockets).await {
             Ok(watch) => {
-                Ok(Followed { unit, watch, runs: Runs::requested(UnitState::default()), since_unix_us })
+                let runs = RunTracker::requested(UnitState::default());
+                Ok(WatchedUnit { name, watch, runs, output_since_unix_us })
             }
             Err(error) => {
-                self.units.remove(&unit).await;
+                self.units.remove(&name).await;
                 Err(error)
             }
         }
     }
 
+    /// Writes the files of an instance's unit, and asks systemd to start it.
     async fn write_and_start(
         &self,
         unit: &str,
@@ -113,61 +132,59 @@ impl SystemdRunner {
         sockets: &[Arc<Socket>],
     ) -> Result<UnitWatch, ServiceError> {
         let names = &self.units.names;
-        let mut text =
-            program::prepare(names, unit, &format!("{} {}", names.component, program.version), program)?;
-        text.command("ExecStart", &self.helper.in_order(sockets, program::command(program)?).await?);
-        if program.is_proxy || super::image::cleanup_command(program).is_some() {
-            // The main process passes the signal on.
-            text.set("KillMode", "mixed");
-        }
-        match program.notify_within {
-            Some(within) => text.set("Type", "notify").time("TimeoutStartSec", within),
-            None => text.set("Type", "exec"),
-        };
-        if let Some(watchdog) = program.watchdog {
-            text.time("WatchdogSec", watchdog);
-        }
-        if program.notify_within.or(program.watchdog).is_some() {
-            text.set("NotifyAccess", "all");
-        }
-        for socket in sockets {
-            text.set("Sockets", &socket.id);
-        }
-        text.set("NonBlocking", program.nonblocking);
+        let description = format!("{} {}", names.component, program.version);
+        let mut text = program::prepare(names, unit, &description, program)?;
+        let command = program::command(program)?;
+        let command = self.passer.with_ordered_sockets(sockets, command).await?;
+        text.command("ExecStart", &command);
+        program::add_instance_settings(&mut text, program, sockets);
         restarts::configure(&self.units, unit, &mut text, program.restart_limit()).await?;
+
         units::write_unit(unit, &text)?;
         self.units.update_slice().await?;
         self.units.start(unit).await
     }
 
-    async fn find_unit(&self, id: &str, program: &Program) -> Result<Option<Followed>, ServiceError> {
-        if !program.unit.as_ref().map_or_else(|| self.units.exists(id), |unit| unit == id) {
+    /// Takes over the unit `id` that an earlier agent has started. Returns `None` if it must be started anew.
+    async fn adopt_unit(&self, id: &str, program: &Program) -> Result<Option<WatchedUnit>, ServiceError> {
+        let is_known = match &program.unit {
+            Some(existing_unit) => existing_unit == id,
+            None => self.units.exists(id),
+        };
+        if !is_known {
             return Ok(None);
         }
+
         let mut watch = UnitWatch::open(self.units.manager(), id).await?;
         let state = watch.current().await?;
         // After a reboot an existing unit is still there, and has to be started.
         if program.unit.is_some() && state.is_at_rest() {
             return Ok(None);
         }
+
         self.units.claim(id);
-        let written = units::unit_file(id).metadata().and_then(|file| file.modified());
-        let since_unix_us = written.map_or(state.changed_unix_us, journal::unix_us);
-        Ok(Some(Followed { unit: state.id.clone(), watch, runs: Runs::adopted(state), since_unix_us }))
+        let written_at = units::unit_file(id).metadata().and_then(|file| file.modified());
+        let output_since_unix_us = written_at.map_or(state.changed_unix_us, journal::unix_us);
+        let name = state.id.clone();
+        Ok(Some(WatchedUnit { name, watch, runs: RunTracker::adopted(state), output_since_unix_us }))
     }
 }
 
-fn adopted<T>(found: Result<Option<T>, ServiceError>) -> Option<T> {
-    found.inspect_err(|error| tracing::warn!(%error, "a unit cannot be taken over")).ok()?
+/// Logs a failed adoption, and treats it as if there had been nothing to adopt.
+fn warn_if_failed<T>(adoption: Result<Option<T>, ServiceError>) -> Option<T> {
+    adoption.unwrap_or_else(|error| {
+        tracing::warn!(%error, "a unit cannot be taken over");
+        None
+    })
 }
 
 impl Runner for SystemdRunner {
     fn open_socket(&self, spec: SocketSpec) -> BoxFuture<'_, Result<Socket, ServiceError>> {
-        Box::pin(sockets::open(&self.units, &self.helper, spec))
+        Box::pin(sockets::open(&self.units, &self.passer, spec))
     }
 
     fn adopt_socket(&self, id: String, spec: SocketSpec) -> BoxFuture<'_, Option<Socket>> {
-        Box::pin(async move { adopted(sockets::adopt(&self.units, &self.helper, id, spec).await) })
+        Box::pin(async move { warn_if_failed(sockets::adopt(&self.units, &self.passer, id, spec).await) })
     }
 
     fn close_socket(&self, socket: Arc<Socket>) -> BoxFuture<'_, ()> {
@@ -180,15 +197,15 @@ impl Runner for SystemdRunner {
         sockets: Vec<Arc<Socket>>,
     ) -> BoxFuture<'_, Result<Instance, ServiceError>> {
         Box::pin(async move {
-            let followed = self.start_unit(&program, &sockets).await?;
-            Ok(instance::spawn(Arc::clone(&self.units), program, followed))
+            let watched = self.start_unit(&program, &sockets).await?;
+            Ok(instance::spawn(Arc::clone(&self.units), program, watched))
         })
     }
 
     fn adopt(&self, id: String, program: Program, _: Vec<Arc<Socket>>) -> BoxFuture<'_, Option<Instance>> {
         Box::pin(async move {
-            let followed = adopted(self.find_unit(&id, &program).await)?;
-            Some(instance::spawn(Arc::clone(&self.units), program, followed))
+            let watched = warn_if_failed(self.adopt_unit(&id, &program).await)?;
+            Some(instance::spawn(Arc::clone(&self.units), program, watched))
         })
     }
 

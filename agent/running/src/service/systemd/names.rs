@@ -10,15 +10,20 @@ const USUAL_DATA: &str = "/var/lib/groundswell";
 const TAG_LENGTH: usize = 8;
 const LABEL_MAX: usize = 64;
 
+/// The part of a unit's name that says what it runs.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Label<'a> {
+    /// An instance of this version.
     Version(&'a str),
+    /// A role and a name, as in `hook:before_switch` or `port:http`.
     Role(&'static str, &'a str),
 }
 
+/// Makes and recognises the names of one component's units.
 #[derive(Clone, Debug)]
 pub(super) struct Names {
     pub(super) component: String,
+    /// A hash of the data folder's path, unless that is the usual one.
     tag: Option<String>,
 }
 
@@ -36,13 +41,13 @@ impl Names {
 
     pub(super) fn unit(&self, label: Label<'_>, number: u64, extension: &str) -> String {
         let label = match label {
-            Label::Version(version) => plain(version),
-            Label::Role(role, name) => format!("{role}:{}", plain(name)),
+            Label::Version(version) => sanitise(version),
+            Label::Role(role, name) => format!("{role}:{}", sanitise(name)),
         };
         format!("swell-{}-{label}-{number}{}.{extension}", self.component, self.tag_after('.'))
     }
 
-    /// For a unit of which there is only one.
+    /// Returns a name without label and number, for a unit of which there is only one.
     pub(super) fn only_unit(&self, extension: &str) -> String {
         format!("swell-{}{}.{extension}", self.component, self.tag_after('.'))
     }
@@ -69,11 +74,14 @@ impl Names {
         if let Some(stem) = unit.strip_suffix(".socket") {
             return Some(format!("{stem}.service"));
         }
-        let (label, rest) = self.split(unit).filter(|_| self.is_instance(unit))?;
+        if !self.is_instance(unit) {
+            return None;
+        }
+        let (label, rest) = self.split(unit)?;
         Some(format!("swell-{}-pause:{label}-{rest}", self.component))
     }
 
-    /// A dash would nest the slice in another component's.
+    /// Returns the name of the component's slice. Dashes are escaped, since one would nest it in another component's.
     pub(super) fn slice(&self) -> String {
         format!("swell-{}{}.slice", self.component.replace('-', "\\x2d"), self.tag_after(':'))
     }
@@ -92,7 +100,7 @@ fn is_plain(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '.' | '_')
 }
 
-fn plain(text: &str) -> String {
+fn sanitise(text: &str) -> String {
     text.chars().take(LABEL_MAX).map(|c| if is_plain(c) { c } else { '_' }).collect()
 }
 

@@ -1,9 +1,11 @@
-//! Turns a [`Program`] into the settings that the units of instances and hooks have in common.
+//! Turns a [`Program`] into the settings of an instance's or a hook's unit. agent/running/DESIGN.md has a table of
+//! them.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use groundswell_release::definition::Resources;
 
@@ -11,13 +13,14 @@ use super::names::Names;
 use super::slices::WEIGHT_MAX;
 use super::syntax::{UnitText, environment_file, path_text, quote};
 use super::units::{private_folder, write_error, write_file};
-use crate::service::runner::Program;
+use crate::service::runner::{Program, Socket};
 use crate::service::sandbox::secrets;
 use crate::service::{Account, ServiceError, base_environment, image};
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Writes the unit's environment, and returns its text with the `[Service]` section open.
+/// Returns the settings that instances and hooks have in common, with the `[Service]` section open. Writes the files
+/// that they refer to.
 pub(super) fn prepare(
     names: &Names,
     unit: &str,
@@ -25,18 +28,15 @@ pub(super) fn prepare(
     program: &Program,
 ) -> Result<UnitText, ServiceError> {
     program.check_permitted()?;
-    // Any user could read `Environment=`.
-    let variables = private_folder(unit).join("environment");
-    let mut all = environment(program);
-    let filled = secrets::fill_in(&program.secret_variables, &program.secrets);
-    all.extend(filled.map_err(|error| ServiceError::Machine { what: error.to_string() })?);
-    write_file(&variables, &environment_file(&all)?)?;
+    let variables = write_environment(unit, program)?;
+
     let mut text = UnitText::new(description);
     text.set("After", "network.target");
     let cleanup = image::cleanup_command(program);
     if cleanup.is_some() {
         text.set("After", image::ENGINE_UNITS);
     }
+
     text.section("Service");
     if let Some(cleanup) = cleanup {
         // A container may live outside the unit's control group.
@@ -51,15 +51,56 @@ pub(super) fn prepare(
             .set("Group", account.gid())
             .set("NoNewPrivileges", account.no_new_privileges());
     }
+    add_secrets(&mut text, unit, program)?;
+    add_limits(&mut text, program.resources);
+    add_sandbox(&mut text, program)?;
+    Ok(text)
+}
+
+/// Adds what only an instance needs: how it is stopped, how it reports that it is ready and alive, and its sockets.
+pub(super) fn add_instance_settings(text: &mut UnitText, program: &Program, sockets: &[Arc<Socket>]) {
+    let is_container = image::cleanup_command(program).is_some();
+    if program.is_proxy || is_container {
+        // Only the main process gets SIGTERM, and passes it on.
+        text.set("KillMode", "mixed");
+    }
+
+    match program.notify_within {
+        Some(within) => text.set("Type", "notify").time("TimeoutStartSec", within),
+        None => text.set("Type", "exec"),
+    };
+    if let Some(watchdog) = program.watchdog {
+        text.time("WatchdogSec", watchdog);
+    }
+    if program.notify_within.is_some() || program.watchdog.is_some() {
+        text.set("NotifyAccess", "all");
+    }
+
+    for socket in sockets {
+        text.set("Sockets", &socket.id);
+    }
+    text.set("NonBlocking", program.nonblocking);
+}
+
+/// Writes the program's variables to a private file, since any user could read `Environment=`. Returns its path.
+fn write_environment(unit: &str, program: &Program) -> Result<PathBuf, ServiceError> {
+    let mut variables = environment(program);
+    let filled = secrets::fill_in(&program.secret_variables, &program.secrets);
+    variables.extend(filled.map_err(|error| ServiceError::Machine { what: error.to_string() })?);
+
+    let path = private_folder(unit).join("environment");
+    write_file(&path, &environment_file(&variables)?)?;
+    Ok(path)
+}
+
+/// Passes each secret as a credential. It goes through a link, since systemd 257 fails on a path with a space.
+fn add_secrets(text: &mut UnitText, unit: &str, program: &Program) -> Result<(), ServiceError> {
     for (index, (name, file)) in program.secrets.iter().enumerate() {
-        // systemd 257 fails on a path with a space.
         let link = private_folder(unit).join(format!("secret-{index}"));
         symlink(existing_path(file, "secrets")?, &link).map_err(|error| write_error(&link, &error))?;
         text.set("LoadCredential", format_args!("{name}:{}", link.display()));
     }
-    limit(&mut text, program.resources);
-    confine(&mut text, program)?;
-    Ok(text)
+    Ok(())
 }
 
 /// The command with its program as an absolute path. systemd itself would ignore `PATH`.
@@ -69,12 +110,12 @@ pub(super) fn command(program: &Program) -> Result<Vec<String>, ServiceError> {
         return Err(ServiceError::Settings { what: "the command is empty or contains NUL".to_owned() });
     }
     let file =
-        if words[0].contains('/') { program.slot.join(&words[0]) } else { look_up(&words[0], program)? };
+        if words[0].contains('/') { program.slot.join(&words[0]) } else { find_in_path(&words[0], program)? };
     words[0] = file.to_string_lossy().into_owned();
     Ok(words)
 }
 
-fn look_up(name: &str, program: &Program) -> Result<PathBuf, ServiceError> {
+fn find_in_path(name: &str, program: &Program) -> Result<PathBuf, ServiceError> {
     let path = environment(program).remove("PATH").unwrap_or_else(|| DEFAULT_PATH.to_owned());
     let is_executable = |file: &PathBuf| {
         file.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
@@ -95,7 +136,7 @@ fn environment(program: &Program) -> BTreeMap<String, String> {
         .collect()
 }
 
-fn limit(text: &mut UnitText, resources: Resources) {
+fn add_limits(text: &mut UnitText, resources: Resources) {
     if let Some(thousandths) = resources.cpu {
         // One core weighs as much as a unit without the setting.
         text.set("CPUWeight", (thousandths / 10).clamp(1, WEIGHT_MAX));
@@ -111,7 +152,7 @@ fn limit(text: &mut UnitText, resources: Resources) {
     }
 }
 
-fn confine(text: &mut UnitText, program: &Program) -> Result<(), ServiceError> {
+fn add_sandbox(text: &mut UnitText, program: &Program) -> Result<(), ServiceError> {
     let sandbox = &program.sandbox;
     if let Some(capabilities) = &sandbox.capabilities {
         text.set("CapabilityBoundingSet", capabilities.join(" "))
@@ -138,7 +179,8 @@ fn needs_shared_tmp(program: &Program) -> bool {
     paths.any(|path| path.starts_with("/tmp") || path.starts_with("/var/tmp"))
 }
 
-/// A missing path is the machine's fault, but as a failed start it would count against the release.
+/// Returns the path as text, and fails if it does not exist. A missing path is the machine's fault, but as a failed
+/// start it would count against the release.
 fn existing_path<'a>(path: &'a Path, setting: &str) -> Result<&'a str, ServiceError> {
     match path.try_exists() {
         Ok(false) => Err(ServiceError::Machine {

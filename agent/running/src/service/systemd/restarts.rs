@@ -11,7 +11,7 @@ use crate::service::ServiceError;
 use crate::service::backoff::{PAUSE_MAX, PAUSE_MIN, STABLE_UPTIME};
 
 const STEPS_SINCE_VERSION: u32 = 254;
-/// Each about doubles the pause.
+/// The number of steps from the shortest pause to the longest. Each about doubles it.
 const STEPS: u32 = 8;
 const SCRIPT: &str = "pause.sh";
 
@@ -33,6 +33,7 @@ pub(super) async fn configure(
     Ok(())
 }
 
+/// Returns the one-shot unit that runs `pause.sh` before each start of `unit`.
 fn pause_unit(unit: &str, limit: Option<u32>) -> UnitText {
     let [first, longest] = [PAUSE_MIN, PAUSE_MAX].map(|pause: Duration| pause.as_millis().to_string());
     let stable = STABLE_UPTIME.as_secs().to_string();
@@ -47,16 +48,18 @@ fn pause_unit(unit: &str, limit: Option<u32>) -> UnitText {
     text
 }
 
+/// Returns the pause before the agent itself restarts a unit.
 pub(super) fn pause_after(exits_in_a_row: u32) -> Duration {
     PAUSE_MAX.min(PAUSE_MIN * 2_u32.saturating_pow(exits_in_a_row.saturating_sub(1)))
 }
 
+/// Returns whether `pause.sh` has noted that the unit reached its limit of restarts.
 pub(super) fn gave_up(unit: &str) -> bool {
     private_folder(unit).join("gave-up").exists()
 }
 
-/// Called after a good run, since `RestartSteps=` never returns to the first pause by itself.
-pub(super) async fn forget(units: &Units, unit: &str) {
+/// Returns to the shortest pause after a stable run. `RestartSteps=` never does that by itself.
+pub(super) async fn reset_backoff(units: &Units, unit: &str) {
     if !private_folder(unit).join(SCRIPT).exists() {
         units.manager().reset(unit).await;
     }

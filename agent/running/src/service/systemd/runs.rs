@@ -1,7 +1,10 @@
 //! Tells from a unit's successive states whether it runs, has exited, or was stopped on request.
+//!
+//! A *run* lasts from one start of the unit to its end. systemd calls it an invocation, and gives each an id.
 
 use super::watch::UnitState;
 
+/// How far the latest run has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// The agent has asked for a run that has not begun.
@@ -15,27 +18,31 @@ pub(super) enum Phase {
     Stopped,
 }
 
+/// How the end of a run became known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Exit {
-    /// The state describes it.
+    /// The latest state shows how it ended.
     Seen,
     /// The next run began while there was no connection to systemd.
     Missed,
 }
 
+/// The state machine for one unit. It does no IO.
 #[derive(Debug)]
-pub(super) struct Runs {
+pub(super) struct RunTracker {
     pub(super) phase: Phase,
     pub(super) last: UnitState,
+    /// The id of the latest run.
     invocation: Vec<u8>,
 }
 
-impl Runs {
-    /// Ignores the run that `before` shows.
+impl RunTracker {
+    /// Begins to track a unit whose start was just requested. The run that `before` shows is ignored.
     pub(super) fn requested(before: UnitState) -> Self {
         Self { phase: Phase::Requested, invocation: before.invocation.clone(), last: before }
     }
 
+    /// Begins to track a unit that an earlier agent has started.
     pub(super) fn adopted(state: UnitState) -> Self {
         let phase = match state.active.as_str() {
             _ if state.is_up() => Phase::Running,
@@ -48,16 +55,21 @@ impl Runs {
         Self { phase, ..Self::requested(state) }
     }
 
+    /// Takes the unit's next state. Returns an exit if a run has ended that nobody asked systemd to stop.
     pub(super) fn observe(&mut self, state: UnitState) -> Option<Exit> {
         let mut exit = None;
         // systemd announces the id of a run before the state that goes with it.
         let is_queued = state.has_job && (state.is_down() || state.awaits_restart());
-        if !is_queued && !state.invocation.is_empty() && state.invocation != self.invocation {
+        let is_new_run = !state.invocation.is_empty() && state.invocation != self.invocation;
+        if is_new_run && !is_queued {
             let was_alive = matches!(self.phase, Phase::Starting | Phase::Running | Phase::Failing);
-            exit = (was_alive && state.restarts > self.last.restarts).then_some(Exit::Missed);
+            if was_alive && state.restarts > self.last.restarts {
+                exit = Some(Exit::Missed);
+            }
             self.invocation.clone_from(&state.invocation);
             self.phase = Phase::Starting;
         }
+
         let phase = self.next_phase(&state);
         if phase == Phase::Exited && self.phase != Phase::Exited {
             exit = Some(Exit::Seen);

@@ -14,27 +14,35 @@ const PARENT: &str = "swell.slice";
 pub(super) const WEIGHT_MAX: u32 = 10_000;
 const WEIGHT_UNSET: u64 = u64::MAX;
 
+/// Returns whether the unit's file puts it into the component's slice.
 pub(super) fn contains(names: &Names, unit: &str) -> bool {
-    values(&read(unit), "Slice").any(|slice| slice == names.slice())
+    values(&read_unit(unit), "Slice").any(|slice| slice == names.slice())
 }
 
+/// Gives the component's slice and its parent the sums of their units' settings. Stops the slice if it is empty.
 pub(super) async fn update(manager: &std::sync::Arc<Manager>, names: &Names) -> Result<(), CallError> {
-    let all: Vec<String> = all_units().filter(|unit| unit.ends_with(".service")).collect();
-    let own: Vec<String> =
-        all.iter().filter(|unit| names.owns(unit) && contains(names, unit)).cloned().collect();
-    configure(manager, PARENT, &[("MemoryLow", sum(&all, "MemoryLow").into())]).await?;
+    let all_services: Vec<String> = all_units().filter(|unit| unit.ends_with(".service")).collect();
+    let own_services: Vec<String> =
+        all_services.iter().filter(|unit| names.owns(unit) && contains(names, unit)).cloned().collect();
+    configure(manager, PARENT, &[("MemoryLow", sum(&all_services, "MemoryLow").into())]).await?;
+
     let slice = names.slice();
-    if own.is_empty() {
+    if own_services.is_empty() {
         let mut watch = UnitWatch::open(manager, &slice).await?;
         manager.queue("StopUnit", &slice).await?;
         return watch.job_done().await.map(drop);
     }
-    let weight = match sum(&own, "CPUWeight") {
+
+    let weight = match sum(&own_services, "CPUWeight") {
         0 => WEIGHT_UNSET,
         weight => weight.min(WEIGHT_MAX.into()),
     };
-    configure(manager, &slice, &[("CPUWeight", weight.into()), ("MemoryLow", sum(&own, "MemoryLow").into())])
-        .await
+    configure(
+        manager,
+        &slice,
+        &[("CPUWeight", weight.into()), ("MemoryLow", sum(&own_services, "MemoryLow").into())],
+    )
+    .await
 }
 
 /// Stops the slice that holds those of all components, of any agent.
@@ -49,9 +57,10 @@ pub(super) async fn stop_parent(manager: &std::sync::Arc<Manager>) -> Result<(),
 
 /// The first value of a key in a unit's file.
 pub(super) fn setting(unit: &str, key: &str) -> Option<String> {
-    values(&read(unit), key).next().map(str::to_owned)
+    values(&read_unit(unit), key).next().map(str::to_owned)
 }
 
+/// Creates the slice with these settings, or changes them if it exists.
 async fn configure(
     manager: &Manager,
     slice: &str,
@@ -68,7 +77,7 @@ async fn configure(
     manager.call("SetUnitProperties", &(slice, until_reboot, settings)).await.map(drop)
 }
 
-fn read(unit: &str) -> String {
+fn read_unit(unit: &str) -> String {
     std::fs::read_to_string(unit_file(unit)).unwrap_or_default()
 }
 
@@ -76,6 +85,10 @@ fn values<'a>(text: &'a str, key: &'a str) -> impl Iterator<Item = &'a str> {
     text.lines().filter_map(move |line| line.strip_prefix(key)?.strip_prefix('='))
 }
 
+/// Adds up a numeric setting over the files of these units.
 fn sum(units: &[String], key: &str) -> u64 {
-    units.iter().filter_map(|unit| values(&read(unit), key).next()?.parse().ok()).fold(0, u64::saturating_add)
+    units
+        .iter()
+        .filter_map(|unit| values(&read_unit(unit), key).next()?.parse().ok())
+        .fold(0, u64::saturating_add)
 }

@@ -15,23 +15,29 @@ use rustix::fs::OFlags;
 use rustix::net::sockopt::socket_acceptconn;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, Shutdown, recvmsg};
 
-use super::helper::{Helper, MAILBOX};
 use super::names::Label;
+use super::socket_passer::{MAILBOX, SocketPasser};
 use super::syntax::UnitText;
 use super::units::{Units, private_folder, write_error, write_file, write_unit};
 use super::watch::UnitWatch;
 use crate::service::runner::{Socket, SocketSpec};
 use crate::service::{ServiceError, binding};
 
-pub(super) async fn open(units: &Units, helper: &Helper, spec: SocketSpec) -> Result<Socket, ServiceError> {
-    // systemd takes no port 0, and does not tell its caller why it could not bind.
+/// Opens a port as a new socket unit.
+pub(super) async fn open(
+    units: &Units,
+    passer: &SocketPasser,
+    spec: SocketSpec,
+) -> Result<Socket, ServiceError> {
+    // The agent binds first, since systemd takes no port 0, and does not tell its caller why it could not bind.
     let reserved = binding::reserve(&spec)?;
     let address =
         reserved.local_addr().map_err(|source| ServiceError::Bind { address: spec.address, source })?;
+
     let id = units.reserve(Label::Role("port", &spec.name), "socket").await?;
     let opened = async {
         listen(units, &id, &SocketSpec { address, ..spec.clone() }).await?;
-        fetch(units, helper, &id, &spec.name).await
+        fetch_descriptor(units, passer, &id, &spec.name).await
     };
     match opened.await {
         Ok(listener) => Ok(Socket { id, spec, listener }),
@@ -42,18 +48,20 @@ pub(super) async fn open(units: &Units, helper: &Helper, spec: SocketSpec) -> Re
     }
 }
 
+/// Takes over the socket unit `id` of an earlier agent, if it still listens where `spec` says.
 pub(super) async fn adopt(
     units: &Units,
-    helper: &Helper,
+    passer: &SocketPasser,
     id: String,
     spec: SocketSpec,
 ) -> Result<Option<Socket>, ServiceError> {
     if !units.exists(&id) || !UnitWatch::open(units.manager(), &id).await?.current().await?.is_up() {
         return Ok(None);
     }
-    let listener = fetch(units, helper, &id, &spec.name).await?;
-    let fits =
-        |own: SocketAddr| own.ip() == spec.address.ip() && [0, own.port()].contains(&spec.address.port());
+    let listener = fetch_descriptor(units, passer, &id, &spec.name).await?;
+    let fits = |local: SocketAddr| {
+        local.ip() == spec.address.ip() && [0, local.port()].contains(&spec.address.port())
+    };
     if !listener.local_addr().is_ok_and(fits) || socket_acceptconn(&listener) != Ok(true) {
         return Ok(None);
     }
@@ -67,6 +75,7 @@ pub(super) async fn close(units: &Units, socket: &Socket) {
     let _ = rustix::net::shutdown(&socket.listener, Shutdown::Both);
 }
 
+/// Writes the socket unit and its placeholder, and waits until it listens.
 async fn listen(units: &Units, unit: &str, spec: &SocketSpec) -> Result<(), ServiceError> {
     if let Some(placeholder) = units.names.companion(unit) {
         let mut text = UnitText::new(&format!("Placeholder for {unit}"));
@@ -75,6 +84,7 @@ async fn listen(units: &Units, unit: &str, spec: &SocketSpec) -> Result<(), Serv
         text.set("Type", "oneshot").set("RemainAfterExit", true).set("ExecStop", "-true");
         write_unit(&placeholder, &text)?;
     }
+
     let mut text = UnitText::new(&format!("Port {} of {}", spec.name, units.names.component));
     text.section("Socket")
         .set("ListenStream", listen_stream(spec.address))
@@ -82,6 +92,7 @@ async fn listen(units: &Units, unit: &str, spec: &SocketSpec) -> Result<(), Serv
     text.set("BindIPv6Only", if spec.v6_only { "ipv6-only" } else { "both" });
     text.set("ReusePort", spec.joins).set("TriggerLimitIntervalSec", 0);
     write_unit(unit, &text)?;
+
     if units.start(unit).await?.job_done().await?.is_up() {
         return Ok(());
     }
@@ -91,7 +102,7 @@ async fn listen(units: &Units, unit: &str, spec: &SocketSpec) -> Result<(), Serv
     Err(ServiceError::Bind { address: spec.address, source })
 }
 
-/// systemd wants the interface of a link-local address after the port.
+/// Formats an address for `ListenStream=`. systemd wants the interface of a link-local address after the port.
 fn listen_stream(address: SocketAddr) -> String {
     match address {
         SocketAddr::V6(v6) if v6.scope_id() != 0 => format!("[{}]:{}%{}", v6.ip(), v6.port(), v6.scope_id()),
@@ -100,14 +111,14 @@ fn listen_stream(address: SocketAddr) -> String {
 }
 
 /// Gets the descriptor from a one-shot unit that inherits it.
-async fn fetch(
+async fn fetch_descriptor(
     units: &Units,
-    helper: &Helper,
+    passer: &SocketPasser,
     socket: &str,
     name: &str,
 ) -> Result<TcpListener, ServiceError> {
     let unit = units.reserve(Label::Role("pass", name), "service").await?;
-    let listener = run_sender(units, helper, &unit, socket).await;
+    let listener = run_sender(units, passer, &unit, socket).await;
     units.remove(&unit).await;
     let listener = listener?;
     if let Ok(found) = rustix::fs::fstat(&listener) {
@@ -116,9 +127,10 @@ async fn fetch(
     Ok(listener)
 }
 
+/// Runs `swell pass-sockets` as `unit`, and receives the descriptor of the socket unit `socket` from it.
 async fn run_sender(
     units: &Units,
-    helper: &Helper,
+    passer: &SocketPasser,
     unit: &str,
     socket: &str,
 ) -> Result<TcpListener, ServiceError> {
@@ -128,20 +140,23 @@ async fn run_sender(
     text.section("Service").set("Type", "oneshot").set("TimeoutStartSec", 30).set("Sockets", socket);
     // systemd sets the mode at each start, for all processes that share the socket. It must stay as it is.
     text.set("NonBlocking", is_nonblocking(socket).unwrap_or(true));
-    text.set("WorkingDirectory", folder.display()).command("ExecStart", &helper.send_command()?);
+    text.set("WorkingDirectory", folder.display()).command("ExecStart", &passer.send_command()?);
     write_unit(unit, &text)?;
+
     units.start(unit).await?.job_done().await?;
     receive(&mailbox).ok_or_else(|| ServiceError::Machine {
         what: format!("systemd did not pass {socket} to the agent; see `journalctl -u {unit}`"),
     })
 }
 
-/// The folder's own path may be too long for the address of a Unix socket.
+/// Binds the Unix socket to which the descriptor is sent. It goes through `/proc`, since the folder's own path may be
+/// too long for an address.
 fn open_mailbox(folder: &Path) -> io::Result<UnixDatagram> {
     let folder = File::open(folder)?;
     UnixDatagram::bind(format!("/proc/self/fd/{}/{MAILBOX}", folder.as_raw_fd()))
 }
 
+/// Takes the descriptor that waits in the mailbox, without blocking.
 fn receive(mailbox: &UnixDatagram) -> Option<TcpListener> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
@@ -156,12 +171,12 @@ fn receive(mailbox: &UnixDatagram) -> Option<TcpListener> {
     descriptors.next().map(TcpListener::from)
 }
 
-/// Holds the socket's name in `/proc/PID/fd`.
+/// Returns the path of the file that holds the socket's name in `/proc/PID/fd`.
 fn identity_file(socket: &str) -> PathBuf {
     private_folder(socket).join("identity")
 }
 
-/// Read from systemd's own descriptor, since a program may have changed the mode.
+/// Reads the socket's mode from systemd's own descriptor, since a program may have changed it.
 fn is_nonblocking(socket: &str) -> Option<bool> {
     let identity = PathBuf::from(fs::read_to_string(identity_file(socket)).ok()?);
     let mut descriptors = fs::read_dir("/proc/1/fd").ok()?.flatten();

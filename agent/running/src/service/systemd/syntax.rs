@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use crate::service::ServiceError;
 
+/// The text of a unit file, built line by line.
 #[derive(Debug)]
 pub(super) struct UnitText(String);
 
 impl UnitText {
+    /// Begins a file, and leaves its `[Unit]` section open.
     pub(super) fn new(description: &str) -> Self {
         let mut text = Self("# Written and removed by the Groundswell agent.\n[Unit]\n".to_owned());
         text.set("Description", format_args!("{description} (Groundswell)"));
@@ -28,23 +30,25 @@ impl UnitText {
         self
     }
 
-    /// Whatever the value, it stays on its line and has no specifiers.
+    /// Adds `key=value`. Whatever the value, it stays on its line and has no specifiers.
     pub(super) fn set(&mut self, key: &str, value: impl Display) -> &mut Self {
         let value = value.to_string().replace('%', "%%").replace(|c: char| c.is_ascii_control(), " ");
         self.0 += &format!("{key}={}\n", value.trim_end_matches(['\\', ' ']));
         self
     }
 
+    /// Adds a percentage, given in thousandths.
     pub(super) fn permille(&mut self, key: &str, value: u32) -> &mut Self {
         self.0 += &format!("{key}={}.{}%\n", value / 10, value % 10);
         self
     }
 
-    /// At least a millisecond, since 0 turns a timeout off.
+    /// Adds a duration of at least a millisecond, since 0 turns a timeout off.
     pub(super) fn time(&mut self, key: &str, time: Duration) -> &mut Self {
         self.set(key, format_args!("{}ms", time.as_millis().clamp(1, u128::from(u32::MAX) * 1_000)))
     }
 
+    /// Adds a command line whose words reach the program unchanged.
     pub(super) fn command(&mut self, key: &str, words: &[impl AsRef<str>]) -> &mut Self {
         let mut words: Vec<&str> = words.iter().map(AsRef::as_ref).collect();
         // systemd refuses such characters in the program's path, however they are quoted.
@@ -66,7 +70,7 @@ pub(super) fn quote(word: &str) -> String {
     format!("\"{}\"", word.chars().map(escape).collect::<String>())
 }
 
-/// Settings that take paths know no escapes.
+/// Returns the path as text. Fails if it would need escapes, which settings that take paths do not have.
 pub(super) fn path_text(path: &Path) -> Result<&str, ServiceError> {
     let fits =
         |text: &&str| path.is_absolute() && !text.contains(char::is_control) && !text.ends_with([' ', '\\']);

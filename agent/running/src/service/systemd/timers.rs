@@ -14,12 +14,13 @@ use super::names::Names;
 use super::syntax::{UnitText, path_text};
 use super::units::{UNIT_FOLDER, Units, delete, unit_file, write_unit};
 use super::{SystemdRunner, is_available};
+use crate::directory::readable_entries;
 use crate::service::shim::own_path;
 use crate::service::{OWN_BINARY, ServiceError};
 
-/// No component's name has a colon.
+/// Sets the units of jobs apart from those of components. No component's name has a colon.
 const PREFIX: &str = "job:";
-/// systemd forgets a stopped unit as soon as it is idle.
+/// How often to look whether a stopped unit is unloaded. systemd forgets it as soon as it is idle.
 const UNLOAD_ATTEMPTS: u32 = 100;
 const UNLOAD_PAUSE: Duration = Duration::from_millis(20);
 
@@ -30,7 +31,7 @@ pub fn runner(job: &str, data: &Path) -> SystemdRunner {
 
 /// The jobs for which the agent of this data folder has a timer.
 pub fn jobs_with_timers(data: &Path) -> Vec<String> {
-    let entries = std::fs::read_dir(UNIT_FOLDER).into_iter().flatten().flatten();
+    let entries = readable_entries(UNIT_FOLDER);
     let job_of = |unit: String| {
         let (job, _) = unit.strip_prefix("swell-")?.strip_prefix(PREFIX)?.split_once('.')?;
         (Timer::new(job, data).name() == unit).then(|| job.to_owned())
@@ -38,6 +39,7 @@ pub fn jobs_with_timers(data: &Path) -> Vec<String> {
     entries.filter_map(|entry| job_of(entry.file_name().into_string().ok()?)).collect()
 }
 
+/// The timer and the service of one job.
 pub struct Timer {
     job: String,
     units: Units,
@@ -56,13 +58,15 @@ impl Timer {
         self.units.manager()
     }
 
-    /// `at` is in Unix seconds. A moment that has passed never comes.
+    /// Sets the timer to `at`, in Unix seconds; a moment that has passed never comes. `socket` is the agent's control
+    /// socket.
     pub async fn set(&self, at: u64, socket: &Path) -> Result<(), ServiceError> {
         let timer = self.name();
         let service = self.units.names.only_unit("service");
         let at =
             i64::try_from(at).ok().and_then(|at| Timestamp::from_second(at).ok()).unwrap_or(Timestamp::MAX);
         let description = format!("maintenance job {}", self.job);
+
         if !unit_file(&service).exists() {
             let mut text = UnitText::new(&description);
             let command =
@@ -71,6 +75,7 @@ impl Timer {
             text.set("SyslogIdentifier", self.units.names.syslog_identifier());
             write_unit(&service, &text)?;
         }
+
         // Only a unit that is not loaded is read without `daemon-reload`.
         self.unload(&timer).await?;
         let mut text = UnitText::new(&description);
@@ -80,6 +85,7 @@ impl Timer {
         Ok(self.manager().queue("StartUnit", &timer).await?)
     }
 
+    /// Stops a unit, and waits until systemd has forgotten it.
     async fn unload(&self, unit: &str) -> Result<(), ServiceError> {
         self.units.stop(unit).await?;
         for _ in 0..UNLOAD_ATTEMPTS {
@@ -100,7 +106,7 @@ impl Timer {
         }
     }
 
-    /// The timer's file goes last, since the job is found by it.
+    /// Stops and deletes both units. The timer's file goes last, since the job is found by it.
     pub(super) async fn try_remove(&self) -> Result<(), ServiceError> {
         let timer = self.name();
         let service = self.units.names.only_unit("service");

@@ -19,16 +19,18 @@ use super::names::{Label, Names};
 use super::slices;
 use super::syntax::UnitText;
 use super::watch::UnitWatch;
+use crate::directory::readable_entries;
 use crate::service::ServiceError;
 
 pub(super) const UNIT_FOLDER: &str = "/run/systemd/system";
 
+/// Creates, starts and removes the units of one component.
 #[derive(Debug)]
 pub(super) struct Units {
     pub(super) names: Names,
     manager: OnceLock<Arc<Manager>>,
     next_number: AtomicU64,
-    /// Made or adopted by this runner.
+    /// The units that this runner has made or adopted. All others of the component are orphans.
     claimed: Mutex<BTreeSet<String>>,
     /// Keeps the slice from being stopped while a unit is added to it.
     slice_lock: tokio::sync::Mutex<()>,
@@ -76,11 +78,12 @@ impl Units {
         self.names.owns(unit) && unit_file(unit).exists()
     }
 
+    /// Marks a unit as adopted, so that [`Self::remove_unclaimed`] leaves it alone.
     pub(super) fn claim(&self, unit: &str) {
         self.claimed().insert(unit.to_owned());
     }
 
-    /// Does not wait for the unit. The watch has all its states.
+    /// Asks systemd to start the unit, and does not wait. The returned watch delivers all its states from then on.
     pub(super) async fn start(&self, unit: &str) -> Result<UnitWatch, ServiceError> {
         let watch = UnitWatch::open(self.manager(), unit).await?;
         match self.manager().queue("StartUnit", unit).await {
@@ -92,11 +95,11 @@ impl Units {
     }
 
     pub(super) async fn update_slice(&self) -> Result<(), CallError> {
-        let _alone = self.slice_lock.lock().await;
+        let _guard = self.slice_lock.lock().await;
         slices::update(self.manager(), &self.names).await
     }
 
-    /// Stops the unit and waits for that. If systemd cannot be reached, it stays as an orphan.
+    /// Stops the unit, waits for that, and deletes its files. If systemd cannot be reached, it stays as an orphan.
     pub(super) async fn remove(&self, unit: &str) {
         if let Err(error) = self.try_remove(unit).await {
             tracing::warn!(unit, %error, "a unit could not be removed");
@@ -117,6 +120,7 @@ impl Units {
         delete(&private_folder(unit), |folder| fs::remove_dir_all(folder))
     }
 
+    /// Stops the unit if it is loaded, and waits until it is down.
     pub(super) async fn stop(&self, unit: &str) -> Result<(), CallError> {
         let manager = self.manager();
         if manager.is_loaded(unit).await? {
@@ -149,7 +153,7 @@ impl Units {
         Ok(self.stop(&self.names.slice()).await?)
     }
 
-    /// Returns the number of instances among them.
+    /// Removes the units that earlier agents have left. Returns the number of instances among them.
     pub(super) async fn remove_unclaimed(&self) -> usize {
         let (sockets, services): (Vec<String>, Vec<String>) = {
             let claimed = self.claimed();
@@ -164,9 +168,9 @@ impl Units {
     }
 }
 
-/// Of all components and agents, without companions.
+/// Lists the units of all components and agents, by their folders. Placeholders and pauses have none, and are left out.
 pub(super) fn all_units() -> impl Iterator<Item = String> {
-    let entries = fs::read_dir(UNIT_FOLDER).into_iter().flatten().flatten();
+    let entries = readable_entries(UNIT_FOLDER);
     entries
         .filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(".d")?.to_owned()))
         .filter(|unit| unit.starts_with("swell-"))
@@ -192,6 +196,7 @@ pub(super) fn write_file(path: &Path, text: &str) -> Result<(), ServiceError> {
     fs::write(path, text).map_err(|error| write_error(path, &error))
 }
 
+/// Calls `remove` on the path, and accepts that it is missing.
 pub(super) fn delete(path: &Path, remove: fn(&Path) -> io::Result<()>) -> Result<(), ServiceError> {
     match remove(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(write_error(path, &error)),

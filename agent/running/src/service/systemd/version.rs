@@ -3,9 +3,10 @@
 use std::process::Command;
 use std::sync::LazyLock;
 
-/// For `Type=exec`. The other settings, properties and options of `journalctl` are older, or are not needed.
+/// The first version with `Type=exec`. The other settings, properties and options of `journalctl` are older, or are not
+/// needed.
 const LEAST: u32 = 240;
-/// For `LoadCredential=`.
+/// The first version with `LoadCredential=`.
 const LEAST_FOR_SECRETS: u32 = 247;
 
 static INSTALLED: LazyLock<Option<u32>> = LazyLock::new(|| {

@@ -33,7 +33,8 @@ pub(super) struct UnitState {
     pub(super) exit_code: i32,
     pub(super) exit_status: i32,
     pub(super) changed_unix_us: u64,
-    /// It is the answer to the latest question. Signals also show states that a unit only passes through.
+    /// This state answers the latest [`UnitWatch::request_state`]. Signals also show states that a unit only passes
+    /// through.
     pub(super) is_confirmed: bool,
 }
 
@@ -55,7 +56,7 @@ impl UnitState {
         self.is_down() && !self.has_job && !self.awaits_restart()
     }
 
-    /// Targets have no result.
+    /// Returns whether the last run has failed. The result is empty for units that have none, such as targets.
     pub(super) fn has_failed(&self) -> bool {
         !matches!(self.result.as_str(), "success" | "")
     }
@@ -84,73 +85,86 @@ impl UnitState {
     }
 }
 
+/// Delivers the successive states of one unit, and reconnects when needed.
 pub(super) struct UnitWatch {
     manager: Arc<Manager>,
     path: String,
-    link: Option<Link>,
+    subscription: Option<Subscription>,
     state: UnitState,
     /// The connection was lost at some time, so states may have been missed.
-    pub(super) has_gap: bool,
+    pub(super) may_have_missed_states: bool,
 }
 
-struct Link {
+/// The unit's signals on one connection.
+struct Subscription {
     connection: Arc<Connection>,
     inbox: Inbox,
     messages: mpsc::UnboundedReceiver<Option<Message>>,
-    question: Option<NonZeroU32>,
+    /// The serial number of the latest request for the state, until it is answered.
+    pending_request: Option<NonZeroU32>,
 }
 
-impl Link {
+impl Subscription {
     async fn open(manager: &Manager, path: &str) -> Result<Self, CallError> {
         let connection = manager.connection().await?;
         let (inbox, messages) = mpsc::unbounded_channel();
         connection.subscribe(path, &inbox);
-        Ok(Self { connection, inbox, messages, question: None })
+        Ok(Self { connection, inbox, messages, pending_request: None })
     }
 }
 
 impl UnitWatch {
     pub(super) async fn open(manager: &Arc<Manager>, unit: &str) -> Result<Self, CallError> {
         let path = manager.load(unit).await?;
-        let link = Some(Link::open(manager, &path).await?);
-        Ok(Self { manager: Arc::clone(manager), path, link, state: UnitState::default(), has_gap: false })
+        let subscription = Some(Subscription::open(manager, &path).await?);
+        Ok(Self {
+            manager: Arc::clone(manager),
+            path,
+            subscription,
+            state: UnitState::default(),
+            may_have_missed_states: false,
+        })
     }
 
     /// Makes [`Self::next`] return the present state, confirmed, after all earlier ones.
-    pub(super) fn ask(&mut self) -> Result<(), CallError> {
-        if let Some(link) = &mut self.link {
+    pub(super) fn request_state(&mut self) -> Result<(), CallError> {
+        if let Some(subscription) = &mut self.subscription {
             let call =
                 Message::method_call(self.path.as_str(), "GetAll").interface(PROPERTIES).build(&("",))?;
-            link.question = Some(call.primary_header().serial_num());
-            link.connection.send(call, &link.inbox);
+            subscription.pending_request = Some(call.primary_header().serial_num());
+            subscription.connection.send(call, &subscription.inbox);
         }
         Ok(())
     }
 
     pub(super) fn awaits_answer(&self) -> bool {
-        self.link.as_ref().is_some_and(|link| link.question.is_some())
+        self.subscription.as_ref().is_some_and(|subscription| subscription.pending_request.is_some())
     }
 
-    /// Cancel safe.
+    /// Waits for the unit's next state. Cancel-safe.
     pub(super) async fn next(&mut self) -> Result<UnitState, CallError> {
         loop {
-            let Some(link) = &mut self.link else {
-                self.link = Some(Link::open(&self.manager, &self.path).await?);
-                self.ask()?;
+            let Some(subscription) = &mut self.subscription else {
+                self.subscription = Some(Subscription::open(&self.manager, &self.path).await?);
+                self.request_state()?;
                 continue;
             };
-            let Some(message) = link.messages.recv().await.flatten() else {
-                self.link = None;
-                self.has_gap = true;
+            let Some(message) = subscription.messages.recv().await.flatten() else {
+                self.subscription = None;
+                self.may_have_missed_states = true;
                 continue;
             };
-            let answers = message.header().reply_serial();
+
+            let reply_serial = message.header().reply_serial();
             let body = check_reply(message)?.body();
-            self.state.is_confirmed = link.question.take_if(|serial| Some(*serial) == answers).is_some();
-            if answers.is_some() {
+            self.state.is_confirmed =
+                subscription.pending_request.take_if(|serial| Some(*serial) == reply_serial).is_some();
+            if reply_serial.is_some() {
                 self.state.update(body.deserialize()?);
                 return Ok(self.state.clone());
             }
+
+            // Any other message is the signal `PropertiesChanged`.
             let (interface, changed, _): (&str, Properties<'_>, Vec<&str>) = body.deserialize()?;
             self.state.update(changed);
             if interface == UNIT_INTERFACE {
@@ -159,16 +173,18 @@ impl UnitWatch {
         }
     }
 
+    /// Asks systemd for the unit's present state.
     pub(super) async fn current(&mut self) -> Result<UnitState, CallError> {
         self.until(|_| true).await
     }
 
-    /// The first state from now on that is `wanted`, which sees the earlier ones too.
+    /// Waits for a present or future state that is `wanted`. That function also sees the earlier states that were
+    /// queued.
     pub(super) async fn until(
         &mut self,
         mut wanted: impl FnMut(&UnitState) -> bool,
     ) -> Result<UnitState, CallError> {
-        self.ask()?;
+        self.request_state()?;
         let mut is_current = false;
         loop {
             let state = self.next().await?;
@@ -179,6 +195,7 @@ impl UnitWatch {
         }
     }
 
+    /// Waits until systemd has no start or stop pending for the unit.
     pub(super) async fn job_done(&mut self) -> Result<UnitState, CallError> {
         self.until(|state| !state.has_job).await
     }

@@ -16,6 +16,7 @@ const STALL_TIME: Duration = Duration::from_millis(200);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// A replaced version that is yet to be stopped.
 pub(super) struct Retirement {
     pub(super) runner: Arc<dyn Runner>,
     pub(super) instances: Vec<Instance>,
@@ -23,11 +24,13 @@ pub(super) struct Retirement {
     pub(super) own_ports: Vec<OpenPort>,
     /// If its traffic was moved to other sockets: when the last connection can arrive.
     pub(super) drain_until: Option<Instant>,
-    /// The version that stays, on this one's sockets. It answers what this one leaves waiting.
+    /// The program of the version that stays, with this one's sockets. It is started if this one leaves connections
+    /// waiting.
     pub(super) substitute: Option<(Program, Vec<OpenPort>)>,
 }
 
 impl Retirement {
+    /// Drains the version's sockets, stops its instances, and closes the sockets.
     pub(super) async fn run(mut self) {
         if let Some(until) = self.drain_until {
             self.drain(until).await;
@@ -38,6 +41,7 @@ impl Retirement {
         }
     }
 
+    /// Waits until `until` has passed and no connection is queued, or a queue has not emptied for [`DRAIN_TIMEOUT`].
     async fn drain(&mut self, until: Instant) {
         let mut empty_at = Instant::now();
         while empty_at.elapsed() < DRAIN_TIMEOUT {
@@ -46,10 +50,13 @@ impl Retirement {
                 if empty_at >= until {
                     return;
                 }
-            } else if let Some((program, ports)) =
-                self.substitute.take_if(|_| empty_at.elapsed() >= STALL_TIME)
+            } else if empty_at.elapsed() >= STALL_TIME
+                && let Some((program, ports)) = self.substitute.take()
             {
-                self.instances.extend(self.runner.start(program, sockets_of(&ports)).await);
+                let started = self.runner.start(program, sockets_of(&ports)).await;
+                if let Ok(instance) = started {
+                    self.instances.push(instance);
+                }
             }
             sleep(POLL_INTERVAL).await;
         }

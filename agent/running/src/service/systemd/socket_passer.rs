@@ -23,6 +23,7 @@ use crate::service::{ServiceError, own_copy};
 pub const PASS_SOCKETS_COMMAND: &str = "pass-sockets";
 /// The agent's Unix socket, in the working directory.
 pub(super) const MAILBOX: &str = "mailbox";
+/// The descriptor of the first inherited socket: sd_listen_fds(3).
 const FIRST_SOCKET: i32 = 3;
 
 /// Without arguments, sends the one socket to the agent. With `NAME=ADDRESS… -- PROGRAM…`, becomes the program, with
@@ -32,16 +33,18 @@ pub fn pass_sockets(arguments: impl IntoIterator<Item = OsString>) -> io::Result
     let listeners = (0..inherited.len())
         .filter_map(|index| inherited.take_tcp_listener(index).transpose())
         .collect::<io::Result<Vec<_>>>()?;
+
     let mut arguments = arguments.into_iter();
     let order: Vec<OsString> = arguments.by_ref().take_while(|word| word != "--").collect();
     let Some(program) = arguments.next() else {
-        return send(listeners.first().ok_or_else(|| io::Error::other("no socket was inherited"))?);
+        return send_to_agent(listeners.first().ok_or_else(|| io::Error::other("no socket was inherited"))?);
     };
-    let error = arrange(Command::new(&program).args(arguments), listeners, &order)?.exec();
+    let error = pass_in_order(Command::new(&program).args(arguments), listeners, &order)?.exec();
     Err(io::Error::new(error.kind(), format!("cannot run {}: {error}", program.display())))
 }
 
-fn send(listener: &TcpListener) -> io::Result<()> {
+/// Sends the socket's descriptor to the agent's [`MAILBOX`].
+fn send_to_agent(listener: &TcpListener) -> io::Result<()> {
     let agent = UnixDatagram::unbound()?;
     agent.connect(MAILBOX)?;
     let descriptors = [listener.as_fd()];
@@ -52,7 +55,8 @@ fn send(listener: &TcpListener) -> io::Result<()> {
     Ok(())
 }
 
-fn arrange<'a>(
+/// Makes `command` inherit the listeners in the given `order`, whose words are `NAME=ADDRESS`.
+fn pass_in_order<'a>(
     command: &'a mut Command,
     mut listeners: Vec<TcpListener>,
     order: &[OsString],
@@ -63,7 +67,7 @@ fn arrange<'a>(
         let missing = || io::Error::other(format!("the socket {} was not inherited", wanted.display()));
         let (name, address) = wanted.to_str().and_then(|text| text.rsplit_once('=')).ok_or_else(missing)?;
         let is_wanted =
-            |listener: &TcpListener| listener.local_addr().is_ok_and(|own| own.to_string() == address);
+            |listener: &TcpListener| listener.local_addr().is_ok_and(|local| local.to_string() == address);
         let index = listeners.iter().position(is_wanted).ok_or_else(missing)?;
         mappings.push(FdMapping { parent_fd: listeners.remove(index).into(), child_fd });
         names.push(name);
@@ -74,13 +78,16 @@ fn arrange<'a>(
 
 /// Makes the command lines for [`pass_sockets`].
 #[derive(Debug)]
-pub(super) struct Helper {
+pub(super) struct SocketPasser {
+    /// The `swell` program.
     pub(super) shim: PathBuf,
+    /// The agent's data folder.
     pub(super) data: PathBuf,
 }
 
-impl Helper {
-    /// Works while the agent runs, even if its file was replaced.
+impl SocketPasser {
+    /// Returns the command that sends a unit's socket to the agent. It works while the agent runs, even if the agent's
+    /// file was replaced.
     pub(super) fn send_command(&self) -> Result<[String; 2], ServiceError> {
         let program = match self.shim.strip_prefix("/proc/self") {
             Ok(rest) => Path::new("/proc").join(std::process::id().to_string()).join(rest),
@@ -89,9 +96,11 @@ impl Helper {
         Ok([path_text(&program)?, PASS_SOCKETS_COMMAND].map(str::to_owned))
     }
 
+    /// Wraps `command` so that it inherits `sockets` in their order.
+    ///
     /// systemd passes the sockets of several units in any order. The command must work for any user and without the
     /// agent, so it runs a copy of `swell`.
-    pub(super) async fn in_order(
+    pub(super) async fn with_ordered_sockets(
         &self,
         sockets: &[Arc<Socket>],
         command: Vec<String>,
@@ -99,6 +108,7 @@ impl Helper {
         if sockets.len() < 2 {
             return Ok(command);
         }
+
         let copy = own_copy(&self.shim, &self.data).await?;
         let mut words = vec![path_text(&copy)?.to_owned(), PASS_SOCKETS_COMMAND.to_owned()];
         for socket in sockets {
