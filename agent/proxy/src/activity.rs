@@ -1,4 +1,5 @@
-//! What a client's connection is doing: whether a request is under way, and since when none is.
+//! Tracks whether a client's connection has a request under way, is receiving the head of one, or is idle.
+//! `connections` bases its timeouts on that.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -12,14 +13,18 @@ use tokio::time::Instant;
 
 use crate::upstream::BUFFER_MAX;
 
-/// Clones share it.
+/// How much of the buffer for heads a connection keeps between requests.
+const HEAD_CAPACITY_KEPT: usize = 1 << 10;
+
+/// The state of one connection. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Activity(Arc<Mutex<State>>);
 
 struct State {
+    /// The number of [`Busy`] guards.
     requests: usize,
     idle_since: Instant,
-    /// What has come since then.
+    /// The bytes that have come since the connection became idle: the head of the next request.
     head: Vec<u8>,
     head_began: Option<Instant>,
 }
@@ -27,11 +32,12 @@ struct State {
 /// A request counts as under way while this or a clone of it is kept.
 pub(crate) struct Busy(Activity);
 
-/// What preceded a request.
-pub(crate) struct Before {
+/// What the connection knows about a request that begins.
+pub(crate) struct RequestStart {
+    /// How long the connection was idle before.
     pub(crate) idle: Duration,
-    /// Its head had a `Content-Length`. Only looked for on request.
-    pub(crate) names_length: bool,
+    /// The request is chunked, and its head had a `Content-Length` too.
+    pub(crate) has_conflicting_length: bool,
 }
 
 impl Activity {
@@ -44,23 +50,19 @@ impl Activity {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// hyper drops the `Content-Length` of a chunked request, so that must be found in the bytes.
-    pub(crate) fn begin_request(&self, is_chunked: bool, now: Instant) -> (Busy, Before) {
+    /// Notes that a request's head is complete. The connection is busy until the guard is dropped.
+    pub(crate) fn begin_request(&self, is_chunked: bool, now: Instant) -> (Busy, RequestStart) {
         let mut state = self.state();
-        let lines = state.head.trim_ascii_start().split(|byte| *byte == b'\n');
-        let mut lines = lines.take_while(|line| !line.trim_ascii().is_empty());
-        let name = b"content-length:";
-        let names_length = is_chunked
-            && lines.any(|line| line.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name)));
+        let has_conflicting_length = is_chunked && has_content_length(&state.head);
         let idle = if state.requests == 0 { now - state.idle_since } else { Duration::ZERO };
         state.head.clear();
-        state.head.shrink_to(1 << 10);
+        state.head.shrink_to(HEAD_CAPACITY_KEPT);
         state.requests += 1;
         state.head_began = None;
-        (Busy(self.clone()), Before { idle, names_length })
+        (Busy(self.clone()), RequestStart { idle, has_conflicting_length })
     }
 
-    /// Zero while a request is under way, or its head is coming.
+    /// Returns how long the connection has been idle: zero while a request is under way, or its head is coming.
     pub(crate) fn idle_time(&self) -> Duration {
         let state = self.state();
         if state.requests == 0 && state.head_began.is_none() {
@@ -84,6 +86,14 @@ impl Activity {
     }
 }
 
+/// Looks for `Content-Length` in the bytes of a head. hyper drops that header from a chunked request.
+fn has_content_length(head: &[u8]) -> bool {
+    let name = b"content-length:";
+    let lines = head.trim_ascii_start().split(|byte| *byte == b'\n');
+    let mut lines = lines.take_while(|line| !line.trim_ascii().is_empty());
+    lines.any(|line| line.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name)))
+}
+
 impl Clone for Busy {
     fn clone(&self) -> Self {
         self.0.state().requests += 1;
@@ -100,9 +110,9 @@ impl Drop for Busy {
 }
 
 /// An HTTP/1 client's stream, which notes what comes between two requests.
-pub(crate) struct Watched(pub(crate) TcpStream, pub(crate) Activity);
+pub(crate) struct WatchedStream(pub(crate) TcpStream, pub(crate) Activity);
 
-impl AsyncRead for Watched {
+impl AsyncRead for WatchedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         task: &mut Context<'_>,
@@ -115,7 +125,7 @@ impl AsyncRead for Watched {
     }
 }
 
-impl AsyncWrite for Watched {
+impl AsyncWrite for WatchedStream {
     fn poll_write(mut self: Pin<&mut Self>, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(task, bytes)
     }

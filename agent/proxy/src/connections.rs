@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 
-use crate::activity::{Activity, Watched};
+use crate::activity::{Activity, WatchedStream};
 use crate::forwarding::Client;
 use crate::shared::Proxy;
 use crate::sniffing;
@@ -22,20 +22,21 @@ use crate::upstream::{BUFFER_MAX, Upstream, proxy_header};
 
 /// Where no other version takes over, clients wait for this one's end. So a connection is then closed once it has been
 /// idle this long; closing at once would cut off a request that is just being sent.
-const IDLE_TIME_AT_END: Duration = Duration::from_secs(2);
-/// For the first byte of a connection, and from the first byte of a head to its last.
-pub(crate) const HEAD_TIME: Duration = Duration::from_secs(60);
-/// Longer than load balancers keep an unused connection.
-const IDLE_TIME: Duration = Duration::from_secs(15 * 60);
-const LOOK_EVERY: Duration = Duration::from_secs(5);
-const LOOK_EVERY_AT_END: Duration = Duration::from_millis(250);
+const SHUTDOWN_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for the first byte of a connection, and from the first byte of a head to its last.
+pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long an unused connection is kept. Load balancers keep theirs for less.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+const FAST_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 0x16;
 const HTTP2_PREFACE: &[u8; 4] = b"PRI ";
-/// For each port.
+/// The limits of each port.
 const LIMITS: Limits = Limits {
     connections: 16_384,
     buffer: BUFFER_MAX,
-    head_time: IDLE_TIME,
+    head_time: IDLE_TIMEOUT,
     unread_time: Some(Duration::from_secs(300)),
 };
 
@@ -44,15 +45,16 @@ const LIMITS: Limits = Limits {
 pub(crate) struct Target {
     pub(crate) address: SocketAddr,
     pub(crate) passing: Passing,
-    /// They come from another version's proxy.
+    /// The connections come from another version's proxy.
     pub(crate) is_from_proxy: bool,
-    /// Only the first port can be reached by another version's proxy.
+    /// This is the service's first port, the only one that another version's proxy can reach.
     pub(crate) is_first: bool,
 }
 
+/// Spawns a task that accepts and serves the listener's clients until the proxy ends.
 pub(crate) fn accept(proxy: &Arc<Proxy>, listener: TcpListener, target: Target) {
     let proxy = Arc::clone(proxy);
-    let unread_time = LIMITS.unread_time.filter(|_| target.passing.protocol == Protocol::Http);
+    let unread_time = if target.passing.protocol == Protocol::Http { LIMITS.unread_time } else { None };
     tokio::spawn(async move {
         let speaks_http2 = Arc::default();
         let accepting = server::accept(listener, Limits { unread_time, ..LIMITS }, |stream, peer, place| {
@@ -60,7 +62,8 @@ pub(crate) fn accept(proxy: &Arc<Proxy>, listener: TcpListener, target: Target) 
                 Arc::clone(&proxy),
                 stream,
                 peer,
-                (target, Arc::clone(&speaks_http2)),
+                target,
+                Arc::clone(&speaks_http2),
                 place,
             ));
         });
@@ -68,22 +71,25 @@ pub(crate) fn accept(proxy: &Arc<Proxy>, listener: TcpListener, target: Target) 
     });
 }
 
+/// Serves one connection: as HTTP/1 or HTTP/2, or by relaying its bytes unread. `place` counts it towards the port's
+/// limit of connections.
 async fn serve(
     proxy: Arc<Proxy>,
     stream: TcpStream,
     peer: SocketAddr,
-    (target, speaks_http2): (Target, Arc<OnceCell<bool>>),
+    target: Target,
+    speaks_http2: Arc<OnceCell<bool>>,
     place: Place,
 ) -> io::Result<()> {
     socket2::SockRef::from(&stream).set_keepalive(true)?;
-    let own = stream.local_addr()?;
-    let upstream =
-        Upstream::new(target.address, target.passing.proxy_protocol.then(|| proxy_header(Some([peer, own]))))
-            .of_program(speaks_http2);
+    let local = stream.local_addr()?;
+    let header = target.passing.proxy_protocol.then(|| proxy_header(Some([peer, local])));
+    let upstream = Upstream::new(target.address, header).with_http2_cache(speaks_http2);
     let activity = Activity::new();
+
     let is_http = target.passing.protocol != Protocol::Tcp;
     if target.passing.protocol == Protocol::Auto
-        && let Some(mut server) = sniffing::unless_http(&stream, &upstream).await?
+        && let Some(mut server) = sniffing::connect_unless_http(&stream, &upstream).await?
     {
         let mut client = stream;
         proxy.relays.spawn(async move {
@@ -92,55 +98,65 @@ async fn serve(
         });
         return Ok(());
     }
+
     let mut first = [0; HTTP2_PREFACE.len()];
     if is_http {
         tokio::select! {
             biased;
             peeked = peek(&stream, &mut first) => peeked?,
-            () = until_idle(&proxy, &activity, HEAD_TIME) => return Ok(()),
+            () = until_idle(&proxy, &activity, HEAD_TIMEOUT) => return Ok(()),
         }
     }
     if !is_http || first[0] == TLS_HANDSHAKE {
         proxy.relays.spawn(relay(stream, upstream, place));
         return Ok(());
     }
-    if !first[0].is_ascii_alphabetic() && !b"\0\r\n".contains(&first[0]) {
-        static HINT: Once = Once::new();
-        HINT.call_once(|| {
-            print_error(&"a client speaks no HTTP: if it is meant to, give the port protocol = \"tcp\"");
-        });
-    }
-    let from = peer.ip().to_canonical();
+    warn_once_unless_http(first[0]);
+
+    let peer_ip = peer.ip().to_canonical();
     let client = Arc::new(Client {
         proxy: Arc::clone(&proxy),
         upstream,
         activity: activity.clone(),
-        address: HeaderValue::try_from(from.to_string()).ok().filter(|_| !target.is_from_proxy),
-        is_local: from.is_loopback() || peer.ip() == own.ip(),
+        address: if target.is_from_proxy { None } else { HeaderValue::try_from(peer_ip.to_string()).ok() },
+        is_local: peer_ip.is_loopback() || peer.ip() == local.ip(),
         // The old version would take this proxy for the client, and might trust it more.
         may_repeat: target.is_first && !target.is_from_proxy && !target.passing.proxy_protocol,
         _place: place,
     });
+
     let handler = Handler::new(move |request| Arc::clone(&client).answer(request));
     if first == *HTTP2_PREFACE {
-        // HTTP/2 can tell a client to leave without losing what that is just sending.
-        let closing = async move {
-            while !proxy.closes() && activity.idle_time() < IDLE_TIME {
-                proxy.ending.run_until_cancelled(sleep(LOOK_EVERY)).await;
-            }
-            // Or a client would be sent away from each connection before its first request.
-            sleep(LOOK_EVERY_AT_END).await;
-        };
+        let closing = until_http2_closes(proxy, activity);
         server::serve_http2(Box::new(stream), LIMITS, handler, Box::pin(closing)).await;
         return Ok(());
     }
-    let stream = Box::new(Watched(stream, activity.clone()));
+    let stream = Box::new(WatchedStream(stream, activity.clone()));
     tokio::select! {
         biased;
         () = server::serve_connection(stream, LIMITS, handler, Box::pin(std::future::pending())) => {}
-        () = until_idle(&proxy, &activity, IDLE_TIME) => {}
+        () = until_idle(&proxy, &activity, IDLE_TIMEOUT) => {}
     }
     Ok(())
+}
+
+/// Prints a hint the first time that a client begins with a byte that cannot be HTTP.
+fn warn_once_unless_http(first_byte: u8) {
+    static HINT: Once = Once::new();
+    if !first_byte.is_ascii_alphabetic() && !b"\0\r\n".contains(&first_byte) {
+        HINT.call_once(|| {
+            print_error(&"a client speaks no HTTP: if it is meant to, give the port protocol = \"tcp\"");
+        });
+    }
+}
+
+/// Returns when an HTTP/2 client is to be told to leave. That protocol can do so without losing what it is just sending.
+async fn until_http2_closes(proxy: Arc<Proxy>, activity: Activity) {
+    while !proxy.closes() && activity.idle_time() < IDLE_TIMEOUT {
+        proxy.ending.run_until_cancelled(sleep(POLL_INTERVAL)).await;
+    }
+    // Without this pause, a client would be sent away from each connection before its first request.
+    sleep(FAST_POLL_INTERVAL).await;
 }
 
 /// Waits for as many bytes as tell HTTP/2 from the rest.
@@ -150,24 +166,25 @@ async fn peek(stream: &TcpStream, first: &mut [u8; 4]) -> io::Result<()> {
         if count == 0 || count == first.len() || !HTTP2_PREFACE.starts_with(&first[..count]) {
             return Ok(());
         }
-        sleep(LOOK_EVERY_AT_END).await;
+        sleep(FAST_POLL_INTERVAL).await;
     }
 }
 
 /// Returns when an HTTP/1 connection is to be closed. A client that goes on asking is told to leave with an answer.
 async fn until_idle(proxy: &Proxy, activity: &Activity, idle_max: Duration) {
-    let is_over = |idle_max| activity.idle_time() >= idle_max || activity.head_time() >= HEAD_TIME;
-    while proxy.ending.run_until_cancelled(sleep(LOOK_EVERY)).await.is_some() {
+    let is_over = |idle_max| activity.idle_time() >= idle_max || activity.head_time() >= HEAD_TIMEOUT;
+    while proxy.ending.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
         if is_over(idle_max) {
             return;
         }
     }
+
+    // The proxy is ending.
     let began = Instant::now();
     let is_replaced = proxy.state().is_replaced();
-    while !is_over(if is_replaced { idle_max } else { IDLE_TIME_AT_END })
-        || began.elapsed() < IDLE_TIME_AT_END
-    {
-        sleep(LOOK_EVERY_AT_END).await;
+    let idle_max = if is_replaced { idle_max } else { SHUTDOWN_IDLE_TIMEOUT };
+    while !is_over(idle_max) || began.elapsed() < SHUTDOWN_IDLE_TIMEOUT {
+        sleep(FAST_POLL_INTERVAL).await;
     }
 }
 

@@ -1,5 +1,7 @@
-//! The agent sends each proxy its route every second, and gets what it has counted since. Both are JSON, and a proxy may
-//! be older than its agent.
+//! The protocol between the agent and its proxies, over a Unix socket.
+//!
+//! Every second the agent sends each proxy a [`Route`], and gets a [`Report`] of what it has counted since. Both are
+//! JSON, and a proxy may be older than its agent.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,7 +28,7 @@ use crate::distribution::Distribution;
 const MESSAGE_MAX: u64 = 64 << 10;
 const FAILING_NAMED_MAX: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// From 1 ms to 10 minutes.
+/// The buckets of latency reach from 1 ms to 10 minutes.
 const LATENCY_BUCKETS: i32 = 62;
 const LATENCY_FACTOR: f64 = 1.25;
 
@@ -36,8 +38,9 @@ const LATENCY_FACTOR: f64 = 1.25;
 pub struct Route {
     /// The new version's proxies.
     pub to: Vec<SocketAddr>,
-    /// In millionths.
+    /// The share of a model's requests that is also copied to the new version, in millionths.
     pub shadow: i64,
+    /// Which of a model's clients the new version answers.
     pub ab: Option<Ab>,
     /// Ends each connection after its answer, so that clients that keep theirs open move too.
     pub closes: bool,
@@ -51,6 +54,7 @@ pub struct Route {
     pub is_proven: bool,
 }
 
+/// A proxy's state, and what it has counted since its last report.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
@@ -62,9 +66,10 @@ pub struct Report {
     /// fail to load the application.
     pub is_loading: bool,
     pub served: Served,
+    /// The labels and scores that a model has answered with.
     pub answers: Distribution,
     pub copies: Copies,
-    /// To paths that `[model]` does not name.
+    /// The number of POST requests to paths that `[model]` does not name.
     pub other_posts: u64,
     /// Requests for the model that its server has refused with a status from 400 to 499.
     pub refused: u64,
@@ -72,18 +77,21 @@ pub struct Report {
     pub failing: BTreeMap<RouteId, String>,
 }
 
-/// Requests that its own server got; of a model, those for the model.
+/// Counts the requests that the proxy's own server got. For a model's server, only those for the model count.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Served {
     pub requests: u64,
     pub errors: u64,
+    /// The sum of all latencies.
     pub microseconds: Value,
+    /// The number of requests in each bucket of [`LATENCY_BOUNDS`].
     buckets: Vec<u64>,
     /// Empty from a model's proxy, and from one before 0.4.0.
     routes: BTreeMap<RouteId, Outcomes>,
 }
 
+/// Counts the requests that were copied to a model's new version, and how its answers compared.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Copies {
@@ -93,7 +101,7 @@ pub struct Copies {
     pub agreed: u64,
 }
 
-/// In microseconds.
+/// The upper bound of each bucket, in microseconds.
 #[expect(clippy::cast_possible_truncation, reason = "they are far below the limit")]
 static LATENCY_BOUNDS: LazyLock<Vec<Value>> = LazyLock::new(|| {
     (0..LATENCY_BUCKETS - 1)
@@ -103,6 +111,7 @@ static LATENCY_BOUNDS: LazyLock<Vec<Value>> = LazyLock::new(|| {
 });
 
 impl Report {
+    /// Remembers the name of a route that has failed, unless the report has enough of them.
     pub(crate) fn name_failing(&mut self, route: RouteId, name: impl FnOnce() -> String) {
         if self.failing.len() < FAILING_NAMED_MAX {
             self.failing.entry(route).or_insert_with(name);
@@ -117,7 +126,7 @@ impl Served {
         self.add_time(time);
     }
 
-    /// Routes beyond the limit count as one.
+    /// Returns the counters of a route. Routes beyond the limit count as one.
     pub(crate) fn of_route(&mut self, route: RouteId) -> &mut Outcomes {
         let has_room = self.routes.len() < ROUTES_MAX || self.routes.contains_key(&route);
         self.routes.entry(if has_room { route } else { RouteId::OTHER }).or_default()
@@ -127,12 +136,12 @@ impl Served {
         self.routes.get(&route).copied().unwrap_or_default()
     }
 
-    /// Leaves only the totals.
+    /// Takes the counts by route, and leaves only the totals.
     pub fn take_traffic(&mut self) -> Traffic {
         Traffic { routes: std::mem::take(&mut self.routes).into_iter().collect() }
     }
 
-    /// Including requests that hang, or that were given up.
+    /// Returns the number of recorded latencies. That includes requests that hang, or that were given up.
     pub fn timed(&self) -> u64 {
         self.buckets.iter().sum()
     }
@@ -166,7 +175,9 @@ impl Served {
         self.errors = self.errors.saturating_add(other.errors);
         self.microseconds = self.microseconds.saturating_add(other.microseconds);
         self.buckets.resize(LATENCY_BUCKETS as usize, 0);
-        self.buckets.iter_mut().zip(&other.buckets).for_each(|(own, more)| *own = own.saturating_add(*more));
+        for (count, added) in self.buckets.iter_mut().zip(&other.buckets) {
+            *count = count.saturating_add(*added);
+        }
         for (route, outcomes) in &other.routes {
             self.of_route(*route).merge(outcomes);
         }
@@ -189,8 +200,10 @@ impl Copies {
     }
 }
 
-/// An abstract socket needs no folder that both users may write to. Each side checks who the other is instead.
-/// The proxies of earlier agents have this name too.
+/// Returns the name of a proxy's socket.
+///
+/// An abstract socket needs no folder that both users may write to. Each side checks who the other is instead. The
+/// proxies of earlier agents have this name too.
 fn name(pid: u32) -> String {
     format!("swell-model-proxy-{pid}")
 }
@@ -206,7 +219,8 @@ async fn read<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> {
     Ok(serde_json::from_slice(&bytes)?)
 }
 
-/// The reports of those that answer. One that does not is starting or has ended, which its probes show.
+/// Sends the route to the proxies with these pids, and returns the reports of those that answer. One that does not is
+/// starting or has ended, which its probes show.
 pub async fn ask_all(pids: Vec<u32>, route: &Route) -> Vec<Report> {
     join_all(pids.into_iter().map(|pid| exchange(pid, route))).await.into_iter().flatten().collect()
 }
@@ -225,6 +239,7 @@ async fn exchange(pid: u32, route: &Route) -> io::Result<Report> {
     timeout(TIMEOUT, exchanged).await?
 }
 
+/// Opens this proxy's socket.
 pub(crate) fn listen() -> io::Result<UnixListener> {
     let listener =
         unix::UnixListener::bind_addr(&unix::SocketAddr::from_abstract_name(name(std::process::id()))?)?;
@@ -232,13 +247,17 @@ pub(crate) fn listen() -> io::Result<UnixListener> {
     UnixListener::from_std(listener)
 }
 
-/// The agent is root, or the proxy's own user.
-pub(crate) async fn answer(mut stream: UnixStream, take: impl FnOnce(Route) -> Report) -> io::Result<()> {
+/// Reads the agent's route, and replies with what `make_report` returns. The agent must be root, or the proxy's own
+/// user.
+pub(crate) async fn answer(
+    mut stream: UnixStream,
+    make_report: impl FnOnce(Route) -> Report,
+) -> io::Result<()> {
     if ![0, rustix::process::geteuid().as_raw()].contains(&stream.peer_cred()?.uid()) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     let answered = async {
-        let report = take(read(&mut stream).await?);
+        let report = make_report(read(&mut stream).await?);
         write(&mut stream, &report).await
     };
     timeout(TIMEOUT, answered).await?

@@ -1,4 +1,7 @@
 //! Watches a request's body and its answer on their way, and counts the request when that is over.
+//!
+//! [`Progress::watch`] wraps the request's body, and [`Tap::watch`] the response's. When the tap is dropped, it gives
+//! its [`Counter`] the request's [`Outcome`].
 
 use std::io;
 use std::pin::Pin;
@@ -22,61 +25,68 @@ const BODY_GIVEN_UP_AFTER: Duration = Duration::from_secs(1);
 
 /// How the client's side of a request goes, and whom the request waits for. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Sending(Arc<Mutex<Sent>>);
+pub(crate) struct Progress(Arc<Mutex<ProgressState>>);
 
-struct Sent {
+struct ProgressState {
+    /// When the latest part of the request came.
     last_byte_at: Instant,
+    /// The request's body broke off, or timed out.
     is_cut_off: bool,
     awaits_client: bool,
+    /// The head of the response has come.
     has_head: bool,
     /// Since when the next part of the answer is waited for.
     body_awaited_at: Option<Instant>,
 }
 
-impl Sending {
+impl Progress {
     /// Returns the request with a body that keeps this up to date.
     pub(crate) fn watch(request: Request<Incoming>, busy: &Busy, now: Instant) -> (Request<Body>, Self) {
-        let sent = Sent {
+        let state = ProgressState {
             last_byte_at: now,
             is_cut_off: false,
             awaits_client: false,
             has_head: false,
             body_awaited_at: None,
         };
-        let sending = Self(Arc::new(Mutex::new(sent)));
-        let may_rest = request.version() == Version::HTTP_2;
-        let request = request.map(|body| match body.is_end_stream() {
-            true => Body::empty(),
-            false => Body::new(Upload {
+        let progress = Self(Arc::new(Mutex::new(state)));
+        let may_pause = request.version() == Version::HTTP_2;
+        let request = request.map(|body| {
+            if body.is_end_stream() {
+                return Body::empty();
+            }
+            Body::new(Upload {
                 body,
-                sending: sending.clone(),
-                may_rest,
+                progress: progress.clone(),
+                may_pause,
                 pause: None,
                 _busy: busy.clone(),
-            }),
+            })
         });
-        (request, sending)
+        (request, progress)
     }
 
     /// How long the program has kept the client waiting. A slow client makes no wait.
     pub(crate) fn wait_for_program(&self) -> Duration {
-        let sent = self.sent();
-        if sent.awaits_client {
+        let state = self.state();
+        if state.awaits_client {
             return Duration::ZERO;
         }
-        let since = if sent.has_head { sent.body_awaited_at } else { Some(sent.last_byte_at) };
+        let since = if state.has_head { state.body_awaited_at } else { Some(state.last_byte_at) };
         since.map_or(Duration::ZERO, |at| at.elapsed())
     }
 
-    fn sent(&self) -> MutexGuard<'_, Sent> {
+    fn state(&self) -> MutexGuard<'_, ProgressState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
+/// A request's body, which updates its [`Progress`] as it is read.
 struct Upload {
     body: Incoming,
-    sending: Sending,
-    may_rest: bool,
+    progress: Progress,
+    /// [`UPLOAD_PAUSE_MAX`] does not apply.
+    may_pause: bool,
     /// Runs only while the client is waited for.
     pause: Option<Pin<Box<Sleep>>>,
     _busy: Busy,
@@ -91,21 +101,21 @@ impl HttpBody for Upload {
         task: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let polled = Pin::new(&mut self.body).poll_frame(task);
-        self.sending.sent().awaits_client = polled.is_pending();
+        self.progress.state().awaits_client = polled.is_pending();
         let frame = match polled {
             Poll::Ready(frame) => frame.map(|frame| frame.map_err(io::Error::other)),
-            Poll::Pending if self.may_rest => return Poll::Pending,
+            Poll::Pending if self.may_pause => return Poll::Pending,
             Poll::Pending => {
-                ready!(
-                    self.pause.get_or_insert_with(|| Box::pin(sleep(UPLOAD_PAUSE_MAX))).as_mut().poll(task)
-                );
+                let pause = self.pause.get_or_insert_with(|| Box::pin(sleep(UPLOAD_PAUSE_MAX)));
+                ready!(pause.as_mut().poll(task));
                 Some(Err(io::ErrorKind::TimedOut.into()))
             }
         };
+
         self.pause = None;
-        let mut sent = self.sending.sent();
-        sent.last_byte_at = Instant::now();
-        sent.is_cut_off = matches!(frame, Some(Err(_)));
+        let mut state = self.progress.state();
+        state.last_byte_at = Instant::now();
+        state.is_cut_off = matches!(frame, Some(Err(_)));
         Poll::Ready(frame)
     }
 
@@ -120,14 +130,14 @@ impl HttpBody for Upload {
 
 /// What has become of a request.
 pub(crate) struct Outcome {
-    /// `None` if the client has left before it came.
+    /// The response's status, or `None` if the client has left before it came.
     pub(crate) status: Option<StatusCode>,
     pub(crate) is_error: bool,
     /// From the request's last byte to the answer's head, so that neither a slow client nor a long stream counts.
     pub(crate) wait: Duration,
     /// Set if the client has left while it waited for the program.
     pub(crate) given_up_after: Option<Duration>,
-    /// Of a redirect.
+    /// Where a redirect leads.
     pub(crate) location: Option<HeaderValue>,
 }
 
@@ -137,10 +147,11 @@ pub(crate) trait Counter: Send + Unpin + 'static {
     fn count(&mut self, outcome: &Outcome);
 }
 
-/// Counts when it is dropped, so also a request that its client gives up.
+/// Observes one response. It counts the request when it is dropped, so also one that its client gives up.
 pub(crate) struct Tap<C: Counter> {
     counter: C,
-    sending: Sending,
+    progress: Progress,
+    /// The response's status, and how long it took to come.
     head: Option<(StatusCode, Duration)>,
     has_failed: bool,
     events: Option<EventReader>,
@@ -148,15 +159,15 @@ pub(crate) struct Tap<C: Counter> {
 }
 
 impl<C: Counter> Tap<C> {
-    pub(crate) fn new(counter: C, sending: Sending) -> Self {
-        Self { counter, sending, head: None, has_failed: false, events: None, location: None }
+    pub(crate) fn new(counter: C, progress: Progress) -> Self {
+        Self { counter, progress, head: None, has_failed: false, events: None, location: None }
     }
 
     fn wait(&self) -> Duration {
-        self.sending.sent().last_byte_at.elapsed()
+        self.progress.state().last_byte_at.elapsed()
     }
 
-    /// The answer for the client.
+    /// Returns the response for the client: the program's with an observed body, or an error of the proxy's own.
     pub(crate) fn watch(mut self, answer: io::Result<Response<Incoming>>, busy: Busy) -> Response<Body> {
         match answer {
             Ok(response) => {
@@ -166,11 +177,11 @@ impl<C: Counter> Tap<C> {
                 if response.status().is_redirection() {
                     self.location = response.headers().get(LOCATION).cloned();
                 }
-                self.sending.sent().has_head = true;
-                let may_rest = is_stream(response.headers());
-                response.map(|body| Body::new(Download { body, tap: self, may_rest, _busy: busy }))
+                self.progress.state().has_head = true;
+                let may_pause = is_stream(response.headers());
+                response.map(|body| Body::new(Download { body, tap: self, may_pause, _busy: busy }))
             }
-            Err(_) if self.sending.sent().is_cut_off => cut_off(),
+            Err(_) if self.progress.state().is_cut_off => cut_off(),
             Err(error) => {
                 self.head = Some((StatusCode::BAD_GATEWAY, self.wait()));
                 refusal(StatusCode::BAD_GATEWAY, &format!("the service gave no answer: {error}"))
@@ -186,9 +197,9 @@ impl<C: Counter> Drop for Tap<C> {
             || self.has_failed
             || self.events.as_ref().is_some_and(EventReader::has_error);
         // The program cannot be blamed for what it makes of half a request.
-        if !self.sending.sent().is_cut_off {
+        if !self.progress.state().is_cut_off {
             let wait = self.head.map_or_else(|| self.wait(), |(_, wait)| wait);
-            let for_program = self.sending.wait_for_program();
+            let for_program = self.progress.wait_for_program();
             let has_given_up = status.is_none() || for_program >= BODY_GIVEN_UP_AFTER;
             let given_up_after = has_given_up.then_some(for_program);
             let location = self.location.take();
@@ -197,11 +208,12 @@ impl<C: Counter> Drop for Tap<C> {
     }
 }
 
+/// A response's body, which shows its [`Tap`] all that passes.
 struct Download<C: Counter> {
     body: Incoming,
     tap: Tap<C>,
-    /// Its pauses are meant.
-    may_rest: bool,
+    /// The response is a stream, whose pauses do not count as waiting.
+    may_pause: bool,
     _busy: Busy,
 }
 
@@ -214,17 +226,23 @@ impl<C: Counter> HttpBody for Download<C> {
         task: &mut Context<'_>,
     ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
         let polled = Pin::new(&mut self.body).poll_frame(task);
-        if !self.may_rest {
-            let mut sent = self.tap.sending.sent();
-            sent.body_awaited_at =
-                polled.is_pending().then(|| sent.body_awaited_at.unwrap_or_else(Instant::now));
+        if !self.may_pause {
+            let mut state = self.tap.progress.state();
+            if polled.is_pending() {
+                state.body_awaited_at.get_or_insert_with(Instant::now);
+            } else {
+                state.body_awaited_at = None;
+            }
         }
+
         let frame = ready!(polled);
         let tap = &mut self.tap;
         match &frame {
             Some(Ok(frame)) => {
                 if let Some(data) = frame.data_ref() {
-                    tap.events.iter_mut().for_each(|events| events.read(data));
+                    if let Some(events) = &mut tap.events {
+                        events.read(data);
+                    }
                     tap.counter.read(data);
                 }
                 tap.has_failed |= frame.trailers_ref().is_some_and(is_grpc_error);
@@ -241,6 +259,13 @@ impl<C: Counter> HttpBody for Download<C> {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
+    }
+}
+
+impl Tap<()> {
+    /// Returns a tap for a request that this proxy does not count.
+    pub(crate) fn uncounted(progress: Progress) -> Self {
+        Self::new((), progress)
     }
 }
 

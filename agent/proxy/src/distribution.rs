@@ -1,4 +1,5 @@
-//! Labels and scores of answers, counted in a bounded number of bins.
+//! Counts the labels and scores of a model's answers in a bounded number of bins, and measures how far two such
+//! distributions have drifted apart.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// Bins for each unit of a score from -1 to 1. Beyond that each is a quarter wider than the one before.
 const BINS_TO_ONE: f64 = 20.0;
+const BIN_GROWTH: f64 = 1.25;
 const BIN_MAX: f64 = 120.0;
 /// The mean of Kolmogorov's distribution.
 const KOLMOGOROV_MEAN: f64 = 0.87;
@@ -13,7 +15,7 @@ const KOLMOGOROV_MEAN: f64 = 0.87;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Distribution {
-    /// By one byte of a hash, since a label may be a client's text.
+    /// Labels are counted by one byte of their hash, since a label may be a client's text.
     labels: BTreeMap<u8, u32>,
     scores: BTreeMap<i8, u32>,
 }
@@ -27,26 +29,63 @@ fn total<K>(bins: &BTreeMap<K, u32>) -> u64 {
     bins.values().copied().map(u64::from).sum()
 }
 
-/// Each bin's share in both, in order, and 1/n + 1/m. `None` if one is empty.
-fn shares<K: Ord + Copy>(one: &BTreeMap<K, u32>, other: &BTreeMap<K, u32>) -> Option<(Vec<[f64; 2]>, f64)> {
-    let mut both = BTreeMap::<K, [f64; 2]>::new();
-    let mut inverse = 0.0;
-    for (side, bins) in [one, other].into_iter().enumerate() {
-        let all = Some(total(bins)).filter(|all| *all > 0)? as f64;
-        inverse += 1.0 / all;
-        bins.iter().for_each(|(key, count)| both.entry(*key).or_default()[side] = f64::from(*count) / all);
+/// Two samples, bin by bin.
+struct Comparison {
+    /// Each bin's share of the first and of the second sample, in the order of the bins.
+    shares: Vec<[f64; 2]>,
+    /// 1/n + 1/m for samples of n and m answers. Differences by chance grow with its root.
+    inverse_sizes: f64,
+}
+
+impl Comparison {
+    /// Returns `None` if either sample is empty.
+    fn new<K: Ord + Copy>(first: &BTreeMap<K, u32>, second: &BTreeMap<K, u32>) -> Option<Self> {
+        let mut shares = BTreeMap::<K, [f64; 2]>::new();
+        let mut inverse_sizes = 0.0;
+        for (side, bins) in [first, second].into_iter().enumerate() {
+            let size = total(bins);
+            if size == 0 {
+                return None;
+            }
+            inverse_sizes += 1.0 / size as f64;
+            for (key, count) in bins {
+                shares.entry(*key).or_default()[side] = f64::from(*count) / size as f64;
+            }
+        }
+        Some(Self { shares: shares.into_values().collect(), inverse_sizes })
     }
-    Some((both.into_values().collect(), inverse))
+
+    /// Returns the total variation distance, less what chance alone would give.
+    fn label_distance(self) -> f64 {
+        let beyond_chance = |[first, second]: [f64; 2]| {
+            let share = first.midpoint(second);
+            let by_chance = (std::f64::consts::FRAC_2_PI * share * (1.0 - share) * self.inverse_sizes).sqrt();
+            (first - second).abs() - by_chance
+        };
+        self.shares.into_iter().map(beyond_chance).sum::<f64>() / 2.0
+    }
+
+    /// Returns the Kolmogorov-Smirnov distance, less what chance alone would give.
+    fn score_distance(self) -> f64 {
+        let mut gap: f64 = 0.0;
+        let mut widest_gap: f64 = 0.0;
+        for [first, second] in self.shares {
+            gap += first - second;
+            widest_gap = widest_gap.max(gap.abs());
+        }
+        widest_gap - KOLMOGOROV_MEAN * self.inverse_sizes.sqrt()
+    }
 }
 
 impl Distribution {
+    /// Counts one answer.
     pub fn add(&mut self, label: Option<&str>, score: Option<f64>) {
         if let Some(label) = label {
             add_to(&mut self.labels, blake3::hash(label.as_bytes()).as_bytes()[0], 1);
         }
         if let Some(score) = score {
             let size = score.abs();
-            let bin = if size <= 1.0 { size * BINS_TO_ONE } else { BINS_TO_ONE + size.log(1.25) };
+            let bin = if size <= 1.0 { size * BINS_TO_ONE } else { BINS_TO_ONE + size.log(BIN_GROWTH) };
             // So that 0 and 1 share a bin with what is nearly that.
             let bin = (bin.ceil() - 1.0).clamp(0.0, BIN_MAX);
             #[expect(clippy::cast_possible_truncation, reason = "it is whole and in range")]
@@ -55,8 +94,12 @@ impl Distribution {
     }
 
     pub fn merge(&mut self, other: &Self) {
-        other.labels.iter().for_each(|(key, count)| add_to(&mut self.labels, *key, *count));
-        other.scores.iter().for_each(|(key, count)| add_to(&mut self.scores, *key, *count));
+        for (key, count) in &other.labels {
+            add_to(&mut self.labels, *key, *count);
+        }
+        for (key, count) in &other.scores {
+            add_to(&mut self.scores, *key, *count);
+        }
     }
 
     pub fn count(&self) -> u64 {
@@ -65,21 +108,10 @@ impl Distribution {
 
     /// The share of answers that differ beyond chance. `None` if one has only labels and the other only scores.
     pub fn distance(&self, other: &Self) -> Option<f64> {
-        let of_labels = shares(&self.labels, &other.labels).map(|(bins, inverse)| {
-            let beyond_chance = |[one, other]: [f64; 2]| {
-                let share = one.midpoint(other);
-                (one - other).abs() - (std::f64::consts::FRAC_2_PI * share * (1.0 - share) * inverse).sqrt()
-            };
-            bins.into_iter().map(beyond_chance).sum::<f64>() / 2.0
-        });
-        let of_scores = shares(&self.scores, &other.scores).map(|(bins, inverse)| {
-            let gaps = bins.into_iter().scan(0.0, |gap, [one, other]| {
-                *gap += one - other;
-                Some(f64::abs(*gap))
-            });
-            gaps.fold(0.0, f64::max) - KOLMOGOROV_MEAN * inverse.sqrt()
-        });
-        of_labels.into_iter().chain(of_scores).reduce(f64::max).map(|distance| distance.clamp(0.0, 1.0))
+        let labels = Comparison::new(&self.labels, &other.labels).map(Comparison::label_distance);
+        let scores = Comparison::new(&self.scores, &other.scores).map(Comparison::score_distance);
+        let larger = labels.into_iter().chain(scores).reduce(f64::max)?;
+        Some(larger.clamp(0.0, 1.0))
     }
 }
 

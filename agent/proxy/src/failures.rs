@@ -3,17 +3,18 @@
 use hyper::HeaderMap;
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE};
 
-/// Those that OpenTelemetry counts against a server: `UNKNOWN`, `DEADLINE_EXCEEDED`, `UNIMPLEMENTED`, `INTERNAL`,
+/// The codes that OpenTelemetry counts against a server: `UNKNOWN`, `DEADLINE_EXCEEDED`, `UNIMPLEMENTED`, `INTERNAL`,
 /// `UNAVAILABLE` and `DATA_LOSS`.
 const GRPC_SERVER_ERRORS: [&[u8]; 6] = [b"2", b"4", b"12", b"13", b"14", b"15"];
-/// Of a line, without its spaces.
+/// How many bytes at the start of a line are looked at, not counting spaces.
 const LINE_KEPT: usize = 24;
 
-/// For the headers or the trailers of an answer.
+/// Returns whether the headers or the trailers of an answer report a server error of gRPC.
 pub(crate) fn is_grpc_error(fields: &HeaderMap) -> bool {
     fields.get("grpc-status").is_some_and(|status| GRPC_SERVER_ERRORS.contains(&status.as_bytes()))
 }
 
+/// Returns whether the `Content-Type` has this beginning, in any case.
 pub(crate) fn has_type(headers: &HeaderMap, beginning: &str) -> bool {
     let written = headers.get(CONTENT_TYPE).and_then(|value| value.as_bytes().get(..beginning.len()));
     written.is_some_and(|written| written.eq_ignore_ascii_case(beginning.as_bytes()))
@@ -38,6 +39,7 @@ pub(crate) struct EventReader {
 }
 
 impl EventReader {
+    /// Returns a reader if the answer is a stream of events that is not compressed.
     pub(crate) fn for_answer(headers: &HeaderMap) -> Option<Self> {
         (has_events(headers) && !headers.contains_key(CONTENT_ENCODING)).then(Self::default)
     }
@@ -54,7 +56,8 @@ impl EventReader {
         }
     }
 
-    /// An event named `error`, or an object that begins with an `error`, as those of OpenAI's and Ollama's APIs do.
+    /// Returns whether it has seen an event named `error`, or an object that begins with an `error`, as those of
+    /// OpenAI's and Ollama's APIs do.
     pub(crate) fn has_error(&self) -> bool {
         let json = self.line.strip_prefix(b"data:").unwrap_or(&self.line);
         let is_set =

@@ -19,12 +19,13 @@ pub const FOLDER_COMMAND: &str = "serve-folder";
 const LIMITS: Limits =
     Limits { connections: 16_384, buffer: 128 * 1024, head_time: Duration::from_secs(60), unread_time: None };
 
-/// Serves until a signal ends it.
+/// Serves the folder's files on `$PORT`, until a signal ends the process.
 pub fn run(folder: &Path) -> io::Result<()> {
     let port = std::env::var(PORT_VARIABLE).ok().and_then(|port| port.parse().ok());
     let port: u16 = port.ok_or_else(|| io::Error::other("only the proxy starts this"))?;
     let files = ServeDir::new(folder).precompressed_br().precompressed_gzip();
     let files = files.not_found_service(ServeFile::new(folder.join("404.html")));
+
     let handler = Handler::new(move |mut request: Request<_>| {
         let mut files = files.clone();
         // After a rollback the files are older than the client's copy, and still differ from it.
@@ -41,6 +42,7 @@ pub fn run(folder: &Path) -> io::Result<()> {
             response.map(Body::new)
         }
     });
+
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         serve(
             TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?,
@@ -59,7 +61,8 @@ fn empty(status: StatusCode) -> Response<Body> {
     response
 }
 
-/// A name that no file can have, such as a very long one, is the client's mistake and must not count as an error.
+/// Returns the status for a file that cannot be read. A name that no file can have, such as a very long one, is the
+/// client's mistake and must not count as an error.
 fn status_for(error: &io::Error) -> StatusCode {
     use io::ErrorKind::{
         InvalidFilename, InvalidInput, IsADirectory, NotADirectory, NotFound, PermissionDenied,
@@ -72,7 +75,7 @@ fn status_for(error: &io::Error) -> StatusCode {
     }
 }
 
-/// The definition and hidden files, which are in the folder if that is the whole tree.
+/// Returns whether a path names the definition or a hidden file. Those are in the folder if it is the whole release.
 fn is_private(path: &str) -> bool {
     let path = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
     path.split('/').any(|part| part == "component.toml" || part.starts_with('.') && part != ".well-known")

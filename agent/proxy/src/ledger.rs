@@ -1,4 +1,6 @@
-//! The requests that are under way, which are counted while they wait for too long.
+//! The ledger: the requests that are under way, and the redirects that clients are yet to follow.
+//!
+//! A request is usually counted when it ends. With the ledger, each report also counts those that hang.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,34 +8,40 @@ use std::time::Duration;
 use groundswell_protocol::measure::traffic::{RouteId, UNANSWERED_AFTER};
 
 use crate::control::Report;
-use crate::counting::Sending;
-use crate::routes::{Leads, Redirects};
+use crate::counting::Progress;
+use crate::redirects::{PendingRedirects, RecentRedirects};
 
 const UNANSWERED: Duration = Duration::from_millis(UNANSWERED_AFTER.0);
 
 #[derive(Default)]
 pub(crate) struct Ledger {
-    open: BTreeMap<u64, Open>,
+    open: BTreeMap<u64, OpenRequest>,
     next_number: u64,
-    /// Of a request that was answered.
+    /// The longest latency of any request that was answered.
     pub(crate) longest_wait: Duration,
-    pub(crate) redirects: Redirects,
-    pub(crate) leads: Leads,
+    pub(crate) redirects: RecentRedirects,
+    pub(crate) pending_redirects: PendingRedirects,
 }
 
-struct Open {
+struct OpenRequest {
     /// `None` for a model, whose requests are not told apart.
     route: Option<RouteId>,
-    sending: Sending,
-    /// Its wait when it was last entered as latency.
-    entered_at: Duration,
+    progress: Progress,
+    /// How long it had waited when that was last recorded as a latency.
+    recorded_wait: Duration,
+    /// It has already been counted as unanswered.
     is_unanswered: bool,
 }
 
 impl Ledger {
-    /// Returns its number.
-    pub(crate) fn open(&mut self, route: Option<RouteId>, sending: &Sending) -> u64 {
-        let open = Open { route, sending: sending.clone(), entered_at: Duration::ZERO, is_unanswered: false };
+    /// Adds a request, and returns the number by which to close it.
+    pub(crate) fn open(&mut self, route: Option<RouteId>, progress: &Progress) -> u64 {
+        let open = OpenRequest {
+            route,
+            progress: progress.clone(),
+            recorded_wait: Duration::ZERO,
+            is_unanswered: false,
+        };
         self.next_number += 1;
         self.open.insert(self.next_number, open);
         self.next_number
@@ -47,13 +55,15 @@ impl Ledger {
         self.open.get(&number).is_some_and(|open| open.is_unanswered)
     }
 
-    /// A request that hangs, or a redirect that nobody follows, would otherwise never be counted.
-    pub(crate) fn enter_waits(&mut self, report: &mut Report) {
-        while let Some(asked) = self.leads.take_overdue() {
-            report.served.of_route(asked.route).successes += 1;
+    /// Adds to the report the requests that hang, and the redirects that nobody has followed. They would otherwise
+    /// never be counted.
+    pub(crate) fn count_overdue(&mut self, report: &mut Report) {
+        while let Some(request) = self.pending_redirects.take_overdue() {
+            report.served.of_route(request.route).successes += 1;
         }
+
         for open in self.open.values_mut() {
-            let wait = open.sending.wait_for_program();
+            let wait = open.progress.wait_for_program();
             if wait < UNANSWERED {
                 continue;
             }
@@ -64,8 +74,8 @@ impl Ledger {
                 report.served.of_route(route).times.add_unanswered(1);
             }
             // A long poll is entered when it ends. Only what waits far longer is entered now, at each doubling.
-            if wait >= 2 * self.longest_wait.max(open.entered_at) {
-                open.entered_at = wait;
+            if wait >= 2 * self.longest_wait.max(open.recorded_wait) {
+                open.recorded_wait = wait;
                 report.served.add_time(wait);
             }
         }

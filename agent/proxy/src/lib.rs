@@ -3,6 +3,12 @@
 //!
 //! To the runners it is a service like any other, so switches, shares and adoption need nothing special.
 //!
+//! A request goes from `connections::serve` to `Client::answer` in `forwarding`, and by `Upstream::send` to the program.
+//! Its response comes back through a `counting::Tap`, which counts it in the [`control::Report`] for the agent.
+//!
+//! "Route" has two meanings. A [`control::Route`] is the agent's instruction where to send requests. A request's route
+//! is its method and the pattern of its path, such as `GET /users/*`, by which requests are counted.
+//!
 //! | module | job |
 //! |---|---|
 //! | [`process`] | its start and its end, and those of the program or container |
@@ -12,6 +18,7 @@
 //! | [`model`] | requests for a model: A/B, shadow, and what the answers say |
 //! | `counting`, `failures` | watches bodies on their way; finds errors that no status shows |
 //! | `tickets`, `ledger`, `routes` | counts requests by route, also while they hang; which route a request has |
+//! | `redirects` | finds redirects that loop, or lead to a missing page |
 //! | `repeating`, `budget` | gives a request that the new version has failed to the old one |
 //! | `activity` | what a client's connection is doing, and its limits on time |
 //! | `upstream`, `translating`, `readiness` | connections to the program; HTTP/2 to 1; whether it serves yet |
@@ -34,6 +41,7 @@ mod ledger;
 pub mod model;
 pub mod process;
 mod readiness;
+mod redirects;
 mod repeating;
 mod routes;
 mod shared;

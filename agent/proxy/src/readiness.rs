@@ -13,19 +13,20 @@ use tokio::net::TcpSocket;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connections::Target;
-use crate::shared::{Proxy, ROUTE_LASTS};
+use crate::shared::{Proxy, ROUTE_LIFETIME};
 use crate::upstream::{Upstream, proxy_header};
 
-const PERIOD: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Looking for the ports that it has opened reads all of /proc.
+/// How often the reason for the wait is updated. Looking for the ports that it has opened reads all of /proc.
 const EXPLAIN_EVERY: Duration = Duration::from_secs(1);
+/// How long a start may take before that reason is printed.
 const HINT_AFTER: Duration = Duration::from_secs(10);
-/// Longer than a program takes to reload itself.
+/// How long a program's port may stay closed. That is longer than a program takes to reload itself.
 pub(crate) const CLOSED_MAX: Duration = Duration::from_secs(60);
-const CLOSED_LOOK_EVERY: Duration = Duration::from_secs(5);
+const CLOSED_POLL_INTERVAL: Duration = Duration::from_secs(5);
 const LOADING_MAX: Duration = Duration::from_secs(15);
-const LOADING_LOOK_EVERY: Duration = Duration::from_millis(500);
+const LOADING_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How far a program has come when it gets clients.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,23 +38,23 @@ enum Start {
 
 /// What shows that the program serves a port.
 #[derive(Clone, Copy)]
-pub(crate) enum Sign<'a> {
+pub(crate) enum ReadyCheck<'a> {
     Listens,
     /// `GET /` gets anything but a server error. Servers like gunicorn listen before they have loaded the application.
     Answers,
-    /// A path, and the headers to ask it with.
+    /// A GET of this path, with these headers, gets a status below 400.
     Passes(&'a str, &'a [(String, String)]),
 }
 
-/// Returns the target with the address at which the program listens. `variable` names the port for it; a container has
-/// none, and is known to listen.
+/// Waits until the program passes `check`. Returns the target with the address at which the program listens. `variable`
+/// names the port for it; a container has none, and is known to listen.
 pub(crate) async fn wait(
     proxy: &Arc<Proxy>,
     target: Target,
-    sign: Sign<'_>,
+    check: ReadyCheck<'_>,
     variable: Option<&str>,
 ) -> Target {
-    if variable.is_none() && matches!(sign, Sign::Listens) {
+    if variable.is_none() && matches!(check, ReadyCheck::Listens) {
         return target;
     }
     let began = Instant::now();
@@ -62,7 +63,7 @@ pub(crate) async fn wait(
     loop {
         let listening = find_listener(target).await;
         let fault = match listening {
-            Some(upstream) => match ask_unless_excused(proxy, &upstream, sign, began).await {
+            Some(upstream) => match check_start(proxy, &upstream, check, began).await {
                 Ok(start) => {
                     let address = upstream.address;
                     if start == Start::Loading {
@@ -75,18 +76,23 @@ pub(crate) async fn wait(
             },
             None => None,
         };
+
         if Instant::now() >= explain_at {
             explain_at = Instant::now() + EXPLAIN_EVERY;
-            let why = fault.or_else(|| Some(not_listening(target.address, variable?)));
-            let why = why.unwrap_or_else(|| {
-                format!("the machine cannot connect to it at {}: see its firewall", target.address)
-            });
-            if began.elapsed() >= HINT_AFTER && !std::mem::replace(&mut has_hinted, true) {
+            let why = match (fault, variable) {
+                (Some(why), _) => why,
+                (None, Some(variable)) => why_not_listening(target.address, variable),
+                (None, None) => {
+                    format!("the machine cannot connect to it at {}: see its firewall", target.address)
+                }
+            };
+            if began.elapsed() >= HINT_AFTER && !has_hinted {
+                has_hinted = true;
                 print_error(&format_args!("still waiting for the program: {why}"));
             }
             proxy.state().report.waits_for = Some(why);
         }
-        sleep(PERIOD).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -94,37 +100,41 @@ pub(crate) async fn wait(
 pub(crate) async fn until_closed(address: SocketAddr) {
     let mut closed_for = Duration::ZERO;
     while closed_for < CLOSED_MAX {
-        sleep(CLOSED_LOOK_EVERY).await;
+        sleep(CLOSED_POLL_INTERVAL).await;
         closed_for =
-            if try_to_bind(address).is_ok() { closed_for + CLOSED_LOOK_EVERY } else { Duration::ZERO };
+            if try_to_bind(address).is_ok() { closed_for + CLOSED_POLL_INTERVAL } else { Duration::ZERO };
     }
 }
 
-/// This fails while a program listens, and unlike a connection it leaves no line in that program's log.
+/// Binds the address for a moment. That fails while a program listens, and unlike a connection it leaves no line in
+/// that program's log.
 fn try_to_bind(address: SocketAddr) -> io::Result<()> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_reuseaddr(true)?;
     socket.bind(address)
 }
 
-/// Nobody has chosen `GET /` as a probe. So it decides only about a version on trial, and only if the old one passes it.
-async fn ask_unless_excused(
+/// Runs the check once, and returns how far the program has come, or why it may not get clients yet.
+///
+/// Nobody has chosen `GET /` as a probe. So it decides only about a version on trial, and only if the old one passes
+/// it.
+async fn check_start(
     proxy: &Proxy,
     upstream: &Upstream,
-    sign: Sign<'_>,
+    check: ReadyCheck<'_>,
     began: Instant,
 ) -> Result<Start, String> {
     let asking = async {
-        let asked = timeout(TIMEOUT, ask(upstream, sign)).await;
+        let asked = timeout(TIMEOUT, run_check(upstream, check)).await;
         asked.unwrap_or_else(|_| Err(format!("it listens, and has not answered within {TIMEOUT:?}")))
     };
-    if !matches!(sign, Sign::Answers) {
+    if !matches!(check, ReadyCheck::Answers) {
         return asking.await.map(|()| Start::Complete);
     }
+
     let proven = async {
-        // There is no trial without an agent.
-        while !proxy.state().route().map_or_else(|| began.elapsed() >= ROUTE_LASTS, |route| route.is_proven) {
-            sleep(PERIOD).await;
+        while is_on_trial(proxy, began) {
+            sleep(POLL_INTERVAL).await;
         }
     };
     let answered = tokio::select! {
@@ -137,24 +147,37 @@ async fn ask_unless_excused(
     answered.map(|()| Start::Complete)
 }
 
-/// Any status will do. A front page may also hang or break off while its database is away, so the wait has an end.
+/// Returns whether this version may be on trial. `began` is when the proxy began to wait for it.
+fn is_on_trial(proxy: &Proxy, began: Instant) -> bool {
+    match proxy.state().route() {
+        Some(route) => !route.is_proven,
+        // There is no trial without an agent, and one would have sent a route by then.
+        None => began.elapsed() < ROUTE_LIFETIME,
+    }
+}
+
+/// Clears `is_loading` in the report once the program answers. Any status will do. A front page may also hang or break
+/// off while its database is away, so the wait has an end.
 async fn watch_loading(proxy: Arc<Proxy>, upstream: Upstream) {
     let answers = async {
-        while status_of(&upstream, "/", &[]).await.is_err() && !upstream.greet().await.unwrap_or(false) {
-            sleep(LOADING_LOOK_EVERY).await;
+        while status_of(&upstream, "/", &[]).await.is_err() && !upstream.probe_http2().await.unwrap_or(false)
+        {
+            sleep(LOADING_POLL_INTERVAL).await;
         }
     };
     let _ = timeout(LOADING_MAX, answers).await;
     proxy.state().report.is_loading = false;
 }
 
+/// Returns whether the old version answers `GET /` with a server error, or too late.
 async fn fails_on_old_version(proxy: &Proxy) -> bool {
     let Some(address) = proxy.state().next_of_old_version() else { return false };
     let status = timeout(TIMEOUT, status_of(&Upstream::new(address, None), "/", &[])).await;
     status.map_or(true, |status| status.is_ok_and(|status| status.is_server_error()))
 }
 
-/// Some programs take `localhost` for `::1` alone.
+/// Returns the program's address if it accepts connections. `::1` is tried too, since some programs take `localhost`
+/// for that alone.
 async fn find_listener(target: Target) -> Option<Upstream> {
     let other =
         target.address.ip().is_loopback().then(|| (Ipv6Addr::LOCALHOST, target.address.port()).into());
@@ -167,16 +190,18 @@ async fn find_listener(target: Target) -> Option<Upstream> {
     None
 }
 
-async fn ask(upstream: &Upstream, sign: Sign<'_>) -> Result<(), String> {
-    let (path, headers, below) = match sign {
-        Sign::Listens => return Ok(()),
-        Sign::Answers => ("/", &[][..], 500),
-        Sign::Passes(path, headers) => (path, headers, 400),
+async fn run_check(upstream: &Upstream, check: ReadyCheck<'_>) -> Result<(), String> {
+    let (path, headers, first_failing_status) = match check {
+        ReadyCheck::Listens => return Ok(()),
+        ReadyCheck::Answers => ("/", &[][..], 500),
+        ReadyCheck::Passes(path, headers) => (path, headers, 400),
     };
     match status_of(upstream, path, headers).await {
         // A server of gRPC may speak nothing else, and break off any other request.
-        Err(_) if matches!(sign, Sign::Answers) && upstream.greet().await.unwrap_or(false) => Ok(()),
-        Ok(status) if status.as_u16() < below => Ok(()),
+        Err(_) if matches!(check, ReadyCheck::Answers) && upstream.probe_http2().await.unwrap_or(false) => {
+            Ok(())
+        }
+        Ok(status) if status.as_u16() < first_failing_status => Ok(()),
         Ok(status) => Err(format!("GET {path} is answered with {status}")),
         Err(error) => Err(format!(
             "it listens, and GET {path} fails: {error}; if it speaks no plain HTTP, give the port protocol = \"tcp\""
@@ -184,6 +209,7 @@ async fn ask(upstream: &Upstream, sign: Sign<'_>) -> Result<(), String> {
     }
 }
 
+/// Sends `GET path`, and returns the status.
 async fn status_of(upstream: &Upstream, path: &str, headers: &[(String, String)]) -> io::Result<StatusCode> {
     // An application that checks the name knows none of a container's.
     let host = SocketAddr::from((std::net::Ipv4Addr::LOCALHOST, upstream.address.port()));
@@ -195,6 +221,7 @@ async fn status_of(upstream: &Upstream, path: &str, headers: &[(String, String)]
         let name = HeaderName::try_from(name).map_err(io::Error::other)?;
         request.headers_mut().insert(name, HeaderValue::try_from(value).map_err(io::Error::other)?);
     }
+
     let response = upstream.send_once(request).await?;
     let status = response.status();
     // A server whose answer is cut off logs an error.
@@ -203,7 +230,8 @@ async fn status_of(upstream: &Upstream, path: &str, headers: &[(String, String)]
     Ok(status)
 }
 
-fn not_listening(wanted: SocketAddr, variable: &str) -> String {
+/// Says what the program does instead of listening at `wanted`.
+fn why_not_listening(wanted: SocketAddr, variable: &str) -> String {
     match ports_below(rustix::process::getpid()).first() {
         Some(other) if other.port() == wanted.port() => {
             format!("it listens on {}, and must listen on 127.0.0.1", other.ip())
@@ -245,7 +273,7 @@ mod tests {
                     let _ = stream.write_all(first_bytes).await;
                 }
             });
-            assert_eq!(ask(&upstream, Sign::Answers).await.is_ok(), is_ready);
+            assert_eq!(run_check(&upstream, ReadyCheck::Answers).await.is_ok(), is_ready);
         }
     }
 }

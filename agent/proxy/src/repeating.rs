@@ -15,7 +15,8 @@ use tokio::time::timeout;
 use crate::shared::Proxy;
 use crate::upstream::Upstream;
 
-const ANSWER_TIME: Duration = Duration::from_secs(10);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Limits the repeats that are under way.
 static UNDER_WAY: Semaphore = Semaphore::const_new(256);
 
 /// Returns the request, and a copy of its head if it may be sent a second time.
@@ -30,7 +31,8 @@ pub(crate) fn with_copy(proxy: &Proxy, request: Request<Body>) -> (Request<Body>
     (Request::from_parts(head.clone(), body), Some(head))
 }
 
-/// A 503 with `Retry-After` is meant, and so is the refusal of a method.
+/// Returns whether an answer is a failure worth repeating. A 503 with `Retry-After` is deliberate, and so is the
+/// refusal of a method.
 pub(crate) fn is_failure(answer: &Response<Body>) -> bool {
     match answer.status() {
         StatusCode::SERVICE_UNAVAILABLE => !answer.headers().contains_key(RETRY_AFTER),
@@ -39,33 +41,36 @@ pub(crate) fn is_failure(answer: &Response<Body>) -> bool {
     }
 }
 
-/// The old version's answer, if the client is to get that.
+/// Repeats a request on the old version, and counts that. Returns its answer if the client is to get it.
 pub(crate) async fn ask_old_version(
     proxy: &Proxy,
     head: Parts,
     route: RouteId,
 ) -> Option<Response<Incoming>> {
-    let place = UNDER_WAY.try_acquire();
-    let old = Upstream::new(take_turn(proxy, route, place.is_ok())?, None);
-    let answer = match timeout(ANSWER_TIME, old.send_once(Request::from_parts(head, Body::empty()))).await {
+    let permit = UNDER_WAY.try_acquire();
+    let old = Upstream::new(admit_repeat(proxy, route, permit.is_ok())?, None);
+    let answer = match timeout(ANSWER_TIMEOUT, old.send_once(Request::from_parts(head, Body::empty()))).await
+    {
         Ok(Ok(answer)) => Some(answer),
         // Its proxy is gone, which says nothing about the request.
         Ok(Err(_)) => return None,
         Err(_) => None,
     };
+
     let has_failed = answer.as_ref().is_none_or(|answer| answer.status().is_server_error());
     let state = &mut *proxy.state();
-    state.budget.note(has_failed);
+    state.budget.record(has_failed);
     let repeats = &mut state.report.served.of_route(route).repeats;
     repeats.asked += 1;
     repeats.failed += u32::from(has_failed);
     answer.filter(|answer| answer.status().is_success() || answer.status() == StatusCode::NOT_MODIFIED)
 }
 
-fn take_turn(proxy: &Proxy, route: RouteId, has_place: bool) -> Option<SocketAddr> {
+/// Returns a proxy of the old version if the limits allow a repeat. If they do not, it is counted as skipped.
+fn admit_repeat(proxy: &Proxy, route: RouteId, has_permit: bool) -> Option<SocketAddr> {
     let mut state = proxy.state();
     let address = state.next_of_old_version()?;
-    if has_place && state.budget.take() {
+    if has_permit && state.budget.try_take() {
         return Some(address);
     }
     state.report.served.of_route(route).repeats.skipped += 1;

@@ -1,42 +1,38 @@
-//! Which route a request belongs to, and which answers refuse it.
+//! Finds the route that a request is counted under: its method and the pattern of its path, such as `GET /users/*`.
+//! Also says which statuses count as a refusal of it.
 
-use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hasher};
-use std::time::Duration;
 
 use groundswell_protocol::measure::traffic::RouteId;
 use hyper::header::{HOST, HeaderValue};
 use hyper::http::uri::Authority;
 use hyper::{Method, Request, StatusCode, Uri};
-use tokio::time::Instant;
 
-/// Deeper parts of a path count as one.
+/// How many parts of a path tell routes apart. Deeper ones count as one.
 const PARTS_MAX: usize = 6;
 /// Builds put a hash into the names of such files, so each version has others.
 const ASSET_ENDINGS: [&str; 7] = [".js", ".mjs", ".css", ".map", ".wasm", ".woff", ".woff2"];
 const NAME_MAX: usize = 100;
-const REDIRECTS_KEPT: usize = 64;
-const HOPS_MAX: usize = 8;
-const FOLLOWED_WITHIN: Duration = Duration::from_secs(2);
 
 /// What is kept of a request until it is counted.
 #[derive(Clone)]
-pub(crate) struct Asked {
+pub(crate) struct RequestInfo {
     method: Method,
     uri: Uri,
     host: Option<HeaderValue>,
     /// A proxy in front says that the client has not used TLS.
-    is_plain: bool,
+    is_without_tls: bool,
     pub(crate) route: RouteId,
 }
 
-impl Asked {
-    /// `are_files`: each path stands for itself, since it names a file.
-    pub(crate) fn of<B>(request: &Request<B>, are_files: bool) -> Self {
+impl RequestInfo {
+    /// Finds a request's route. With `serves_files`, parts with digits are not taken for ids, since each path names a
+    /// file.
+    pub(crate) fn of<B>(request: &Request<B>, serves_files: bool) -> Self {
         let mut hasher = DefaultHasher::new();
         let mut is_pattern = false;
         hasher.write(request.method().as_str().as_bytes());
-        for part in parts(request.uri().path(), are_files) {
+        for part in parts(request.uri().path(), serves_files) {
             hasher.write_u8(b'/');
             hasher.write(part.unwrap_or("*").as_bytes());
             is_pattern |= part.is_none();
@@ -46,18 +42,19 @@ impl Asked {
             method: request.method().clone(),
             uri: request.uri().clone(),
             host: request.headers().get(HOST).cloned(),
-            is_plain: request.headers().get("x-forwarded-proto").is_some_and(|scheme| scheme == "http"),
+            is_without_tls: request.headers().get("x-forwarded-proto").is_some_and(|scheme| scheme == "http"),
             route: RouteId::new(u32::from_le_bytes([a, b, c, d]), is_pattern),
         }
     }
 
-    /// Such as `GET /users/*/orders`. It has no query and no numbers, which may be secrets.
-    pub(crate) fn name(&self, are_files: bool) -> String {
-        let parts: Vec<_> = parts(self.uri.path(), are_files).map(|part| part.unwrap_or("*")).collect();
+    /// Returns the route's name, such as `GET /users/*/orders`. It has no query and no numbers, which may be secrets.
+    pub(crate) fn name(&self, serves_files: bool) -> String {
+        let parts: Vec<_> = parts(self.uri.path(), serves_files).map(|part| part.unwrap_or("*")).collect();
         format!("{} /{}", self.method, parts.join("/")).chars().take(NAME_MAX).collect()
     }
 
-    /// Other statuses from 400 to 499 are about the request's own form, which any client can choose.
+    /// Returns whether this status counts as the service's refusal of the request. Other statuses from 400 to 499 are
+    /// about the request's own form, which any client can choose.
     pub(crate) fn is_refused_by(&self, status: StatusCode) -> bool {
         match status.as_u16() {
             404 | 410 => !is_asset(self.uri.path()),
@@ -70,8 +67,13 @@ impl Asked {
         [Method::GET, Method::HEAD].contains(&self.method)
     }
 
-    /// The path that a redirect leads to, if a client would ask this service for it in the same way.
-    fn redirected_to(&self, location: &HeaderValue) -> Option<u64> {
+    pub(crate) fn path_hash(&self) -> u64 {
+        hash_of(self.uri.path())
+    }
+
+    /// Returns the hash of the path that a redirect leads to, if a client would ask this service for it in the same
+    /// way.
+    pub(crate) fn redirected_to(&self, location: &HeaderValue) -> Option<u64> {
         let target = Uri::try_from(location.as_bytes()).ok()?;
         let own_host = self.host.as_ref().and_then(|host| host.to_str().ok());
         let own_host = own_host.or(self.uri.authority().map(Authority::as_str));
@@ -79,7 +81,7 @@ impl Asked {
             Some(host) => own_host.is_some_and(|own| host.as_str().eq_ignore_ascii_case(own)),
             None => !target.path().starts_with("//"),
         };
-        let turns_to_tls = self.is_plain && target.scheme_str() == Some("https");
+        let turns_to_tls = self.is_without_tls && target.scheme_str() == Some("https");
         if is_here && self.is_read() && !turns_to_tls { Some(hash_of(target.path())) } else { None }
     }
 }
@@ -88,11 +90,11 @@ fn is_asset(path: &str) -> bool {
     ASSET_ENDINGS.iter().any(|ending| path.ends_with(ending))
 }
 
-/// `None` for a part that varies, such as the number of a record.
-fn parts(path: &str, are_files: bool) -> impl Iterator<Item = Option<&str>> {
+/// Splits a path at its slashes. A part that varies, such as the number of a record, is `None`.
+fn parts(path: &str, serves_files: bool) -> impl Iterator<Item = Option<&str>> {
     let parts = path.split('/').filter(|part| !part.is_empty()).take(PARTS_MAX + 1).enumerate();
     parts.map(move |(index, part)| {
-        let varies = !are_files && part.bytes().any(|byte| byte.is_ascii_digit());
+        let varies = !serves_files && part.bytes().any(|byte| byte.is_ascii_digit());
         (index < PARTS_MAX && !varies && !is_asset(part)).then_some(part)
     })
 }
@@ -103,72 +105,13 @@ fn hash_of(path: &str) -> u64 {
     hasher.finish()
 }
 
-/// The latest redirects between the service's own paths.
-#[derive(Default)]
-pub(crate) struct Redirects(VecDeque<(u64, u64)>);
-
-impl Redirects {
-    /// Notes an answer, with its `Location` if it redirects. Returns whether that leads back to the same path.
-    pub(crate) fn closes_loop(&mut self, asked: &Asked, location: Option<&HeaderValue>) -> bool {
-        let target = location.and_then(|location| asked.redirected_to(location));
-        if target.is_none() && self.0.is_empty() {
-            return false;
-        }
-        let own = hash_of(asked.uri.path());
-        self.0.retain(|(from, _)| *from != own);
-        let Some(target) = target else { return false };
-        if self.0.len() >= REDIRECTS_KEPT {
-            self.0.pop_front();
-        }
-        self.0.push_back((own, target));
-        let next = |path: &u64| self.0.iter().find(|(from, _)| from == path).map(|(_, to)| *to);
-        std::iter::successors(Some(target), next).take(HOPS_MAX).any(|path| path == own)
-    }
-}
-
-/// Redirects that clients are about to follow. Each is counted once it is known whether it leads to a page.
-#[derive(Default)]
-pub(crate) struct Leads(VecDeque<Lead>);
-
-struct Lead {
-    asked: Asked,
-    target: u64,
-    given_at: Instant,
-}
-
-impl Leads {
-    /// Returns whether it waits for this redirect to be followed.
-    pub(crate) fn keep(&mut self, asked: &Asked, location: Option<&HeaderValue>) -> bool {
-        let Some(target) = location.and_then(|location| asked.redirected_to(location)) else { return false };
-        if self.0.len() >= REDIRECTS_KEPT {
-            return false;
-        }
-        self.0.push_back(Lead { asked: asked.clone(), target, given_at: Instant::now() });
-        true
-    }
-
-    /// The request that was redirected to this one.
-    pub(crate) fn take_origin_of(&mut self, asked: &Asked) -> Option<Asked> {
-        if self.0.is_empty() {
-            return None;
-        }
-        let own = hash_of(asked.uri.path());
-        let index = self.0.iter().position(|lead| lead.target == own)?;
-        Some(self.0.remove(index)?.asked)
-    }
-
-    /// One that was not followed here. Its client may have gone on to another machine.
-    pub(crate) fn take_overdue(&mut self) -> Option<Asked> {
-        Some(self.0.pop_front_if(|lead| lead.given_at.elapsed() >= FOLLOWED_WITHIN)?.asked)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::redirects::RecentRedirects;
 
-    fn get(target: &str) -> Asked {
-        Asked::of(&Request::get(target).header(HOST, "shop.example").body(()).unwrap(), false)
+    fn get(target: &str) -> RequestInfo {
+        RequestInfo::of(&Request::get(target).header(HOST, "shop.example").body(()).unwrap(), false)
     }
 
     #[test]
@@ -183,7 +126,10 @@ mod tests {
             assert_eq!(get(one).route.is_pattern(), name.contains('*'));
         }
         assert_ne!(get("/shop").route, get("/cart").route);
-        assert_ne!(get("/shop").route, Asked::of(&Request::post("/shop").body(()).unwrap(), false).route);
+        assert_ne!(
+            get("/shop").route,
+            RequestInfo::of(&Request::post("/shop").body(()).unwrap(), false).route
+        );
     }
 
     #[test]
@@ -196,9 +142,9 @@ mod tests {
 
     #[test]
     fn only_redirects_that_come_back_are_a_loop() {
-        let mut redirects = Redirects::default();
+        let mut redirects = RecentRedirects::default();
         let mut answer = |path, location: Option<&'static str>| {
-            redirects.closes_loop(&get(path), location.map(HeaderValue::from_static).as_ref())
+            redirects.record_and_find_loop(&get(path), location.map(HeaderValue::from_static).as_ref())
         };
         assert!(answer("/shop", Some("/shop?again=1")));
         assert!(answer("/shop", Some("https://shop.example/shop")));

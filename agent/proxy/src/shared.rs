@@ -1,4 +1,5 @@
-//! What all connections of a proxy share: the agent's route, the counts, and the end.
+//! The state that all connections of a proxy share: the agent's latest [`Route`], the counts for the next [`Report`],
+//! and the signal to shut down.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,11 +15,12 @@ use crate::budget::Budget;
 use crate::control::{self, Report, Route};
 use crate::ledger::Ledger;
 
-/// A route ends with the agent that judges by it.
-pub(crate) const ROUTE_LASTS: Duration = Duration::from_secs(10);
-/// Two versions of a model are too large to keep for connections that may never end by themselves.
+/// How long a route holds unless the agent sends it again. It must end with the agent that judges by it.
+pub(crate) const ROUTE_LIFETIME: Duration = Duration::from_secs(10);
+/// How long a model's proxy waits for relayed connections at its end. Two versions of a model are too large to keep for
+/// connections that may never end by themselves.
 const MODEL_RELAY_TIME: Duration = Duration::from_secs(5);
-/// Long enough to accept all connections that have queued for a start.
+/// How long it may take to accept all connections that have queued for a start.
 const BACKLOG_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -27,7 +29,9 @@ pub(crate) struct Proxy {
     pub(crate) answers: Option<Answers>,
     /// The program is our own server of a folder.
     pub(crate) serves_files: bool,
+    /// Cancelled when the proxy begins to shut down.
     pub(crate) ending: CancellationToken,
+    /// The tasks that serve connections.
     pub(crate) work: TaskTracker,
     /// Connections that pass through unread.
     pub(crate) relays: TaskTracker,
@@ -36,10 +40,12 @@ pub(crate) struct Proxy {
 
 #[derive(Default)]
 pub(crate) struct State {
+    /// The agent's latest route, and when it came.
     route: Option<(Route, Instant)>,
     pub(crate) report: Report,
     pub(crate) ledger: Ledger,
     pub(crate) budget: Budget,
+    /// Picks among another version's proxies, round-robin.
     turn: usize,
     /// When it began to accept clients.
     opened_at: Option<Instant>,
@@ -59,35 +65,39 @@ impl State {
         self.route = Some((route, Instant::now()));
     }
 
+    /// Returns the agent's route, unless it has expired.
     pub(crate) fn route(&self) -> Option<&Route> {
-        self.route.as_ref().filter(|(_, at)| at.elapsed() < ROUTE_LASTS).map(|(route, _)| route)
+        self.route.as_ref().filter(|(_, at)| at.elapsed() < ROUTE_LIFETIME).map(|(route, _)| route)
     }
 
-    /// Does not expire, since a hook may take long before this version is asked to end.
+    /// Returns whether another version takes over. That does not expire, since a hook may take long before this version
+    /// is asked to end.
     pub(crate) fn is_replaced(&self) -> bool {
         self.route.as_ref().is_some_and(|(route, _)| route.is_replaced)
     }
 
-    /// A version that is taken back hears no more from the agent, and keeps that route for its last requests.
+    /// Returns the route by which the old version is reached. A version that is taken back hears no more from the
+    /// agent, and keeps that route for its last requests.
     fn route_to_old(&self) -> Option<&Route> {
         let last =
             self.route.as_ref().map(|(route, _)| route).filter(|route| route.closes && route.is_replaced);
         self.route().or(last)
     }
 
+    /// Returns whether failed requests are repeated on the old version.
     pub(crate) fn repeats(&self) -> bool {
         self.route_to_old().is_some_and(|route| route.repeats && !route.old_version.is_empty())
     }
 
     pub(crate) fn next_of_old_version(&mut self) -> Option<SocketAddr> {
         self.turn = self.turn.wrapping_add(1);
-        let all = &self.route_to_old()?.old_version;
-        all.get(self.turn.checked_rem(all.len())?).copied()
+        let proxies = &self.route_to_old()?.old_version;
+        proxies.get(self.turn.checked_rem(proxies.len())?).copied()
     }
 
-    /// What was counted since the last time.
+    /// Returns the report, and resets its counts.
     pub(crate) fn take_report(&mut self) -> Report {
-        self.ledger.enter_waits(&mut self.report);
+        self.ledger.count_overdue(&mut self.report);
         let Report { address, is_loading, .. } = self.report;
         let waits_for = self.report.waits_for.clone();
         std::mem::replace(&mut self.report, Report { address, waits_for, is_loading, ..Report::default() })
@@ -95,8 +105,8 @@ impl State {
 
     pub(crate) fn next_of_new_version(&mut self) -> Option<SocketAddr> {
         self.turn = self.turn.wrapping_add(1);
-        let all = &self.route()?.to;
-        all.get(self.turn.checked_rem(all.len())?).copied()
+        let proxies = &self.route()?.to;
+        proxies.get(self.turn.checked_rem(proxies.len())?).copied()
     }
 }
 
@@ -126,16 +136,17 @@ impl Proxy {
         let _ = tokio::time::timeout_at(relays_until, self.relays.wait()).await;
     }
 
+    /// Takes each route that the agent sends, and replies with a report. Never returns.
     pub(crate) async fn answer_agent(self: Arc<Self>, listener: UnixListener) {
         loop {
-            let take = |route| {
+            let make_report = |route| {
                 let mut state = self.state();
                 state.set_route(route);
                 state.take_report()
             };
             match listener.accept().await {
                 // The agent asks again.
-                Ok((stream, _)) => drop(control::answer(stream, take).await),
+                Ok((stream, _)) => drop(control::answer(stream, make_report).await),
                 Err(_) => sleep(Duration::from_millis(50)).await,
             }
         }

@@ -9,15 +9,18 @@ use tokio::time::timeout;
 use crate::upstream::Upstream;
 
 /// A client that is silent for longer may wait for the server's greeting, as with SMTP.
-const CLIENT_FIRST: Duration = Duration::from_millis(100);
+const CLIENT_FIRST_TIMEOUT: Duration = Duration::from_millis(100);
 const METHODS: [&str; 10] =
     ["GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS", "PROPFIND", "QUERY", "PRI"];
-const LOOKED_AT: usize = 2_048;
+const PEEK_BYTES: usize = 2_048;
 
 /// Returns a connection to the program if the client's is to pass unread. No byte of either is taken.
-pub(crate) async fn unless_http(client: &TcpStream, upstream: &Upstream) -> io::Result<Option<TcpStream>> {
-    let mut first = vec![0; LOOKED_AT];
-    if let Ok(count) = timeout(CLIENT_FIRST, client.peek(&mut first)).await {
+pub(crate) async fn connect_unless_http(
+    client: &TcpStream,
+    upstream: &Upstream,
+) -> io::Result<Option<TcpStream>> {
+    let mut first = vec![0; PEEK_BYTES];
+    if let Ok(count) = timeout(CLIENT_FIRST_TIMEOUT, client.peek(&mut first)).await {
         return if is_http(&first[..count?]) { Ok(None) } else { upstream.connect().await.map(Some) };
     }
     let server = upstream.connect().await?;
@@ -29,7 +32,8 @@ pub(crate) async fn unless_http(client: &TcpStream, upstream: &Upstream) -> io::
     Ok((!speaks_http).then_some(server))
 }
 
-/// Redis has a `GET` too, and RTSP an `OPTIONS`, so a whole first line must name the protocol.
+/// Returns whether a client's first bytes begin an HTTP request. Redis has a `GET` too, and RTSP an `OPTIONS`, so a
+/// whole first line must name the protocol.
 fn is_http(first: &[u8]) -> bool {
     let text = String::from_utf8_lossy(first);
     let line = text.split_once('\n').map(|(line, _)| line);

@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-use crate::connections::{HEAD_TIME, Target, accept};
+use crate::connections::{HEAD_TIMEOUT, Target, accept};
 use crate::control::Route;
 use crate::counting::UPLOAD_PAUSE_MAX;
 use crate::shared::Proxy;
@@ -143,7 +143,7 @@ async fn slow_clients_are_cut_off_and_are_no_errors() {
     let mut upload = pair.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nhal").await;
     let (mut server, _) = pair.arrival().await;
     until(&mut server, "hal").await;
-    skip(HEAD_TIME.max(UPLOAD_PAUSE_MAX) + Duration::from_secs(10)).await;
+    skip(HEAD_TIMEOUT.max(UPLOAD_PAUSE_MAX) + Duration::from_secs(10)).await;
     for mut client in slow {
         assert!(is_closed(&mut client, PATIENCE).await);
     }
@@ -238,7 +238,7 @@ async fn a_request_that_hangs_counts_while_it_waits_and_is_no_success_when_its_c
     let client = pair.send(GET).await;
     let (mut server, _) = pair.arrival().await;
     skip(Duration::from_secs(6)).await;
-    let route = crate::routes::Asked::of(&Request::get("/").body(()).unwrap(), false).route;
+    let route = crate::routes::RequestInfo::of(&Request::get("/").body(()).unwrap(), false).route;
     assert_eq!(pair.proxy.state().take_report().served.of_route(route).times.unanswered(), 1);
     drop(client);
     assert!(is_closed(&mut server, PATIENCE).await);
@@ -249,7 +249,7 @@ async fn a_request_that_hangs_counts_while_it_waits_and_is_no_success_when_its_c
 
 #[tokio::test]
 async fn a_redirect_counts_as_the_page_that_it_leads_to() {
-    let route = crate::routes::Asked::of(&Request::get("/").body(()).unwrap(), false).route;
+    let route = crate::routes::RequestInfo::of(&Request::get("/").body(()).unwrap(), false).route;
     for (status, expected) in [(Some("200 OK"), (1, 0)), (Some("404 Not Found"), (0, 1)), (None, (1, 0))] {
         let pair = Pair::new().await;
         let mut steps = vec![("/", "301 Moved Permanently\r\nlocation: /moved")];
@@ -383,7 +383,7 @@ async fn a_model_is_judged_despite_an_upgrade_gets_a_local_host_and_no_credit_fo
 
 #[tokio::test]
 async fn a_client_that_has_given_up_during_the_start_counts_against_no_version() {
-    let route = crate::routes::Asked::of(&Request::get("/").body(()).unwrap(), false).route;
+    let route = crate::routes::RequestInfo::of(&Request::get("/").body(()).unwrap(), false).route;
     for (open_for_s, abandoned) in [(0, 0), (6, 1)] {
         let pair = Pair::new().await;
         pair.proxy.state().mark_open();

@@ -1,4 +1,5 @@
-//! Enters a request into the ledger while it is under way, and into the proxy's report when it ends.
+//! Counts a request: a [`Ticket`] keeps it in the ledger of open requests, and adds it to the proxy's report when it
+//! ends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,9 +8,9 @@ use groundswell_protocol::measure::Value;
 use groundswell_protocol::measure::traffic::RouteId;
 use hyper::StatusCode;
 
-use crate::counting::{Counter, Outcome, Sending};
-use crate::routes::Asked;
-use crate::shared::Proxy;
+use crate::counting::{Counter, Outcome, Progress};
+use crate::routes::RequestInfo;
+use crate::shared::{Proxy, State};
 
 /// A client that leaves sooner says nothing of how long the program takes.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(1);
@@ -21,8 +22,8 @@ pub(crate) struct Ticket {
 }
 
 impl Ticket {
-    pub(crate) fn new(proxy: &Arc<Proxy>, route: Option<RouteId>, sending: &Sending) -> Self {
-        let number = proxy.state().ledger.open(route, sending);
+    pub(crate) fn new(proxy: &Arc<Proxy>, route: Option<RouteId>, progress: &Progress) -> Self {
+        let number = proxy.state().ledger.open(route, progress);
         Self { proxy: Arc::clone(proxy), number }
     }
 
@@ -47,64 +48,77 @@ impl Drop for Ticket {
 }
 
 /// Counts a request to a program that serves no model.
-pub(crate) struct Routed {
+pub(crate) struct RouteCounter {
     ticket: Ticket,
-    asked: Asked,
+    request: RequestInfo,
 }
 
-impl Routed {
-    pub(crate) fn new(proxy: &Arc<Proxy>, asked: Asked, sending: &Sending) -> Self {
-        Self { ticket: Ticket::new(proxy, Some(asked.route), sending), asked }
+impl RouteCounter {
+    pub(crate) fn new(proxy: &Arc<Proxy>, request: RequestInfo, progress: &Progress) -> Self {
+        Self { ticket: Ticket::new(proxy, Some(request.route), progress), request }
+    }
+
+    /// Counts the request that was redirected to this one, if any: as refused if this page is missing, else as a success.
+    fn count_redirect_to_here(&self, state: &mut State, outcome: &Outcome) {
+        let Some(origin) = state.ledger.pending_redirects.take_origin_of(&self.request) else { return };
+        let route = state.report.served.of_route(origin.route);
+        if matches!(outcome.status, Some(StatusCode::NOT_FOUND | StatusCode::GONE)) {
+            route.refused += 1;
+            state.report.name_failing(origin.route, || origin.name(self.ticket.proxy.serves_files));
+        } else {
+            route.successes += 1;
+        }
     }
 }
 
-impl Counter for Routed {
+impl Counter for RouteCounter {
+    /// Adds the request to the totals, and to its route as an error, a refusal, an abandoned request or a success.
     fn count(&mut self, outcome: &Outcome) {
         let proxy = &self.ticket.proxy;
-        let asked = &self.asked;
+        let request = &self.request;
         // Any client gets these from a sound server, with a method or a version that it does not know.
-        let is_unknown = matches!(
+        let is_unsupported = matches!(
             outcome.status,
             Some(StatusCode::NOT_IMPLEMENTED | StatusCode::HTTP_VERSION_NOT_SUPPORTED)
         );
-        let is_error = outcome.is_error && !is_unknown;
+        let is_error = outcome.is_error && !is_unsupported;
         self.ticket.close(outcome, outcome.wait, is_error);
 
         let state = &mut *proxy.state();
-        let is_timed = state.ledger.is_counted_as_unanswered(self.ticket.number);
-        let is_loop =
-            outcome.status.is_some() && state.ledger.redirects.closes_loop(asked, outcome.location.as_ref());
-        if let Some(origin) = state.ledger.leads.take_origin_of(asked) {
-            let is_dead_end = matches!(outcome.status, Some(StatusCode::NOT_FOUND | StatusCode::GONE));
-            let route = state.report.served.of_route(origin.route);
-            if is_dead_end {
-                route.refused += 1;
-                state.report.name_failing(origin.route, || origin.name(proxy.serves_files));
-            } else {
-                route.successes += 1;
-            }
-        }
-        let is_not_repeated = is_error && asked.is_read() && !state.repeats();
+        let has_recorded_time = state.ledger.is_counted_as_unanswered(self.ticket.number);
+        let is_loop = outcome.status.is_some()
+            && state.ledger.redirects.record_and_find_loop(request, outcome.location.as_ref());
+        self.count_redirect_to_here(state, outcome);
+
+        let is_not_repeated = is_error && request.is_read() && !state.repeats();
         let has_just_opened = state.has_just_opened();
-        let route = state.report.served.of_route(asked.route);
-        route.repeats.skipped += u32::from(is_not_repeated);
+        let route = state.report.served.of_route(request.route);
+        if is_not_repeated {
+            route.repeats.skipped += 1;
+        }
         match (outcome.status, outcome.given_up_after) {
             _ if is_error => route.errors += 1,
-            (Some(status), _) if is_loop || asked.is_refused_by(status) => route.refused += 1,
+            (Some(status), _) if is_loop || request.is_refused_by(status) => route.refused += 1,
             (Some(status), _) if status.as_u16() >= 400 => return,
             // Its client has tired of waiting for the start, and not for this program's answer.
             (_, Some(wait)) if has_just_opened && wait < GIVEN_UP_AFTER => return,
             (_, Some(wait)) => {
                 route.abandoned += 1;
-                route.times.add_unanswered((wait >= GIVEN_UP_AFTER && !is_timed).into());
+                route.times.add_unanswered((wait >= GIVEN_UP_AFTER && !has_recorded_time).into());
             }
             (_, None) => {
-                let is_counted_later = state.ledger.leads.keep(asked, outcome.location.as_ref());
-                route.successes += u32::from(!is_counted_later);
+                let is_counted_later =
+                    state.ledger.pending_redirects.keep(request, outcome.location.as_ref());
+                if !is_counted_later {
+                    route.successes += 1;
+                }
                 let microseconds = Value::try_from(outcome.wait.as_micros()).unwrap_or(Value::MAX);
-                return route.times.add(microseconds, (!is_timed).into());
+                route.times.add(microseconds, u32::from(!has_recorded_time));
+                return;
             }
         }
-        state.report.name_failing(asked.route, || asked.name(proxy.serves_files));
+
+        // Only a request that has failed in some way comes this far.
+        state.report.name_failing(request.route, || request.name(proxy.serves_files));
     }
 }

@@ -11,17 +11,19 @@ use tokio::net::TcpStream;
 
 /// The preface, and an empty SETTINGS frame.
 const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-const SETTINGS: u8 = 4;
-const ANSWER_TIME: Duration = Duration::from_secs(5);
+const SETTINGS_FRAME_TYPE: u8 = 4;
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A server of HTTP/2 begins with SETTINGS. Any other answers with an error, or hangs up.
+/// Greets a server in HTTP/2, and returns whether it answers in kind. A server of HTTP/2 begins with SETTINGS. Any
+/// other answers with an error, or hangs up.
 pub(crate) async fn speaks_http2(mut stream: TcpStream) -> io::Result<bool> {
     stream.write_all(GREETING).await?;
     let mut head = [0; 4];
-    let read = tokio::time::timeout(ANSWER_TIME, stream.read_exact(&mut head)).await?;
-    Ok(read.is_ok() && head[0] == 0 && head[3] == SETTINGS)
+    let read = tokio::time::timeout(ANSWER_TIMEOUT, stream.read_exact(&mut head)).await?;
+    Ok(read.is_ok() && head[0] == 0 && head[3] == SETTINGS_FRAME_TYPE)
 }
 
+/// Rewrites an HTTP/2 request as HTTP/1.1.
 pub(crate) fn to_http1(request: &mut Request<Body>) {
     *request.version_mut() = Version::HTTP_11;
     let whole = std::mem::take(request.uri_mut());
@@ -33,8 +35,8 @@ pub(crate) fn to_http1(request: &mut Request<Body>) {
     headers.remove(TE);
     // HTTP/2 may split the one header that HTTP/1 allows.
     let cookies: Vec<_> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
-    if let Some(joined) =
-        HeaderValue::from_bytes(&cookies.join(&b"; "[..])).ok().filter(|_| cookies.len() > 1)
+    if cookies.len() > 1
+        && let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..]))
     {
         headers.insert(COOKIE, joined);
     }

@@ -21,16 +21,17 @@ use tokio::sync::{Mutex, OnceCell};
 
 use crate::translating::{speaks_http2, to_http1};
 
-/// Of a head, and of what is read or written at once, on either side of the proxy.
+/// The largest head, and the most that is read or written at once, on either side of the proxy.
 pub(crate) const BUFFER_MAX: usize = 64 << 10;
-/// Servers close an idle connection after a second or more. A request that is sent just then would be lost.
+/// How long an idle HTTP/1 connection is reused. Servers close an idle connection after a second or more. A request
+/// that is sent just then would be lost.
 const REUSE_WITHIN: Duration = Duration::from_millis(500);
 
 /// Ignores failed writes. A server may answer, say with 413, and close before it has read the request; if it has not
 /// answered, reading fails.
-struct Lenient(TcpStream);
+struct LenientStream(TcpStream);
 
-impl AsyncRead for Lenient {
+impl AsyncRead for LenientStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         task: &mut Context<'_>,
@@ -40,7 +41,7 @@ impl AsyncRead for Lenient {
     }
 }
 
-impl AsyncWrite for Lenient {
+impl AsyncWrite for LenientStream {
     fn poll_write(mut self: Pin<&mut Self>, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(task, bytes).map(|written| written.or(Ok(bytes.len())))
     }
@@ -50,8 +51,8 @@ impl AsyncWrite for Lenient {
         task: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let all = |_| Ok(parts.iter().map(|part| part.len()).sum());
-        Pin::new(&mut self.0).poll_write_vectored(task, parts).map(|written| written.or_else(all))
+        let total_length = |_| Ok(parts.iter().map(|part| part.len()).sum());
+        Pin::new(&mut self.0).poll_write_vectored(task, parts).map(|written| written.or_else(total_length))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -67,16 +68,18 @@ impl AsyncWrite for Lenient {
     }
 }
 
+/// Sends one client's requests to a server.
 pub(crate) struct Upstream {
     pub(crate) address: SocketAddr,
     /// Sent first on each connection.
     proxy_header: Option<Arc<str>>,
-    kept: Mutex<Option<Connection>>,
-    /// Found out once for all clients of a port. `None` for another proxy.
+    /// The connection that the next request may reuse.
+    cached: Mutex<Option<Connection>>,
+    /// Whether the program speaks HTTP/2, found out once for all clients of a port. It is `None` for another proxy.
     speaks_http2: Option<Arc<OnceCell<bool>>>,
 }
 
-/// Version 1 of the PROXY protocol. `None` stands for the proxy itself.
+/// Returns the header of version 1 of the PROXY protocol. `None` stands for a connection of the proxy itself.
 pub(crate) fn proxy_header(client_and_server: Option<[SocketAddr; 2]>) -> Arc<str> {
     let Some([from, to]) = client_and_server else { return "PROXY UNKNOWN\r\n".into() };
     let from_ip = from.ip().to_canonical();
@@ -87,22 +90,22 @@ pub(crate) fn proxy_header(client_and_server: Option<[SocketAddr; 2]>) -> Arc<st
 
 impl Upstream {
     pub(crate) fn new(address: SocketAddr, proxy_header: Option<Arc<str>>) -> Self {
-        Self { address, proxy_header, kept: Mutex::default(), speaks_http2: None }
+        Self { address, proxy_header, cached: Mutex::default(), speaks_http2: None }
     }
 
-    pub(crate) fn of_program(self, speaks_http2: Arc<OnceCell<bool>>) -> Self {
+    pub(crate) fn with_http2_cache(self, speaks_http2: Arc<OnceCell<bool>>) -> Self {
         Self { speaks_http2: Some(speaks_http2), ..self }
     }
 
-    /// Returns whether it speaks HTTP/2.
-    pub(crate) async fn greet(&self) -> io::Result<bool> {
+    /// Opens a connection to find out whether the server speaks HTTP/2.
+    pub(crate) async fn probe_http2(&self) -> io::Result<bool> {
         speaks_http2(self.connect().await?).await
     }
 
     async fn needs_http1(&self) -> bool {
         let Some(known) = &self.speaks_http2 else { return false };
         // A server of HTTP/2 would not have kept silent.
-        !known.get_or_try_init(|| self.greet()).await.is_ok_and(|speaks| *speaks)
+        !known.get_or_try_init(|| self.probe_http2()).await.is_ok_and(|speaks| *speaks)
     }
 
     pub(crate) async fn connect(&self) -> io::Result<TcpStream> {
@@ -118,38 +121,42 @@ impl Upstream {
         let stream = self.connect().await?;
         match version {
             Version::HTTP_2 => Connection::http2(Box::new(stream), BUFFER_MAX).await,
-            _ => Connection::http1(Box::new(Lenient(stream)), BUFFER_MAX).await,
+            _ => Connection::http1(Box::new(LenientStream(stream)), BUFFER_MAX).await,
         }
     }
 
-    /// Over a connection that serves nothing else.
+    /// Sends a request over a new connection that serves nothing else.
     pub(crate) async fn send_once(&self, request: Request<Body>) -> io::Result<Response<Incoming>> {
         let mut connection = self.open(request.version()).await?;
         connection.send(request).await.map_err(|failure| failure.error)
     }
 
-    /// `idle` is the time since the answer before has ended.
+    /// Sends a request, over the cached connection if possible. If a reused one fails, a request that is safe to repeat
+    /// is sent once more. `idle` is the time since the previous answer has ended.
     pub(crate) async fn send(
         &self,
         mut request: Request<Body>,
         idle: Duration,
     ) -> io::Result<Response<Incoming>> {
-        let is_shared = request.version() == Version::HTTP_2;
-        if is_shared && Box::pin(self.needs_http1()).await {
+        let is_http2 = request.version() == Version::HTTP_2;
+        if is_http2 && Box::pin(self.needs_http1()).await {
             to_http1(&mut request);
             // Its client's other requests must not wait for it.
             let mut response = Box::pin(self.send_once(request)).await?;
             response.headers_mut().remove(TRANSFER_ENCODING);
             return Ok(response);
         }
-        let mut kept = self.kept.lock().await;
-        kept.take_if(|connection| !connection.is_ready() || !is_shared && idle >= REUSE_WITHIN);
-        let is_reused = kept.is_some();
-        let connection = match &mut *kept {
+
+        let mut cached = self.cached.lock().await;
+        let is_stale = !is_http2 && idle >= REUSE_WITHIN;
+        cached.take_if(|connection| !connection.is_ready() || is_stale);
+        let is_reused = cached.is_some();
+        let connection = match &mut *cached {
             Some(connection) => connection,
             // Boxed, since the future of every request would have its size.
-            None => kept.insert(Box::pin(self.open(request.version())).await?),
+            None => cached.insert(Box::pin(self.open(request.version())).await?),
         };
+
         let may_repeat = is_reused && request.method().is_idempotent() && request.body().is_end_stream();
         let mut copy = None;
         if may_repeat {
@@ -157,19 +164,23 @@ impl Upstream {
             copy = Some(head.clone());
             request = Request::from_parts(head, body);
         }
+
         let answer = connection.send(request);
-        drop(kept);
+        drop(cached);
         match answer.await {
             Ok(response) => Ok(response),
             Err(Failure { unsent, error }) => {
-                let again = unsent.filter(|_| is_reused).map(|request| *request);
-                let again = again.or(copy.map(|head| Request::from_parts(head, Body::empty())));
-                Box::pin(self.send_once(again.ok_or(error)?)).await
+                let retry = match (unsent, copy) {
+                    (Some(request), _) if is_reused => *request,
+                    (_, Some(head)) => Request::from_parts(head, Body::empty()),
+                    _ => return Err(error),
+                };
+                Box::pin(self.send_once(retry)).await
             }
         }
     }
 
-    /// Fails for an answer of more than `bytes_max`.
+    /// Sends a request, and returns the status and the whole body. Fails for an answer of more than `bytes_max`.
     pub(crate) async fn fetch(
         &self,
         request: Request<Body>,

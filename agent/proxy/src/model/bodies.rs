@@ -1,4 +1,5 @@
-//! The bodies that are kept, to be sent twice or judged.
+//! Buffers a model's requests in memory, within limits, so that they can be sent twice. Answers that are kept to be
+//! judged share those limits.
 
 use std::io;
 use std::sync::LazyLock;
@@ -10,15 +11,17 @@ use hyper::body::Bytes;
 
 /// No more of a request or an answer is kept.
 pub(super) const BODY_MAX: usize = 1 << 20;
-/// For all that are kept. One that finds no room passes through like a large one.
+/// The memory for all buffered bodies. One that does not fit passes through like a large one.
 pub(super) static KEPT: LazyLock<Budget> = LazyLock::new(|| Budget::new(128 * BODY_MAX, 16 << 10));
 
 pub(super) enum Upload {
+    /// The whole body is in memory.
     Whole(Bytes),
+    /// The body is streamed, and can be sent only once.
     Large(Body),
 }
 
-/// The size of a chunked body shows only as it is read.
+/// Reads the body into memory if it fits. The size of a chunked body shows only as it is read.
 pub(super) async fn read_if_small(body: Body) -> io::Result<Upload> {
     let mut read = Vec::new();
     let mut rest = body.into_data_stream();

@@ -1,4 +1,7 @@
-//! A request for a model: which version answers it, whether it is copied, and what its answer says.
+//! Handles a request for a model: which version answers it, whether it is copied, and what its answer says.
+//!
+//! During a trial the old version's proxy can involve the new version in two ways. With *A/B*, that answers a share of
+//! the clients. With *shadow*, it gets copies of some requests, and its answers are only compared.
 
 mod bodies;
 pub mod validating;
@@ -23,7 +26,7 @@ use self::bodies::{BODY_MAX, KEPT, Upload, read_if_small};
 use self::validating::VALIDATION_HEADER;
 use crate::activity::Busy;
 use crate::control::Copies;
-use crate::counting::{Counter, Outcome, Sending, Tap, cut_off};
+use crate::counting::{Counter, Outcome, Progress, Tap, cut_off};
 use crate::failures::has_type;
 use crate::shared::{Proxy, State};
 use crate::tickets::Ticket;
@@ -33,105 +36,142 @@ pub(crate) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarde
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const COPY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Copies that are under way.
+/// Limits the shadow copies that are under way.
 static COPIES: Semaphore = Semaphore::const_new(8);
 
+/// Returns a proxy of the new version, if A/B gives this client to that.
 fn ab_target(state: &mut State, headers: &HeaderMap) -> Option<SocketAddr> {
-    is_in_share(state.route()?.ab.as_ref()?, headers).then(|| state.next_of_new_version())?
+    let ab = state.route()?.ab.as_ref()?;
+    if is_in_share(ab, headers) { state.next_of_new_version() } else { None }
 }
 
+/// Returns a proxy of the new version, if this request is drawn to be copied.
 fn shadow_target(state: &mut State) -> Option<SocketAddr> {
-    let share = Some(state.route()?.shadow).filter(|share| *share > 0)?;
+    let share = state.route()?.shadow;
+    if share <= 0 {
+        return None;
+    }
     // Copying every nth request would see only one kind of those that a client sends in turn.
-    (i64::from(getrandom::u32().ok()?) % ONE < share).then(|| state.next_of_new_version())?
+    let drawn = i64::from(getrandom::u32().ok()?) % ONE;
+    if drawn < share { state.next_of_new_version() } else { None }
 }
 
+/// Returns whether a client belongs to the new version, by a hash of the header `ab.by` or else of its address.
 fn is_in_share(ab: &Ab, headers: &HeaderMap) -> bool {
     let named = ab.by.as_ref().and_then(|name| headers.get(name)).map(HeaderValue::as_bytes);
     let address = || headers.get(FORWARDED_FOR)?.as_bytes().split(|byte| *byte == b',').next();
     let client = named.filter(|name| !name.is_empty()).or_else(address).unwrap_or_default();
-    let [one, two, three, four, ..] = *blake3::hash(client.trim_ascii()).as_bytes();
-    i64::from(u32::from_le_bytes([one, two, three, four])) % ONE < ab.share
+    let [a, b, c, d, ..] = *blake3::hash(client.trim_ascii()).as_bytes();
+    i64::from(u32::from_le_bytes([a, b, c, d])) % ONE < ab.share
 }
 
 fn request_of(head: &Parts, body: &Bytes) -> Request<Body> {
     Request::from_parts(head.clone(), Body::from(body.clone()))
 }
 
-/// A server on 127.0.0.1 may refuse other names, as Ollama does.
-fn address_to(server: SocketAddr, request: &mut Request<Body>) {
+/// Addresses the request to `server`, and keeps the client's name for it in `X-Forwarded-Host`. A server on 127.0.0.1
+/// may refuse other names, as Ollama does.
+fn rewrite_host(server: SocketAddr, request: &mut Request<Body>) {
     let server = server.to_string();
     let mut uri = request.uri().clone().into_parts();
-    let of_uri = uri.authority.take().and_then(|name| HeaderValue::from_str(name.as_str()).ok());
-    uri.authority = of_uri.as_ref().and_then(|_| server.parse().ok());
+    let uri_host = uri.authority.take().and_then(|name| HeaderValue::from_str(name.as_str()).ok());
+    if uri_host.is_some() {
+        uri.authority = server.parse().ok();
+    }
     *request.uri_mut() = Uri::from_parts(uri).unwrap_or_default();
+
     let headers = request.headers_mut();
-    let named = headers.remove(HOST);
-    headers.extend(named.as_ref().and_then(|_| Some((HOST, server.parse().ok()?))));
-    if let Some(name) = named.or(of_uri) {
+    let header_host = headers.remove(HOST);
+    if header_host.is_some()
+        && let Ok(host) = server.parse()
+    {
+        headers.insert(HOST, host);
+    }
+    if let Some(name) = header_host.or(uri_host) {
         headers.entry(FORWARDED_HOST).or_insert(name);
     }
 }
 
-/// Prepares any request to a model's server, and says whether it is for the model.
-pub(crate) fn takes(proxy: &Proxy, server: &Upstream, request: &mut Request<Body>) -> bool {
-    address_to(server.address, request);
-    let mut paths = proxy.answers.iter().flat_map(|answers| &answers.paths);
-    let is_named = paths.any(|path| path == request.uri().path());
-    let is_validation = request.headers().contains_key(VALIDATION_HEADER);
-    proxy.state().report.other_posts +=
-        u64::from(!is_named && !is_validation && request.method() == Method::POST);
-    is_named
+/// Prepares any request to a model's server, and counts a POST to a path that is not the model's.
+pub(crate) fn prepare(proxy: &Proxy, server: &Upstream, request: &mut Request<Body>) {
+    rewrite_host(server.address, request);
+    if request.method() == Method::POST && !has_model_path(proxy, request) && !is_validation(request) {
+        proxy.state().report.other_posts += 1;
+    }
+}
+
+/// Returns whether a client asks the model itself, so that the request goes to [`answer`].
+pub(crate) fn is_for_model(proxy: &Proxy, request: &Request<Body>) -> bool {
+    has_model_path(proxy, request)
         && ![Method::HEAD, Method::OPTIONS].contains(request.method())
-        && !is_validation
+        && !is_validation(request)
         && !request.headers().contains_key(UPGRADE)
 }
 
-pub(crate) struct Asked {
+fn has_model_path(proxy: &Proxy, request: &Request<Body>) -> bool {
+    let Some(answers) = &proxy.answers else { return false };
+    answers.paths.iter().any(|path| path == request.uri().path())
+}
+
+fn is_validation(request: &Request<Body>) -> bool {
+    request.headers().contains_key(VALIDATION_HEADER)
+}
+
+pub(crate) struct ModelRequest {
     pub(crate) request: Request<Body>,
-    pub(crate) sending: Sending,
+    pub(crate) progress: Progress,
     pub(crate) busy: Busy,
-    /// It does not come from another proxy.
+    /// It may be sent on to the new version, since it does not come from another proxy.
     pub(crate) may_route: bool,
 }
 
-pub(crate) async fn answer(proxy: &Arc<Proxy>, server: &Upstream, asked: Asked) -> Response<Body> {
-    let Asked { request, sending, busy, may_route } = asked;
+/// Has a request answered: by the new version if A/B says so, and by this proxy's own `server` otherwise or if that
+/// fails.
+pub(crate) async fn answer(proxy: &Arc<Proxy>, server: &Upstream, request: ModelRequest) -> Response<Body> {
+    let ModelRequest { request, progress, busy, may_route } = request;
     let (mut head, body) = request.into_parts();
     head.headers.remove(ACCEPT_ENCODING);
-    let other = may_route.then(|| ab_target(&mut proxy.state(), &head.headers)).flatten();
-    let other = other.map(|address| Upstream::new(address, None));
+    let new_version = if may_route { ab_target(&mut proxy.state(), &head.headers) } else { None };
+    let new_version = new_version.map(|address| Upstream::new(address, None));
+
     // A call of gRPC may wait for an answer before it sends the rest.
     let is_grpc = has_type(&head.headers, "application/grpc");
-    let judged = |copy| {
+    let counting_tap = |copy| {
         let share = (!is_grpc).then(|| KEPT.share());
-        let ticket = Ticket::new(proxy, None, &sending);
-        let counter = Judged { ticket, began: Instant::now(), body: Vec::new(), share, copy };
-        Tap::new(counter, sending.clone())
+        let ticket = Ticket::new(proxy, None, &progress);
+        let counter = AnswerCounter { ticket, began: Instant::now(), body: Vec::new(), share, copy };
+        Tap::new(counter, progress.clone())
     };
-    let body = match if is_grpc { Ok(Upload::Large(body)) } else { read_if_small(body).await } {
+
+    let upload = if is_grpc { Ok(Upload::Large(body)) } else { read_if_small(body).await };
+    let body = match upload {
         Ok(Upload::Whole(body)) => body,
         Ok(Upload::Large(body)) => {
             // It can be sent only once.
             let request = Request::from_parts(head, body);
-            return match other {
-                Some(other) => Tap::new((), sending).watch(other.send_once(request).await, busy),
-                None => judged(None).watch(server.send_once(request).await, busy),
+            return match new_version {
+                Some(new_version) => {
+                    Tap::uncounted(progress).watch(new_version.send_once(request).await, busy)
+                }
+                None => counting_tap(None).watch(server.send_once(request).await, busy),
             };
         }
         Err(_) => return cut_off(),
     };
-    if let Some(other) = other
-        && let Ok(answer) = other.send_once(request_of(&head, &body)).await
+
+    if let Some(new_version) = new_version
+        && let Ok(answer) = new_version.send_once(request_of(&head, &body)).await
         && !answer.status().is_server_error()
     {
-        return Tap::new((), sending).watch(Ok(answer), busy);
+        return Tap::uncounted(progress).watch(Ok(answer), busy);
     }
-    let shadow = may_route.then(|| shadow_target(&mut proxy.state())).flatten();
-    let tap = judged(shadow.map(|to| (to, request_of(&head, &body))));
+
+    let shadow = if may_route { shadow_target(&mut proxy.state()) } else { None };
+    let tap = counting_tap(shadow.map(|to| (to, request_of(&head, &body))));
     tap.watch(server.send_once(request_of(&head, &body)).await, busy)
 }
 
+/// Sends a shadow copy to the new version, and compares its answer with this version's `own`.
 async fn compare_with_copy(answers: &Answers, to: SocketAddr, request: Request<Body>, own: Answer) -> Copies {
     let mut copies = Copies { sent: 1, ..Copies::default() };
     let answer = match timeout(COPY_TIMEOUT, Upstream::new(to, None).fetch(request, 32 * BODY_MAX)).await {
@@ -152,22 +192,26 @@ async fn compare_with_copy(answers: &Answers, to: SocketAddr, request: Request<B
 }
 
 /// Keeps an answer of the proxy's own server, and judges it when it is complete.
-struct Judged {
+struct AnswerCounter {
     ticket: Ticket,
     began: Instant,
     body: Vec<u8>,
-    /// `None` once there was no room for the body. Its content is then not judged.
+    /// The body's part of the memory budget. It is `None` if the body is not kept, whose content is then not judged.
     share: Option<Share>,
+    /// The shadow copy to send once this answer has succeeded, and where to.
     copy: Option<(SocketAddr, Request<Body>)>,
 }
 
-impl Counter for Judged {
+impl Counter for AnswerCounter {
     fn read(&mut self, data: &[u8]) {
         let data = &data[..data.len().min(BODY_MAX - self.body.len())];
-        self.share.take_if(|share| !share.try_grow(data.len()));
-        match self.share {
-            Some(_) => self.body.extend_from_slice(data),
-            None => self.body = Vec::new(),
+        if let Some(share) = &mut self.share
+            && share.try_grow(data.len())
+        {
+            self.body.extend_from_slice(data);
+        } else {
+            self.share = None;
+            self.body = Vec::new();
         }
     }
 
@@ -179,6 +223,7 @@ impl Counter for Judged {
             proxy.state().report.refused += 1;
             return;
         }
+
         let is_whole = outcome.status.is_some_and(|status| status.is_success()) && self.share.is_some();
         let answer = is_whole.then(|| answers.read(&self.body));
         let is_error = outcome.is_error || answer == Some(Answer::NotANumber);
@@ -186,8 +231,11 @@ impl Counter for Judged {
         if let Some(Answer::Json(json)) = &answer {
             proxy.state().report.answers.add(answers.label_of(json).as_deref(), answers.score_of(json));
         }
-        if let Some(((to, request), own)) = self.copy.take().zip(answer.filter(|_| !is_error))
-            && let Ok(place) = COPIES.try_acquire()
+
+        if let Some((to, request)) = self.copy.take()
+            && let Some(own) = answer
+            && !is_error
+            && let Ok(permit) = COPIES.try_acquire()
             && !proxy.ending.is_cancelled()
         {
             let proxy = Arc::clone(proxy);
@@ -195,7 +243,7 @@ impl Counter for Judged {
             tokio::spawn(async move {
                 let copies = compare_with_copy(&answers, to, request, own).await;
                 proxy.state().report.copies.merge(copies);
-                drop(place);
+                drop(permit);
             });
         }
     }

@@ -1,4 +1,4 @@
-//! Has one server answer a validation set.
+//! Scores a model's server on a validation set: a file with one request a line, and the answer that is expected.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -19,13 +19,14 @@ const ANSWER_MAX: usize = 32 << 20;
 
 #[derive(Debug, Default)]
 pub struct Score {
-    /// In millionths; `None` if no line expects anything.
+    /// The share of right answers in millionths, or `None` if no line expects anything.
     pub value: Option<Value>,
     /// The first thing that a working model would not have done. It has none of the model's output.
     pub fault: Option<String>,
 }
 
-/// With `rests`, it pauses for as long as each answer took, which leaves clients half of the server's time.
+/// Sends each case to the server at `to`, and scores the answers. With `rests`, it pauses for as long as each answer
+/// took, which leaves clients half of the server's time.
 pub async fn score(to: SocketAddr, cases: &[Case], answers: &Answers, rests: bool) -> Score {
     let mut right = 0;
     let mut absent = Vec::new();
@@ -39,15 +40,17 @@ pub async fn score(to: SocketAddr, cases: &[Case], answers: &Answers, rests: boo
                 fault.get_or_insert(format!("it answers NaN to line {}", case.line));
             }
             Ok(Some(Outcome::Wrong) | None) => {}
-            Err(why) => drop(fault.get_or_insert(format!("it gives no answer to line {}: {why}", case.line))),
+            Err(why) => {
+                fault.get_or_insert(format!("it gives no answer to line {}: {why}", case.line));
+            }
         }
         tokio::time::sleep(if rests { began.elapsed() } else { Duration::ZERO }).await;
     }
+
     let expected: Value = cases.iter().map(|case| Value::from(case.expect.is_some())).sum();
     // Two versions would be equally bad at a set that does not fit their answers.
-    if let Some(line) =
-        absent.first().filter(|_| Value::try_from(2 * absent.len()).is_ok_and(|twice| twice > expected))
-    {
+    let are_most_absent = Value::try_from(2 * absent.len()).is_ok_and(|twice| twice > expected);
+    if are_most_absent && let Some(line) = absent.first() {
         fault.get_or_insert(format!(
             "most answers lack what is expected, as for line {line}: check `label`, `score` and `expect`"
         ));
@@ -57,6 +60,7 @@ pub async fn score(to: SocketAddr, cases: &[Case], answers: &Answers, rests: boo
     Score { value: (right * ONE).checked_div(expected), fault }
 }
 
+/// Sends one case, and judges the answer.
 async fn ask(to: SocketAddr, case: &Case, answers: &Answers) -> Result<Option<Outcome>, String> {
     let path = case.path.as_ref().or(answers.paths.first()).map_or("/", String::as_str);
     let request = Request::post(path)
@@ -67,8 +71,8 @@ async fn ask(to: SocketAddr, case: &Case, answers: &Answers) -> Result<Option<Ou
     let request = request.map_err(|error| error.to_string())?;
     let (status, body) =
         Upstream::new(to, None).fetch(request, ANSWER_MAX).await.map_err(|error| error.to_string())?;
-    match status.is_success() {
-        true => Ok(case.judge(&answers.read(&body), answers)),
-        false => Err(format!("POST {path} has status {status}")),
+    if !status.is_success() {
+        return Err(format!("POST {path} has status {status}"));
     }
+    Ok(case.judge(&answers.read(&body), answers))
 }

@@ -1,6 +1,7 @@
-//! The proxy before a container. It connects to the container's own address, so the engine opens no port.
+//! Runs the proxy before a container. It connects to the container's own address, so the engine opens no port.
 //!
-//! Its child needs the rights of root for the engine. The proxy gives them up, and ends the child by closing their line.
+//! Its child is the container's wrapper, which needs the rights of root for the engine. The proxy gives those up, so it
+//! ends the child by closing the socket between them.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,12 +16,13 @@ use tokio::net::unix::OwnedReadHalf;
 use tokio::net::{TcpListener, UnixStream};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{LAST_ANSWERS_TIME, Settings, begin, open, spawn};
+use super::{LAST_ANSWERS_TIME, Settings, accept_clients, spawn, start_proxy};
 use crate::shared::Proxy;
 use crate::{control, readiness};
 
 const NOBODY: u32 = 65_534;
 
+/// Starts the wrapper, and serves clients from when the container is ready until it ends or SIGTERM comes.
 pub(super) async fn serve(
     command: &[String],
     settings: Settings,
@@ -29,22 +31,27 @@ pub(super) async fn serve(
     let mut terminate = signal(SignalKind::terminate())?;
     let control = control::listen()?;
     let direct = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-    let (near, far) = std::os::unix::net::UnixStream::pair()?;
-    let mut child = spawn(command, |child| child.stdin(OwnedFd::from(far)))?;
-    let proxy = begin(&settings, control, false);
+    let (our_end, child_end) = std::os::unix::net::UnixStream::pair()?;
+    let mut child = spawn(command, |child| child.stdin(OwnedFd::from(child_end)))?;
+    let proxy = start_proxy(&settings, control, false);
     give_up_root();
-    near.set_nonblocking(true)?;
-    let (from, mut to) = UnixStream::from_std(near)?.into_split();
-    let mut news = BufReader::new(from).lines();
+
+    our_end.set_nonblocking(true)?;
+    let (reader, mut writer) = UnixStream::from_std(our_end)?.into_split();
+    let mut news = BufReader::new(reader).lines();
+
     let until_ended = async {
         let Some(addresses) = until_listening(&proxy, &mut news).await else { return Ok(()) };
-        let mut targets: Vec<_> =
-            addresses.into_iter().enumerate().map(|(index, at)| settings.target(index, at)).collect();
+        let mut targets: Vec<_> = addresses
+            .into_iter()
+            .enumerate()
+            .map(|(index, address)| settings.target(index, address))
+            .collect();
         let opening = async {
             if let Some(first) = targets.first_mut() {
-                *first = readiness::wait(&proxy, *first, settings.sign(*first), None).await;
+                *first = readiness::wait(&proxy, *first, settings.ready_check(*first), None).await;
             }
-            open(&proxy, direct, sockets, targets)?;
+            accept_clients(&proxy, direct, sockets, targets)?;
             std::future::pending().await
         };
         tokio::select! { failed = opening => failed, _ = news.next_line() => io::Result::Ok(()) }
@@ -56,13 +63,14 @@ pub(super) async fn serve(
             Ok(())
         }
     };
+
     proxy.finish(LAST_ANSWERS_TIME).await;
     // It may have ended already.
-    let _ = to.shutdown().await;
+    let _ = writer.shutdown().await;
     outcome.and(child.wait().await)
 }
 
-/// `None` if the container ends first.
+/// Waits for the container's addresses. Returns `None` if it ends first.
 async fn until_listening(
     proxy: &Proxy,
     news: &mut Lines<BufReader<OwnedReadHalf>>,
@@ -75,7 +83,8 @@ async fn until_listening(
     }
 }
 
-/// The process must have one thread. A user namespace may have no such user, and then it stays what it is.
+/// Switches to the user `nobody`. The process must have one thread. A user namespace may have no such user, and then it
+/// stays what it is.
 fn give_up_root() {
     let user = Uid::from_raw(NOBODY);
     let group = Gid::from_raw(NOBODY);

@@ -26,34 +26,37 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::connections::{Target, accept};
 use crate::control::{self, Report};
 use crate::folder::FOLDER_COMMAND;
-use crate::readiness::{self, CLOSED_MAX, Sign};
+use crate::readiness::{self, CLOSED_MAX, ReadyCheck};
 use crate::shared::Proxy;
 
 /// The hidden subcommands of `swell` that must call [`run`]. Units that earlier agents wrote for models name the second.
 pub const PROXY_COMMAND: &str = "proxy";
 pub const MODEL_PROXY_COMMAND: &str = "model-proxy";
+/// Passes the [`Settings`] to the proxy, as JSON.
 pub const SETTINGS_VARIABLE: &str = "SWELL_MODEL_PROXY";
-/// Below the kernel's range for outgoing connections, one of which could take the port while the program starts.
+/// The ports that programs are given. They lie below the kernel's range for outgoing connections, one of which could
+/// take the port while the program starts.
 const SERVER_PORTS: std::ops::Range<u16> = 20_000..30_000;
-/// For a server's last bytes, and the error answers to requests that it took with it.
+/// How long to wait for an ended server's last bytes, and for the error answers to requests that it took with it.
 const LAST_ANSWERS_TIME: Duration = Duration::from_millis(200);
 
+/// What the agent tells a proxy at its start.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Settings {
-    /// Their names, in the order of the sockets.
+    /// The names of the ports, in the order of the sockets.
     pub ports: Vec<String>,
     /// The server's variables that name a port, with that not yet filled in.
     pub environment: BTreeMap<String, String>,
-    /// Of the first port. Without one, the server is ready when it listens.
+    /// The path on the first port that answers once the server is ready. Without one, it is ready when it listens.
     pub ready_path: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ready_headers: Vec<(String, String)>,
-    /// Set for a model.
+    /// How to read the answers, if the program serves a model.
     pub answers: Option<Answers>,
     /// How long requests may take once the service is asked to end.
     pub finish_within: Duration,
-    /// By port. A model needs none: its first port is HTTP, and the others pass unread.
+    /// The protocol of each port, by name. A model needs none: its first port is HTTP, and the others pass unread.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub passing: BTreeMap<String, Passing>,
     /// Without a `ready_path`, the first port must answer `GET /` with no server error.
@@ -65,6 +68,7 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Describes the port at `index`, which the program serves at `address`.
     fn target(&self, index: usize, address: SocketAddr) -> Target {
         let protocol = if index == 0 { Protocol::Http } else { Protocol::Tcp };
         let named = self.passing.get(&self.ports[index]).copied();
@@ -76,23 +80,26 @@ impl Settings {
         }
     }
 
-    fn sign(&self, first: Target) -> Sign<'_> {
+    /// Returns how to tell that the program serves its first port.
+    fn ready_check(&self, first: Target) -> ReadyCheck<'_> {
         match &self.ready_path {
-            Some(path) => Sign::Passes(path, &self.ready_headers),
-            None if self.must_answer && first.passing.protocol == Protocol::Http => Sign::Answers,
-            None => Sign::Listens,
+            Some(path) => ReadyCheck::Passes(path, &self.ready_headers),
+            None if self.must_answer && first.passing.protocol == Protocol::Http => ReadyCheck::Answers,
+            None => ReadyCheck::Listens,
         }
     }
 
-    fn variable(&self, index: usize) -> String {
-        match index == 0 && !self.passing.is_empty() {
-            true => PORT_VARIABLE.to_owned(),
-            false => variable_name("SWELL_PORT", &self.ports[index]),
+    /// Returns the name of the variable that tells the program its port at `index`.
+    fn port_variable(&self, index: usize) -> String {
+        if index == 0 && !self.passing.is_empty() {
+            PORT_VARIABLE.to_owned()
+        } else {
+            variable_name("SWELL_PORT", &self.ports[index])
         }
     }
 }
 
-/// Returns the server's exit code.
+/// Runs `command` as the server behind this proxy, and returns its exit code.
 pub fn run(command: &[String]) -> io::Result<u8> {
     let settings =
         std::env::var(SETTINGS_VARIABLE).map_err(|_| io::Error::other("only the agent starts a proxy"))?;
@@ -101,15 +108,18 @@ pub fn run(command: &[String]) -> io::Result<u8> {
     let take =
         |index| inherited.take_tcp_listener(index)?.ok_or_else(|| io::Error::other("a socket is missing"));
     let sockets = (0..settings.ports.len()).map(take).collect::<io::Result<Vec<_>>>()?;
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let status = match settings.is_container {
-        true => runtime.block_on(container::serve(command, settings, sockets))?,
-        false => runtime.block_on(serve(command, settings, sockets))?,
+    let status = if settings.is_container {
+        runtime.block_on(container::serve(command, settings, sockets))?
+    } else {
+        runtime.block_on(serve(command, settings, sockets))?
     };
     let code = status.code().or_else(|| Some(128 + status.signal()?));
     Ok(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
 }
 
+/// Starts the server, and serves clients from when it is ready until it exits, closes its port, or SIGTERM comes.
 async fn serve(
     command: &[String],
     settings: Settings,
@@ -122,19 +132,11 @@ async fn serve(
     let direct = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let mut server = start_server(command, &settings, &addresses)?;
     let serves_files = command.get(1).is_some_and(|word| word == FOLDER_COMMAND);
-    let proxy = begin(&settings, control, serves_files);
+    let proxy = start_proxy(&settings, control, serves_files);
+
     let serving = async {
-        let mut targets = Vec::new();
-        for (index, address) in addresses.into_iter().enumerate() {
-            let target = settings.target(index, address);
-            let sign = if index == 0 { settings.sign(target) } else { Sign::Listens };
-            // A model's server need not use its other ports.
-            targets.push(match index == 0 || settings.answers.is_none() {
-                true => readiness::wait(&proxy, target, sign, Some(&settings.variable(index))).await,
-                false => target,
-            });
-        }
-        let first = open(&proxy, direct, sockets, targets)?;
+        let targets = wait_for_ports(&proxy, &settings, addresses).await;
+        let first = accept_clients(&proxy, direct, sockets, targets)?;
         readiness::until_closed(first.address).await;
         Ok::<_, io::Error>(())
     };
@@ -146,25 +148,24 @@ async fn serve(
                 break true;
             }
             Some(reload) = reloads.recv() => {
-                pid_of(&server).into_iter().for_each(|pid| _ = kill_process(pid, reload));
+                if let Some(pid) = pid_of(&server) {
+                    let _ = kill_process(pid, reload);
+                }
             }
             _ = terminate.recv() => break false,
             status = server.wait() => {
                 // An exit code is passed on, and the server's own last line says more.
-                let killed = status.iter().filter(|status| status.code().is_none());
-                killed.for_each(|status| print_error(&format_args!("the server has ended: {status}")));
+                if let Ok(status) = &status && status.code().is_none() {
+                    print_error(&format_args!("the server has ended: {status}"));
+                }
                 proxy.finish(LAST_ANSWERS_TIME).await;
                 return status;
             }
         }
     };
+
     proxy.finish(settings.finish_within).await;
-    let group = pid_of(&server);
-    let descendants = Descendants::watch();
-    group.into_iter().for_each(|group| _ = kill_process_group(group, Signal::TERM));
-    let status = server.wait().await;
-    // A shell or npm ends at once, and the runner kills whatever outlives this proxy.
-    descendants.end(group).await;
+    let status = stop_server(&mut server).await;
     proxy.finish(LAST_ANSWERS_TIME).await;
     if has_closed_port {
         return Err(io::Error::other(format!(
@@ -174,8 +175,38 @@ async fn serve(
     status
 }
 
+/// Waits until the server is ready on its ports, and returns where to send the clients of each.
+async fn wait_for_ports(proxy: &Arc<Proxy>, settings: &Settings, addresses: Vec<SocketAddr>) -> Vec<Target> {
+    let mut targets = Vec::new();
+    for (index, address) in addresses.into_iter().enumerate() {
+        let mut target = settings.target(index, address);
+        let check = if target.is_first { settings.ready_check(target) } else { ReadyCheck::Listens };
+        // A model's server need not use its other ports.
+        if target.is_first || settings.answers.is_none() {
+            target = readiness::wait(proxy, target, check, Some(&settings.port_variable(index))).await;
+        }
+        targets.push(target);
+    }
+    targets
+}
+
+/// Sends SIGTERM to the server's process group, and waits until all its descendants have ended.
+async fn stop_server(server: &mut Child) -> io::Result<ExitStatus> {
+    let group = pid_of(server);
+    let descendants = Descendants::watch();
+    if let Some(group) = group {
+        let _ = kill_process_group(group, Signal::TERM);
+    }
+    let status = server.wait().await;
+    // A shell or npm ends at once, and the runner kills whatever outlives this proxy.
+    descendants.end(group).await;
+    status
+}
+
+/// Raises the limit of open files, and begins to answer the agent.
+///
 /// Call once the program has started, since some cannot use more descriptors than is usual.
-fn begin(settings: &Settings, control: tokio::net::UnixListener, serves_files: bool) -> Arc<Proxy> {
+fn start_proxy(settings: &Settings, control: tokio::net::UnixListener, serves_files: bool) -> Arc<Proxy> {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     let proxy = Arc::new(Proxy::new(settings.answers.clone(), serves_files));
@@ -184,7 +215,7 @@ fn begin(settings: &Settings, control: tokio::net::UnixListener, serves_files: b
 }
 
 /// Lets clients in, and returns the first target. `direct` is for another version's proxy.
-fn open(
+fn accept_clients(
     proxy: &Arc<Proxy>,
     direct: TcpListener,
     sockets: Vec<std::net::TcpListener>,
@@ -198,6 +229,7 @@ fn open(
         socket.set_nonblocking(true)?;
         accept(proxy, TcpListener::from_std(socket)?, target);
     }
+
     let Report { address: ready, waits_for, .. } = &mut proxy.state().report;
     *ready = Some(address);
     *waits_for = None;
@@ -208,22 +240,23 @@ fn pid_of(server: &Child) -> Option<Pid> {
     Pid::from_raw(server.id()?.cast_signed())
 }
 
-/// Those of `reload`, which are meant for the server.
+/// Returns a channel with the signals that a definition's `reload` may send. They are meant for the server.
 fn reload_signals() -> io::Result<tokio::sync::mpsc::Receiver<Signal>> {
     let (sender, received) = tokio::sync::mpsc::channel(1);
-    for one in
+    for kind in
         [Signal::HUP, Signal::USR1, Signal::USR2, Signal::INT, Signal::QUIT, Signal::WINCH, Signal::ALARM]
     {
-        let mut arrivals = signal(SignalKind::from_raw(one.as_raw()))?;
+        let mut arrivals = signal(SignalKind::from_raw(kind.as_raw()))?;
         let sender = sender.clone();
         tokio::spawn(
-            async move { while arrivals.recv().await.is_some() && sender.send(one).await.is_ok() {} },
+            async move { while arrivals.recv().await.is_some() && sender.send(kind).await.is_ok() {} },
         );
     }
     Ok(received)
 }
 
-/// Each with a socket whose name keeps other proxies from choosing it before the program has opened it.
+/// Picks free ports on loopback. Each comes with a socket whose name keeps other proxies from choosing it before the
+/// program has opened it.
 fn free_addresses(count: usize) -> io::Result<Vec<(SocketAddr, UnixDatagram)>> {
     let skipped =
         getrandom::u32().map_err(|error| io::Error::other(error.to_string()))? as usize % SERVER_PORTS.len();
@@ -236,16 +269,20 @@ fn free_addresses(count: usize) -> io::Result<Vec<(SocketAddr, UnixDatagram)>> {
         Some((address, UnixDatagram::bind_addr(&name).ok()?))
     };
     let free: Vec<_> = ports.filter_map(reserve).take(count).collect();
-    (free.len() == count)
-        .then_some(free)
-        .ok_or_else(|| io::Error::other("no port from 20000 to 29999 is free"))
+    if free.len() < count {
+        return Err(io::Error::other("no port from 20000 to 29999 is free"));
+    }
+    Ok(free)
 }
 
+/// Starts the server, with its ports filled into its command and its variables.
 fn start_server(command: &[String], settings: &Settings, addresses: &[SocketAddr]) -> io::Result<Child> {
     let ports = settings.ports.iter().zip(addresses);
     let mut variables: BTreeMap<_, _> =
         ports.flat_map(|(name, address)| port_variables(name, *address)).collect();
-    variables.extend(addresses.first().map(|first| (settings.variable(0), first.port().to_string())));
+    if let Some(first) = addresses.first() {
+        variables.insert(settings.port_variable(0), first.port().to_string());
+    }
     let words: Vec<String> = command.iter().map(|word| expand(word, &variables)).collect();
     spawn(&words, |server| {
         server
@@ -254,6 +291,7 @@ fn start_server(command: &[String], settings: &Settings, addresses: &[SocketAddr
     })
 }
 
+/// Spawns a command in a process group of its own, without the variables that are meant for the proxy.
 fn spawn(command: &[String], adjust: impl FnOnce(&mut Command) -> &mut Command) -> io::Result<Child> {
     let (program, arguments) =
         command.split_first().ok_or_else(|| io::Error::other("no server was named"))?;
