@@ -28,6 +28,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use groundswell_cli::CliError;
 use groundswell_cli::context::{CommonArgs, Context};
+use groundswell_terminal::diagnostics::{self, LineKind};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
@@ -72,8 +73,25 @@ fn parse() -> Cli {
         let overview = help::overview(&command);
         command = command.override_help(overview);
     }
-    let matches = words::parse(command, std::env::args_os()).unwrap_or_else(|error| error.exit());
-    Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+    let matches = words::parse(command, std::env::args_os()).unwrap_or_else(|error| exit_with(&error));
+    Cli::from_arg_matches(&matches).unwrap_or_else(|error| exit_with(&error))
+}
+
+/// Prints clap's help or mistake, and exits.
+fn exit_with(error: &clap::Error) -> ! {
+    if !diagnostics::is_tagged() || !error.use_stderr() {
+        error.exit();
+    }
+
+    // clap offers a mistake only as text, whose last paragraph points to `--help`.
+    let text = error.render().to_string();
+    if let Some((mistake, pointer)) = text.trim_end().rsplit_once("\n\n") {
+        diagnostics::print(LineKind::Error, &format!("{mistake}\n"));
+        diagnostics::print(LineKind::HelpPointer, pointer);
+    } else {
+        diagnostics::print(LineKind::Error, text.trim_end());
+    }
+    std::process::exit(error.exit_code())
 }
 
 fn dispatch(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {

@@ -6,6 +6,8 @@
 //! # The way of `swell deploy`
 //! It begins at `run` in `deploy/mod.rs`, or for a Compose project at `run` in `deploy/compose.rs`. An indented step
 //! happens within the one above it. A *part* is the release of one component, such as the code or its settings.
+//! `release/` is this crate's folder for `swell release`; the crate `release` is written `agent/release/`. `Daemon` is a
+//! client of a running agent, and no part of the crate `daemon`.
 //!
 //! 1. `Session::open` and `Session::audience` in `deploy/session.rs` find the fleet, an agent and the machines.
 //! 2. `DeployArgs::add_project` in `deploy/mod.rs` has the crate `project` make the files.

@@ -17,7 +17,7 @@ use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
 use groundswell_terminal::failure::CliError;
-use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::prompt::print_labelled_note;
 use groundswell_terminal::runtime::runtime;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_web::access::{Access, Role};
@@ -131,7 +131,7 @@ impl WebArgs {
         }
 
         // It may be a key of `log_readers`, so it only has to open.
-        print_note(&format!("note: {what}: {why}; logs can be read where `log_readers` has the key"));
+        print_labelled_note(&format!("{what}: {why}; logs can be read where `log_readers` has the key"));
         operator.keys()?;
         Ok(Keys::Operator(operator))
     }

@@ -9,6 +9,7 @@
 //! By now [`admission::admit`] has accepted the release's manifest, and its files are in a slot. When its wave opens,
 //! the core returns `Effect::Activate`, and the daemon queues [`jobs::Job::Activate`]. Below, each function calls
 //! those that are indented under it, in that order.
+//! A comma between two functions means that the first calls the second.
 //!
 //! ```text
 //! task.rs            Task::handle_job, activate          takes the job from the queue
@@ -16,11 +17,11 @@
 //! preflight.rs           check                           permission, ports, needs, Driver::check, memory
 //! installation.rs          Installation::load            turns the slot and its definition into a Version
 //! lifecycle/mod.rs       Lifecycle::prepare              Driver::prepare
-//! switch.rs              Switch::begin_trial, make_or_undo, make
-//!                          begin                         stops the old version unless the two can overlap
+//! switch.rs              Switch::begin_trial, switch_or_go_back, switch_to
+//!                          snapshot_and_record           stops the old version unless the two can overlap
 //! state.rs                   State::snapshot_for_switch  saves the state
 //! installation.rs            Installation::begin_switch  records the switch; after a crash it goes on from here
-//! switch.rs                finish
+//! switch.rs                install_and_start
 //!                            run_steps_before_start      Driver::install, the before_switch hook
 //!                            activate_slot               makes the new slot the active one; Driver::start follows
 //!                            start_processes
@@ -36,7 +37,7 @@
 //! **The front page of [`groundswell_running`] (`agent/running/src/lib.rs`) goes on from `Supervisor::start`** to the
 //! process itself, which is a unit of systemd or a child of a keeper.
 //!
-//! If a step of the switch fails, `Switch::make_or_undo` calls `Switch::go_back` at once. Otherwise the trial has
+//! If a step of the switch fails, `Switch::switch_or_go_back` calls `Switch::go_back` at once. Otherwise the trial has
 //! begun: `Job::Probe` starts the probes, and `Probes::report` in `probes.rs` sends each verdict to the core. The
 //! core ends with `Job::Confirm` once the fleet has completed the rollout, or with `Job::Revert`, which leads to
 //! `Switch::go_back` too.

@@ -1,7 +1,7 @@
 //! The steps from one version to another, forward and back. They are the same for every kind of component.
 //!
-//! A switch has two halves. [`Switch::begin`] saves the state and records the switch. [`Switch::finish`] does the
-//! steps that the record says are left, and starts the version.
+//! A switch has two halves. [`Switch::snapshot_and_record`] saves the state and records the switch.
+//! [`Switch::install_and_start`] does the steps that the record says are left, and starts the version.
 //!
 //! Each step is recorded before it begins. After a crash the switch goes on from there, so the snapshot is made once,
 //! and a hook that was interrupted runs again.
@@ -68,7 +68,7 @@ impl<'a> Switch<'a> {
 
         let rolls_back = manifest.is_some_and(|manifest| manifest.rolls_back);
         let direction = if rolls_back { Direction::Back } else { Direction::Forward };
-        self.make_or_undo(version, direction).await
+        self.switch_or_go_back(version, direction).await
     }
 
     /// Starts the old version again if both have ended with the agent or the machine, since the trial's steps need
@@ -94,13 +94,13 @@ impl<'a> Switch<'a> {
     }
 
     /// Switches to the version. If that fails, the old version serves again before this returns.
-    pub(crate) async fn make_or_undo(
+    pub(crate) async fn switch_or_go_back(
         &mut self,
         version: &Version,
         direction: Direction,
     ) -> Result<(), WorkError> {
         let before = self.installed.current();
-        let outcome = self.make(version, direction).await;
+        let outcome = self.switch_to(version, direction).await;
         if let Err(error) = &outcome
             && !error.is_shutdown()
         {
@@ -113,11 +113,11 @@ impl<'a> Switch<'a> {
         outcome
     }
 
-    async fn make(&mut self, version: &Version, direction: Direction) -> Result<(), WorkError> {
+    async fn switch_to(&mut self, version: &Version, direction: Direction) -> Result<(), WorkError> {
         if self.installed.current() != Some(version.tree) {
-            self.begin(version, direction, Purpose::Attempt).await?;
+            self.snapshot_and_record(version, direction, Purpose::Attempt).await?;
         }
-        self.finish(version).await
+        self.install_and_start(version).await
     }
 
     /// Runs the installed version, as after a start of the agent.
@@ -163,7 +163,7 @@ impl<'a> Switch<'a> {
         let undoes_rollback =
             last.is_some_and(|last| last.direction == Some(Direction::Back) && last.from == Some(tree));
         let direction = if undoes_rollback { Direction::Forward } else { Direction::Back };
-        self.begin(&version, direction, Purpose::Revert).await
+        self.snapshot_and_record(&version, direction, Purpose::Revert).await
     }
 
     async fn undo_first_release(&mut self) -> Result<(), WorkError> {
@@ -193,7 +193,7 @@ impl<'a> Switch<'a> {
     /// Makes the current version run, finishing its switch if need be. A failure shows in the status, and is retried.
     pub(crate) async fn start_current(&mut self) -> Result<(), WorkError> {
         let Some(tree) = self.installed.current() else { return Ok(()) };
-        let outcome = self.load_and_finish(tree).await;
+        let outcome = self.load_and_start(tree).await;
         self.processes.set_must_start(outcome.is_err());
 
         let runs_alone = self.processes.supervisor().previous().is_none();
@@ -207,7 +207,7 @@ impl<'a> Switch<'a> {
         outcome
     }
 
-    async fn load_and_finish(&mut self, tree: Digest) -> Result<(), WorkError> {
+    async fn load_and_start(&mut self, tree: Digest) -> Result<(), WorkError> {
         let mut version = self.installed.load(tree).await?;
         let is_first_start =
             self.processes.running().is_none() && self.processes.supervisor().current().is_none();
@@ -216,11 +216,11 @@ impl<'a> Switch<'a> {
             // Its secrets may have come meanwhile.
             version = self.installed.load(tree).await?;
         }
-        self.finish(&version).await
+        self.install_and_start(&version).await
     }
 
     /// Stops the old version if the two cannot overlap, saves its state, and records the switch.
-    async fn begin(
+    async fn snapshot_and_record(
         &mut self,
         version: &Version,
         direction: Direction,
@@ -271,7 +271,7 @@ impl<'a> Switch<'a> {
     }
 
     /// Does what the record says is left of the switch, and makes the version run.
-    async fn finish(&mut self, version: &Version) -> Result<(), WorkError> {
+    async fn install_and_start(&mut self, version: &Version) -> Result<(), WorkError> {
         self.installed.link_shared_settings(version)?;
         let switch = self.run_steps_before_start(version).await?;
         self.activate_slot(switch).await?;

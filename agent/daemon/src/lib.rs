@@ -7,10 +7,11 @@
 //!
 //! `swell deploy` sends one agent the release's files, and then its signed manifest. Below, each function leads to
 //! those that are indented under it, in that order.
+//! A comma between two functions means that the first calls the second.
 //!
 //! ```text
-//! control/routes/blobs.rs  import, import_many             take the files
-//! blobs.rs                   Blobs::upload, upload_many    put them in the store
+//! control/routes/blobs.rs  import or import_many           take the files
+//! blobs.rs                   Blobs::upload or upload_many  put them in the store
 //! control/routes/facts.rs  submit                          takes the manifest, at POST /v1/facts
 //! agent_backend.rs           AgentBackend::submit
 //! mailbox.rs                   Mailbox::submit             queues Request::Submit for the loop
@@ -31,12 +32,20 @@
 //! | `Migrate`, if the release has a migration | `Migrations::begin` in `migrations.rs` | `requests.rs`, `handle_request` |
 //! | **`Activate`** it | `Components::activate` in `components.rs` | `inputs.rs`, `handle_report` |
 //! | `Probe` it during its trial | `Components::probe` | the same |
-//! | `Confirm` it, or `Revert` | `Components::confirm`, `revert` | the same, for a revert |
+//! | `Confirm` it, or `Revert` | `Components::confirm` or `revert` | the same, for a revert |
 //!
-//! The core decides the activation in `protocol/src/node/install/trial.rs`. When the machine's wave is open and enough
-//! jurors know of its trial, `Installer::switch` records the trial. Once that is on disk, `Installer::activate` emits
-//! the effect. `Components::activate` then queues `Job::Activate` for the component's task, and **the front page of
-//! [`groundswell_components`] goes on from there** to the started process.
+//! From `Input::Submitted` to `Activate`, the core takes these steps, in `protocol/src/node/`:
+//!
+//! 1. `accept.rs` validates the manifest.
+//! 2. In `juror.rs` the jurors, the members that judge this rollout, open a wave.
+//! 3. `install/announce.rs` decides: once the machine's wave is open and enough jurors know of its trial,
+//!    `Installer::announce` calls `Installer::switch`.
+//! 4. That records the trial, in `install/trial.rs`, and leaves `AfterWrite::Switch` to be done once it is on disk.
+//! 5. `signing.rs` then calls `Installer::activate` in `install/trial.rs`, which emits the effect.
+//!
+//! `Components::activate` queues `Job::Activate` for the component's task. **The front page of
+//! [`groundswell_components`] goes on from there** to `Supervisor::start`, and that of [`groundswell_running`] to the
+//! started process.
 //!
 //! At the end `reporting` records the outcome and tells people, and `retention` removes what nobody needs any more.
 //!

@@ -36,7 +36,7 @@ mod tests;
 mod wording;
 
 pub use approval::{approval_question, evidence, remaining};
-pub use explanation::{explain, explain_with, headline};
+pub use explanation::{explain, explain_with, explain_without_own_stage, headline};
 pub use gates::clock_warning;
 pub use install_errors::{describe_error, missing_lines};
 pub use measured::lacks_comparison;

@@ -44,6 +44,14 @@ struct SharedMemory {
     valid_until: Instant,
 }
 
+/// The memory that a version's instances use.
+struct MemoryUse {
+    total_bytes: u64,
+    largest_bytes: u64,
+    /// The highest share of a limit: an instance's of its own, or that of all of the machine's memory.
+    fullness: Value,
+}
+
 /// One running copy of the program, with all its processes.
 struct Instance {
     id: String,
@@ -99,6 +107,38 @@ impl Usage {
             return no_process("its processes are not to be seen in /proc");
         }
 
+        let memory = self.memory_use(subject, instances, scan);
+
+        let cores_max = cpu_limit(subject, instances, scan);
+        let cores =
+            self.cpu.cores(scan.at, pids_of(instances).map(|pid| (pid, scan.processes[&pid])).collect());
+        let cpu = match cores {
+            Some(cores) => Sample::Level(share(cores.unsigned_abs(), cores_max.unsigned_abs())),
+            None => Sample::Missing(Missing::NotMeasured),
+        };
+
+        let addresses: Vec<SocketAddr> = subject.ports.iter().map(|port| port.address).collect();
+        // Where the port does not tell whose a connection is, the processes' open files do.
+        let owned = (has_two_versions || addresses.is_empty()).then(|| sockets_of(pids_of(instances)));
+        let connections = count_connections(scan, &addresses, owned.as_ref());
+
+        let samples = vec![
+            (Metric::Memory, Ok(Sample::Level(memory.fullness))),
+            (Metric::MemoryBytes, Ok(Sample::Level(in_millionths(memory.largest_bytes)))),
+            (Metric::Cpu, Ok(cpu)),
+            (Metric::Connections, Ok(Sample::Level(in_millionths(connections as u64)))),
+        ];
+
+        let mut totals = vec![(LoadKind::Memory, in_millionths(memory.total_bytes))];
+        let warm_up = subject.definition.load_targets().map_or(Duration::ZERO, Scaling::warm_up);
+        let is_warm = instances.iter().all(|instance| age_of(instance, scan) >= warm_up);
+        if is_warm && let Some(cores) = cores {
+            totals.push((LoadKind::Cpu, cores));
+        }
+        Findings { samples, totals }
+    }
+
+    fn memory_use(&mut self, subject: &Subject, instances: &[Instance], scan: &Scan) -> MemoryUse {
         let resources = subject.definition.resources;
         self.shared.retain(|id, _| instances.iter().any(|instance| instance.id == *id));
         let mut total = 0_u64;
@@ -113,27 +153,8 @@ impl Usage {
             fullest = fullest.max(share(bytes, limit));
         }
 
-        let cores_max = cpu_limit(subject, instances, scan);
-        let pids = || instances.iter().flat_map(|instance| instance.processes.iter().copied());
-        let cores = self.cpu.cores(scan.at, pids().map(|pid| (pid, scan.processes[&pid])).collect());
-        let addresses: Vec<SocketAddr> = subject.ports.iter().map(|port| port.address).collect();
-        // Where the port does not tell whose a connection is, the processes' open files do.
-        let owned = (has_two_versions || addresses.is_empty()).then(|| sockets_of(pids()));
-        let cpu = cores.map(|cores| share(cores.unsigned_abs(), cores_max.unsigned_abs()));
-        let samples = [
-            Sample::Level(fullest.max(share(total, scan.memory_bytes))),
-            Sample::Level(share(largest, 1)),
-            cpu.map_or(Sample::Missing(Missing::NotMeasured), Sample::Level),
-            Sample::Level(share(count_connections(scan, &addresses, owned.as_ref()) as u64, 1)),
-        ];
-
-        let mut totals = vec![(LoadKind::Memory, share(total, 1))];
-        let warm_up = subject.definition.load_targets().map_or(Duration::ZERO, Scaling::warm_up);
-        let is_warm = instances.iter().all(|instance| age_of(instance, scan) >= warm_up);
-        if is_warm && let Some(cores) = cores {
-            totals.push((LoadKind::Cpu, cores));
-        }
-        Findings { samples: METRICS.into_iter().zip(samples.map(Ok)).collect(), totals }
+        let fullness = fullest.max(share(total, scan.memory_bytes));
+        MemoryUse { total_bytes: total, largest_bytes: largest, fullness }
     }
 
     /// Returns the bytes that an instance uses. Without a control group, its processes are added up. Finding the
@@ -163,6 +184,15 @@ impl Usage {
         self.shared.insert(instance.id.clone(), shared);
         exact
     }
+}
+
+/// Converts a count to the unit of all samples.
+fn in_millionths(count: u64) -> Value {
+    share(count, 1)
+}
+
+fn pids_of(instances: &[Instance]) -> impl Iterator<Item = u32> {
+    instances.iter().flat_map(|instance| instance.processes.iter().copied())
 }
 
 /// Lists the ids of the instances that run, each with its main process if it has one.

@@ -1,5 +1,7 @@
-//! What a release takes away that the one before it had. A forgotten file or option must not do that, so a builder asks
-//! for it, and the release directory notes it for those who sign and publish.
+//! Detects that a release lacks the service, definition or encryption of the release before it.
+//!
+//! The cause may be a forgotten file or option, so whoever builds the release must ask for such a loss. It is then noted in
+//! the release directory, for those who sign and publish.
 
 use std::collections::BTreeSet;
 

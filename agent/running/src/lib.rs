@@ -4,6 +4,7 @@
 //!
 //! Each component has a [`service::Supervisor`]. Below, each function calls those that are indented under it, in that
 //! order. The files are in `service/`.
+//! A comma between two functions means that the first calls the second.
 //!
 //! ```text
 //! supervisor/mod.rs    Supervisor::start, replace      stops the old version unless the two can overlap

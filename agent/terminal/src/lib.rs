@@ -9,6 +9,7 @@
 //! | [`screen`] | a command's result; colour, tables, and making untrusted text safe; start here |
 //! | [`failure`] | the error of every command, and the exit codes |
 //! | [`prompt`] | notes, questions, confirmations and passphrases |
+//! | [`diagnostics`] | notes and errors in a form that a parent `swell` can tell apart |
 //! | [`progress`] | bars and spinners |
 //! | [`labels`] | machines' labels as people write them |
 //! | [`clock`] | dates of expiry, and local time |
@@ -18,6 +19,7 @@
 //! Nothing here knows a particular command, reads the fleet directory or contacts an agent.
 
 pub mod clock;
+pub mod diagnostics;
 pub mod failure;
 pub mod labels;
 pub mod progress;

@@ -4,8 +4,9 @@ use std::io::{self, BufRead, IsTerminal, Write};
 
 use console::Term;
 use groundswell_release::problem::Problem;
+use groundswell_units::formatting::sanitise;
 
-use crate::screen::sanitise;
+use crate::diagnostics::{self, LineKind};
 
 /// How often the user may try to type the same passphrase twice.
 const TRIES_MAX: u32 = 3;
@@ -18,6 +19,11 @@ pub fn is_interactive() -> bool {
 /// Prints a line before a prompt, ignoring write errors.
 pub fn print_note(text: &str) {
     let _ = writeln!(io::stderr(), "{}", sanitise(text));
+}
+
+/// Prints a line after the label `note:`.
+pub fn print_labelled_note(text: &str) {
+    diagnostics::print(LineKind::Note, &sanitise(text));
 }
 
 fn show(question: &str) -> io::Result<()> {

@@ -4,14 +4,13 @@ use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
+use groundswell_units::formatting::sanitise;
 use ratatui::text::Span;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::diagnostics::{self, LineKind};
 use crate::failure::{CliError, Code};
-
-/// The only escape codes allowed in output.
-const COLOURS: [&str; 6] = ["\u{1b}[0m", "\u{1b}[1m", "\u{1b}[2m", "\u{1b}[31m", "\u{1b}[32m", "\u{1b}[33m"];
 
 /// How a command prints: as text or JSON, with or without colour.
 #[derive(Clone, Copy, Debug)]
@@ -68,8 +67,11 @@ impl Screen {
 
     /// Prints to standard error, as text or one line of JSON, and returns the error's exit code.
     pub fn print_error(self, error: &CliError) -> ExitCode {
-        let text = if self.json { error.to_json() } else { sanitise(&error.to_string()) };
-        let _ = writeln!(io::stderr(), "{text}");
+        if self.json {
+            let _ = writeln!(io::stderr(), "{}", error.to_json());
+        } else {
+            diagnostics::print(LineKind::Error, &sanitise(&error.to_string()));
+        }
         ExitCode::from(error.code as u8)
     }
 
@@ -102,34 +104,6 @@ impl CommandOutput {
     pub fn with_success(mut self, success: bool) -> Self {
         self.success = success;
         self
-    }
-}
-
-/// Makes untrusted text safe for a terminal. Replaces control and bidirectional characters, except newlines and our own
-/// colour codes.
-pub(crate) fn sanitise(text: &str) -> String {
-    let mut clean = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(letter) = rest.chars().next() {
-        if let Some(colour) = COLOURS.iter().find(|code| rest.starts_with(**code)) {
-            clean.push_str(colour);
-            rest = &rest[colour.len()..];
-        } else {
-            clean.push(printable(letter));
-            rest = &rest[letter.len_utf8()..];
-        }
-    }
-    clean
-}
-
-fn printable(letter: char) -> char {
-    let changes_direction =
-        matches!(letter, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    match letter {
-        '\n' => '\n',
-        '\t' => ' ',
-        _ if changes_direction || letter.is_control() => char::REPLACEMENT_CHARACTER,
-        _ => letter,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Formats counts, sizes, durations and lists for display.
+//! Formats counts, sizes, durations and lists for display, and makes untrusted text safe to show.
 
 use std::fmt::Display;
 
@@ -122,6 +122,37 @@ pub fn shell_word(text: &str) -> String {
         return text.to_owned();
     }
     format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// The only escape codes allowed in output.
+const COLOURS: [&str; 6] = ["\u{1b}[0m", "\u{1b}[1m", "\u{1b}[2m", "\u{1b}[31m", "\u{1b}[32m", "\u{1b}[33m"];
+
+/// Makes untrusted text safe for a terminal. Replaces control and bidirectional characters, except newlines and our own
+/// colour codes.
+pub fn sanitise(text: &str) -> String {
+    let mut clean = String::with_capacity(text.len());
+    let mut rest = text;
+    while let Some(letter) = rest.chars().next() {
+        if let Some(colour) = COLOURS.iter().find(|code| rest.starts_with(**code)) {
+            clean.push_str(colour);
+            rest = &rest[colour.len()..];
+        } else {
+            clean.push(printable(letter));
+            rest = &rest[letter.len_utf8()..];
+        }
+    }
+    clean
+}
+
+fn printable(letter: char) -> char {
+    let changes_direction =
+        matches!(letter, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    match letter {
+        '\n' => '\n',
+        '\t' => ' ',
+        _ if changes_direction || letter.is_control() => char::REPLACEMENT_CHARACTER,
+        _ => letter,
+    }
 }
 
 #[cfg(test)]

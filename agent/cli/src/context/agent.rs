@@ -13,7 +13,7 @@ use groundswell_release::disk::{read_bounded, write_atomic};
 use groundswell_release::problem::Problem;
 use groundswell_release::text;
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::prompt::print_labelled_note;
 
 use super::{Context, variable};
 use crate::daemon::Daemon;
@@ -236,7 +236,7 @@ impl Context {
             Ok(daemon) => Ok(Some(daemon)),
             Err(error) => {
                 if source != AgentSource::ThisMachine && !self.screen.json {
-                    print_note(&format!("note: going on without the agent {address}: {}", error.why));
+                    print_labelled_note(&format!("going on without the agent {address}: {}", error.why));
                 }
                 Ok(None)
             }

@@ -4,7 +4,7 @@ use clap::Args;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::census::retire;
 use groundswell_terminal::failure::CliError;
-use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::prompt::print_labelled_note;
 use groundswell_terminal::screen::CommandOutput;
 
 use super::census_change;
@@ -43,8 +43,8 @@ pub(super) fn run(args: &RetireArgs, context: &Context) -> Result<CommandOutput,
     let retires_agent = handover.status()?.is_some_and(|agent| nodes.contains(&agent.node.node));
     let output = census_change::save_and_report(&bundle, change, "", &handover, context)?;
     if retires_agent && context.uses_remembered_agent() && !context.screen.json {
-        print_note(
-            "note: this retires the machine of the remembered agent: choose another with `swell fleet agent AGENT`",
+        print_labelled_note(
+            "this retires the machine of the remembered agent: choose another with `swell fleet agent AGENT`",
         );
     }
     Ok(output)

@@ -27,6 +27,9 @@ use super::questions::{NewKeyArgs, ask_for_missing_passphrase};
 use crate::context::Context;
 use crate::options::parse_days;
 
+const RENEW_CENSUS: &str =
+    "no key here may enrol nodes: have the census signed again with `swell fleet enrol NODE`";
+
 /// Makes the next policy, with new keys, thresholds or expiry
 #[derive(Args, Debug)]
 #[command(
@@ -107,54 +110,52 @@ struct RotateReport {
     advice: Vec<String>,
 }
 
+/// Signs the next policy, writes it to the fleet directory, and hands it to an agent if one answers.
 pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let directory = &context.directory;
     let handover = Handover::connect(context)?;
     let _lock = directory.lock()?;
-    let own = directory.read_bundle()?;
-    let mut bundle = handover.newest(own.clone())?;
+    let local_bundle = directory.read_bundle()?;
+    // The agent may know of later policies or censuses than the directory does.
+    let mut bundle = handover.newest(local_bundle.clone())?;
     let limits = args.limits.as_deref().map(limits::read).transpose()?;
     let mut signers = context.all_keys(args.places.root_keys.as_deref())?;
 
-    let before = bundle.newest_policy().clone();
-    let needs_agent = args.needs_agent(&before, &handover, context)?;
+    let old_policy = bundle.newest_policy().clone();
+    let needs_agent = args.needs_agent(&old_policy, &handover, context)?;
     let status = handover.status()?.map(|status| status.node);
-    let endings = PolicyEndings::for_rotation(
+    // A removed key's signatures become void, so the policy records how rollouts had ended.
+    let ended_rollouts = PolicyEndings::for_rotation(
         &args.remove,
         &bundle,
         status.as_ref(),
         args.old_agents(needs_agent),
         &context.names(),
     );
+    // --no-limits excludes --limits, so it changes them to none.
+    let changes_limits = args.no_limits || limits.is_some();
     let mut rotation = Rotation {
         add: args.add.clone(),
         remove: args.remove.clone(),
         thresholds: args.threshold.clone(),
         raise_epoch: args.raise_epoch,
         needs_agent,
-        ended: endings.ended,
-        limits: if args.no_limits { Some(None) } else { limits.map(Some) },
+        ended: ended_rollouts.ended,
+        limits: changes_limits.then_some(limits),
     };
     let mut new_keys = args.make_keys(&mut rotation, &mut signers, context)?;
     let references: Vec<&AnySigner> = signers.iter().collect();
     rotate(&mut bundle, &rotation, clock::in_days(args.expires_days), &references)?;
-
-    let mut advice = endings.advice;
-    advice.extend(notes::emergency_role_change(&before, bundle.newest_policy()));
     // A census under the new policy outranks anything that a removed enrol key signs.
     let renewal = census::renew(&mut bundle, &signers);
+
+    let mut advice = ended_rollouts.advice;
+    advice.extend(notes::emergency_role_change(&old_policy, bundle.newest_policy()));
     if renewal.is_err() {
-        advice.push(
-            "no key here may enrol nodes: have the census signed again with `swell fleet enrol NODE`"
-                .to_owned(),
-        );
+        advice.push(RENEW_CENSUS.to_owned());
     }
-    advice.extend(consequences(&before, &own, &bundle, status.as_ref())?);
-    if args.new.contains(&RoleName::Root.into()) && args.places.root_keys.is_none() {
-        advice.push(
-            "the new root key is stored with the others: move it to a medium that you lock away".to_owned(),
-        );
-    }
+    advice.extend(consequences(&old_policy, &local_bundle, &bundle, status.as_ref())?);
+    advice.extend(args.root_key_advice());
 
     bundle.write(&directory.bundle_path())?;
     let new_keys = new_keys.keep();
@@ -177,7 +178,7 @@ impl RotateArgs {
     /// Returns the oldest agent that is to read the new policy.
     fn needs_agent(
         &self,
-        before: &Policy,
+        old_policy: &Policy,
         handover: &Handover,
         context: &Context,
     ) -> Result<AgentVersion, CliError> {
@@ -188,7 +189,14 @@ impl RotateArgs {
             // Agents that cannot read limits could not enforce the policy.
             least_agent = least_agent.at_least(AgentVersion::EXTENSIBLE);
         }
-        least_agent.resolve(before.needs_agent, handover, &[], &context.names())
+        least_agent.resolve(old_policy.needs_agent, handover, &[], &context.names())
+    }
+
+    fn root_key_advice(&self) -> Option<String> {
+        if !self.new.contains(&RoleName::Root.into()) || self.places.root_keys.is_some() {
+            return None;
+        }
+        Some("the new root key is stored with the others: move it to a medium that you lock away".to_owned())
     }
 
     fn old_agents(&self, needs_agent: AgentVersion) -> OldAgents {
@@ -222,19 +230,19 @@ impl RotateArgs {
     }
 }
 
-/// Says what the new policy in `rotated` ends or holds, and what has changed since the directory's `own` bundle.
+/// Says what the new policy in `rotated` ends or holds, and what has changed since the directory's `local_bundle`.
 fn consequences(
-    before: &Policy,
-    own: &FleetBundle,
+    old_policy: &Policy,
+    local_bundle: &FleetBundle,
     rotated: &FleetBundle,
     status: Option<&Status>,
 ) -> Result<Vec<String>, CliError> {
-    let census_changes = notes::foreign_census_changes(own, rotated);
+    let census_changes = notes::foreign_census_changes(local_bundle, rotated);
     let Some(status) = status else { return Ok(census_changes) };
 
     let policy = rotated.newest_policy();
     let mut advice = Vec::new();
-    advice.extend(notes::ended_directives(status, &before.roles.operator, &policy.roles.operator)?);
+    advice.extend(notes::ended_directives(status, &old_policy.roles.operator, &policy.roles.operator)?);
     advice.extend(census_changes);
     advice.extend(notes::blocked_rollouts(status, policy));
     advice.extend(notes::ended_kills(status, policy));

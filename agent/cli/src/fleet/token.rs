@@ -12,7 +12,7 @@ use groundswell_release::keys::{self, AnySigner};
 use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
 use groundswell_terminal::failure::CliError;
-use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::prompt::{print_labelled_note, print_note};
 use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, when};
@@ -130,11 +130,11 @@ pub(super) fn run(args: &TokenArgs, context: &Context) -> Result<CommandOutput, 
         print_note(&describe(&token));
     }
     if !context.screen.json && args.terms.peer.is_empty() {
-        print_note("note: without --peer, machines look for the fleet only in their local network");
+        print_labelled_note("without --peer, machines look for the fleet only in their local network");
     }
     if !args.guest && token.invitation.recovery_key.is_none() {
-        print_note(&format!(
-            "note: without {}, these machines make no copies of their state",
+        print_labelled_note(&format!(
+            "without {}, these machines make no copies of their state",
             directory.recovery_key_path().display()
         ));
     }

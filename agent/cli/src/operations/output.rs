@@ -1,18 +1,18 @@
 //! Decodes what a child `swell` prints into types.
 //!
-//! Results arrive as JSON. Standard error is the same as for any user or script, and marks notes and errors only by how
-//! a line begins. Nothing but [`Diagnostic`] looks into that text.
+//! Results arrive as JSON. So do notes and errors, each as a [`TaggedLine`] among the plain lines of standard error.
 
 use groundswell_api::logs::LogLine;
 use groundswell_api::messages::ErrorAnswer;
 use groundswell_explain::health::effects::Effects;
 use groundswell_release::problem::Problem;
+use groundswell_terminal::diagnostics::{LineKind, TaggedLine};
 use serde::Deserialize;
 
 /// A line of standard error.
 pub(super) struct Diagnostic {
     pub(super) kind: DiagnosticKind,
-    /// The line as it was printed.
+    /// The line as a terminal would show it.
     pub(super) text: String,
 }
 
@@ -23,19 +23,28 @@ pub(super) enum DiagnosticKind {
     ErrorStart,
     /// A blank line, or the pointer to `--help` that clap prints after a mistake in the command line.
     Filler,
-    Note,
+    /// Any other line, without its label.
+    Note(String),
 }
 
 impl Diagnostic {
     pub(super) fn decode(text: String) -> Self {
+        if let Ok(line) = serde_json::from_str::<TaggedLine>(&text) {
+            let text = line.render();
+            let kind = match line.kind {
+                LineKind::Error => DiagnosticKind::ErrorStart,
+                LineKind::Note => DiagnosticKind::Note(line.text),
+                LineKind::HelpPointer => DiagnosticKind::Filler,
+            };
+            return Self { kind, text };
+        }
+
         let kind = if let Ok(ErrorAnswer { error }) = serde_json::from_str(&text) {
             DiagnosticKind::Problem(Problem::refused(error.what, error.why, error.todo))
-        } else if text.starts_with("error") {
-            DiagnosticKind::ErrorStart
-        } else if text.is_empty() || text.starts_with("For more information") {
+        } else if text.is_empty() {
             DiagnosticKind::Filler
         } else {
-            DiagnosticKind::Note
+            DiagnosticKind::Note(text.clone())
         };
         Self { kind, text }
     }
@@ -46,9 +55,8 @@ impl Diagnostic {
             DiagnosticKind::Problem(problem) => {
                 Some(format!("{}: {}; {}", problem.what, problem.why, problem.todo))
             }
-            DiagnosticKind::ErrorStart | DiagnosticKind::Note => {
-                Some(self.text.trim_start_matches("note: ").to_owned())
-            }
+            DiagnosticKind::ErrorStart => Some(self.text.clone()),
+            DiagnosticKind::Note(words) => Some(words.clone()),
             DiagnosticKind::Filler => None,
         }
     }

@@ -12,6 +12,7 @@ use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use groundswell_api::Client;
 use groundswell_explain::health::operation::Operation;
+use groundswell_terminal::diagnostics::TAGGED_VARIABLE;
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::net::UnixListener;
 use tokio::process::Command;
@@ -65,6 +66,7 @@ impl Process {
         command.args(self.operation.words(&self.options)).fd_mappings(pipes).map_err(io::Error::other)?;
         command
             .env("SWELL_SOCKET", socket)
+            .env(TAGGED_VARIABLE, "1")
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());

@@ -107,8 +107,12 @@ pub(super) fn run(args: &ImportArgs, context: &Context) -> Result<CommandOutput,
 
     let mut text: String = entries.iter().map(Entry::describe).collect();
     text += &format!("read {}; the file can be removed\n", bytes(read));
+    let summary = text.lines().collect::<Vec<_>>().join("; ");
     text += &context.next("status");
-    Ok(CommandOutput::new(text, &serde_json::json!({ "releases": entries, "read_bytes": read })))
+    Ok(CommandOutput::new(
+        text,
+        &serde_json::json!({ "releases": entries, "read_bytes": read, "summary": summary }),
+    ))
 }
 
 fn refused(path: &Path, why: impl Into<String>, todo: &str) -> CliError {

@@ -291,7 +291,7 @@ impl Lifecycle {
             && healed.instead == version.tree
         {
             let failed = self.installed.load(healed.failed).await?;
-            self.switch().make_or_undo(&failed, Direction::Forward).await?;
+            self.switch().switch_or_go_back(&failed, Direction::Forward).await?;
             self.installed.set_healed(None);
             return Ok(());
         }

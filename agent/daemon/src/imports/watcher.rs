@@ -6,9 +6,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use groundswell_api::messages::ImportView;
+use groundswell_api::messages::{ErrorAnswer, ImportView};
 use groundswell_release::export::EXTENSION;
 use groundswell_running::service::OWN_BINARY;
+use groundswell_units::formatting::sanitise;
+use serde::Deserialize;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
@@ -163,24 +165,39 @@ fn release_file(entry: &fs::DirEntry) -> Option<ReleaseFile> {
     Some(ReleaseFile { path, bytes: metadata.len(), modified: metadata.modified().ok() })
 }
 
-/// Imports in a process of its own, since a read from a failing stick may never return. Returns what it has printed.
+/// Imports in a process of its own, since a read from a failing stick may never return. Returns its summary or error.
 async fn run_import_command(file: &Path, socket: &Path) -> Result<String, String> {
     let mut command = Command::new(OWN_BINARY);
-    command.arg0("swell").args(["release", "import", "--socket"]).args([socket, file]);
+    command.arg0("swell").args(["release", "import", "--json", "--socket"]).args([socket, file]);
     command.env("NO_COLOR", "1").stdin(std::process::Stdio::null()).kill_on_drop(true);
     let output = command.output().await.map_err(|error| error.to_string())?;
-    if output.status.success() { Ok(quote(&output.stdout)) } else { Err(quote(&output.stderr)) }
+    if !output.status.success() {
+        return Err(describe_failure(&output.stderr));
+    }
+    let report: ImportReport = serde_json::from_slice(&output.stdout).map_err(|error| error.to_string())?;
+    Ok(report.summary)
 }
 
-/// Puts the command's output on one line, without what only a terminal needs. This is shown, and decides nothing.
-///
-/// The command's `--json` would not do: it has the outcomes, but neither their sentences nor the escaping of names that
-/// come from the file.
-fn quote(printed: &[u8]) -> String {
-    let text = String::from_utf8_lossy(printed);
-    let mut lines: Vec<&str> = text.lines().map(|line| line.trim().trim_start_matches("error: ")).collect();
-    lines.retain(|line| !line.is_empty() && !line.starts_with("next:"));
-    lines.join("; ")
+/// The answer of `swell release import --json`.
+#[derive(Deserialize)]
+struct ImportReport {
+    summary: String,
+}
+
+/// Puts the command's error on one line, with whatever else it has printed, such as a panic.
+fn describe_failure(stderr: &[u8]) -> String {
+    let mut parts = Vec::new();
+    for line in String::from_utf8_lossy(stderr).lines() {
+        let text = match serde_json::from_str(line) {
+            // It may hold names that come from the file.
+            Ok(ErrorAnswer { error }) => {
+                sanitise(&format!("{}: {}\nhint: {}", error.what, error.why, error.todo))
+            }
+            Err(_) => line.to_owned(),
+        };
+        parts.extend(text.lines().map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned));
+    }
+    parts.join("; ")
 }
 
 #[cfg(test)]

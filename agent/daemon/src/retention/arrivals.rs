@@ -18,8 +18,8 @@ const ARRIVALS_MAX: usize = 1 << 20;
 pub(crate) struct Arrivals {
     arrived_at: Arc<Mutex<BTreeMap<Digest, Instant>>>,
     publications: Publications,
-    /// Held by a clean-up, and while a publisher is told what is here. A clean-up that has begun does not know of a
-    /// later question, and would remove chunks that the publisher then never uploads.
+    /// Keeps a clean-up and a publisher's query for missing blobs from running at once. Otherwise the publisher could
+    /// hear that a chunk is here and skip its upload, just before the clean-up removes it.
     pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
 }
 

@@ -1,4 +1,7 @@
 //! Explains delays that the tally does not show: unmet requirements, trials not yet started, doubtful failures.
+//!
+//! The *tally* counts the nodes' votes on a rollout. A node's *rank* is its place in the rollout's order. The node is
+//! *open*, and may begin its trial, once its rank is below `rollout.open`. Its *anchor* is the version that it last confirmed.
 
 use groundswell_api::silence::is_silent;
 use groundswell_protocol::bounds::ATTEMPTS_MAX;
@@ -82,8 +85,10 @@ pub(super) fn not_begun(status: &Status, rollout: &RolloutStatus, wording: &Word
         .iter()
         .filter(|vote| vote.rank < rollout.open && vote.node != status.node)
         .filter(|vote| matches!(vote.state, None | Some(VoteState::Staged)));
-    let are_explained = waiting.clone().count() <= (rollout.tally.deferred + rollout.tally.pinned) as usize;
-    if rollout.hold != Hold::WaitingForHealth || are_explained {
+    // Nodes that are deferred or pinned wait on purpose, and the tally shows them.
+    let all_wait_on_purpose =
+        waiting.clone().count() <= (rollout.tally.deferred + rollout.tally.pinned) as usize;
+    if rollout.hold != Hold::WaitingForHealth || all_wait_on_purpose {
         return None;
     }
     let is_off = |vote: &&VoteStatus| {
@@ -119,7 +124,8 @@ pub(super) fn not_begun(status: &Status, rollout: &RolloutStatus, wording: &Word
     Some(lines.join("\n"))
 }
 
-pub(super) fn shut_down(rollout: &RolloutStatus) -> Option<String> {
+/// Says how many nodes were shut down while they tried the release, and what follows from that.
+pub(super) fn describe_shutdowns(rollout: &RolloutStatus) -> Option<String> {
     let tally = &rollout.tally;
     if tally.left == 0 {
         return None;

@@ -28,17 +28,26 @@ pub fn explain(status: &Status, rollout: &RolloutStatus) -> String {
 
 /// Does the same as [`explain`], with the caller's names of machines and time zone.
 pub fn explain_with(status: &Status, rollout: &RolloutStatus, wording: &Wording) -> String {
+    compose(status, rollout, wording, Some(describe_this_node(status, rollout)))
+}
+
+/// Does the same as [`explain`], without the line on this node's rank and stage.
+pub fn explain_without_own_stage(status: &Status, rollout: &RolloutStatus) -> String {
+    compose(status, rollout, &Wording::of(status), None)
+}
+
+fn compose(status: &Status, rollout: &RolloutStatus, wording: &Wording, own_stage: Option<String>) -> String {
     let gates = Gates { status, rollout, wording };
     let is_device = status.check_in.is_some();
     let is_live = rollout.ending.is_none();
 
     let mut lines = vec![headline(status, rollout)];
     if is_device && is_live {
-        lines.extend(local_lines(&gates));
+        lines.extend(local_lines(&gates, own_stage));
         return lines.join("\n");
     }
     lines.extend(describe_audience(status, rollout));
-    lines.extend(local_lines(&gates));
+    lines.extend(local_lines(&gates, own_stage));
 
     let reason = if is_live { gates.reason() } else { None };
     if is_live {
@@ -74,8 +83,8 @@ pub fn headline(status: &Status, rollout: &RolloutStatus) -> String {
 }
 
 /// Describes this node's part in the rollout.
-fn local_lines(gates: &Gates<'_>) -> Vec<String> {
-    let mut lines = vec![describe_this_node(gates.status, gates.rollout)];
+fn local_lines(gates: &Gates<'_>, own_stage: Option<String>) -> Vec<String> {
+    let mut lines = Vec::from_iter(own_stage);
     lines.extend(gates.own_wait());
     if let Some(error) = &gates.rollout.local_error {
         lines.push(format!("It {}", describe_error(error)));
@@ -107,7 +116,7 @@ fn outlook(gates: &Gates<'_>, reason: Option<&Reason>) -> Vec<String> {
         lines.extend(causes::not_begun(status, rollout, wording));
     }
     lines.extend(causes::doubt(rollout));
-    lines.extend(causes::shut_down(rollout));
+    lines.extend(causes::describe_shutdowns(rollout));
     lines.push(describe_stop_conditions(rollout));
     lines.push(gates.advice(reason));
     lines

@@ -1,3 +1,5 @@
+//! Tests that the audit log shows tampering, and survives crashes and a full disk.
+
 use groundswell_api::messages::AuditView;
 use groundswell_protocol::digest::Digest;
 use std::path::Path;

@@ -9,7 +9,7 @@ use groundswell_api::silence::silent_for_ms;
 use groundswell_config::receivers::{EventKind, Receiver, Severity};
 use groundswell_explain::describe::{describe_signers, describe_waiting_after_name, needs_operator};
 use groundswell_explain::health::silences;
-use groundswell_explain::{explain, past};
+use groundswell_explain::{explain_without_own_stage, past};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
@@ -198,29 +198,10 @@ impl Notice {
     }
 }
 
-/// Explains a rollout without the line about the machine that happens to send. That follows the headline and the
-/// audience.
+/// Explains a rollout without the line about the machine that happens to send.
 fn explanation(status: &Status, rollout: &RolloutStatus) -> String {
-    let mut lines: Vec<String> = explain(status, rollout).lines().map(without_output).collect();
-    let own_line = if explains_audience(status, rollout) { 2 } else { 1 };
-    if own_line < lines.len() {
-        lines.remove(own_line);
-    }
+    let lines: Vec<String> = explain_without_own_stage(status, rollout).lines().map(without_output).collect();
     lines.join("\n")
-}
-
-/// Whether [`explain`] has a line that says whom the rollout is for.
-fn explains_audience(status: &Status, rollout: &RolloutStatus) -> bool {
-    let is_live_on_device = status.check_in.is_some() && rollout.ending.is_none();
-    if is_live_on_device {
-        return false;
-    }
-    let same_component: Vec<_> =
-        status.rollouts.iter().filter(|other| other.component == rollout.component).collect();
-    let has_other_audience = audiences::meant_by_component(&same_component)
-        .into_iter()
-        .any(|other| other.select != rollout.select);
-    has_other_audience || !rollout.select.is_everybody()
 }
 
 /// Returns what is wrong now. `known_for` says for how long this agent could have heard a member.

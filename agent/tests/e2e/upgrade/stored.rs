@@ -23,6 +23,9 @@ use super::get;
 use crate::rollouts::trees;
 use crate::support::{Fleet, block_on, component, read, runner_line, until};
 
+/// The always-on machines in the archive 4af88e73. Its device is `m4`.
+const MEMBERS: [&str; 3] = ["m1", "m2", "m3"];
+
 fn unpack(commit: &str, machines: &[&str]) -> Fleet {
     let mut fleet = Fleet::empty(machines.len());
     let path = format!("{}/tests/e2e/upgrade/data/fleet-{commit}.tar.xz", env!("CARGO_MANIFEST_DIR"));
@@ -44,6 +47,7 @@ fn start_with_components(fleet: &mut Fleet, components: &[&str]) {
 
 #[test]
 fn agents_start_from_first_version_data_and_install_a_new_release() {
+    // In the archive, `web` 4.0 is confirmed everywhere, after three earlier rollouts.
     let mut fleet = unpack("80d997b", &["n01", "n02", "n03"]);
     start_with_components(&mut fleet, &["web"]);
     for index in fleet.all() {
@@ -75,10 +79,12 @@ fn agents_start_from_first_version_data_and_install_a_new_release() {
 
 #[test]
 fn a_service_of_the_second_version_starts_with_its_state_and_secret_and_goes_on() {
+    // At each start, `web` appends its version and secret to `starts`. In the archive, that ends with versions 2 and 3.
     let mut fleet = unpack("f5ae978", &["m1", "m2", "m3"]);
     start_with_components(&mut fleet, &["site", "flags", "web"]);
-    let have_started =
-        |so: &str| fleet.machines().iter().all(|one| read(one.data("state/web/starts")).ends_with(so));
+    let have_started = |last_lines: &str| {
+        fleet.machines().iter().all(|machine| read(machine.data("state/web/starts")).ends_with(last_lines))
+    };
     until("the service's next start", || have_started("2 first-value\n3 first-value\n3 first-value\n"));
     fleet.until_confirmed("web", "3.0");
     for index in fleet.all() {
@@ -99,8 +105,16 @@ fn a_service_of_the_second_version_starts_with_its_state_and_secret_and_goes_on(
 
 #[test]
 fn a_deployed_fleet_of_the_third_version_is_as_it_was_and_takes_the_next_deployment() {
-    let members = ["m1", "m2", "m3"];
     let mut fleet = unpack("4af88e73", &["m1", "m2", "m3", "m4"]);
+    adapt_to_this_computer(&fleet);
+    start_and_check_services(&mut fleet);
+    check_stored_decisions(&fleet);
+    use_task_snapshot_and_export(&mut fleet);
+    deploy_next_version(&fleet);
+}
+
+/// Replaces the stored ports and runner.
+fn adapt_to_this_computer(fleet: &Fleet) {
     for (number, machine) in (1..).zip(fleet.machines()) {
         // It names the computer that wrote the data, and elsewhere the agent would take itself for a clone.
         std::fs::remove_file(machine.data("machine.json")).expect("removed");
@@ -111,10 +125,14 @@ fn a_deployed_fleet_of_the_third_version_is_as_it_was_and_takes_the_next_deploym
         }
         machine.prepend(&format!("bootstrap = {:?}", fleet.bootstrap()));
     }
-    for name in members {
+}
+
+/// In the archive, `web` has noted versions 1 and 2 in `starts`, and `pool` runs on m1 and m2.
+fn start_and_check_services(fleet: &mut Fleet) {
+    for name in MEMBERS {
         fleet.start(name);
     }
-    for machine in members.map(|name| fleet.machine(name)) {
+    for machine in MEMBERS.map(|name| fleet.machine(name)) {
         assert_eq!(until("an answer", || get(machine.service(), "/version")), "2");
         assert_eq!(read(machine.data("state/web/starts")), "1\n2\n2\n");
     }
@@ -122,25 +140,40 @@ fn a_deployed_fleet_of_the_third_version_is_as_it_was_and_takes_the_next_deploym
     fleet.until_prints("status @m1", "devices 1 of 1 on");
     until("the replicas where they were", || {
         let runs_pool = |name: &str| {
-            fleet.status(name).services.iter().any(|one| one.component.as_str() == "pool" && one.running)
+            fleet
+                .status(name)
+                .services
+                .iter()
+                .any(|service| service.component.as_str() == "pool" && service.running)
         };
-        members.map(runs_pool) == [true, true, false]
+        MEMBERS.map(runs_pool) == [true, true, false]
     });
+}
+
+/// In the archive, an operator has scaled `pool`, drained m3, run a task and set a silence.
+fn check_stored_decisions(fleet: &Fleet) {
     fleet.says("status --all @m1", 0, &["2 of 2 by an operator", "drained m3: a trial"]);
     fleet.says("fleet show", 0, &["m2 375ce9bb", "server yes disk=ssd", "kiosk no swell/role=device"]);
     // The silence itself has ended by now.
     fleet.says("history @m1", 0, &["asked for the task hello", "are silenced until"]);
+}
+
+/// The stored export holds `web` 2, which the fleet runs.
+fn use_task_snapshot_and_export(fleet: &mut Fleet) {
     fleet.says("component task web hello --machine m2 @m1", 0, &["hello"]);
     fleet.ok("snapshot verify web @m1");
     fleet.stop("m4", Signal::TERM);
     fleet.says("release import stick/web-2.swell @m1", 0, &["runs here already"]);
+}
 
+/// Deploys `web` 3, which must keep the state and the history.
+fn deploy_next_version(fleet: &Fleet) {
     // The stored policy expires one day.
     fleet.ok("fleet rotate @m1");
     fleet.write("web/version", "3");
     fleet.ok("deploy web --yes --plan plan.toml --release-version 3 --class server @m1");
     fleet.until_confirmed("web", "3");
-    for machine in members.map(|name| fleet.machine(name)) {
+    for machine in MEMBERS.map(|name| fleet.machine(name)) {
         assert_eq!(get(machine.service(), "/version").as_deref(), Some("3"));
         assert_eq!(read(machine.data("state/web/starts")), "1\n2\n2\n3\n");
         fleet.ok(&format!("history verify @{}", machine.name()));

@@ -1,3 +1,5 @@
+//! Tests the HTML that is rendered from a snapshot of the fleet.
+
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_daemon::control::Backend;
 use groundswell_daemon::control::testing::{FakeBackend, large_fleet};

@@ -23,7 +23,7 @@ use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
 use groundswell_release::signed::Signed;
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::prompt::print_labelled_note;
 use groundswell_units::clock::unix_ms;
 use groundswell_units::formatting::span;
 use tokio::sync::mpsc;
@@ -50,8 +50,8 @@ pub(super) fn run(args: &LogsArgs, context: &Context) -> Result<ExitCode, CliErr
     let key = reader_key(&daemon, context)?;
     let machines = if args.machine.is_empty() { vec!["all".to_owned()] } else { args.machine.clone() };
     if means_all(&machines) && is_too_large_for_all(&agent.node) {
-        print_note(
-            "note: in a fleet this large, `all` is at most 64 machines: those in trouble, and some others",
+        print_labelled_note(
+            "in a fleet this large, `all` is at most 64 machines: those in trouble, and some others",
         );
     }
 
@@ -277,7 +277,7 @@ impl FleetReader<'_> {
         let what = format!("cannot read the output on {}", source.machine);
         let error = call_error_with_name(&what, error, "it");
         if source.error.is_none() && !is_single_machine {
-            print_note(&format!("note: {}: {}", error.what, error.why));
+            print_labelled_note(&format!("{}: {}", error.what, error.why));
         }
         source.error = Some(error);
     }
@@ -358,7 +358,7 @@ impl Source {
         let clock_ahead_ms = ahead_of_agent_ms.saturating_add(agent_clock_ahead_ms(agent));
         if clock_ahead_ms != 0 {
             let offset = span(clock_ahead_ms.unsigned_abs());
-            print_note(&format!("note: the clock of {machine} is {offset} off; its times are corrected"));
+            print_labelled_note(&format!("the clock of {machine} is {offset} off; its times are corrected"));
         }
         Self {
             machine,
@@ -395,7 +395,7 @@ impl Source {
         self.has_caught_up = true;
         self.resumes_after = None;
         if self.error.take().is_some() {
-            print_note(&format!("note: {} answers again", self.machine));
+            print_labelled_note(&format!("{} answers again", self.machine));
         }
     }
 }

@@ -18,7 +18,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_terminal::clock::local_time;
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::prompt::print_labelled_note;
 use groundswell_terminal::screen::{Screen, literal};
 use tokio::io::Interest;
 use tokio::net::unix::pipe;
@@ -78,8 +78,8 @@ impl LogsArgs {
     /// Prints a note if the default limit on lines has cut off a part of the time that `--since` asks for.
     fn note_if_cut(&self, shown: usize) {
         if self.since.is_some() && self.lines.is_none() && shown == LINES_SINCE as usize {
-            print_note(&format!(
-                "note: only the last {LINES_SINCE} lines of that time are shown; -n shows more"
+            print_labelled_note(&format!(
+                "only the last {LINES_SINCE} lines of that time are shown; -n shows more"
             ));
         }
     }
@@ -89,8 +89,8 @@ impl LogsArgs {
 fn note_old_agent(request: &LogRequest) {
     static SAID: Once = Once::new();
     SAID.call_once(|| {
-        print_note(&format!(
-            "note: an agent before 0.3.0 sends its last {} lines (-n), whatever --since says, and --grep searches only those; \
+        print_labelled_note(&format!(
+            "an agent before 0.3.0 sends its last {} lines (-n), whatever --since says, and --grep searches only those; \
              lines without a time come first",
             request.lines
         ));

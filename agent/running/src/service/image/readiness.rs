@@ -13,6 +13,7 @@ use super::proxy_channel::{News, ProxyChannel};
 use super::setup::{Serving, Setup};
 use crate::service::port_owner::sockets_of;
 use crate::service::runner::Program;
+use crate::service::sandbox::secrets;
 use crate::service::{print_error, tool};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -38,7 +39,7 @@ enum NotReady {
     /// Its health check failed. `error` may hold the program's output.
     CheckFailed { command: String, error: String },
     /// Its health check could not be run, since a secret in it could not be filled in.
-    CheckNotRun(String),
+    CheckNotRun { summary: String, why: String },
 }
 
 impl NotReady {
@@ -46,7 +47,7 @@ impl NotReady {
     fn details(&self) -> Option<String> {
         match self {
             Self::MayOpenPort => None,
-            Self::NotListening(why) | Self::CheckNotRun(why) => Some(why.clone()),
+            Self::NotListening(why) | Self::CheckNotRun { why, .. } => Some(why.clone()),
             Self::CheckFailed { error, .. } => Some(format!("{}: {error}", self.summary())),
         }
     }
@@ -57,9 +58,7 @@ impl NotReady {
             Self::MayOpenPort => String::new(),
             Self::NotListening(why) => why.clone(),
             Self::CheckFailed { command, .. } => format!("its health check `{command}` fails"),
-            Self::CheckNotRun(why) => {
-                why.split_once(": ").map_or(why.as_str(), |(what, _cause)| what).to_owned()
-            }
+            Self::CheckNotRun { summary, .. } => summary.clone(),
         }
     }
 }
@@ -81,7 +80,7 @@ impl RunningContainer<'_> {
         let mut last_reason = NotReady::MayOpenPort;
         let mut has_printed = false;
         while let Err(reason) = self.check_ready(setup, serving, began).await {
-            if matches!(reason, NotReady::CheckFailed { .. } | NotReady::CheckNotRun(_)) {
+            if matches!(reason, NotReady::CheckFailed { .. } | NotReady::CheckNotRun { .. }) {
                 pause = (pause * 2).clamp(CHECK_PAUSE_MIN, CHECK_PAUSE_MAX);
             }
 
@@ -131,8 +130,9 @@ impl RunningContainer<'_> {
     }
 
     async fn run_health_check(&self, command: &[String], timeout: Duration) -> Result<(), NotReady> {
-        let words = options::fill_in_secrets(command, self.program)
-            .map_err(|error| NotReady::CheckNotRun(error.to_string()))?;
+        let words = options::fill_in_secrets(command, self.program).map_err(|error| {
+            NotReady::CheckNotRun { summary: secrets::summarise(&error), why: error.to_string() }
+        })?;
         let mut exec = self.engine.command();
         exec.args(["exec", self.name]).args(words);
         match tool::output(&mut exec, timeout + CHECK_ALLOWANCE).await {

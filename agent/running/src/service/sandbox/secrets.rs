@@ -1,6 +1,7 @@
 //! Private copies of a program's secrets, in memory where the machine allows, for as long as the program runs.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
@@ -120,11 +121,32 @@ pub(super) fn open(name: &str, path: &Path) -> io::Result<File> {
         }
     });
     opened.map_err(|error| {
-        let path = path.display();
-        io::Error::other(format!(
-            "the secret {name} cannot be read from {path}: {error}; see `secrets` in agent.toml"
-        ))
+        let what = format!("the secret {name} cannot be read from {}", path.display());
+        io::Error::other(Unreadable { what, cause: error })
     })
+}
+
+/// A secret's file cannot be opened.
+#[derive(Debug)]
+struct Unreadable {
+    what: String,
+    cause: io::Error,
+}
+
+impl fmt::Display for Unreadable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}; see `secrets` in agent.toml", self.what, self.cause)
+    }
+}
+
+impl std::error::Error for Unreadable {}
+
+/// Describes an error of [`fill_in_text`] without its cause.
+pub(crate) fn summarise(error: &io::Error) -> String {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<Unreadable>()) {
+        Some(unreadable) => unreadable.what.clone(),
+        None => error.to_string(),
+    }
 }
 
 /// Removes the folders of killed processes. What fails is tried again next time.

@@ -1,4 +1,7 @@
 //! The supervisor's sockets: one for each port, and a second while two versions get shares of its traffic.
+//!
+//! A [`Port`] is what a definition asks for, and an [`OpenPort`] is a socket that listens for one. The supervisor's field
+//! `ports` holds the sockets of all versions. A [`PreviewPort`] is an extra address that reaches only the current one.
 
 use std::io;
 use std::sync::Arc;
@@ -159,20 +162,28 @@ impl Supervisor {
                 .await;
         }
 
-        let may_reuse = sockets == Sockets::Shared || self.current.is_none();
-        let must_reuse =
-            |open: &OpenPort| may_reuse || sockets == Sockets::SeparateIfPossible && !try_allow_joining(open);
+        let sockets = if self.current.is_none() { Sockets::Shared } else { sockets };
         let mut opened = Vec::new();
         let mut is_split = false;
         for port in service.inherited_ports() {
             let existing = self.ports.iter().find(|open| open.has_address_of(port)).cloned();
-            opened.push(match existing {
-                Some(open) if open.fits(port, service.runner) && must_reuse(&open) => open,
-                first => {
-                    is_split |= first.is_some();
-                    self.open_port(service, port, first).await?
+            if let Some(open) = &existing
+                && open.fits(port, service.runner)
+            {
+                let needs_second_socket = match sockets {
+                    Sockets::Shared => false,
+                    Sockets::Separate => true,
+                    // Only changing the first socket shows whether the kernel allows a second.
+                    Sockets::SeparateIfPossible => prepare_for_second_socket(open).is_ok(),
+                };
+                if !needs_second_socket {
+                    opened.push(open.clone());
+                    continue;
                 }
-            });
+            }
+
+            is_split |= existing.is_some();
+            opened.push(self.open_port(service, port, existing).await?);
         }
         Ok(OpenedPorts { ports: opened, is_split })
     }
@@ -232,10 +243,10 @@ impl Supervisor {
     }
 }
 
-/// Prepares a socket for a second one on its address. Returns whether the kernel allows that.
-fn try_allow_joining(first: &OpenPort) -> bool {
+/// Prepares a socket for a second one on its address. Fails if the kernel does not allow that.
+fn prepare_for_second_socket(first: &OpenPort) -> io::Result<()> {
     let second = SocketSpec { address: first.address(), joins: true, ..first.socket.spec.clone() };
-    traffic::allow_joining(&first.socket.listener, &second).is_ok()
+    traffic::allow_joining(&first.socket.listener, &second)
 }
 
 fn cannot_split(error: &io::Error) -> ServiceError {

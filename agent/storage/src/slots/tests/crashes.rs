@@ -50,7 +50,9 @@ impl CrashScenario {
             }
             drop(component);
             self.check(&open(&self.dir));
-            if done.is_ok() && at > 0 && !self.reaches_step(at, &act) {
+            // Success alone does not end the loop, since `act` may have tolerated the failure.
+            let is_past_last_step = done.is_ok() && at > 0 && !self.reaches_step(at, &act);
+            if is_past_last_step {
                 return;
             }
             // A retry must succeed.
