@@ -72,14 +72,17 @@ impl<O: Outbox> Installer<'_, O> {
         waits.then(|| rollout.timers.since + every.times(3))
     }
 
+    pub(super) fn runs_later_release(&self) -> bool {
+        let manifest = &self.rollout().manifest;
+        self.node.order_reached(&manifest.component).is_some_and(|order| order.supersedes(manifest.order))
+    }
+
     pub(super) fn consider_activation(&mut self) {
         self.ensure_vote(VoteState::Staged);
         self.remember_before_migration();
         self.retract_announcement();
         self.skip_without_earlier_part();
-        let rollout = self.rollout();
-        let reached = self.node.order_reached(&rollout.manifest.component);
-        if reached.is_some_and(|order| order.supersedes(rollout.manifest.order)) {
+        if self.runs_later_release() {
             return self.skip(SkipReason::Newer, "a later release runs here");
         }
         if self.stand_aside() || self.skip_without_place() {

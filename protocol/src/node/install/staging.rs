@@ -141,9 +141,15 @@ impl<O: Outbox> Installer<'_, O> {
     }
 
     pub(super) fn vote_to_skip(&mut self, reason: SkipReason) {
-        match self.announced_beat().filter(|beat| beat % 2 == 1) {
-            Some(retracted) => self.ensure_vote_with(VoteState::Trying, retracted | Vote::SKIPS),
-            None => self.ensure_vote(VoteState::Skip(reason)),
+        // A crash may have lost how an announced trial ended. Once a later release runs here it is over for certain, and
+        // its announcement would otherwise take a place in every budget.
+        let is_overtaken = self.runs_later_release();
+        match self.announced_beat() {
+            Some(beat) if beat % 2 == 1 || is_overtaken => {
+                let retracted = beat | 1;
+                self.ensure_vote_with(VoteState::Trying, retracted | Vote::SKIPS)
+            }
+            _ => self.ensure_vote(VoteState::Skip(reason)),
         };
     }
 
