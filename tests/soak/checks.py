@@ -42,12 +42,22 @@ def watch_agent(fleet: Fleet, machine: Machine) -> None:
         time.sleep(0.2)
 
 
+def twins_among(rollouts: list[Json]) -> set[str]:
+    """The stopped rollouts that share their component and sequence with another."""
+    stopped = [rollout for rollout in rollouts if rollout["ending"] == "stopped"]
+    places = {rollout["rollout"]: (rollout["component"], rollout["order"]["sequence"]) for rollout in stopped}
+    counts = Counter(places.values())
+    return {rollout for rollout, place in places.items() if counts[place] > 1}
+
+
 class Checks:
     def __init__(self, fleet: Fleet, patience_s: int) -> None:
         self.fleet = fleet
         self.patience_s = patience_s
         self.read_to: Counter[Path] = Counter()
         self.ended_rollouts: set[str] = set()
+        # Releases with one sequence stop each other, even a done one. That happens if one agent was cut off.
+        self.twins: set[str] = set()
 
     def until_settled(self) -> bool:
         began = time.time()
@@ -57,7 +67,11 @@ class Checks:
         deadline = began + self.patience_s
         while good_looks < 2 and time.time() < deadline:
             ended_before = len(self.ended_rollouts)
+            twins_before = len(self.twins)
             found = self.troubles()
+            if len(self.twins) > twins_before:
+                self.fleet.report("note", "releases with one sequence", "only a new release mends that")
+                return False
             # An overtaken rollout gets its turn, with all the time that its plan allows, when the later one stops.
             if len(self.ended_rollouts) > ended_before:
                 deadline = time.time() + self.patience_s
@@ -100,6 +114,7 @@ class Checks:
             rollouts = sorted(status["node"]["rollouts"], key=lambda one: one["order"]["sequence"])
             newest[machine.name] = {one["component"]: one for one in rollouts if one["ending"] == "done"}
             self.ended_rollouts.update(rollout["rollout"] for rollout in rollouts if rollout["ending"])
+            self.twins |= twins_among(rollouts)
             for live in (one for one in rollouts if not one["ending"]):
                 found["rollout stays active"] = f"{machine.name}: {live['component']} {live['version']} {live['hold']}"
                 # A fault may have kept the step that paused it from resuming it.
@@ -155,6 +170,8 @@ class Checks:
         histories = [machine.api("/v1/rollouts") for machine in self.fleet.all()]
         records = [record for history in histories if history for record in history["rollouts"]]
         for claim in self.fleet.round.claims:
+            if claim.rollout in self.twins:
+                continue
             endings = {one["ending"] for one in records if one["rollout"] == claim.rollout}
             # A machine that was off may hear of the next release first.
             is_done = endings - {"superseded"} == {"done"}

@@ -15,6 +15,7 @@
 mod approval;
 pub mod behind;
 pub mod commands;
+pub mod conflicts;
 pub mod describe;
 pub mod devices;
 mod explanation;

@@ -6,11 +6,12 @@ use std::fmt::Write;
 
 use groundswell_api::rollouts::next_unapproved;
 use groundswell_explain::Wording;
+use groundswell_explain::conflicts;
 use groundswell_explain::describe::gates::{current_ring, describe_wait, marks};
 use groundswell_explain::describe::{describe_waiting, nonzero_counts, release_name};
 use groundswell_explain::devices::machines_reached;
 use groundswell_explain::gates::Gates;
-use groundswell_explain::model::rollouts::{ThenBy, by_urgency, has_successor, is_stopped_by_conflict};
+use groundswell_explain::model::rollouts::{ThenBy, by_urgency};
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
@@ -63,12 +64,10 @@ fn local_waits(status: &Status, most: usize, screen: Screen) -> String {
 
 fn warnings(status: &Status, screen: Screen) -> String {
     let mut text = String::new();
-    for rollout in &status.rollouts {
-        if is_stopped_by_conflict(rollout) && !has_successor(status, rollout) {
-            let name = release_name(rollout);
-            let line = format!("{name} is stopped, since another release has its sequence: release again");
-            let _ = writeln!(text, "alarm   {}", screen.bad(&line));
-        }
+    for rollout in conflicts::unresolved(status) {
+        let name = release_name(rollout);
+        let line = format!("{name} is stopped, since another release has its sequence: release again");
+        let _ = writeln!(text, "alarm   {}", screen.bad(&line));
     }
     for (component, slot) in audiences::kept_from_other_labels(status) {
         let line = format!(

@@ -1,7 +1,11 @@
+//! What needs attention in a sample fleet, and what is offered for it.
+
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::Unanswered;
 use groundswell_protocol::facts::BeaconInstalled;
 use groundswell_protocol::facts::health::Health;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::rollout::derived::Stop;
 use groundswell_protocol::trust::directive::{Demand, Directive};
 use groundswell_release::sample;
 
@@ -127,4 +131,18 @@ fn no_text_of_an_operation_becomes_an_option() {
         task.words(&["--json".to_owned()]),
         ["component", "task", "--machine=--key", "--json", "--", "web", "--signer=evil"]
     );
+}
+
+#[test]
+fn a_conflict_needs_attention_until_the_next_release() {
+    let mut agent = fleet();
+    let mut twin = sample::rollout("api", 2);
+    twin.ending = Some(Ending::Stopped);
+    twin.stopped_why = Some(Stop::Conflict.message().to_owned());
+    agent.node.rollouts.push(twin);
+    let [item] = &attention(&agent)[..] else { panic!("one item") };
+    assert_eq!(item.suggestions(), ["release it again"]);
+
+    agent.node.rollouts.push(sample::rollout("api", 3));
+    assert!(attention(&agent).is_empty());
 }

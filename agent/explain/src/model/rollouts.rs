@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 use groundswell_protocol::measure::panel::RuleSummary;
 use groundswell_protocol::node::status::gates::PinStatus;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
-use groundswell_protocol::rollout::derived::Stop;
 use groundswell_release::audiences;
 
 use crate::describe::gates::{pins_of, urgency};
@@ -47,13 +46,6 @@ pub fn live(status: &Status) -> impl Iterator<Item = &RolloutStatus> {
 /// Whether a later release for its machines is known, so that its stop needs no more attention.
 pub fn has_successor(status: &Status, rollout: &RolloutStatus) -> bool {
     status.rollouts.iter().any(|later| audiences::follows(later, rollout))
-}
-
-/// Whether it was stopped because another release has its sequence.
-///
-/// Released agents send the cause of a stop only as text, so that is decoded here, and in no view.
-pub fn is_stopped_by_conflict(rollout: &RolloutStatus) -> bool {
-    rollout.stopped_why.as_deref() == Some(Stop::Conflict.message())
 }
 
 /// An urgent release that pins keep from some machines.

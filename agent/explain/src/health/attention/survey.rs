@@ -23,7 +23,7 @@ use crate::health::components::{Installation, Standing};
 use crate::health::operation::{Operation, Verb};
 use crate::health::silences::{self, Silence};
 use crate::health::{environment_of, member};
-use crate::{Wording, behind, replicas};
+use crate::{Wording, behind, conflicts, replicas};
 
 const MACHINES_NAMED: usize = 5;
 
@@ -79,6 +79,7 @@ impl<'a> Survey<'a> {
                 items.push(self.held_rollout(rollout));
             }
         }
+        items.extend(conflicts::unresolved(status).map(conflict_item));
         items
     }
 
@@ -396,5 +397,17 @@ impl<'a> Survey<'a> {
 
     pub(super) fn environment(&self, node: &NodeId) -> &str {
         if self.has_environments { environment_of(&self.agent.node, node) } else { "" }
+    }
+}
+
+/// A conflict also takes back a release that was done, long after its deployment has reported success.
+fn conflict_item(rollout: &RolloutStatus) -> Item {
+    let title = format!("{} is stopped by a conflict", release_name(rollout));
+    let why = "a release with the same sequence was published through another agent".to_owned();
+    Item {
+        component: Some(rollout.component.clone()),
+        rollout: Some(rollout.rollout),
+        advice: Some("release it again".to_owned()),
+        ..Item::new(TroubleKind::RolloutHeld, title, why)
     }
 }
