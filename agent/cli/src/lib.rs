@@ -12,15 +12,16 @@
 //! 1. `Session::open` and `Session::audience` in `deploy/session.rs` find the fleet, an agent and the machines.
 //! 2. `DeployArgs::add_project` in `deploy/mod.rs` has the crate `project` make the files.
 //!    - `Parts::add_project_output` in `deploy/code.rs` goes on with them, unless the fleet has them already.
-//!      - `Parts::build` in `deploy/parts.rs` adds a part to the deployment.
-//!        - `build_release` in `release/build/mod.rs` writes its unsigned release.
+//!      - `Parts::build_code`, beside it, fetches the base of a delta where that pays.
+//!        - `Parts::build` in `deploy/parts.rs` adds a part to the deployment.
+//!          - `build_release` in `release/build/mod.rs` writes its unsigned release.
 //! 3. `roll_out` in `deploy/publication.rs` bundles the parts, and takes them to the fleet.
 //!    1. `Publisher::check` in `publishing/mod.rs` checks them against the fleet.
 //!    2. `describe` in `deploy/overview.rs` shows what will change, before the operator agrees.
 //!    3. `Publication::sign` in `publishing/mod.rs` signs the manifests.
 //!    4. `Publication::publish`, beside it, hands them to the agent.
 //!       - `publish_set` in `agent/release/src/publish.rs` sends missing blobs, then the manifests, to a `Recipient`.
-//!         - `Daemon` in `daemon.rs` implements that trait with the `Client` of the crate `api`.
+//!         - `Daemon` in `daemon.rs` implements that trait with the `Client` in `agent/api/src/client.rs`.
 //!    5. `follow` in `following/mod.rs` polls the agent until the rollout ends or waits.
 //!
 //! Publishing ends in `Client::submit`. From there the crate `daemon` carries the release on, with or without this

@@ -14,8 +14,9 @@
 //! ```text
 //! task.rs            Task::handle_job, activate          takes the job from the queue
 //! lifecycle/mod.rs     Lifecycle::try_release, try_once  retries while the machine is at fault
-//! preflight.rs           check                           permission, ports, needs, Driver::check, memory
-//! installation.rs          Installation::load            turns the slot and its definition into a Version
+//!                        Lifecycle::preflight            waits for what the machine lacks
+//! preflight.rs             check                         permission, ports, needs, Driver::check, memory
+//! installation.rs            Installation::load          turns the slot and its definition into a Version
 //! lifecycle/mod.rs       Lifecycle::prepare              Driver::prepare
 //! switch.rs              Switch::begin_trial, switch_or_go_back, switch_to
 //!                          snapshot_and_record           stops the old version unless the two can overlap
@@ -27,7 +28,7 @@
 //!                            start_processes
 //! processes/mod.rs             Processes::start
 //!                                service                 Driver::program builds the command line
-//!                                launch                  hands it to Supervisor::start: see below
+//!                                launch                  hands it to Supervisor::start, or Supervisor::replace
 //!                                await_readiness         waits for [ready]
 //! switch.rs                  run_steps_after_start       Driver::ready, the after_switch hook
 //! processes/traffic.rs       Processes::begin_shares     sets the first share of traffic, or retires the old version
@@ -35,7 +36,8 @@
 //! ```
 //!
 //! **The front page of [`groundswell_running`] (`agent/running/src/lib.rs`) goes on from `Supervisor::start`** to the
-//! process itself, which is a unit of systemd or a child of a keeper.
+//! process itself, which is a unit of systemd or a child of a keeper. `choose_runner` in `version/runner.rs` decides
+//! which. `Supervisor::replace` goes the same way, but always starts new processes.
 //!
 //! If a step of the switch fails, `Switch::switch_or_go_back` calls `Switch::go_back` at once. Otherwise the trial has
 //! begun: `Job::Probe` starts the probes, and `Probes::report` in `probes.rs` sends each verdict to the core. The

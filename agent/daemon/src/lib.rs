@@ -19,7 +19,8 @@
 //! event_loop/requests.rs     handle_request, submit
 //! node/mod.rs                  LocalNode::handle           gives the core Input::Submitted, and returns its effects
 //! journal.rs                   JournalQueue::answer_after  has the publisher answered once it is on disk
-//! event_loop/effects.rs        perform, dispatch_one       hands each effect to a part; the link spreads the manifest
+//! event_loop/effects.rs        perform, dispatch           go through the effects in order
+//!                                dispatch_one              hands each effect to a part; the link spreads the manifest
 //! ```
 //!
 //! Other members get the manifest in `handle_link_event`, in `event_loop/inputs.rs`. From then on each machine's core
@@ -36,9 +37,10 @@
 //!
 //! From `Input::Submitted` to `Activate`, the core takes these steps, in `protocol/src/node/`:
 //!
-//! 1. `accept.rs` validates the manifest.
+//! 1. The input enters at `Node::handle` in `mod.rs`, which calls `handle_submitted`. `accept.rs` validates the manifest.
 //! 2. In `juror.rs` the jurors, the members that judge this rollout, open a wave.
-//! 3. `install/announce.rs` decides: once the machine's wave is open and enough jurors know of its trial,
+//! 3. `Installer::step` in `install/mod.rs` calls `announce` in `install/announce.rs`.
+//!    That decides: once the machine's wave is open and enough jurors know of its trial,
 //!    `Installer::announce` calls `Installer::switch`.
 //! 4. That records the trial, in `install/trial.rs`, and leaves `AfterWrite::Switch` to be done once it is on disk.
 //! 5. `signing.rs` then calls `Installer::activate` in `install/trial.rs`, which emits the effect.

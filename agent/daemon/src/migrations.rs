@@ -1,7 +1,13 @@
 //! Runs a release's migration once for each ring, and never two of a component together.
 //!
-//! The core holds a trial back until it hears how the migration has ended. This part finds that out, as one of the
-//! `duties`: it learns the outcome from the grantors, or gets their lease and has the component's task run the hook.
+//! The core holds a trial back until it hears how the migration has ended. *Grantors* are the members that give one
+//! machine at a time the lease to run it. Each answers with a [`Standing`]: free, granted, taken by another, or ended.
+//!
+//! 1. The event loop calls [`Migrations::begin`], which queues a command.
+//! 2. [`MigrationRunner`] takes it, and spawns `MigrationJob::attempt`, which calls `duties::attempt`.
+//! 3. That asks the grantors through `MigrationJob::ask`. They reply in [`Migrations::answer`].
+//! 4. If it gets the lease, it calls `MigrationJob::run`, whose `Request::Migrate` has the component's task run the hook.
+//! 5. The outcome, from the hook or from the grantors, reaches the loop's mailbox as `Request::Migrated`.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -41,6 +41,8 @@
 //! shim.rs                exec_with_retries             BECOMES THE PROCESS
 //! ```
 //!
+//! Each `swell exec-service` re-enters the program at `exec_service` in `agent/src/run.rs`, which calls `exec_shim`.
+//!
 //! The program may itself be a proxy (`groundswell_proxy`) or a container's wrapper ([`service::image`]), which then
 //! starts the release's own.
 //!

@@ -115,6 +115,16 @@ pub(super) struct Convention {
     pub(super) needs_route: bool,
 }
 
+impl Convention {
+    pub(super) fn is_histogram_or_summary(self) -> bool {
+        self.seconds.is_some()
+    }
+
+    pub(super) fn is_counter(self) -> bool {
+        self.seconds.is_none()
+    }
+}
+
 /// How the requests of a series ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Outcome {

@@ -2,6 +2,9 @@
 //!
 //! [`Reader`] cuts the bytes into lines. It hands each line to the [`Draft`] of its family, if that has a conventional
 //! name for HTTP requests or a selector asks for it. A fault spoils only the family that has it.
+//!
+//! A family's type is the one that its `# TYPE` line *declares* (`read_comment`), or else is *guessed* from its samples
+//! (`Selection::add`, `add_conventional`). A *stem* is a name without its suffix: `jobs` for `jobs_total`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -40,7 +43,7 @@ struct Selection {
     /// Required labels that no line has had so far.
     unseen_labels: Vec<String>,
     /// The declared type of the family whose `_total`, `_count`, `_sum` or `_bucket` the selector names.
-    stem_kind: Option<Kind>,
+    declared_for_stem: Option<Kind>,
 }
 
 impl Selection {
@@ -55,6 +58,7 @@ impl Selection {
         let part = if name == self.selector.name { Part::Plain } else { suffix };
         let (kind, bound) = match part {
             Part::Plain if line.has_label("quantile") && self.selector.mentions("quantile") => {
+                // A selected quantile is read as a gauge, whatever the page declares.
                 self.draft.declared = Some(Kind::Gauge);
                 (Kind::Gauge, None)
             }
@@ -62,7 +66,7 @@ impl Selection {
                 (Kind::Summary, Some("quantile"))
             }
             Part::Plain => {
-                let is_of_counting_family = self.stem_kind.is_some_and(|kind| kind != Kind::Gauge);
+                let is_of_counting_family = self.declared_for_stem.is_some_and(|kind| kind != Kind::Gauge);
                 let has_counting_suffix = suffix != Part::Plain && suffix != Part::Created;
                 let counts = has_counting_suffix
                     && (is_of_counting_family || suffix == Part::Total || line.has_label("le"));
@@ -82,14 +86,13 @@ impl Selection {
     fn finish(mut self) -> (String, Family) {
         let name = &self.selector.name;
         // OpenMetrics declares `jobs` for the lines `jobs_total`, of which there may be none yet.
-        if split_suffix(name).1 == Part::Total && self.stem_kind == Some(Kind::Counter) {
+        if split_suffix(name).1 == Part::Total && self.declared_for_stem == Some(Kind::Counter) {
             self.draft.declared = Some(Kind::Counter);
         }
 
         // Otherwise a misspelt label would read as a counter that stays at zero.
-        if self.draft.guessed.is_some()
-            && let Some(label) = self.unseen_labels.first()
-        {
+        let is_on_page = self.draft.guessed.is_some();
+        if is_on_page && let Some(label) = self.unseen_labels.first() {
             let why = format!("no series of {name} has the label `{label}`; correct the selector");
             self.draft.fail(Missing::NotExposed, &why);
         }
@@ -126,7 +129,7 @@ impl Reader {
             unseen_labels: selector.required_labels(),
             selector,
             draft: Draft::default(),
-            stem_kind: None,
+            declared_for_stem: None,
         };
         Self {
             path: path.split('?').next().unwrap_or_default().trim_matches('/').to_owned(),
@@ -198,7 +201,7 @@ impl Reader {
             if *wanted == name {
                 selection.draft.declared = kind;
             } else if split_suffix(wanted).0 == name {
-                selection.stem_kind = kind;
+                selection.declared_for_stem = kind;
             } else if wanted == stem && part == Part::Total {
                 selection.draft.guess(Kind::Counter);
             }
@@ -207,8 +210,8 @@ impl Reader {
         let family = if part == Part::Total { stem } else { &name };
         let Some(convention) = self.look_up(family) else { return };
         let fits_convention = match kind {
-            Some(Kind::Histogram | Kind::Summary) => convention.seconds.is_some(),
-            Some(Kind::Counter) => convention.seconds.is_none(),
+            Some(Kind::Histogram | Kind::Summary) => convention.is_histogram_or_summary(),
+            Some(Kind::Counter) => convention.is_counter(),
             Some(Kind::Gauge) | None => false,
         };
         if fits_convention && !convention.needs_route {
@@ -238,8 +241,8 @@ impl Reader {
         let name = LineName { full: &full_name, stem, part };
         let convention = self.look_up(stem).filter(|convention| match part {
             Part::Plain => true,
-            Part::Total => convention.seconds.is_none(),
-            Part::Count | Part::Sum | Part::Bucket => convention.seconds.is_some(),
+            Part::Total => convention.is_counter(),
+            Part::Count | Part::Sum | Part::Bucket => convention.is_histogram_or_summary(),
             Part::Created => false,
         });
 
@@ -317,7 +320,7 @@ impl Reader {
         }
         let (kind, bound) = match part {
             // Without `_total` it may as well be a gauge of open requests.
-            Part::Plain if convention.seconds.is_none() => {
+            Part::Plain if convention.is_counter() => {
                 if self.conventional.get(family).is_none_or(|(_, draft)| draft.declared.is_none()) {
                     return;
                 }

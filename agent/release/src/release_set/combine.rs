@@ -28,29 +28,14 @@ pub struct Combined {
     pub notes: Vec<String>,
 }
 
-/// Writes the bundle to `out`, or nothing. It leaves out the members in `left_out`, and those that any part does.
+/// Writes a bundle of the `given` releases to `out`. Members in `left_out`, or excluded by any part, get none of it.
 pub fn combine(given: &[ReleaseDirectory], left_out: &[NodeId], out: &Path) -> Result<Combined, Problem> {
     check_parts(given)?;
     let mut notes = Vec::new();
-    // A rollback's needs are those of long ago, and say nothing about the way back.
-    let goes_back = given.iter().all(ReleaseDirectory::is_rollback);
-    let order = if goes_back { settings_first(given) } else { order_by_needs(given, &mut notes)? };
-    let releases: Vec<&ReleaseDirectory> = order.into_iter().map(|index| &given[index]).collect();
-
-    let manifests = || releases.iter().map(|release| release.manifest());
-    let mut id = Digest([0; 32]);
-    keys::fill_with_randomness(&mut id.0)?;
-    let parts = manifests()
-        .map(|manifest| Part { component: manifest.component.clone(), order: manifest.order })
-        .collect();
-    let bundle = Bundle { id, parts };
-    let needs_agent =
-        manifests().map(|manifest| manifest.needs_agent).fold(AgentVersion::EXTENSIBLE, Ord::max);
-    // One part that expires takes all back, and the others may have to wait for a late start.
-    let expires = manifests().map(|manifest| manifest.expires).max().unwrap_or_default();
-    if manifests().any(|manifest| expires - manifest.expires > u64::from(DAY)) {
-        notes.push("all parts expire when the last of them does".to_owned());
-    }
+    let releases = order_parts(given, &mut notes)?;
+    let bundle = new_bundle(&releases)?;
+    let needs_agent = required_agent(given);
+    let expires = latest_expiry(given, &mut notes);
     let left_out = all_left_out(given, left_out)?;
 
     let pending = NewDirectory::begin(out)?;
@@ -71,6 +56,42 @@ pub fn combine(given: &[ReleaseDirectory], left_out: &[NodeId], out: &Path) -> R
     }
     pending.finish()?;
     Ok(Combined { bundle: ReleaseSet::open(out)?, notes })
+}
+
+/// Returns the releases in the order in which they roll out.
+fn order_parts<'a>(
+    given: &'a [ReleaseDirectory],
+    notes: &mut Vec<String>,
+) -> Result<Vec<&'a ReleaseDirectory>, Problem> {
+    // A rollback carries the needs of the old release, which do not say in what order to go back.
+    let goes_back = given.iter().all(ReleaseDirectory::is_rollback);
+    let order = if goes_back { settings_first(given) } else { order_by_needs(given, notes)? };
+    Ok(order.into_iter().map(|index| &given[index]).collect())
+}
+
+/// Lists the releases as the parts of a bundle with a random id.
+fn new_bundle(releases: &[&ReleaseDirectory]) -> Result<Bundle, Problem> {
+    let mut id = Digest([0; 32]);
+    keys::fill_with_randomness(&mut id.0)?;
+    let manifests = releases.iter().map(|release| release.manifest());
+    let parts = manifests
+        .map(|manifest| Part { component: manifest.component.clone(), order: manifest.order })
+        .collect();
+    Ok(Bundle { id, parts })
+}
+
+/// Returns the oldest agent version that can take the bundle and all its parts.
+fn required_agent(given: &[ReleaseDirectory]) -> AgentVersion {
+    given.iter().map(|release| release.manifest().needs_agent).fold(AgentVersion::EXTENSIBLE, Ord::max)
+}
+
+/// Returns the expiry for all parts. An earlier one could revert the whole bundle while a part still waits to start.
+fn latest_expiry(given: &[ReleaseDirectory], notes: &mut Vec<String>) -> u64 {
+    let latest = given.iter().map(|release| release.manifest().expires).max().unwrap_or_default();
+    if given.iter().any(|release| latest - release.manifest().expires > u64::from(DAY)) {
+        notes.push("all parts expire when the last of them does".to_owned());
+    }
+    latest
 }
 
 /// Removes the manifest's requirements on earlier parts of its bundle, and returns a note for each.
@@ -140,7 +161,8 @@ fn check_parts(given: &[ReleaseDirectory]) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Returns the members that `more` or any part leaves out. They are the same for all parts, which have one jury.
+/// Returns the members that `more` or any part leaves out. All parts share this list, since the same
+/// members judge them.
 fn all_left_out(given: &[ReleaseDirectory], more: &[NodeId]) -> Result<LeftOut, Problem> {
     let Statement::Census(census) = given[0].pinned_census()?.statement else {
         unreachable!("BUG: the pinned census is of another type");

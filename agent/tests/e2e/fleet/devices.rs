@@ -1,4 +1,6 @@
 //! Devices on real agents: joining, rollouts while they come and go, budgets, and programs that are busy.
+//!
+//! In a command, `@a` addresses the agent of machine `a`, the hub. The devices are `k`, `k1` and so on.
 
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::Ending;
@@ -7,21 +9,23 @@ use rustix::process::Signal;
 
 use crate::support::{Fleet, component};
 
+/// The exit code of a refused command.
+const REFUSED: i32 = 6;
 pub(crate) const OFTEN: &str = "[device]\ncheck_in = '1s'\n";
 const METERED: &str = "[transfer]\nmetered = true\n";
 
-/// `end` goes at the end of its agent.toml.
-pub(crate) fn join_device(fleet: &mut Fleet, name: &str, end: &str) {
+/// Starts a new device, with `extra_config` at the end of its agent.toml.
+pub(crate) fn join_device(fleet: &mut Fleet, name: &str, extra_config: &str) {
     fleet.prepare(name, "--device --labels class=kiosk");
-    fleet.machine(name).append(end);
+    fleet.machine(name).append(extra_config);
     fleet.start(name);
 }
 
 /// The hub `a`, and devices.
-pub(crate) fn with_devices(names: &[&str], end: &str) -> Fleet {
+pub(crate) fn with_devices(names: &[&str], extra_config: &str) -> Fleet {
     let mut fleet = Fleet::joined(&["a"]);
     fleet.plan = "stage_s = 3".to_owned();
-    names.iter().for_each(|name| join_device(&mut fleet, name, end));
+    names.iter().for_each(|name| join_device(&mut fleet, name, extra_config));
     fleet.admit(names);
     fleet.until_prints("status @a", &format!("devices {0} of {0} on", names.len()));
     fleet
@@ -54,7 +58,9 @@ pub(crate) fn until_done(fleet: &Fleet, version: &str) {
 #[test]
 fn a_device_that_was_off_holds_nothing_up_and_gets_the_release_from_a_hub_that_does_not_run_it() {
     let mut fleet = with_devices(&["k1", "k2"], &format!("{OFTEN}{METERED}"));
-    fleet.machine("a").edit(component("web").trim_start(), "");
+    // Take `web` out of the hub's agent.toml, so that only devices run it.
+    let web_section = component("web");
+    fleet.machine("a").edit(web_section.trim_start(), "");
     fleet.stop("a", Signal::TERM);
     fleet.start("a");
     fleet.stop("k2", Signal::TERM);
@@ -65,7 +71,7 @@ fn a_device_that_was_off_holds_nothing_up_and_gets_the_release_from_a_hub_that_d
     fleet.write("plan.toml", "trial_s = 2\nbake_s = 0\nstage_s = 3\nbeacon_ms = 500");
     fleet.ok("release build --component web --release-version 1 --tree one --plan plan.toml --class kiosk --out one.release @a");
     fleet.ok("release sign one.release --key fleet/keys/release.key");
-    fleet.says("release publish one.release @k1", 6, &["this is a device"]);
+    fleet.says("release publish one.release @k1", REFUSED, &["this is a device"]);
     fleet.ok("release publish one.release @a");
     until_done(&fleet, "1");
     fleet.until_prints("status @a", "web 1 (for class kiosk) on 1 of 2");
@@ -145,7 +151,7 @@ fn a_retired_device_says_why_nobody_answers() {
     fleet.join("k", "");
     fleet.admit(&["k"]);
     fleet.until_prints("status @a", "devices 1 of 1 on");
-    fleet.says("fleet enrol a --device @a", 6, &["all electors"]);
+    fleet.says("fleet enrol a --device @a", REFUSED, &["all electors"]);
     fleet.stop("k", Signal::TERM);
     fleet.ok("fleet retire k @a");
     fleet.start("k");
@@ -171,7 +177,7 @@ fn a_comparison_is_refused_for_devices_alone() {
     fleet.write("plan.toml", "[[rules]]\nmetric = 'cpu'\ncompare = true");
     fleet.says(
         "release build --component web --release-version 1 --tree web --plan plan.toml --out 1.release @a",
-        6,
+        REFUSED,
         &["devices are not compared"],
     );
 }

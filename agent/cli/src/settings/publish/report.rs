@@ -15,12 +15,24 @@ use crate::context::{Context, path_word};
 use crate::following::{Followed, MACHINES_SHOWN, Outcome};
 use crate::release::{render_unwatched, render_warnings};
 
+/// How far the settings have come.
+enum State<'a> {
+    Unsigned(&'a PathBuf),
+    /// They are published, and their end is not known.
+    Published,
+    Stopped(&'a str),
+    Done,
+    Superseded,
+}
+
+/// The result of publishing. Its fields follow the JSON output; [`Self::state`] says what they mean together.
 #[derive(Serialize)]
 pub(crate) struct PublishReport {
     #[serde(flatten)]
     release: Published,
     /// Where it waits for more signatures, in which case it is not published.
     pub(super) unsigned: Option<PathBuf>,
+    /// Whether `--wait` was given, in which case an unknown end is a failure.
     #[serde(skip)]
     has_waited: bool,
     /// This is known only with `--wait`.
@@ -61,6 +73,7 @@ impl PublishReport {
                 self.ending = Some(Ending::Stopped);
                 self.stopped_why = Some(describe_failure(&followed));
             }
+            // The rollout has not ended, but `--wait` got no further. The command fails and reports it as stopped.
             Outcome::Failed | Outcome::Waiting => self.stopped_why = Some(describe_failure(&followed)),
         }
     }
@@ -77,23 +90,37 @@ impl PublishReport {
         !self.was_stopped() && (!self.has_waited || self.ending.is_some())
     }
 
+    fn state(&self) -> State<'_> {
+        if let Some(path) = &self.unsigned {
+            return State::Unsigned(path);
+        }
+        if let Some(why) = &self.stopped_why {
+            return State::Stopped(why);
+        }
+        match self.ending {
+            Some(Ending::Done) => State::Done,
+            Some(_) => State::Superseded,
+            None => State::Published,
+        }
+    }
+
     pub(super) fn render(&self, context: &Context) -> String {
         let screen = context.screen;
         let Published { component, version, rollout, select, .. } = &self.release;
         let title = screen.strong(&format!("{component} {version}{}", audiences::suffix(select)));
         let explain = context.next(&format!("rollout explain {}", rollout.0.short()));
 
-        let state = if let Some(path) = &self.unsigned {
-            let next = context.next(&format!("release sign {} --key FILE", path_word(path)));
-            format!("{title} needs more signatures\n{next}")
-        } else if let Some(why) = &self.stopped_why {
-            format!("{title} {}\n{explain}", screen.bad(&format!("was stopped: {why}")))
-        } else {
-            match self.ending {
-                Some(Ending::Done) => format!("{title} {}\n", screen.good("is done")),
-                Some(_) => format!("{title} was overtaken by a later release\n"),
-                None => format!("{title} published\n{explain}"),
+        let state = match self.state() {
+            State::Unsigned(path) => {
+                let next = context.next(&format!("release sign {} --key FILE", path_word(path)));
+                format!("{title} needs more signatures\n{next}")
             }
+            State::Published => format!("{title} published\n{explain}"),
+            State::Stopped(why) => {
+                format!("{title} {}\n{explain}", screen.bad(&format!("was stopped: {why}")))
+            }
+            State::Done => format!("{title} {}\n", screen.good("is done")),
+            State::Superseded => format!("{title} was overtaken by a later release\n"),
         };
         render_warnings(&self.warnings, screen) + &render_unwatched(&self.unwatched, screen) + &state
     }

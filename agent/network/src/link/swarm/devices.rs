@@ -27,6 +27,7 @@ pub(in crate::link) struct DeviceLinks {
     pub(in crate::link) is_fetching: bool,
 }
 
+// What every member does.
 impl SwarmTask {
     /// Applies a new list of devices to the gate and to the connection limit.
     pub(super) fn on_device_links(&mut self) {
@@ -42,13 +43,20 @@ impl SwarmTask {
     pub(super) fn is_meshed(&self, node: &NodeId) -> bool {
         !self.is_device && !self.swarm.behaviour().gate.devices.contains(node)
     }
+}
 
+// What a hub does.
+impl SwarmTask {
     /// Returns whether devices exceed their share of the links. They must leave the rest to other members.
     pub(super) fn has_too_many_devices(&self) -> bool {
         self.connections.iter().filter(|(node, _)| !self.is_meshed(node)).count() > DEVICE_LINKS_MAX
     }
+}
 
-    /// Closes this device's idle links and keeps up the one with its hub. Returns when the hub is dialled again.
+// What a device does.
+impl SwarmTask {
+    /// Closes this device's idle links and keeps up the one with its hub.
+    /// Returns the time of the next attempt to dial the hub, if one is pending.
     pub(super) fn maintain_device_links(&mut self, now: Instant) -> Option<Instant> {
         let DeviceLinks { hub, is_fetching, .. } = self.channels.device_links.borrow().clone();
         if !is_fetching {
@@ -59,7 +67,10 @@ impl SwarmTask {
         if self.connections.is_linked(&hub) || self.dialling.contains(&hub) {
             return None;
         }
-        let (due, next) = self.book.due(now, 1, 0, |node| *node == hub);
+        // The hub is the only candidate, so the search needs no random start.
+        let dials_max = 1;
+        let search_start = 0;
+        let (due, next) = self.book.due(now, dials_max, search_start, |node| *node == hub);
         if due.contains(&hub) {
             self.dial(hub, now);
         }
