@@ -1,4 +1,4 @@
-//! Probes against real sockets. Those that run commands need the `swell` binary: `tests/service/probes.rs`.
+//! Probes against real sockets. Those that run commands need the `swell` binary: `tests/e2e/service/probes.rs`.
 
 use super::{Monitor, ProbeTarget};
 use crate::service::runner::Program;
