@@ -102,7 +102,21 @@ class Checks:
         code, output = self.fleet.swell("status", "--json", timeout=60)
         if code != 0:
             return [f"status exits with {code}"]
-        return [f"{item['title']}: {item['why']}" for item in json.loads(output)["attention"]]
+        attention = json.loads(output)["attention"]
+        for item in attention:
+            self.retry_if_asked(item)
+        return [f"{item['title']}: {item['why']}" for item in attention]
+
+    def retry_if_asked(self, item: Json) -> None:
+        """A release with a migration is tried again only by an operator, so this does what the status advises."""
+        # A version is named after its mode.
+        if item["kind"] != "behind" or "-migrate" not in item["why"]:
+            return
+        for remedy in item["remedies"]:
+            words = remedy.split()[1:]
+            if words[:2] == ["component", "start"]:
+                self.fleet.report("note", "retried by hand", item["why"])
+                self.fleet.swell(*words)
 
     def troubles(self) -> Troubles:
         found: Troubles = {}
