@@ -385,6 +385,10 @@ impl Node {
         }
     }
 
+    pub(super) fn is_replica_ending(&self, name: &ComponentName) -> bool {
+        self.replica(name).is_some_and(|replica| replica.phase == Phase::Ending)
+    }
+
     fn resume_replica(&mut self, name: &ComponentName, now: Time, out: &mut impl Outbox) {
         if self.components.get(name).is_some_and(|one| one.replica_step == ReplicaStep::Resume) {
             self.set_step(name, ReplicaStep::None);

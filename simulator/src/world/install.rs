@@ -100,6 +100,8 @@ impl World {
             // The machine has run it, if only for a moment.
             self.ran.entry(tree).or_default().insert(node);
             Err(DriverError::Local("the service ended before it was ready".to_owned()))
+        } else if tree.is_some() && self.replicas.has_lease_ended(node, &component, self.now) {
+            Err(DriverError::Local("its lease has ended".to_owned()))
         } else if slots.switch(tree) {
             Ok(())
         } else {

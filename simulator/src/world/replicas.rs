@@ -106,6 +106,12 @@ impl Replicas {
         self.components.values().filter(|one| one.runs(node, now)).map(|one| u64::from(one.spec.takes)).sum()
     }
 
+    /// Whether the machine refuses to start an exclusive replica.
+    pub(super) fn has_lease_ended(&self, node: u32, component: &ComponentName, now: Moment) -> bool {
+        let kill_at = self.components.get(component).and_then(|placed| placed.kill_at.get(&node));
+        kill_at.is_some_and(|at| *at <= now)
+    }
+
     fn demands(&self) -> impl Iterator<Item = &Demand> {
         self.directives.iter().filter(|one| !one.is_lifted).map(|one| &one.demand)
     }

@@ -101,7 +101,7 @@ impl<O: Outbox> Installer<'_, O> {
         if self.state().failed_here {
             self.ensure_vote(VoteState::Failed(Failure::Unknown));
         }
-        if self.blocks_successor() {
+        if self.blocks_successor() || self.blocks_end_of_replica() {
             self.give_up_revert();
         } else if self.state().is_due(self.now) {
             self.request_revert("");
@@ -162,6 +162,11 @@ impl<O: Outbox> Installer<'_, O> {
         let mut all = self.node.rollouts.of_component(&manifest.component);
         self.state().cannot_revert()
             && all.any(|other| other.manifest.order > manifest.order && self.node.trial_wait(other).is_some())
+    }
+
+    /// Whether the old version does not start while its replica waits to end. Without a lease it never will.
+    fn blocks_end_of_replica(&self) -> bool {
+        self.state().cannot_revert() && self.node.is_replica_ending(&self.rollout().manifest.component)
     }
 
     /// Ends the trial with nothing running. The old version is retried until something runs.
