@@ -4,6 +4,22 @@ use crate::time::Span;
 
 /// Jurors of one rollout. Up to this many electors all are jurors; with more, a jury of this size is drawn.
 pub const JURY_MAX: usize = 64;
+/// Up to this many always-on members, each has a link with all others.
+pub const FULL_MESH_MAX: usize = 32;
+/// Up to this many, agents before 0.4 can take part, which need a link with every juror. A fleet with more is *large*.
+pub const DIRECT_FLEET_MAX: usize = 72;
+/// Links that a machine keeps although nothing uses them, unless more members behind NAT depend on it.
+pub const LINKS_KEPT_MAX: usize = 32;
+/// With this many other links, a busy tunnel gets none.
+pub const LINKS_ON_DEMAND_MAX: usize = 8;
+/// Links that one packet crosses.
+pub const HOPS_MAX: usize = 32;
+/// Members whose addresses one message names.
+pub const CONTACTS_MAX: usize = 12;
+/// Bytes of a frame in a tunnel. A larger one needs a link.
+pub const TUNNEL_FRAME_MAX: usize = 32 * 1024;
+/// How long relays can hold a frame back before its receiver refuses it.
+pub const LETTER_AGE_MAX: Span = Span::seconds(30);
 /// Bytes of one gossiped frame.
 pub const FRAME_MAX: usize = 16 * 1024;
 pub const MANIFEST_MAX: usize = 64 * 1024;

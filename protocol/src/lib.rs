@@ -36,6 +36,7 @@
 //! | [`lease`] | leases: for a job that one machine of the fleet does, and for a budget of machines on trial |
 //! | [`placement`] | replicas: seats that machines lease, where they go, and how many the load asks for |
 //! | [`sync`] | anti-entropy between two nodes; gossip is left to the driver |
+//! | [`overlay`] | which links a member of a large fleet keeps, and how it reaches all others over them |
 //! | [`transfer`] | which piece to request from which peer |
 //! | [`recording`] | recording and replay of a node's inputs and effects |
 //! | [`wire`] | the codec and the frames |
@@ -69,6 +70,7 @@ pub mod marks;
 pub mod measure;
 pub mod mutations;
 pub mod node;
+pub mod overlay;
 pub mod placement;
 pub mod recording;
 pub mod rollout;

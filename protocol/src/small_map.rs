@@ -89,6 +89,10 @@ impl<K: Ord, V> SmallMap<K, V> {
         self.0.iter_mut().map(|(key, value)| (&*key, value))
     }
 
+    pub fn retain(&mut self, keep: impl Fn(&K, &V) -> bool) {
+        self.0.retain(|(key, value)| keep(key, value));
+    }
+
     pub fn clear(&mut self) {
         self.0 = Vec::new();
     }

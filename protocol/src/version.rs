@@ -36,6 +36,9 @@ impl AgentVersion {
     /// What everything needs that was added since [`Self::RELEASED`]. At a release, its uses get names of their own.
     pub const UNRELEASED: Self = Self::new(0, 4, 0);
 
+    /// The first agents that route through the [overlay](crate::overlay).
+    pub const OVERLAY: Self = Self::UNRELEASED;
+
     /// This build.
     pub const OWN: Self = Self::new(
         number(env!("CARGO_PKG_VERSION_MAJOR")),

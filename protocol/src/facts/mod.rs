@@ -24,3 +24,5 @@ pub use statements::{
 
 #[doc(hidden)]
 pub use statements::Say;
+
+pub(crate) use statements::{are_valid_addresses, valid_addresses};

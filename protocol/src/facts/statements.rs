@@ -342,9 +342,19 @@ impl Beacon {
     pub(super) fn is_valid(&self) -> bool {
         self.active.len() <= BEACON_ACTIVE_MAX
             && self.installed.len() <= BEACON_ACTIVE_MAX
-            && self.addresses.len() <= ADDRESSES_MAX
-            && self.addresses.iter().all(|a| {
-                (1..=ADDRESS_BYTES_MAX).contains(&a.len()) && a.bytes().all(|b| b.is_ascii_graphic())
-            })
+            && are_valid_addresses(&self.addresses)
     }
+}
+
+fn is_address(text: &str) -> bool {
+    (1..=ADDRESS_BYTES_MAX).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
+pub(crate) fn are_valid_addresses(addresses: &[String]) -> bool {
+    addresses.len() <= ADDRESSES_MAX && addresses.iter().all(|address| is_address(address))
+}
+
+/// Returns those of a machine's addresses that it may advertise.
+pub(crate) fn valid_addresses(addresses: Vec<String>) -> Vec<String> {
+    addresses.into_iter().filter(|address| is_address(address)).take(ADDRESSES_MAX).collect()
 }

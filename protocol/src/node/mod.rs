@@ -99,8 +99,8 @@ use self::syncing::Syncs;
 use self::tombstones::Tombstones;
 use self::versions::Versions;
 use self::writes::Writes;
-use crate::bounds::{ADDRESS_BYTES_MAX, ADDRESSES_MAX, FRAME_MAX};
-use crate::facts::{BadFact, Fact, Registers, RolloutId, SignedFact};
+use crate::bounds::FRAME_MAX;
+use crate::facts::{BadFact, Fact, Registers, RolloutId, SignedFact, valid_addresses};
 use crate::identity::{KeyPair, NodeId, Signature};
 use crate::lease::budget::book::Book;
 use crate::marks::mark;
@@ -483,11 +483,4 @@ impl Node {
             }
         }
     }
-}
-
-fn valid_addresses(addresses: Vec<String>) -> Vec<String> {
-    let fits = |a: &String| {
-        (1..=ADDRESS_BYTES_MAX).contains(&a.len()) && a.bytes().all(|byte| byte.is_ascii_graphic())
-    };
-    addresses.into_iter().filter(fits).take(ADDRESSES_MAX).collect()
 }

@@ -1,0 +1,194 @@
+//! The links that exist: what each end needs one for, and which are closed.
+
+use super::forwarding::Hop;
+use super::message::{Contact, Hello, Message, Need};
+use super::ring::position;
+use super::{Action, Dialled, Overlay};
+use crate::bounds::LINKS_KEPT_MAX;
+use crate::identity::NodeId;
+use crate::time::{Span, Time};
+use crate::version::AgentVersion;
+
+/// A link that neither end needs is closed when it has not been used for this long.
+const SPARE_IDLE: Span = Span::seconds(8);
+/// A new link is not evicted for this long, so that its peer can learn of other members first.
+const GRACE: Span = Span::seconds(2);
+
+#[derive(Debug)]
+pub(super) struct Neighbour {
+    pub(super) is_member: bool,
+    /// Its agent knows the overlay.
+    pub(super) relays: bool,
+    pub(super) own_need: Need,
+    pub(super) hop: Hop,
+    pub(super) since: Time,
+    dialled: Dialled,
+    used_at: Time,
+    hello: Option<Hello>,
+    /// The need in this machine's last hello; `None` if another is due.
+    told: Option<Need>,
+}
+
+impl Neighbour {
+    /// Whether others could probably dial it too. Only such members make up the ring; the rest hang on to it.
+    pub(super) fn is_reachable(&self) -> bool {
+        let says_so = self.hello.as_ref().is_some_and(|hello| hello.is_reachable);
+        self.dialled == Dialled::ByMe || self.dialled == Dialled::ByPeer && says_so
+    }
+
+    pub(super) fn carries_packets(&self) -> bool {
+        self.is_member && self.relays
+    }
+
+    /// Released agents say nothing, and would dial again.
+    fn peers_need(&self) -> Need {
+        self.hello.as_ref().map_or(Need::Near, |hello| hello.need)
+    }
+
+    fn is_kept(&self) -> bool {
+        self.own_need != Need::None || self.peers_need() != Need::None
+    }
+}
+
+impl Overlay {
+    /// Reports a link with a member that is always on, or with a guest. Call it again when a direct connection replaces
+    /// a relayed one.
+    pub fn link_up(&mut self, now: Time, node: NodeId, dialled: Dialled) {
+        let new = || Neighbour {
+            is_member: self.ring.contains(&node),
+            relays: false,
+            own_need: Need::None,
+            hop: Hop::default(),
+            since: now,
+            dialled,
+            used_at: now,
+            hello: None,
+            told: None,
+        };
+        self.neighbours.get_or_insert_with(&node, new).dialled = dialled;
+        if dialled == Dialled::ByPeer && !self.is_reachable {
+            self.is_reachable = true;
+            self.greet_neighbours_again(now);
+        }
+        self.linking.note_link(now, &node);
+        self.flush_tunnel(now, node);
+    }
+
+    /// Reports a linked peer's agent version.
+    pub fn peer_runs(&mut self, now: Time, node: NodeId, version: AgentVersion) {
+        let Some(neighbour) = self.neighbours.get_mut(&node) else { return };
+        neighbour.relays = version >= AgentVersion::OVERLAY;
+        if neighbour.is_member {
+            self.survey.note_version(node, version);
+        }
+        self.linking.review_soon(now);
+    }
+
+    pub fn link_down(&mut self, now: Time, node: NodeId) {
+        let Some(mut neighbour) = self.neighbours.remove(&node) else { return };
+        self.note_lost_link(now, &node, &neighbour);
+        self.resend(now, neighbour.hop.take_unconfirmed());
+    }
+
+    /// Reports that a frame or stream has used the link, which keeps it open. Repeat it every few seconds for a stream.
+    pub fn note_use(&mut self, now: Time, node: &NodeId) {
+        if let Some(neighbour) = self.neighbours.get_mut(node) {
+            neighbour.used_at = now;
+        }
+    }
+
+    /// The links that stay although nothing uses them.
+    pub fn kept_links(&self) -> impl Iterator<Item = NodeId> {
+        self.neighbours.iter().filter(|(_, neighbour)| neighbour.is_kept()).map(|(node, _)| *node)
+    }
+
+    pub(super) fn spare_links(&self) -> usize {
+        self.neighbours.len() - self.kept_links().count()
+    }
+
+    /// How many links may stay. The rest of the driver's limit is for newcomers, so that none is refused.
+    pub(super) fn link_budget(&self) -> usize {
+        self.links_max.saturating_sub(self.links_max.div_ceil(4)).max(1)
+    }
+
+    pub(super) fn contact_of(&self, node: NodeId) -> Option<Contact> {
+        let neighbour = self.neighbours.get(&node).filter(|neighbour| neighbour.is_member)?;
+        let addresses = neighbour.hello.as_ref()?.addresses.clone();
+        Some(Contact { node, addresses, is_reachable: neighbour.is_reachable() })
+    }
+
+    pub(super) fn handle_hello(&mut self, now: Time, from: NodeId, hello: Hello) {
+        let Some(neighbour) = self.neighbours.get_mut(&from) else { return };
+        let is_first = neighbour.hello.replace(hello).is_none();
+        if let Some(contact) = self.contact_of(from) {
+            self.add_candidates(now, vec![contact]);
+        }
+        self.linking.review_soon(now);
+        if is_first && self.neighbours.len() > LINKS_KEPT_MAX.min(self.link_budget()) {
+            self.refer_to_others(from);
+        }
+        if is_first {
+            self.search_through_newcomer(now, from);
+        }
+    }
+
+    fn refer_to_others(&mut self, node: NodeId) {
+        let contacts = self.contacts_around(position(&node), position(&node));
+        self.transmit(node, &Message::Referral(contacts));
+    }
+
+    pub(super) fn greet_neighbours_again(&mut self, now: Time) {
+        for neighbour in self.neighbours.values_mut() {
+            neighbour.told = None;
+        }
+        self.linking.review_soon(now);
+    }
+
+    /// In a small fleet nobody begins, so nothing is sent.
+    pub(super) fn send_hellos(&mut self) {
+        let is_active = self.is_active();
+        for (node, neighbour) in self.neighbours.iter_mut() {
+            let need = if is_active { neighbour.own_need } else { Need::Near };
+            let is_expected = neighbour.relays && (is_active || neighbour.hello.is_some());
+            if is_expected && neighbour.told != Some(need) {
+                neighbour.told = Some(need);
+                let hello = Hello { addresses: self.addresses.clone(), is_reachable: self.is_reachable, need };
+                self.actions.push(Action::Transmit { to: *node, bytes: Message::Hello(hello).encode() });
+            }
+        }
+    }
+
+    /// Closes idle spare links, and evicts others while there are too many.
+    pub(super) fn close_surplus(&mut self, now: Time) {
+        let mut unneeded: Vec<_> = self
+            .neighbours
+            .iter()
+            .filter(|(_, neighbour)| neighbour.own_need == Need::None)
+            .map(|(node, neighbour)| (neighbour.peers_need(), neighbour.used_at, neighbour.since, *node))
+            .collect();
+        unneeded.sort_unstable();
+        for (need, used_at, since, node) in unneeded {
+            let keeps_too_many = need == Need::Far && self.kept_links().count() > LINKS_KEPT_MAX;
+            let is_in_the_way = keeps_too_many || self.neighbours.len() > self.link_budget();
+            if need == Need::None && now >= used_at + SPARE_IDLE {
+                self.close(now, node);
+            } else if is_in_the_way && now >= since + GRACE {
+                self.counters.links_evicted += 1;
+                self.close(now, node);
+            } else if is_in_the_way {
+                self.linking.review_by(since + GRACE);
+                // No link that is worth more goes in its place.
+                if need != Need::Near && self.neighbours.len() < self.links_max {
+                    return;
+                }
+            } else if need == Need::None {
+                self.linking.review_by(used_at + SPARE_IDLE);
+            }
+        }
+    }
+
+    fn close(&mut self, now: Time, node: NodeId) {
+        self.actions.push(Action::Close(node));
+        self.link_down(now, node);
+    }
+}
