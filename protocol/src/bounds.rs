@@ -267,6 +267,23 @@ pub const ANNOUNCE_STALE: Span = Span::seconds(5);
 pub const FRESHEN_EVERY: Span = Span::milliseconds(500);
 /// A node pauses after this long without news from a drawn jury, which does not answer while the wave is full.
 pub const FRESHEN_TIMEOUT: Span = Span::seconds(45);
+/// The pause before jurors are asked again without a full mesh. It grows with the time that has passed.
+pub const CANVASS_PAUSE_MIN: Span = Span::seconds(1);
+pub const CANVASS_PAUSE_MAX: Span = Span::seconds(4);
+/// Each time, so many more jurors are asked.
+pub const CANVASS_WIDENS_BY: usize = 6;
+/// Between two frames of votes and beacons to a partner in a circle.
+pub const CIRCLE_EVERY: Span = Span::milliseconds(330);
+/// Jurors to which a member hands a beacon, and a vote that changes its state.
+pub const BEACON_COPIES: usize = 2;
+pub const VOTE_COPIES: usize = 3;
+/// How often a juror shows another which votes it holds, and of how many ranks.
+pub const COMPARE_VOTES_EVERY: Span = Span::seconds(5);
+pub const VOTE_MARKS_MAX: u32 = 1_024;
+/// Without a full mesh, how often a sync is with any member, and not with a neighbour.
+pub const SYNC_DISTANT_EVERY: Span = Span::seconds(600);
+/// Without a full mesh, the syncs that a node awaits at once while it recovers.
+pub const RECOVERY_SYNCS_MAX: usize = 8;
 /// Lower lanes wait for this long behind a release that gets no news from its jurors.
 pub const LANE_WAIT_MAX: Span = Span::seconds(10);
 /// Pause after `FRESHEN_TIMEOUT`.

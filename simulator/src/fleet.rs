@@ -307,13 +307,14 @@ impl Fleet {
             changes: Default::default(),
             removes: false,
             devices: LeftOut::default(),
+            large_fleet: false,
             labelled: None,
             placement: self.placement(spec, earlier).map(Arc::new),
             builds: None,
             uses: spec.uses.clone(),
             bundle: spec.bundle.as_ref().and_then(|name| self.bundles.get(name)).cloned(),
         }
-        .with_devices_of(&self.census_document);
+        .for_fleet(&self.census_document);
         let fact = self.sign_manifest(&Statement::Manifest(manifest.clone().into()), spec, plan.lane);
         let rollout = RolloutId(fact.id);
         let ignores_windows = plan.lane == Lane::Critical

@@ -126,6 +126,7 @@ pub fn released(bundle: &FleetBundle, component: &str, key: &KeyPair) -> (Rollou
         changes: Default::default(),
         removes: false,
         devices: Default::default(),
+        large_fleet: false,
         labelled: None,
         placement: None,
         builds: None,

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use super::extension::{
     BEHIND, BUILD, BUILDS, BUNDLE, BUSY, BY_OLD, CHANGES, CHECK, CLOCK, DEFINITION, DEVICES, EMERGENCY,
-    ENDED, ENOUGH, Extension, LANE, LEAST_AGENT, LEFT_OUT, LIMITS, MIGRATES, OWN_LABELS, PLACEMENT, READINGS,
-    REMOVES, RESTS, RINGS, ROLLS_BACK, RULES, SCHEDULE, TRAFFIC, UNAVAILABLE, USES, WHOLE_WAVES,
-    min_agent_extension, min_agent_of, since,
+    ENDED, ENOUGH, Extension, LANE, LARGE_FLEET, LEAST_AGENT, LEFT_OUT, LIMITS, MIGRATES, OWN_LABELS,
+    PLACEMENT, READINGS, REMOVES, RESTS, RINGS, ROLLS_BACK, RULES, SCHEDULE, TRAFFIC, UNAVAILABLE, USES,
+    WHOLE_WAVES, min_agent_extension, min_agent_of, since,
 };
 use super::fact::{BadFact, Statement};
 use super::statements::BeaconBehind;
@@ -57,6 +57,7 @@ fn ignorable_of_manifest(manifest: &Manifest) -> Vec<Extension> {
     let values = [
         (BY_OLD, plan.is_judged_by_old().then(|| codec::encode(&plan.allow_refusals))),
         (CHANGES, (!manifest.changes.is_nothing()).then(|| codec::encode(&manifest.changes))),
+        (LARGE_FLEET, manifest.large_fleet.then(Vec::new)),
     ];
     values
         .into_iter()
@@ -74,6 +75,7 @@ fn extend_manifest_if_legible(manifest: &mut Manifest, number: u16, value: &[u8]
     if let (CHANGES, Ok(changes)) = (number, codec::decode(value)) {
         manifest.changes = changes;
     }
+    manifest.large_fleet |= number == LARGE_FLEET;
 }
 
 /// The form that agents of every version read.

@@ -88,13 +88,14 @@ impl Node {
         let Some((_, census)) = self.trust.newest_census().filter(|_| self.check_ins.is_none()) else {
             return;
         };
-        let long = self.freeze_after();
-        let lately = |node: &NodeId| self.freshness.last(node).is_some_and(|at| now < at + long);
-        let elector = |node: &NodeId| *node != self.me && census.is_elector(node);
-        let heard = self.freshness.nodes().filter(|node| elector(node) && lately(node)).count();
-        let heard = if self.is_large() { heard + self.syncs.completed_within(now, long) } else { heard };
-        let heard = u32::try_from(heard).unwrap_or(u32::MAX);
-        let needed = self.electors().confirmers();
+        let (heard, needed) = if self.is_large() {
+            (self.syncs.distant.answers(), super::distant::ANSWERS_NEEDED)
+        } else {
+            let lately = |node: &NodeId| self.freshness.last(node).is_some_and(|at| now < at + FREEZE_AFTER);
+            let elector = |node: &NodeId| *node != self.me && census.is_elector(node);
+            let heard = self.freshness.nodes().filter(|node| elector(node) && lately(node)).count();
+            (u32::try_from(heard).unwrap_or(u32::MAX), self.electors().confirmers())
+        };
         let suspected = heard < needed && !self.links.is_empty();
         if suspected && !self.freeze.suspected {
             out.report(Event::FreezeSuspected { heard, needed });
@@ -108,7 +109,7 @@ impl Node {
         let open = rollout.derived.open;
         let leads = || roster.leader(rollout.derived.term) == Some(self.me);
         // The end of a rollout and a new vote should spread quickly.
-        if self.beacons.fast_remaining > 0 || rollout.ended() || leads() {
+        if self.beacons.fast_remaining > 0 || rollout.ended() && !roster.is_large || leads() {
             return plan.beacon_period();
         }
         let member = rollout.my_rank.filter(|rank| *rank < open).map(|_| {
@@ -191,14 +192,19 @@ impl Node {
         }
     }
 
-    /// Newly signed if the peer may be waiting for it. With a drawn jury, peers request beacons explicitly instead.
+    /// Newly signed if the peer may be waiting for it. Without a full mesh, peers ask for news instead.
     pub(super) fn beacon_for_sync(
         &mut self,
         now: Time,
         agent: AgentVersion,
         out: &mut impl Outbox,
     ) -> Option<SignedFact> {
-        if self.is_all_to_all() { self.beacon_on_demand(now, agent, out) } else { self.cached_beacon(agent) }
+        // A peer that knows of a released agent asks by sync, and waits a period longer.
+        if self.is_all_to_all() && !self.is_routed() {
+            self.beacon_on_demand(now, agent, out)
+        } else {
+            self.cached_beacon(agent)
+        }
     }
 
     /// `None` unless all nodes track this node's beacons.

@@ -1,7 +1,7 @@
 //! Lets a juror ask other jurors for beacons and votes that did not reach it.
 //!
-//! Beacons, and with a drawn jury votes too, go directly to the jurors. That fails between two machines behind NAT, or
-//! without gossip, but every node reaches someone. So a juror sends [`Frame::Missed`] to one juror after another.
+//! They may be lost on their way, or withheld by those who should pass them on,
+//! but every node reaches someone. So a juror sends [`Frame::Missed`] to one juror after another.
 //!
 //! It asks before the silent nodes stop being fresh, and backs off while answers do not help, as with a dead node.
 //! Answers are signed facts, as trustworthy as gossip. A juror that withholds them only costs time, since the next is
@@ -62,7 +62,7 @@ impl Node {
             let context = rollout.view_context(self.me, now);
             let (mut ranks, rank) =
                 rollout.view.missed(&context, rollout.inquiry.rank, INQUIRY_RANKS_SCANNED);
-            if let Some(panel) = rollout.panel.as_ref().filter(|_| rollout.has_drawn_jury()) {
+            if let Some(panel) = rollout.panel.as_ref().filter(|_| rollout.only_jury_counts()) {
                 let space = INQUIRY_RANKS_MAX.saturating_sub(ranks.len());
                 ranks.extend(panel.overdue(&rollout.roster, now).take(space));
                 ranks.sort_unstable();
@@ -82,7 +82,7 @@ impl Node {
     }
 
     /// Bitmask of the seats whose jurors will soon not be fresh. The leader is held to the plan's period.
-    fn jurors_missed(&self, rollout: &Rollout, now: Time) -> u64 {
+    pub(super) fn jurors_missed(&self, rollout: &Rollout, now: Time) -> u64 {
         let plan = &rollout.manifest.plan;
         let silence = rollout.roster.juror_period(plan).times(MISSED_PERIODS);
         let leaders_silence = Span(plan.beacon_period().0 * 3 / 2);
@@ -104,7 +104,7 @@ impl Node {
 
     /// Picks a juror to ask, preferably one still heard from. Half the time it is a linked one, which is reachable;
     /// otherwise any, so that an attacker cannot steer the choice.
-    fn choose_juror(&mut self, rollout: &Rollout, missed: u64) -> Option<NodeId> {
+    pub(super) fn choose_juror(&mut self, rollout: &Rollout, missed: u64) -> Option<NodeId> {
         let all: Vec<(usize, NodeId)> = rollout.roster.jury.iter().copied().enumerate().collect();
         let others = || all.iter().copied().filter(|(_, juror)| *juror != self.me);
         let heard = || others().filter(|(seat, _)| missed & seat_bit(*seat) == 0);
@@ -141,7 +141,7 @@ impl Node {
         let members: Vec<(usize, NodeId)> =
             ranks.filter_map(|rank| Some((rank, *tracked.roster.members.get(rank)?))).collect();
         let votes =
-            members.iter().map(|(_, node)| Key::Vote(rollout, *node)).filter(|_| tracked.has_drawn_jury());
+            members.iter().map(|(_, node)| Key::Vote(rollout, *node)).filter(|_| tracked.only_jury_counts());
         let alive = recently_heard(tracked, now, seats, &members);
         let votes = votes.filter_map(|key| self.registers.get(&key));
         let others = alive.into_iter().filter(|node| *node != self.me);

@@ -69,6 +69,7 @@ impl Node {
         rollout.recount(&self.registers, self.me, &around, now, out);
         if rollout.is_juror {
             self.inquire_if_due(&mut rollout, now, out);
+            self.compare_votes_if_due(&mut rollout, now, out);
             self.ask_for_check(&mut rollout, now, out);
         }
         if rollout.is_juror && self.may_sign() && self.has_recovered_for(&rollout) {
@@ -338,7 +339,7 @@ impl Rollout {
             out.report(Event::Holding { rollout: self.id, hold });
         }
         let period = self.manifest.plan.beacon_period();
-        let soonest = if self.has_drawn_jury() { self.count_every() } else { Span(1) };
+        let soonest = if self.only_jury_counts() { self.count_every() } else { Span(1) };
         let by_clock = self.tally.next.map(|next| self.view.driver_time(now, next));
         self.review_at = by_clock.map_or(now + period, |at| at.min(now + period)).max(now + soonest);
     }

@@ -1,28 +1,36 @@
-//! Rules for fleets with more electors than jury seats.
+//! Who gets a node's votes and beacons, and which way they take.
 //!
-//! All-to-all traffic would grow with the fleet on every node, so in a rollout with a drawn jury:
+//! | always-on members | votes and beacons go to | by |
+//! |---|---|---|
+//! | up to [`FULL_MESH_MAX`] | all | gossip |
+//! | up to [`DIRECT_FLEET_MAX`] | all; the jurors alone if the jury is drawn | a [circle](super::circle); beside released agents by gossip, or directly to each juror |
+//! | more | the jurors alone | their circle, which a member enters at two or three of them |
 //!
-//! - Votes go directly to the jurors and are excluded from sync. `Staged` is sent only with a control's numbers.
-//! - Jurors and open nodes send their beacons to the jurors, repeating their vote in case it was lost. Only the leader
-//!   and nodes with a new vote or a short bake use the plan's period; others use [`crate::bounds::BEACON_QUIET`].
-//! - Non-jurors count no votes, and request a juror's beacon when they need fresh news.
-//! - Open non-jurors slow down as their number grows, to stay within [`crate::bounds::JURY_BEACONS_PER_SECOND`].
-//! - Fetches use the linked peers, since holders are not known.
+//! Where only the jury counts:
 //!
-//! Manifests, ballots, proposals and commands spread as usual.
+//! - Votes are excluded from sync. `Staged` is sent only with a control's numbers.
+//! - Only jurors and open members send beacons, and repeat their vote with each in case it was lost.
+//! - Open members slow down as their number grows, to stay within [`crate::bounds::JURY_BEACONS_PER_SECOND`].
+//! - Jurors decide whether a member's wave has room for it, when it asks them for fresh news.
+//!
+//! Manifests, ballots, proposals and commands always spread by gossip.
 
 use std::sync::Arc;
 
 use super::Node;
 use super::outbox::Outbox;
 use super::rollout::Rollout;
-use crate::bounds::{COUNT_EVERY, FREEZE_AFTER, JURY_MAX, SYNC_EVERY_IDLE};
+use super::syncing::send_facts;
+use crate::bounds::{
+    BEACON_COPIES, BEACON_QUIET, COUNT_EVERY, DIRECT_FLEET_MAX, FULL_MESH_MAX, JURY_MAX, VOTE_COPIES,
+};
 use crate::facts::{Fact, Key, Statement, Vote, VoteState};
 use crate::identity::NodeId;
 use crate::measure::panel::Panel;
 use crate::measure::reading::Standing;
 use crate::mutations::swappable;
 use crate::rollout::gate::{jurors_on_trial_max, wave_capacity};
+use crate::rollout::roster::Roster;
 use crate::time::{Span, Time};
 use crate::version::AgentVersion;
 use crate::wire::frame::Frame;
@@ -31,12 +39,12 @@ use crate::wire::frame::Frame;
 const COUNTED_PER_MILLISECOND: u64 = 20;
 
 impl Rollout {
-    pub(super) fn has_drawn_jury(&self) -> bool {
-        !self.roster.everybody_judges
+    pub(super) fn only_jury_counts(&self) -> bool {
+        self.roster.only_jury_counts()
     }
 
     pub(super) fn counts_votes(&self) -> bool {
-        self.is_juror || !self.has_drawn_jury() && !self.is_on_device
+        self.is_juror || !self.only_jury_counts() && !self.is_on_device
     }
 
     /// Whether an open member may begin its trial. It may have been replaced while it was away or busy, and only
@@ -59,21 +67,19 @@ impl Rollout {
         if is_held && !self.view.has_tried(rank) {
             return false;
         }
-        if self.has_drawn_jury() {
-            !self.view.is_replaced(rank) || open.saturating_sub(self.tally.lost) < wave
+        let jurors = &self.roster.juror_ranks;
+        let leaves_quorum = match jurors_on_trial_max(&self.roster) {
+            Some(most) if jurors.contains(&rank) => {
+                self.view.has_capacity(rank, jurors.iter().copied(), self.tally.jurors.0.saturating_add(most))
+            }
+            _ => true,
+        };
+        if self.only_jury_counts() {
+            !self.view.is_replaced(rank) || leaves_quorum && open.saturating_sub(self.tally.lost) < wave
         } else {
             let retrying = if self.view.has_tried(rank) { 0 } else { self.view.retrying() };
             let is_undecided =
                 retrying > 0 && self.tally.bad + self.tally.doubt + retrying >= self.tally.hold_at;
-            let jurors = &self.roster.juror_ranks;
-            let leaves_quorum =
-                jurors_on_trial_max(&self.roster).filter(|_| jurors.contains(&rank)).is_none_or(|most| {
-                    self.view.has_capacity(
-                        rank,
-                        jurors.iter().copied(),
-                        self.tally.jurors.0.saturating_add(most),
-                    )
-                });
             !is_undecided && leaves_quorum && self.view.has_capacity(rank, 0..open, wave)
         }
     }
@@ -95,29 +101,46 @@ impl Rollout {
 }
 
 impl Node {
-    /// Whether the fleet has more electors than a jury has seats.
+    /// Whether a node hears from few others, since only the jury of a new rollout would count its votes.
     pub(super) fn is_large(&self) -> bool {
-        self.members.electors.len() > JURY_MAX
+        self.members.electors.len() > JURY_MAX || self.needs_overlay()
+    }
+
+    /// Whether the fleet is too large for agents that link with all whom they talk to.
+    pub(super) fn needs_overlay(&self) -> bool {
+        self.members.always_on().len() > DIRECT_FLEET_MAX
+    }
+
+    pub(super) fn is_full_mesh(&self) -> bool {
+        self.members.always_on().len() <= FULL_MESH_MAX
+    }
+
+    /// Whether frames take the [overlay](crate::overlay), and all agents that matter know the rules for that.
+    pub(super) fn is_routed(&self) -> bool {
+        if self.is_full_mesh() || self.versions.own() < AgentVersion::OVERLAY {
+            return false;
+        }
+        self.needs_overlay() || self.versions.before_overlay().all(|node| self.members.is_device(node))
     }
 
     /// Whether any decision here depends on that node's beacons.
     pub(super) fn is_watched(&self, node: &NodeId) -> bool {
         !self.is_large()
             || self.rollouts.iter().any(|rollout| {
-                !rollout.has_drawn_jury()
+                !rollout.only_jury_counts()
                     || rollout.roster.is_juror(node)
                     || rollout.is_juror && rollout.roster.rank(node).is_some()
             })
     }
 
     pub(super) fn tracks_freshness_of(&self, node: &NodeId) -> bool {
-        let near = |rollout: &Rollout| !rollout.has_drawn_jury() || rollout.roster.is_juror(node);
+        let near = |rollout: &Rollout| !rollout.only_jury_counts() || rollout.roster.is_juror(node);
         !self.is_large() || self.rollouts.iter().any(near)
     }
 
     /// True in a small fleet, or while any rollout has all electors as jurors.
     pub(super) fn is_all_to_all(&self) -> bool {
-        !self.is_large() || self.rollouts.iter().any(|rollout| !rollout.has_drawn_jury())
+        !self.is_large() || self.rollouts.iter().any(|rollout| !rollout.only_jury_counts())
     }
 
     /// Whether all nodes track this node's beacons, so that syncs should carry one.
@@ -125,49 +148,71 @@ impl Node {
         self.is_all_to_all() || self.rollouts.iter().any(|rollout| rollout.is_juror)
     }
 
-    /// Live rollouts whose drawn jury must hear from this node.
+    /// Live rollouts whose jury alone must hear from this node.
     fn rollouts_to_report_on(&self, now: Time) -> impl Iterator<Item = &Rollout> {
-        self.rollouts.live(now).filter(|rollout| rollout.has_drawn_jury() && rollout.takes_part())
+        self.rollouts.live(now).filter(|rollout| {
+            let is_over = rollout.roster.is_large && rollout.ended();
+            rollout.only_jury_counts() && rollout.takes_part() && !is_over
+        })
+    }
+
+    /// Whether all members get this node's beacon for this agent version. Those who have made a fleet large since a
+    /// rollout began have no part in it.
+    fn is_beacon_for_all(&self, version: AgentVersion, now: Time) -> bool {
+        let is_counted_by_all = |rollout: &Rollout| {
+            rollout.needs == version
+                && !rollout.only_jury_counts()
+                && (rollout.is_juror || rollout.my_rank.is_some())
+        };
+        !self.is_large() || self.rollouts.live(now).any(is_counted_by_all)
     }
 
     pub(super) fn spread_beacon(&mut self, now: Time, fact: &Arc<Fact>, out: &mut impl Outbox) {
-        let of_version = |rollout: &Rollout| rollout.needs == fact.needs;
-        let small = |rollout: &Rollout| !rollout.has_drawn_jury() && rollout.is_live(now);
-        if !self.is_large() || self.rollouts.iter().any(|rollout| of_version(rollout) && small(rollout)) {
+        if self.circles_among_all(now, fact) {
+            self.enter_circle(now, fact, out);
+        } else if self.is_beacon_for_all(fact.needs, now) {
             self.send_beacon_to_all(now, fact, out);
         }
-        if self.is_large() {
-            for rollout in self.rollouts_to_report_on(now).filter(|rollout| of_version(rollout)) {
-                let vote = self.registers.get(&Key::Vote(rollout.id, self.me));
-                let vote = vote.filter(|vote| !rollout.is_routine_report(vote));
-                let facts: Vec<_> = std::iter::once(fact).chain(vote).collect();
-                self.send_to_jury(rollout, &facts, out);
-            }
+        let mut reports = Vec::new();
+        for rollout in self.rollouts_to_report_on(now).filter(|rollout| rollout.needs == fact.needs) {
+            let vote = self.registers.get(&Key::Vote(rollout.id, self.me));
+            let vote = vote.filter(|vote| !rollout.is_routine_report(vote));
+            let facts: Vec<_> = std::iter::once(fact).chain(vote).cloned().collect();
+            reports.push((Arc::clone(&rollout.roster), facts));
+        }
+        for (roster, facts) in reports {
+            self.send_to_jury(now, &roster, &facts, BEACON_COPIES, out);
         }
     }
 
     /// Whether any node needs this node's beacon for this agent version.
     pub(super) fn is_beacon_needed(&self, version: AgentVersion, now: Time) -> bool {
-        let of_version = |rollout: &Rollout| rollout.needs == version;
-        let small = |rollout: &Rollout| !rollout.has_drawn_jury() && rollout.is_live(now);
-        !self.is_large()
-            || self.rollouts.iter().any(|rollout| of_version(rollout) && small(rollout))
-            || self.rollouts_to_report_on(now).any(of_version)
+        self.is_beacon_for_all(version, now)
+            || self.rollouts_to_report_on(now).any(|rollout| rollout.needs == version)
     }
 
-    /// Sends one of this node's facts once it is durable.
-    pub(super) fn spread(&mut self, fact: &Arc<Fact>, out: &mut impl Outbox) {
+    /// Sends one of this node's facts once it is durable, or the vote of a device.
+    pub(super) fn spread(&mut self, now: Time, fact: &Arc<Fact>, out: &mut impl Outbox) {
         if self.is_device() {
             // Its next check-in takes it along.
         } else if let Statement::Vote(vote) = &fact.statement
-            && let Some(rollout) = self.rollouts.get(vote.rollout).filter(|rollout| rollout.has_drawn_jury())
+            && let Some(rollout) =
+                self.rollouts.get(vote.rollout).filter(|rollout| rollout.only_jury_counts())
         {
-            self.send_to_jury(rollout, &[fact], out);
+            let roster = Arc::clone(&rollout.roster);
+            let period = roster.quiet_period(&rollout.manifest.plan, rollout.derived.open);
+            let is_repeated_soon = roster.is_large && period <= BEACON_QUIET;
             // New numbers alone decide nothing at once, and the next ones make up for a loss.
-            let is_urgent = vote.readings.is_none() || vote.beat == 0 && vote.state != VoteState::Staged;
-            if is_urgent && vote.node == self.me {
+            let is_urgent = vote.readings.is_none()
+                || vote.beat == 0 && vote.state != VoteState::Staged
+                || vote.beat == Vote::BAKED_WITH_READINGS;
+            let copies = if is_urgent { VOTE_COPIES } else { BEACON_COPIES };
+            self.send_to_jury(now, &roster, std::slice::from_ref(fact), copies, out);
+            if is_urgent && vote.node == self.me && !is_repeated_soon {
                 self.beacons.speed_up_after_vote();
             }
+        } else if self.circles_among_all(now, fact) {
+            self.enter_circle(now, fact, out);
         } else if self.reaches_all_directly(fact) {
             // Gossip would deliver each several times.
             let frame =
@@ -175,6 +220,18 @@ impl Node {
             out.send_all(self.members.always_on().iter().copied().filter(|node| *node != self.me), frame);
         } else {
             self.publish(fact, out);
+        }
+    }
+
+    /// Passes an own fact round among all members. One neighbour gets it too, in case all partners withhold it.
+    fn enter_circle(&mut self, now: Time, fact: &Arc<Fact>, out: &mut impl Outbox) {
+        self.pass_round(now, fact);
+        let needs = self.registers.needs(fact);
+        let is_able =
+            |node: &NodeId| !self.members.is_device(node) && self.versions.shared_with(node) >= needs;
+        let neighbours: Vec<NodeId> = self.links.iter().copied().filter(is_able).collect();
+        if let Some(neighbour) = neighbours.get(self.draw(neighbours.len())) {
+            send_facts(*neighbour, std::slice::from_ref(fact), false, false, out);
         }
     }
 
@@ -204,7 +261,7 @@ impl Node {
     /// they do that only if no wave admits it.
     fn must_wait(&self, member: &NodeId) -> bool {
         let mut must_wait = false;
-        for rollout in self.rollouts.unfinished().filter(|rollout| rollout.has_drawn_jury()) {
+        for rollout in self.rollouts.unfinished().filter(|rollout| rollout.only_jury_counts()) {
             let rank = rollout.roster.rank(member).filter(|rank| *rank < rollout.derived.open);
             let Some(rank) = rank.filter(|_| rollout.is_juror) else { continue };
             if rollout.wave_admits(rank) {
@@ -227,7 +284,7 @@ impl Node {
             return;
         }
         if let Some(beacon) = self.beacon_on_demand(now, version, out) {
-            let of_asker = self.rollouts.unfinished().filter(|rollout| rollout.has_drawn_jury());
+            let of_asker = self.rollouts.unfinished().filter(|rollout| rollout.only_jury_counts());
             let of_asker = of_asker.filter(|rollout| rollout.needs <= version);
             let votes = of_asker.filter_map(|rollout| self.registers.get(&Key::Vote(rollout.id, to)));
             let facts = votes.map(|vote| vote.signed.clone()).chain([beacon]).collect();
@@ -235,18 +292,31 @@ impl Node {
         }
     }
 
-    fn send_to_jury(&self, rollout: &Rollout, facts: &[&Arc<Fact>], out: &mut impl Outbox) {
-        let facts = facts.iter().map(|fact| fact.signed.clone()).collect();
-        let frame = Frame::Facts { facts, confirm: false, last: false }.encode();
-        out.send_all(rollout.roster.jury.iter().copied().filter(|juror| *juror != self.me), frame);
-    }
-
-    /// Longer in a large fleet, where a node hears from few others.
-    pub(super) fn freeze_after(&self) -> Span {
-        if self.is_large() {
-            FREEZE_AFTER.max(SYNC_EVERY_IDLE.times(2 * u64::from(self.electors().confirmers())))
-        } else {
-            FREEZE_AFTER
+    /// Sends a new fact, and those that go with it, to so many jurors. Beside released agents it goes to all.
+    fn send_to_jury(
+        &mut self,
+        now: Time,
+        roster: &Roster,
+        facts: &[Arc<Fact>],
+        copies: usize,
+        out: &mut impl Outbox,
+    ) {
+        let mut jurors: Vec<NodeId> = roster.jury.iter().copied().filter(|juror| *juror != self.me).collect();
+        if self.is_routed() {
+            // Other jurors each time, so that no few can withhold everything. A neighbour costs no relay anything.
+            let first = self.draw(jurors.len());
+            jurors.rotate_left(first);
+            let neighbour = jurors.iter().rposition(|juror| self.links.contains(juror));
+            if let Some(neighbour) = neighbour {
+                jurors.swap(0, neighbour);
+            }
+            let is_in_circle = roster.is_juror(&self.me);
+            jurors.truncate(if is_in_circle { 1 } else { copies });
+            if let Some(new) = facts.first() {
+                self.pass_round(now, new);
+            }
         }
+        let facts = facts.iter().map(|fact| fact.signed.clone()).collect();
+        out.send_all(jurors.into_iter(), Frame::Facts { facts, confirm: false, last: false }.encode());
     }
 }

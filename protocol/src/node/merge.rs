@@ -264,7 +264,7 @@ impl Node {
             Rollout::new(id, Arc::clone(fact), own_build(manifest, &self.platform), roster, now);
         rollout.set_role(&self.me, self.is_device());
         rollout.needs = self.registers.document_needs(fact.id);
-        if rollout.has_drawn_jury() {
+        if rollout.only_jury_counts() {
             // Votes go to a drawn jury directly; syncs do not carry them.
             self.registers.exclude_votes_from_sync(id);
         }

@@ -20,7 +20,8 @@
 //! | `devices` | check-ins, on both sides; consents; releases from a file |
 //! | `behind` | which machines lack a done release, and why |
 //! | `syncing`, `relays` | anti-entropy; the rate limit on gossip |
-//! | `versions`, `large_fleet` | mixed agent versions; drawn juries |
+//! | `versions` | mixed agent versions |
+//! | `large_fleet`, `circle`, `distant` | without a full mesh: who gets votes and beacons, their way there, and far syncs |
 //! | `signing`, `signing_source`, `writes` | own facts: recover first, sign, persist, then send |
 //! | `waiver`, `leaving` | going on without absent jurors; an orderly end of the agent |
 //! | `signers`, `withdrawn` | who signed a document; the effect of removing keys |
@@ -31,9 +32,11 @@ mod accept;
 mod beacons;
 mod behind;
 mod bundles;
+mod circle;
 mod clocks;
 mod deferring;
 mod devices;
+mod distant;
 mod effects;
 pub mod entropy;
 pub mod event;
@@ -156,6 +159,7 @@ pub struct Node {
     quiet: quiet::Quiet,
     syncs: Syncs,
     relays: Relays,
+    circle: circle::Circle,
     links: SmallSet<NodeId>,
     addresses: Vec<String>,
     clocks: Clocks,

@@ -205,7 +205,7 @@ impl Node {
             let others = (rollout.roster.count() as usize).saturating_sub(1);
             !rollout.ended() && self.holders(rollout).len() < COPIES_ENOUGH.min(others.max(1))
         };
-        let holders_unknown = |rollout: &&Rollout| rollout.has_drawn_jury() && !rollout.ended();
+        let holders_unknown = |rollout: &&Rollout| rollout.only_jury_counts() && !rollout.ended();
         let scarce = self.rollouts.iter().filter(|rollout| holders_unknown(rollout) || is_scarce(rollout));
         let standing = self.rollouts.iter().filter(|rollout| !rollout.is_stopped());
         let of_others = standing.flat_map(|rollout| rollout.manifest.other_builds()).map(|build| build.tree);

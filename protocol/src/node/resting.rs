@@ -25,7 +25,7 @@ impl Node {
         rollout.timers.hold.is_planned()
             && self.versions.own() >= AgentVersion::DEVICES
             && !rollout.ended()
-            && !rollout.has_drawn_jury()
+            && !rollout.only_jury_counts()
             && !rollout.needs.is_first()
             && !rollout.install.is_on_trial(&rollout.manifest.plan, rollout.timers.since, now)
             && is_understood()

@@ -61,6 +61,7 @@ pub(super) fn node(
         freeze: FreezeWatch::default(),
         syncs: Syncs::default(),
         relays: Relays::default(),
+        circle: super::circle::Circle::default(),
         links: SmallSet::default(),
         addresses: Vec::new(),
         trials_at_once: 1,

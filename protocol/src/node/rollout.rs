@@ -3,6 +3,7 @@
 use std::cell::OnceCell;
 use std::sync::Arc;
 
+use super::circle::VoteComparison;
 use super::devices::DeviceProgress;
 use super::event::{Event, Hold};
 use super::inquiry::Inquiry;
@@ -65,6 +66,7 @@ pub(super) struct Rollout {
     pub(super) review_at: Time,
     pub(super) timers: JurorTimers,
     pub(super) inquiry: Inquiry,
+    pub(super) comparison: VoteComparison,
     pub(super) install: Install,
     /// Since when the rollout has ended and the install has had nothing to do.
     pub(super) settled_at: Option<Time>,
@@ -158,6 +160,7 @@ impl Rollout {
                 hold: Hold::WaitingForHealth,
             },
             inquiry: Inquiry::default(),
+            comparison: VoteComparison::default(),
             install: Install::default(),
             settled_at: None,
         }
@@ -170,11 +173,9 @@ impl Rollout {
         self.is_on_device = is_device;
     }
 
-    /// Whether this node is a juror or open; always true without a drawn jury.
+    /// Whether this node is a juror or open; always true where all count the votes.
     pub(super) fn takes_part(&self) -> bool {
-        self.is_juror
-            || self.roster.everybody_judges
-            || self.my_rank.is_some_and(|rank| rank < self.derived.open)
+        self.is_juror || !self.only_jury_counts() || self.my_rank.is_some_and(|rank| rank < self.derived.open)
     }
 
     pub(super) fn may_propose(&self, me: NodeId) -> bool {
@@ -339,7 +340,7 @@ impl Rollout {
         let silent_after = self.roster.juror_period(&self.manifest.plan).times(FRESH_PERIODS);
         let has_returned = self.settled_at.is_none() && last.is_none_or(|at| now >= at + silent_after);
         mark!(MemberComesBack if has_returned);
-        let due = match self.has_drawn_jury() && seat.is_none() {
+        let due = match self.only_jury_counts() && seat.is_none() {
             true => was_silent.then(|| now + self.count_every()),
             false => has_returned.then_some(now),
         };

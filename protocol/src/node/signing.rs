@@ -122,6 +122,8 @@ impl Node {
         if let Some((_, census)) = self.trust.newest_census() {
             self.members = self.reader.members(census);
             self.enrolled = census.member(&self.me).is_some();
+            self.versions.assumed =
+                if self.needs_overlay() { AgentVersion::OVERLAY } else { AgentVersion::FIRST };
         }
     }
 
@@ -204,7 +206,8 @@ impl Node {
     }
 
     pub(super) fn can_recover_more(&self) -> bool {
-        self.has_unrecovered_rollout() && self.links.iter().any(|node| self.helps_recovery(node))
+        self.has_unrecovered_rollout()
+            && (self.is_routed() || self.links.iter().any(|node| self.helps_recovery(node)))
     }
 
     /// Whether a sync with this peer could advance recovery.
@@ -220,7 +223,7 @@ impl Node {
     /// A sync has completed that covered all that `version` understands.
     pub(super) fn record_recovery_sync(&mut self, node: NodeId, version: AgentVersion) {
         self.signer.record_sync(node);
-        let elector = self.members.electors.contains(&node);
+        let elector = self.members.electors.binary_search(&node).is_ok();
         let needed = self.electors().confirmers();
         let own = self.versions.own();
         if let Some(synced_versions) = self.signer.synced_versions.as_mut().filter(|_| elector) {
@@ -287,7 +290,7 @@ impl Node {
                 AfterWrite::Consent(to) => self.consent_when_durable(to.0, to.1, out),
                 AfterWrite::Publish(fact) => {
                     self.merge(now, &fact, out);
-                    self.spread(&fact, out);
+                    self.spread(now, &fact, out);
                 }
             }
         }

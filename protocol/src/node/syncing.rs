@@ -1,29 +1,27 @@
 //! Schedules syncs and handles their frames. [`crate::sync`] describes the exchange.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::Node;
+use super::distant::DistantSyncs;
 use super::event::{Event, Refusal};
 use super::outbox::Outbox;
 use super::rollout::Rollout;
 use crate::bounds::{
-    FACTS_PER_FRAME_MAX, FRAME_MAX, PAGES_MAX, SETTLED_AFTER, SYNC_EVERY_ACTIVE, SYNC_EVERY_BYSTANDER,
-    SYNC_EVERY_IDLE, SYNC_EVERY_LINKED, SYNC_EVERY_RECOVERING, SYNC_EXTRA_EVERY, SYNC_TIMEOUT, SYNCS_MAX,
+    FACTS_PER_FRAME_MAX, FRAME_MAX, PAGES_MAX, RECOVERY_SYNCS_MAX, SETTLED_AFTER, SYNC_EVERY_ACTIVE,
+    SYNC_EVERY_BYSTANDER, SYNC_EVERY_IDLE, SYNC_EVERY_LINKED, SYNC_EVERY_RECOVERING, SYNC_EXTRA_EVERY,
+    SYNC_TIMEOUT, SYNCS_MAX,
 };
 use crate::facts::{Beacon, Fact, SignedFact};
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::mutations::swappable;
-use crate::search::id_prefix;
 use crate::sync::summary::{self, Page};
 use crate::time::{Span, Time};
 use crate::version::AgentVersion;
 use crate::wire::frame::{Entry, Frame};
-
-/// Completed syncs to remember; more than a jury's confirmers.
-const COMPLETED_MAX: usize = 32;
 
 /// One sync that this node began.
 #[derive(Debug)]
@@ -57,26 +55,12 @@ pub(super) struct Syncs {
     sessions: Vec<(NodeId, Session)>,
     next_at: Option<Time>,
     last_extra: Option<Time>,
-    /// Recent sync partners by id prefix, oldest first; at most `COMPLETED_MAX`.
-    completed: VecDeque<(Time, u64)>,
+    pub(super) distant: DistantSyncs,
 }
 
 impl Syncs {
     pub(super) fn start(&mut self, now: Time) {
         self.next_at = Some(now);
-    }
-
-    fn record_completed(&mut self, now: Time, peer: NodeId) {
-        let peer = id_prefix(&peer);
-        self.completed.retain(|(_, other)| *other != peer);
-        if self.completed.len() >= COMPLETED_MAX {
-            self.completed.pop_front();
-        }
-        self.completed.push_back((now, peer));
-    }
-
-    pub(super) fn completed_within(&self, now: Time, within: Span) -> usize {
-        self.completed.iter().filter(|(at, _)| now < *at + within).count()
     }
 
     pub(super) fn speed_up(&mut self, now: Time) {
@@ -87,6 +71,10 @@ impl Syncs {
     /// A sync cannot complete once its link has changed.
     pub(super) fn drop_session(&mut self, peer: &NodeId) {
         self.take_session(peer);
+    }
+
+    pub(super) fn is_with(&self, peer: &NodeId) -> bool {
+        self.session(peer).is_some()
     }
 
     fn session(&self, peer: &NodeId) -> Option<&Session> {
@@ -189,7 +177,7 @@ impl Node {
         }
         let jitter = self.generator.below(every.0 / 4 + 1);
         self.syncs.next_at = Some(now + every - Span(jitter));
-        if let Some(partner) = self.choose_partner() {
+        if let Some(partner) = self.choose_partner(now) {
             self.begin_sync(now, partner, out);
         }
     }
@@ -224,7 +212,7 @@ impl Node {
 
     /// A random member, so that an attacker cannot choose the partner. Recovery prefers linked electors not yet synced
     /// with, skipping those already asked, which may never answer.
-    fn choose_partner(&mut self) -> Option<NodeId> {
+    fn choose_partner(&mut self, now: Time) -> Option<NodeId> {
         let (_, census) = self.trust.newest_census()?;
         let census = Arc::clone(census);
         if self.is_recovering() || self.has_unrecovered_rollout() {
@@ -239,12 +227,43 @@ impl Node {
                 return fresh.get(self.draw(fresh.len())).copied();
             }
         }
+        if self.is_routed() || self.is_large() {
+            return self.choose_partner_among_many(now);
+        }
         if self.has_later_rollouts() && self.draw(2) == 0 {
             let able = self.capable_members();
             if !able.is_empty() {
                 return able.get(self.draw(able.len())).copied();
             }
         }
+        self.draw_member()
+    }
+
+    fn choose_partner_among_many(&mut self, now: Time) -> Option<NodeId> {
+        if self.is_recovering() || self.has_unrecovered_rollout() {
+            let awaited =
+                self.syncs.sessions.iter().filter(|(_, session)| now < session.began + SYNC_TIMEOUT);
+            if awaited.count() >= RECOVERY_SYNCS_MAX || self.links.is_empty() {
+                return None;
+            }
+            let first = self.draw(self.members.electors.len());
+            let (before, after) = self.members.electors.split_at(first);
+            let helps = |node: &&NodeId| **node != self.me && self.helps_recovery(node);
+            if let Some(elector) = after.iter().chain(before).find(helps) {
+                return Some(*elector);
+            }
+        }
+        let is_partner = |node: &NodeId| self.is_member(node) && !self.members.is_device(node);
+        let neighbours: Vec<NodeId> = self.links.iter().copied().filter(is_partner).collect();
+        if !neighbours.is_empty() && !self.syncs.distant.is_due(now) {
+            return neighbours.get(self.draw(neighbours.len())).copied();
+        }
+        let partner = self.draw_member()?;
+        self.syncs.distant.note_draw(partner);
+        Some(partner)
+    }
+
+    fn draw_member(&mut self) -> Option<NodeId> {
         let index = self.draw(self.members.always_on().len());
         let all = self.members.always_on();
         // A node that draws itself takes the next member.
@@ -305,6 +324,13 @@ impl Node {
             }
             Frame::Missed { rollout, seats, ranks } => {
                 self.answer_inquiry(now, from, *rollout, *seats, ranks, out);
+            }
+            Frame::NewsRequest { rollout, nonce } => {
+                self.answer_news_request(now, from, *rollout, *nonce, out);
+            }
+            Frame::News(news) => self.handle_news(now, from, news, out),
+            Frame::VotesHeld { rollout, first, marks } => {
+                self.answer_votes_held(now, from, *rollout, *first, marks, out);
             }
             Frame::Seen { entries } => self.handle_acknowledgement(from, entries),
             Frame::LeaseRequest { round, claim } => self.handle_lease_request(now, from, *round, *claim, out),
@@ -416,10 +442,11 @@ impl Node {
         let mut seen = Vec::new();
         for signed in facts {
             let read = self.reader.fact(self.fleet, signed);
-            let asked = read.as_ref().ok().filter(|_| confirm).map(Arc::clone);
+            let decoded = read.clone();
             match self.validate_decoded_if_new(read) {
                 Ok(Some(fact)) => {
                     self.accept_foreign_fact(now, &fact, out);
+                    self.pass_round(now, &fact);
                     if let Some(session) = self.syncs.session_mut(&from, version) {
                         session.learned = session.learned.saturating_add(1);
                     }
@@ -430,9 +457,9 @@ impl Node {
                     self.note_if_newer(why, signed, out);
                 }
             }
-            if let Some(fact) = asked
-                && let Some(held) = self.registers.get(&fact.key)
-            {
+            let Ok(fact) = decoded else { continue };
+            self.note_holder(from, &fact);
+            if confirm && let Some(held) = self.registers.get(&fact.key) {
                 seen.push(summary::entry(held));
             }
         }
@@ -445,7 +472,10 @@ impl Node {
         };
         let beacon = beacon.filter(watched);
         match beacon.map(|signed| self.validate_if_new(signed)) {
-            Some(Ok(Some(fact))) => self.accept_foreign_fact(now, &fact, out),
+            Some(Ok(Some(fact))) => {
+                self.accept_foreign_fact(now, &fact, out);
+                self.pass_round(now, &fact);
+            }
             Some(Err(why)) => out.report(Event::Refused { from: Some(from), why }),
             Some(Ok(None)) | None => {}
         }
@@ -461,7 +491,7 @@ impl Node {
         if let Some(session) = self.syncs.take_session(&peer) {
             self.schedule.mark_changed();
             self.record_recovery_sync(peer, session.version);
-            self.syncs.record_completed(now, peer);
+            self.syncs.distant.note_completed(now, peer);
             self.offer_imported(peer, out);
             out.report(Event::Synced { with: peer, learned: session.learned });
         }

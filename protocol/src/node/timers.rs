@@ -8,6 +8,7 @@
 //! | beacon | beacon period to `BEACON_UNCHANGED` | The node signs and sends a beacon. |
 //! | sync | `SYNC_EVERY_*` | The node syncs with a random member. |
 //! | relay | the rate limit's window | A change that was held back is gossiped. |
+//! | circle | `CIRCLE_EVERY` | Votes and beacons that have risen go to the partners. |
 //! | restart | `START_RETRY` | A component that did not start is activated again. |
 //! | lease | `LEASE_*` | A lease is asked for again, given up on, or renewed. |
 //! | placement | `HEARTBEAT_*` and others | Seats are renewed, expire and are filled; an exclusive replica stops. |
@@ -52,6 +53,7 @@ impl Node {
         at(self.beacons.deadline());
         at(self.syncs.deadline());
         at(self.relays.deadline());
+        at(self.circle.deadline());
         at(self.leasing.deadline);
         at(self.devices_deadline());
         at(self.placing.active.as_ref().and_then(|active| active.deadline));
@@ -92,6 +94,7 @@ impl Node {
         self.watch_for_freeze(now, out);
         self.sync_if_due(now, out);
         self.relay_if_due(now, out);
+        self.circulate_if_due(now, out);
         self.serve_devices_if_due(now, out);
         self.check_in_if_due(now, out);
     }

@@ -65,8 +65,10 @@ pub struct NewerDocument {
 #[derive(Debug)]
 pub(super) struct Versions {
     own: AgentVersion,
-    /// As reported by linked peers. Others count as `AgentVersion::FIRST`.
+    /// As reported by linked peers.
     peers: SmallMap<NodeId, AgentVersion>,
+    /// What the others count as: the first version, or in a large fleet the first that can take part in one.
+    pub(super) assumed: AgentVersion,
     /// Documents that this agent is too old for, the newest last.
     newer: Vec<NewerDocument>,
     /// Rollouts that need a newer agent and whose signatures cannot be checked, newest last.
@@ -80,6 +82,7 @@ impl Default for Versions {
         Self {
             own: AgentVersion::OWN,
             peers: SmallMap::default(),
+            assumed: AgentVersion::FIRST,
             newer: Vec::new(),
             unverified: Vec::new(),
             restored: Vec::new(),
@@ -90,7 +93,7 @@ impl Default for Versions {
 impl Versions {
     /// The highest version that both sides understand.
     pub(super) fn shared_with(&self, peer: &NodeId) -> AgentVersion {
-        self.of(peer).unwrap_or_default().min(self.own)
+        self.of(peer).unwrap_or(self.assumed).min(self.own)
     }
 
     pub(super) fn of(&self, peer: &NodeId) -> Option<AgentVersion> {
@@ -99,6 +102,11 @@ impl Versions {
 
     pub(super) fn has_peer_before(&self, version: AgentVersion) -> bool {
         self.peers.values().any(|runs| *runs < version)
+    }
+
+    /// The peers whose agents know no overlay.
+    pub(super) fn before_overlay(&self) -> impl Iterator<Item = &NodeId> {
+        self.peers.iter().filter(|(_, runs)| **runs < AgentVersion::OVERLAY).map(|(node, _)| node)
     }
 
     pub(super) fn own(&self) -> AgentVersion {
@@ -143,7 +151,8 @@ impl Node {
     ) {
         let before = self.versions.shared_with(&peer);
         self.versions.peers.insert(peer, version);
-        if self.versions.shared_with(&peer) != before {
+        let is_partner = self.is_full_mesh() || self.links.contains(&peer) || self.syncs.is_with(&peer);
+        if is_partner && self.versions.shared_with(&peer) != before {
             self.syncs.drop_session(&peer);
             self.begin_sync(now, peer, out);
         }

@@ -25,7 +25,15 @@ const DETOUR_ODDS: usize = 3;
 
 impl Packet {
     pub(super) fn new(to: Position, cargo: Cargo) -> Self {
-        Self { to, trail: Vec::new(), route: Vec::new(), strays: 2, resends: Self::RESENDS, detours: false, cargo }
+        Self {
+            to,
+            trail: Vec::new(),
+            route: Vec::new(),
+            strays: 2,
+            resends: Self::RESENDS,
+            detours: false,
+            cargo,
+        }
     }
 
     /// The relays for an answer, in its order.
@@ -89,7 +97,9 @@ impl Overlay {
         if packet.trail.len() >= HOPS_MAX {
             return;
         }
-        let Some(next) = self.follow_route(&mut packet).or_else(|| self.choose_hop(&mut packet)) else { return };
+        let Some(next) = self.follow_route(&mut packet).or_else(|| self.choose_hop(&mut packet)) else {
+            return;
+        };
         let Some(Neighbour { hop, .. }) = self.neighbours.get_mut(&next) else { return };
         hop.sent += 1;
         hop.receipt_at = None;
@@ -130,7 +140,8 @@ impl Overlay {
 
     /// Returns the target if that is a neighbour, or else the last neighbour on the packet's route.
     fn follow_route(&self, packet: &mut Packet) -> Option<NodeId> {
-        let target = self.neighbours.iter().find(|(node, neighbour)| position(node) == packet.to && neighbour.relays);
+        let target =
+            self.neighbours.iter().find(|(node, neighbour)| position(node) == packet.to && neighbour.relays);
         if let Some((node, neighbour)) = target
             && !packet.trail.contains(&packet.to)
             && !neighbour.hop.is_silent()
@@ -153,7 +164,8 @@ impl Overlay {
         };
         let mut ranked: Vec<_> = self.unvisited(packet).map(rank).collect();
         ranked.sort_unstable();
-        let sound = ranked.iter().filter(|(is_silent, is_unreachable, ..)| !is_silent && !is_unreachable).count();
+        let sound =
+            ranked.iter().filter(|(is_silent, is_unreachable, ..)| !is_silent && !is_unreachable).count();
         let choice = if !packet.detours {
             0
         } else if packet.trail.is_empty() {

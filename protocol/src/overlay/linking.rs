@@ -116,7 +116,9 @@ impl Overlay {
     }
 
     fn has_nearest(&self) -> bool {
-        self.nearest_in_census().iter().all(|node| self.neighbours.get(node).is_some_and(Neighbour::is_reachable))
+        self.nearest_in_census()
+            .iter()
+            .all(|node| self.neighbours.get(node).is_some_and(Neighbour::is_reachable))
     }
 
     /// Call when the members have changed.
@@ -153,7 +155,8 @@ impl Overlay {
         if self.is_active() {
             return self.add_candidates(now, contacts);
         }
-        let is_new = |contact: &Contact| contact.node != self.me && !self.neighbours.contains_key(&contact.node);
+        let is_new =
+            |contact: &Contact| contact.node != self.me && !self.neighbours.contains_key(&contact.node);
         for Contact { node, addresses, .. } in contacts.into_iter().filter(is_new).take(NEAR_LINKS) {
             self.actions.push(Action::Dial { node, addresses });
         }
@@ -282,7 +285,8 @@ impl Overlay {
         let mut chosen = Vec::new();
         for index in (0..self.linking.bands.len()).rev().take(wanted) {
             let band = &self.linking.bands[index];
-            let is_in_band = |node: &&NodeId| self.ring.steps_to(node).is_some_and(|at| band.steps.contains(&at));
+            let is_in_band =
+                |node: &&NodeId| self.ring.steps_to(node).is_some_and(|at| band.steps.contains(&at));
             match linked.iter().find(is_in_band) {
                 Some(node) => chosen.push(*node),
                 None => self.search_in_band(now, index),
@@ -311,7 +315,9 @@ impl Overlay {
 
     /// Dials one of the members that the search for a far link has found.
     pub(super) fn dial_into_band(&mut self, sought: Position, contacts: &[Contact]) {
-        let Some(band) = self.linking.bands.iter_mut().find(|band| band.sought == Some(sought)) else { return };
+        let Some(band) = self.linking.bands.iter_mut().find(|band| band.sought == Some(sought)) else {
+            return;
+        };
         band.sought = None;
         // A member learns that it is reachable only from somebody who tries.
         let tries_any = band.searches.tries <= 1;
@@ -320,7 +326,8 @@ impl Overlay {
                 && !self.neighbours.contains_key(&contact.node)
                 && self.ring.steps_to(&contact.node).is_some_and(|steps| band.steps.contains(&steps))
         };
-        let nearest = contacts.iter().filter(fits).min_by_key(|contact| distance(sought, position(&contact.node)));
+        let nearest =
+            contacts.iter().filter(fits).min_by_key(|contact| distance(sought, position(&contact.node)));
         if let Some(contact) = nearest {
             self.actions.push(Action::Dial { node: contact.node, addresses: contact.addresses.clone() });
         }

@@ -69,21 +69,37 @@ pub enum Dialled {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Send these bytes as a frame over the link with a neighbour.
-    Transmit { to: NodeId, bytes: Vec<u8> },
+    Transmit {
+        to: NodeId,
+        bytes: Vec<u8>,
+    },
     /// These bytes have come from that member.
-    Deliver { from: NodeId, channel: Channel, bytes: Vec<u8> },
+    Deliver {
+        from: NodeId,
+        channel: Channel,
+        bytes: Vec<u8>,
+    },
     /// Dial the member directly, at these addresses and those that the driver knows. The answer is
     /// [`Overlay::link_up`] or [`Overlay::dial_failed`], also if there is no address.
-    Dial { node: NodeId, addresses: Vec<String> },
+    Dial {
+        node: NodeId,
+        addresses: Vec<String>,
+    },
     /// Dial some member without a link whose address the driver knows, such as a configured one.
     DialAny,
     /// Get a link with the member as for a call: by [`Overlay::look_up`] if need be, and through a relay.
     Connect(NodeId),
     /// Answers [`Overlay::look_up`]. `beside` has a link with the member, and could be its relay.
-    Located { member: Contact, beside: Contact },
+    Located {
+        member: Contact,
+        beside: Contact,
+    },
     Close(NodeId),
     /// A member without a link runs this agent.
-    Runs { node: NodeId, version: crate::version::AgentVersion },
+    Runs {
+        node: NodeId,
+        version: crate::version::AgentVersion,
+    },
 }
 
 /// What has happened since the start.
@@ -160,7 +176,8 @@ impl Overlay {
     pub fn is_active(&self) -> bool {
         let members = self.ring.len();
         let fits_links = members <= self.links_max + 1;
-        let is_direct = members <= FULL_MESH_MAX || members <= DIRECT_FLEET_MAX && self.survey.knows_old_agent();
+        let is_direct =
+            members <= FULL_MESH_MAX || members <= DIRECT_FLEET_MAX && self.survey.knows_old_agent();
         self.ring.has_me() && !(fits_links && is_direct)
     }
 
@@ -233,8 +250,12 @@ impl Overlay {
     /// When to call [`Self::wake`]. Every other call may change it.
     pub fn deadline(&self) -> Option<Time> {
         let hops = self.neighbours.values().filter_map(|neighbour| neighbour.hop.deadline());
-        let others =
-            [self.linking.deadline(), self.lookups.deadline(), self.survey.deadline(), self.tunnels.deadline()];
+        let others = [
+            self.linking.deadline(),
+            self.lookups.deadline(),
+            self.survey.deadline(),
+            self.tunnels.deadline(),
+        ];
         hops.chain(others.into_iter().flatten()).min()
     }
 

@@ -152,7 +152,8 @@ impl Overlay {
             let is_expected = neighbour.relays && (is_active || neighbour.hello.is_some());
             if is_expected && neighbour.told != Some(need) {
                 neighbour.told = Some(need);
-                let hello = Hello { addresses: self.addresses.clone(), is_reachable: self.is_reachable, need };
+                let hello =
+                    Hello { addresses: self.addresses.clone(), is_reachable: self.is_reachable, need };
                 self.actions.push(Action::Transmit { to: *node, bytes: Message::Hello(hello).encode() });
             }
         }

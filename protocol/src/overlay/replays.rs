@@ -48,7 +48,9 @@ impl Replays {
     /// Judges a letter, and remembers a new one.
     pub(super) fn admit(&mut self, now: Time, from: Position, letter: &Letter) -> Novelty {
         self.forget_old(now);
-        let Some(echo) = letter.echo.filter(|echo| self.is_recent(now, *echo)) else { return Novelty::Undated };
+        let Some(echo) = letter.echo.filter(|echo| self.is_recent(now, *echo)) else {
+            return Novelty::Undated;
+        };
         let accepted = Accepted { echo: echo.at, from, run: letter.stamp.run, serial: letter.serial };
         if self.was_accepted(&accepted) {
             return Novelty::Repeated;

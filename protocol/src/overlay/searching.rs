@@ -65,7 +65,8 @@ impl Overlay {
 
     pub(super) fn answer_search(&mut self, now: Time, search: &Packet) {
         let Some(&asker) = search.trail.first() else { return };
-        let own = Contact { node: self.me, addresses: self.addresses.clone(), is_reachable: self.is_reachable };
+        let own =
+            Contact { node: self.me, addresses: self.addresses.clone(), is_reachable: self.is_reachable };
         let mut contacts = vec![own];
         contacts.extend(self.contacts_around(search.to, asker));
         let cargo = Cargo::Found { position: search.to, contacts };

@@ -121,8 +121,9 @@ impl Tunnels {
 
 impl Overlay {
     pub(super) fn send_through_tunnel(&mut self, now: Time, to: NodeId, channel: Channel, bytes: Vec<u8>) {
-        let is_full = self.tunnels.all.get(&to).is_some_and(|tunnel| tunnel.waiting.len() >= WAITING_FRAMES_MAX)
-            || self.tunnels.waiting_bytes + bytes.len() > WAITING_BYTES_MAX;
+        let is_full =
+            self.tunnels.all.get(&to).is_some_and(|tunnel| tunnel.waiting.len() >= WAITING_FRAMES_MAX)
+                || self.tunnels.waiting_bytes + bytes.len() > WAITING_BYTES_MAX;
         if is_full || to == self.me || !self.ring.contains(&to) {
             self.counters.frames_dropped += 1;
             return;

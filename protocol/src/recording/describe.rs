@@ -145,6 +145,9 @@ fn describe_frame(bytes: &[u8]) -> String {
             format!("the release of lease {}", round.saturating_sub(1))
         }
         Ok(Frame::LeaseAnswer { round, answer }) => format!("the answer on lease {round}: {answer:?}"),
+        Ok(Frame::NewsRequest { rollout, .. }) => format!("a request for news of {}", rollout.0.short()),
+        Ok(Frame::News(news)) => format!("news of {}", news.rollout.0.short()),
+        Ok(Frame::VotesHeld { rollout, .. }) => format!("the votes held for {}", rollout.0.short()),
         Ok(Frame::CheckRequest { rollout }) => format!("a request to check {}", rollout.0.short()),
         Ok(Frame::Placement(_)) => "a message about replicas".to_owned(),
         Ok(Frame::Device(message)) => message.name().to_owned(),

@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use super::quorum::Quorum;
 use crate::bounds::{
-    BAKE_PERIODS, BEACON_QUIET, JURY_BEACONS_PER_SECOND, JURY_MAX, SAMPLE_FIRST, SAMPLE_LAST,
+    BAKE_PERIODS, BEACON_QUIET, DIRECT_FLEET_MAX, JURY_BEACONS_PER_SECOND, JURY_MAX, SAMPLE_FIRST,
+    SAMPLE_LAST,
 };
 use crate::digest::Digest;
 use crate::facts::RolloutId;
@@ -31,6 +32,8 @@ pub struct Roster {
     pub targets: Vec<u32>,
     /// Every elector is a juror, so waves must leave a quorum off trial.
     pub everybody_judges: bool,
+    /// The fleet is too large for direct links, so beacons come late and seldom. Members say when they have baked.
+    pub is_large: bool,
     /// A rollback in one wave without a bake. Its version has run before, so all may try it together.
     pub(crate) goes_back_at_once: bool,
     /// See [`Plan::whole_waves`].
@@ -74,6 +77,7 @@ impl Roster {
         let mut jury: Vec<NodeId> =
             members().filter(|(_, member)| member.elector).map(|(_, member)| member.node).collect();
         let everybody_judges = jury.len() <= JURY_MAX;
+        let is_large = manifest.large_fleet || jury.len() > DIRECT_FLEET_MAX;
         let of_bundle =
             |id: Digest| Digest::of_parts("groundswell 2026 bundle", &[&id.0, &manifest.census.0]);
         let seed = manifest.bundle.as_ref().map_or(rollout, |bundle| RolloutId(of_bundle(bundle.id)));
@@ -124,6 +128,7 @@ impl Roster {
             jury,
             seats,
             everybody_judges,
+            is_large,
             goes_back_at_once: manifest.is_urgent_rollback()
                 && targets.len() == 1 + usize::from(0 < device_starts[0] && device_starts[0] < ring_ends[0]),
             has_whole_waves: plan.whole_waves,
@@ -145,6 +150,7 @@ impl Roster {
             seats: NodeIndex::of(&jury),
             jury,
             everybody_judges: false,
+            is_large: false,
             goes_back_at_once: false,
             has_whole_waves: false,
             has_zones_to_compare: false,
@@ -154,6 +160,11 @@ impl Roster {
             juror_ranks: Vec::new(),
             zones: Vec::new(),
         }
+    }
+
+    /// Whether votes and beacons go to the jurors alone, since all to all would be too many.
+    pub fn only_jury_counts(&self) -> bool {
+        self.is_large || !self.everybody_judges
     }
 
     pub fn rank(&self, node: &NodeId) -> Option<u32> {
@@ -240,11 +251,14 @@ impl Roster {
     /// Beacon period of a member on trial: slow enough for a drawn jury to keep up, fast enough to notice silence in
     /// the bake.
     pub fn member_period(&self, plan: &Plan, open: u32) -> Span {
-        if self.everybody_judges {
+        if !self.only_jury_counts() {
             return plan.beacon_period();
         }
         let speakers = u64::from(self.always_on_below(open.min(self.count())));
         let bearable = Span(speakers * 1000 / JURY_BEACONS_PER_SECOND);
+        if self.is_large {
+            return self.juror_period(plan).max(bearable);
+        }
         let baking = Span(Span::seconds(u64::from(plan.bake_s)).0 / BAKE_PERIODS).min(BEACON_QUIET);
         plan.beacon_period().max(bearable).max(baking)
     }
@@ -256,7 +270,7 @@ impl Roster {
 
     /// Beacon period of a juror that neither leads nor is open.
     pub fn juror_period(&self, plan: &Plan) -> Span {
-        if self.everybody_judges { plan.beacon_period() } else { plan.beacon_period().max(BEACON_QUIET) }
+        if self.only_jury_counts() { plan.beacon_period().max(BEACON_QUIET) } else { plan.beacon_period() }
     }
 
     /// `open` when a rollout is done: one more than there are members.

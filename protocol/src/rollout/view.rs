@@ -47,6 +47,22 @@ impl ViewContext<'_> {
         self.roster.quiet_period(self.plan, self.open)
     }
 
+    /// A relay can hold a beacon back until its author is dead. A vote that was signed after the bake is the only sign of
+    /// life that is certainly newer (S4).
+    fn needs_word_of_bake(&self) -> bool {
+        self.roster.is_large && self.plan.bake_s > 0
+    }
+
+    /// That vote may take a second bake, if the member restarts, and may have to be repeated.
+    fn word_due(&self, bake_ends: Span) -> Span {
+        let repeats = self.quiet_period().times(FRESH_PERIODS);
+        Span(
+            [self.plan.bake_time().0, SILENCE.0, repeats.0]
+                .into_iter()
+                .fold(bake_ends.0, u64::saturating_add),
+        )
+    }
+
     fn time_to_begin(&self, is_unheard: bool) -> Span {
         let stage = Span::seconds(self.plan.stage_s.into());
         let silence = UNHEARD_MAX.max(self.quiet_period().times(2 * FRESH_PERIODS));
@@ -475,10 +491,12 @@ impl View {
                 wait_until(bake_ends);
                 let baked = has_baked(clock, bake_ends);
                 let is_clear = standing == Standing::Clear;
-                seen.baked |= baked && fresh && is_clear;
+                let says_baked = self.baked.get(index).copied().unwrap_or(false);
+                let lacks_word = context.needs_word_of_bake() && !says_baked;
+                seen.baked |= baked && fresh && is_clear && !lacks_word;
                 // Trust a silent member's own claim to have baked. Otherwise a juror that started late would blame the
                 // release when others do not.
-                seen.baked |= is_clear && !alive && self.baked.get(index).copied().unwrap_or(false);
+                seen.baked |= is_clear && !alive && says_baked;
                 let silent = wait_until(silent_limit) && !alive;
                 mark!(GoneAfterBake if silent && seen.baked);
                 mark!(SilentInBake if silent && !seen.baked);
@@ -489,6 +507,10 @@ impl View {
                     (false, true) if has_left => MemberClass::Left,
                     // Silent since its bake: the release may have killed it.
                     (false, true) => MemberClass::Silent,
+                    // It lies, or its agent is too old to say it. Others must not wait for it.
+                    (false, false) if is_clear && lacks_word && wait_until(context.word_due(bake_ends)) => {
+                        MemberClass::Lost
+                    }
                     (false, false) => standing
                         .before_bake(!is_clear && wait_until(rules::patience_ends(context.plan, bake_ends))),
                 }

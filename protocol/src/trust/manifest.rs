@@ -14,7 +14,7 @@ use super::left_out::{LeftOut, MemberSet};
 use super::names::{ComponentName, is_label, is_note};
 use super::placement::Placement;
 use super::plan::{BadPlan, Plan};
-use crate::bounds::MANIFEST_LIST_MAX;
+use crate::bounds::{DIRECT_FLEET_MAX, MANIFEST_LIST_MAX};
 use crate::digest::Digest;
 use crate::mutations::swappable;
 use crate::time::UnixSeconds;
@@ -168,6 +168,11 @@ pub struct Manifest {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "MemberSet::is_empty")]
     pub devices: MemberSet,
+    /// Its census had more than [`DIRECT_FLEET_MAX`] always-on members when it was built. The census alone does not say
+    /// which members are devices.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub large_fleet: bool,
     /// Exactly if its audience has own labels.
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -245,11 +250,12 @@ impl Manifest {
         census.members.iter().enumerate().filter(is_member).map(|(_, member)| member)
     }
 
-    /// Fills [`Self::devices`]. `census` is the one that it pins, joined with the inventory.
+    /// Fills [`Self::devices`] and [`Self::large_fleet`]. `census` is the one that it pins, joined with the inventory.
     #[must_use]
-    pub fn with_devices_of(mut self, census: &Census) -> Self {
+    pub fn for_fleet(mut self, census: &Census) -> Self {
         let devices = self.members(census).filter(|member| census.is_device(member));
         self.devices = devices.filter_map(|member| census.index_of(&member.node)).collect();
+        self.large_fleet = census.always_on().nth(DIRECT_FLEET_MAX).is_some();
         if !self.devices.is_empty() {
             self.needs_agent = self.needs_agent.max(AgentVersion::DEVICES);
         }

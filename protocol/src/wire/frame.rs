@@ -8,11 +8,14 @@
 use wincode::{SchemaRead, SchemaWrite};
 
 use super::codec;
-use crate::bounds::{FACTS_PER_FRAME_MAX, INQUIRY_RANKS_MAX, MESSAGE_MAX, SUMMARY_ENTRIES_MAX};
+use crate::bounds::{
+    FACTS_PER_FRAME_MAX, INQUIRY_RANKS_MAX, MESSAGE_MAX, SUMMARY_ENTRIES_MAX, VOTE_MARKS_MAX,
+};
 use crate::digest::Digest;
 use crate::facts::{RolloutId, SignedFact};
 use crate::lease::{Answer, Claim};
 use crate::placement::message::Message;
+use crate::time::UnixSeconds;
 use crate::version::AgentVersion;
 
 /// The version byte of every frame.
@@ -104,6 +107,36 @@ pub enum Frame {
     },
     Placement(Message),
     Device(crate::device::message::Message),
+    /// A member that is about to switch asks a juror for [`News`].
+    NewsRequest {
+        rollout: RolloutId,
+        nonce: u64,
+    },
+    News(News),
+    /// A juror asks another for the votes that differ from its own.
+    VotesHeld {
+        rollout: RolloutId,
+        /// The rank of the first mark.
+        first: u32,
+        /// For each rank a short form of its vote's rank, or 0; at most `VOTE_MARKS_MAX`.
+        marks: Vec<u16>,
+    },
+}
+
+/// What a juror knew when it was asked. The link or tunnel vouches for its sender.
+#[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
+pub struct News {
+    pub rollout: RolloutId,
+    /// That of the request.
+    pub nonce: u64,
+    pub open: u32,
+    /// The rollout is stopped or paused.
+    pub is_halted: bool,
+    /// The versions of its newest policy and census.
+    pub policy: u32,
+    pub census: u32,
+    pub clock: Option<UnixSeconds>,
+    pub your_vote: Option<SignedFact>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -156,6 +189,8 @@ impl Frame {
         match self {
             Self::Gossip(_) | Self::Digest { .. } => true,
             Self::LeaseRequest { .. } | Self::LeaseAnswer { .. } | Self::CheckRequest { .. } => true,
+            Self::NewsRequest { .. } | Self::News(_) => true,
+            Self::VotesHeld { marks, .. } => marks.len() <= VOTE_MARKS_MAX as usize,
             Self::Placement(message) => message.is_bounded(),
             Self::Device(message) => message.is_bounded(),
             Self::ForAgents { version, .. } => !version.is_first(),

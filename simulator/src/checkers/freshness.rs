@@ -75,7 +75,10 @@ impl JurorContact {
             Frame::Seen { .. } => self.acknowledged.insert(seat(&from)),
             // Members of a drawn jury exchange beacons in these frames.
             Frame::Facts { facts, .. } => facts.iter().for_each(take),
+            Frame::News(_) => self.beacons.insert(seat(&from)),
             Frame::Want { .. }
+            | Frame::NewsRequest { .. }
+            | Frame::VotesHeld { .. }
             | Frame::Missed { .. }
             | Frame::Placement(_)
             | Frame::Device(_)

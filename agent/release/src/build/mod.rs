@@ -230,8 +230,9 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         builds,
         placement: request.placement.clone().map(Into::into),
         devices: Default::default(),
+        large_fleet: false,
     };
-    let manifest = manifest.with_devices_of(census);
+    let manifest = manifest.for_fleet(census);
     devices::check(&manifest, census)?;
     write_documents(&paths, request, manifest, census_fact, &earlier)?;
     pending.finish()?;

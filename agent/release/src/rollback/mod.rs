@@ -147,7 +147,7 @@ impl Rollback<'_> {
             placement: self.placement.clone().map(Into::into),
             ..old.clone()
         }
-        .with_devices_of(census);
+        .for_fleet(census);
         limits::check(policy, &manifest, census, WHAT)?;
         manifest.check().map_err(|why| Problem::refused(WHAT, why.to_string(), "build the version again"))?;
         Ok(manifest)

@@ -163,7 +163,7 @@ impl Node {
         let Some(all) = self.check_ins.as_ref().filter(|_| self.enrolled) else { return };
         // A drawn jury does not sync votes, so one that was lost on its way there must come again.
         let is_repeated =
-            |one: &Rollout| one.install.stage == Stage::Announcing || one.has_drawn_jury() && !one.ended();
+            |one: &Rollout| one.install.stage == Stage::Announcing || one.only_jury_counts() && !one.ended();
         let vote_of = |one: &Rollout| match is_repeated(one) {
             true => self.registers.get(&Key::Vote(one.id, self.me)).map(|fact| &**fact),
             false => self.undelivered_vote(one),

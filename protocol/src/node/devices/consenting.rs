@@ -51,8 +51,8 @@ impl Node {
             }
             if let Some(announcement) = announcement(&fact) {
                 self.ask_for_consents(now, announcement, &fact, out);
-            } else if is_new || self.rollouts.get(rollout).is_some_and(Rollout::has_drawn_jury) {
-                self.spread(&fact, out);
+            } else if is_new || self.rollouts.get(rollout).is_some_and(Rollout::only_jury_counts) {
+                self.spread(now, &fact, out);
             }
         }
     }

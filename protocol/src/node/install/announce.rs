@@ -113,17 +113,25 @@ impl<O: Outbox> Installer<'_, O> {
             let id = rollout.id;
             return self.node.leasing.wanted.push(id);
         }
-        let mut base = SortedMultimap::default();
-        for juror in rollout.roster.jury.iter().filter(|juror| **juror != self.node.me) {
-            base.put(*juror, self.node.last_beacon_rank(juror), |_| Ordering::Equal);
-        }
-        self.state_mut().baseline = base;
+        self.state_mut().canvass = self.new_canvass();
+        self.state_mut().baseline = self.new_baseline();
         self.state_mut().freshening_since = Some(self.now);
         self.enter(Stage::Freshening, Some(self.now), "its rank is open");
     }
 
+    fn new_baseline(&self) -> SortedMultimap<NodeId, Option<u64>> {
+        let mut baseline = SortedMultimap::default();
+        if self.state().canvass.is_none() {
+            for juror in self.rollout().roster.jury.iter().filter(|juror| **juror != self.node.me) {
+                baseline.put(*juror, self.node.last_beacon_rank(juror), |_| Ordering::Equal);
+            }
+        }
+        baseline
+    }
+
     /// Waits until enough jurors' beacons have risen since the rank opened, none naming a stop, a rank or a document that
-    /// this node lacks. A replayed beacon does not rise, so no clock or nonce is needed.
+    /// this node lacks. A replayed beacon does not rise, so no clock or nonce is needed. Without a full mesh it waits
+    /// for the answers to a [canvass](super::canvass) instead.
     pub(super) fn freshen(&mut self) {
         if !self.may_activate() || !self.node.has_lease_for(self.rollout(), self.now) {
             mark!(NewsComesTooLate);
@@ -138,7 +146,7 @@ impl<O: Outbox> Installer<'_, O> {
         self.record_first_beacons();
         let now = self.now;
         let rollout = self.rollout();
-        let mut fresh = 0;
+        let mut fresh = rollout.install.canvass.as_ref().map_or(0, |canvass| canvass.agreed());
         let mut missing = Vec::new();
         for (juror, base) in rollout.install.baseline.iter() {
             match base {
@@ -152,12 +160,19 @@ impl<O: Outbox> Installer<'_, O> {
         if rollout.install.is_waiting(now) {
             return;
         }
-        let is_drawn = rollout.has_drawn_jury();
+        let is_drawn = rollout.only_jury_counts();
+        let canvasses = rollout.install.canvass.is_some();
         let needed = rollout.roster.quorum.confirmers() as usize;
         let waited = now.since(rollout.install.freshening_since.unwrap_or(now));
         self.state_mut().lacks_news |= waited >= LANE_WAIT_MAX;
-        if is_drawn && waited >= FRESHEN_TIMEOUT {
+        if (is_drawn || canvasses) && waited >= FRESHEN_TIMEOUT {
             return self.enter(Stage::Staged, Some(now + FRESHEN_PAUSE), "jurors give no news");
+        }
+        if canvasses && !self.node.is_routed() {
+            return self.enter(Stage::Staged, None, "its jurors are asked in another way now");
+        }
+        if canvasses {
+            return self.ask_for_news(now - waited);
         }
         // Linked jurors answer fastest. Start at a random one to spread the load.
         missing.sort_by_key(|juror| !self.node.links.contains(juror));
@@ -232,7 +247,13 @@ impl<O: Outbox> Installer<'_, O> {
         if rollout.install.is_waiting(self.now) {
             return;
         }
-        let jury = &rollout.roster.jury;
+        let jury = if rollout.install.canvass.is_some() {
+            self.next_round(self.state().announced_at.unwrap_or(self.now))
+        } else {
+            self.state_mut().deadline = Some(self.next_announcement());
+            self.rollout().roster.jury.clone()
+        };
+        let rollout = self.node.rollouts.at(self.position);
         let acknowledged = &rollout.install.acknowledged;
         mark!(AnnouncementRepeated if !acknowledged.is_empty());
         if let Some(vote) = self.node.registers.get(&Key::Vote(rollout.id, me)) {
@@ -240,14 +261,13 @@ impl<O: Outbox> Installer<'_, O> {
                 send_facts(*juror, std::slice::from_ref(vote), true, false, self.out);
             }
         }
-        self.state_mut().deadline = Some(self.next_announcement());
     }
 
     /// A liar could vote before its rank is open, so such a vote only makes old news count as too old.
     fn may_have_been_replaced(&self) -> bool {
         let rollout = self.rollout();
         let is_stale = self.state().announced_at.is_some_and(|since| self.now >= since + ANNOUNCE_STALE);
-        is_stale && !rollout.has_drawn_jury() && rollout.view.has_begun_from(rollout.derived.open)
+        is_stale && !rollout.only_jury_counts() && rollout.view.has_begun_from(rollout.derived.open)
     }
 
     /// With many rollouts the pause doubles, or repeats would keep slow jurors from ever answering in time.
@@ -315,7 +335,7 @@ impl Rollout {
 
     /// Such a rank may have been opened to replace this member. A drawn jury sees to that itself.
     fn lacks_ranks_of(&self, beacon: &Beacon) -> bool {
-        if self.has_drawn_jury() {
+        if self.only_jury_counts() {
             return false;
         }
         beacon.active.iter().any(|active| active.rollout == self.id && active.open > self.derived.open)

@@ -18,6 +18,7 @@
 
 mod announce;
 mod busy;
+mod canvass;
 mod check;
 mod device;
 mod judging;
@@ -32,6 +33,7 @@ mod sharing;
 mod staging;
 mod trial;
 
+use self::canvass::Canvass;
 use self::check::CheckRun;
 use self::device::OnDevice;
 use self::judging::Judging;
@@ -110,6 +112,8 @@ pub(super) struct Install {
     attempt: u8,
     /// Each juror's beacon rank when this node learnt that it is open; `None` if it had no beacon.
     baseline: SortedMultimap<NodeId, Option<u64>>,
+    /// Without a full mesh, it takes the place of `baseline`.
+    canvass: Option<Box<Canvass>>,
     freshening_since: Option<Time>,
     /// Jurors have given no news for `LANE_WAIT_MAX`.
     pub(super) lacks_news: bool,
@@ -162,6 +166,7 @@ impl Default for Install {
             is_refused: false,
             attempt: 1,
             baseline: SortedMultimap::default(),
+            canvass: None,
             freshening_since: None,
             lacks_news: false,
             announced_at: None,
@@ -417,7 +422,7 @@ impl<O: Outbox> Installer<'_, O> {
         // that must not be replaced while it waits for a lease.
         let is_needed =
             rollout.panel.is_some() && rollout.is_in_sample() || rollout.install.lease_refused.is_some();
-        let is_unheard = rollout.has_drawn_jury() && !is_needed || rollout.is_on_device;
+        let is_unheard = rollout.only_jury_counts() && !is_needed || rollout.is_on_device;
         let is_cut_off =
             rollout.needs_no_jury() && !(self.node.may_sign() && self.node.has_recovered_for(rollout));
         if rollout.my_rank.is_none() || state == VoteState::Staged && is_unheard || is_cut_off {

@@ -111,6 +111,7 @@ mod tests {
             changes: Default::default(),
             removes: false,
             devices: crate::trust::left_out::MemberSet::default(),
+            large_fleet: false,
             labelled: None,
             placement: None,
             builds: None,

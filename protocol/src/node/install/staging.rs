@@ -240,7 +240,7 @@ impl<O: Outbox> Installer<'_, O> {
 impl Node {
     /// With a drawn jury, every new link is a possible holder.
     pub(in crate::node) fn note_possible_holder(&mut self) {
-        for rollout in self.rollouts.iter_mut().filter(|rollout| rollout.has_drawn_jury()) {
+        for rollout in self.rollouts.iter_mut().filter(|rollout| rollout.only_jury_counts()) {
             rollout.install.holders_grew = true;
         }
     }
@@ -253,7 +253,7 @@ impl Node {
             return check_ins.holders();
         }
         let linked = || self.links.iter().filter(|peer| !self.members.is_device(peer));
-        if rollout.has_drawn_jury() {
+        if rollout.only_jury_counts() {
             return linked().take(HOLDERS_MAX).copied().collect();
         }
         let mut holders: Vec<NodeId> = self

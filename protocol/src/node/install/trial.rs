@@ -163,12 +163,14 @@ impl<O: Outbox> Installer<'_, O> {
         }
     }
 
-    /// For jurors that start later and missed the bake. With a drawn jury it is not worth another vote from every node.
+    /// For jurors that start later and missed the bake. In a large fleet all jurors wait for it.
     fn vote_when_baked(&mut self) {
         if self.node.is_device() {
             return self.bake_on_device();
         }
-        if self.rollout().has_drawn_jury() {
+        let rollout = self.rollout();
+        let is_awaited = rollout.roster.is_large && rollout.manifest.plan.bake_s > 0;
+        if rollout.only_jury_counts() && !is_awaited {
             return;
         }
         let now = self.now;

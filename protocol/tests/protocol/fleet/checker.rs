@@ -62,7 +62,10 @@ fn facts_of(frame: Frame) -> Vec<SignedFact> {
         | Frame::Missed { .. }
         | Frame::LeaseRequest { .. }
         | Frame::LeaseAnswer { .. }
+        | Frame::NewsRequest { .. }
+        | Frame::VotesHeld { .. }
         | Frame::CheckRequest { .. } => Vec::new(),
+        Frame::News(news) => news.your_vote.into_iter().collect(),
     }
 }
 

@@ -63,7 +63,7 @@ impl Fleet {
         let mut manifest = Manifest { plan, ..self.fixtures.manifest(sequence, &sequence.to_string()) };
         change(&mut manifest);
         let census = self.joined.clone().unwrap();
-        let (rollout, fact) = self.sign_for(manifest.with_devices_of(&census), &census);
+        let (rollout, fact) = self.sign_for(manifest.for_fleet(&census), &census);
         assert_eq!(self.submit(0, fact), InputVerdict::Accepted);
         rollout
     }

@@ -169,6 +169,7 @@ impl Fixtures {
             changes: Default::default(),
             removes: false,
             devices: LeftOut::default(),
+            large_fleet: false,
             labelled: None,
             placement: None,
             builds: None,

@@ -1,0 +1,157 @@
+//! Fresh news before a switch, in a fleet without a full mesh (S5).
+//!
+//! A beacon that has passed relays may rise and still be old. So the member asks jurors a question with a new random
+//! number, and counts only answers that repeat it. A juror does not answer while the member's wave has no room.
+//!
+//! Half a fleet may ask at once. Each member therefore begins at another seat, asks few more jurors than it needs, and
+//! announces its trial to the same ones.
+
+use super::{Installer, Node};
+use crate::bounds::{CANVASS_PAUSE_MAX, CANVASS_PAUSE_MIN, CANVASS_WIDENS_BY};
+use crate::facts::{Key, RolloutId};
+use crate::identity::NodeId;
+use crate::node::event::Stage;
+use crate::node::outbox::Outbox;
+use crate::node::rollout::Rollout;
+use crate::small_map::SmallSet;
+use crate::time::Time;
+use crate::wire::frame::{Frame, News};
+
+#[derive(Debug)]
+pub(super) struct Canvass {
+    nonce: u64,
+    first_seat: usize,
+    /// How many other jurors are asked, from that seat on.
+    width: usize,
+    /// The jurors whose news shows nothing that this node lacks.
+    agreed: SmallSet<NodeId>,
+}
+
+impl Canvass {
+    pub(super) fn agreed(&self) -> u32 {
+        u32::try_from(self.agreed.len()).unwrap_or(u32::MAX)
+    }
+
+    fn is_answered_by(&self, news: &News) -> bool {
+        news.nonce == self.nonce
+    }
+}
+
+impl<O: Outbox> Installer<'_, O> {
+    pub(super) fn new_canvass(&mut self) -> Option<Box<Canvass>> {
+        if !self.node.is_routed() || self.goes_by_hub() {
+            return None;
+        }
+        let roster = &self.rollout().roster;
+        let seats = roster.jury.len();
+        let needed = roster.quorum.confirmers() as usize;
+        Some(Box::new(Canvass {
+            nonce: self.node.generator.draw(),
+            first_seat: self.node.draw(seats),
+            width: needed + needed.div_ceil(6),
+            agreed: SmallSet::default(),
+        }))
+    }
+
+    /// Begins a round of a question that was first asked at `since`, and returns whom it goes to. Each later round
+    /// asks more jurors and waits longer, so that repeats do not keep slow jurors from answering.
+    pub(super) fn next_round(&mut self, since: Time) -> Vec<NodeId> {
+        let waited = self.now.since(since);
+        let me = self.node.me;
+        let rollout = self.node.rollouts.at_mut(self.position);
+        let Some(canvass) = &mut rollout.install.canvass else { return Vec::new() };
+        if waited >= CANVASS_PAUSE_MIN {
+            canvass.width += CANVASS_WIDENS_BY;
+        }
+        rollout.install.deadline = Some(self.now + waited.clamp(CANVASS_PAUSE_MIN, CANVASS_PAUSE_MAX));
+        let jury = &rollout.roster.jury;
+        let in_turn = jury.iter().cycle().skip(canvass.first_seat).take(jury.len());
+        in_turn.filter(|juror| **juror != me).take(canvass.width).copied().collect()
+    }
+
+    pub(super) fn ask_for_news(&mut self, since: Time) {
+        let jurors = self.next_round(since);
+        let rollout = self.node.rollouts.at(self.position);
+        let Some(canvass) = &rollout.install.canvass else { return };
+        let question = Frame::NewsRequest { rollout: rollout.id, nonce: canvass.nonce };
+        self.out
+            .send_all(jurors.into_iter().filter(|juror| !canvass.agreed.contains(juror)), question.encode());
+    }
+}
+
+impl Rollout {
+    /// A member of a large fleet cannot see whether its wave is full, so jurors see to that.
+    fn keeps_waiting(&self, member: &NodeId) -> bool {
+        let open_rank = self.roster.rank(member).filter(|rank| *rank < self.derived.open);
+        !self.ended() && open_rank.is_some_and(|rank| !self.wave_admits(rank))
+    }
+
+    /// Whether the juror knows something of this rollout that could forbid the switch.
+    fn is_behind(&self, news: &News) -> bool {
+        // Further ranks may have been opened to replace this member.
+        let lacks_ranks = !self.only_jury_counts() && news.open > self.derived.open;
+        news.is_halted || lacks_ranks
+    }
+}
+
+impl Node {
+    pub(in crate::node) fn answer_news_request(
+        &self,
+        now: Time,
+        member: NodeId,
+        rollout: RolloutId,
+        nonce: u64,
+        out: &mut impl Outbox,
+    ) {
+        let Some(tracked) = self.rollouts.get(rollout) else { return };
+        if !tracked.is_juror || !self.may_sign() || tracked.keeps_waiting(&member) {
+            return;
+        }
+        let heads = self.heads(tracked.needs);
+        let news = News {
+            rollout,
+            nonce,
+            open: tracked.derived.open,
+            is_halted: tracked.is_stopped() || tracked.derived.paused && !tracked.is_done(),
+            policy: heads.policy,
+            census: heads.census,
+            clock: self.clocks.own(now),
+            // The member's disk may have been restored, and syncs may not carry its vote (S10).
+            your_vote: self.registers.get(&Key::Vote(rollout, member)).map(|vote| vote.signed.clone()),
+        };
+        out.send(member, Frame::News(news).encode());
+    }
+
+    pub(in crate::node) fn handle_news(
+        &mut self,
+        now: Time,
+        juror: NodeId,
+        news: &News,
+        out: &mut impl Outbox,
+    ) {
+        let Some(rollout) = self.rollouts.get(news.rollout) else { return };
+        let is_awaited = rollout.install.stage == Stage::Freshening
+            && rollout.install.canvass.as_ref().is_some_and(|canvass| canvass.is_answered_by(news));
+        if !is_awaited || !rollout.roster.is_juror(&juror) {
+            return;
+        }
+        let heads = self.heads(rollout.needs);
+        if news.policy > heads.policy || news.census > heads.census || rollout.is_behind(news) {
+            return self.begin_extra_sync(now, juror, out);
+        }
+        if !rollout.manifest.plan.schedule.is_empty()
+            && let Some(seconds) = news.clock
+        {
+            self.record_clock(now, juror, seconds, out);
+        }
+        if let Some(Ok(Some(vote))) = news.your_vote.as_ref().map(|signed| self.validate_if_new(signed)) {
+            self.accept_foreign_fact(now, &vote, out);
+        }
+        if let Some(canvass) =
+            self.rollouts.get_mut(news.rollout).and_then(|held| held.install.canvass.as_mut())
+        {
+            canvass.agreed.insert(juror);
+            self.schedule.mark_changed();
+        }
+    }
+}
