@@ -165,7 +165,11 @@ fn target(roster: &Roster, tally: &Tally, skipped: u32) -> u32 {
 /// How many deferred members fit into the current wave.
 pub fn room(roster: &Roster, derived: &Derived, tally: &Tally) -> u32 {
     let taken = derived.open.min(roster.count()).saturating_sub(tally.lost);
-    target(roster, tally, tally.earlier_lost).saturating_sub(taken)
+    let wave = target(roster, tally, tally.earlier_lost);
+    // Members of earlier rings take places of the next wave. After the last there is none, so that one has room for all.
+    let is_last_wave = wave.saturating_add(tally.earlier_lost) >= roster.count();
+    let places = if is_last_wave { roster.count() } else { wave };
+    places.saturating_sub(taken)
 }
 
 /// Whether nothing more will happen in the current ring. A live member that has not begun may still find the release bad.
