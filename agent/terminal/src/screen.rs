@@ -24,7 +24,7 @@ pub struct Screen {
 pub struct CommandOutput {
     human: String,
     json: Value,
-    success: bool,
+    failure: Option<Code>,
 }
 
 impl Screen {
@@ -90,19 +90,24 @@ impl Screen {
                 "check where the output goes; the command itself has completed",
             ));
         }
-        Ok(if answer.success { ExitCode::SUCCESS } else { ExitCode::from(Code::Bad as u8) })
+        Ok(answer.failure.map_or(ExitCode::SUCCESS, |code| ExitCode::from(code as u8)))
     }
 }
 
 impl CommandOutput {
     pub fn new(human: String, json: &impl Serialize) -> Self {
         let json = serde_json::to_value(json).expect("BUG: output must serialise to JSON");
-        Self { human, json, success: true }
+        Self { human, json, failure: None }
     }
 
     /// Chooses between exit codes 0 and 1.
-    pub fn with_success(mut self, success: bool) -> Self {
-        self.success = success;
+    pub fn with_success(self, success: bool) -> Self {
+        self.with_failure(if success { None } else { Some(Code::Bad) })
+    }
+
+    /// Sets the exit code; `None` is 0.
+    pub fn with_failure(mut self, failure: Option<Code>) -> Self {
+        self.failure = failure;
         self
     }
 }

@@ -112,7 +112,7 @@ pub(crate) struct Followed {
     #[serde(skip)]
     has_probes: bool,
     /// It will not go live, or no further.
-    is_final: bool,
+    pub(crate) is_final: bool,
     /// The version before has failed too, and the release is tried again when that one is well.
     #[serde(skip)]
     is_in_doubt: bool,

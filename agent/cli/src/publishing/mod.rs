@@ -121,9 +121,7 @@ impl<'a> Publisher<'a> {
     /// Follows rollouts that go live in this order. An earlier run of the command may have published them.
     pub(crate) fn follow(self, daemon: Daemon, rollouts: &[RolloutId]) -> Result<Followed, CliError> {
         let mut followed = follow(daemon, rollouts, self.procedure.follows_until, self.context)?;
-        if self.procedure.aborts_failed {
-            followed.stop_if_failed(|rollout| abort_failed(rollout, self.context));
-        }
+        followed.stop_if_failed(|rollout| abort_failed(rollout, self.context));
         Ok(followed)
     }
 }

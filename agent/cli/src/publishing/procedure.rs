@@ -12,7 +12,6 @@ pub(crate) const DEPLOY: Procedure = Procedure {
     shows_upload: true,
     watches_known_releases: true,
     follows_until: Until::Wait,
-    aborts_failed: true,
 };
 
 /// `swell release publish` takes a signed release, whose builder may have known nothing of the fleet. It does not
@@ -32,7 +31,6 @@ pub(crate) const RELEASE: Procedure = Procedure {
     shows_upload: true,
     watches_known_releases: false,
     follows_until: Until::Wait,
-    aborts_failed: false,
 };
 
 /// `swell config publish`, and `--publish` on any change of settings, build against the fleet as `swell deploy` does.
@@ -44,7 +42,6 @@ pub(crate) const SETTINGS: Procedure = Procedure {
     shows_upload: false,
     watches_known_releases: true,
     follows_until: Until::End,
-    aborts_failed: false,
 };
 
 /// `swell rollback` repeats a release that the fleet has had, and lists obstacles in its review. It does not follow the
@@ -58,7 +55,6 @@ pub(crate) const ROLLBACK: Procedure = Procedure {
     shows_upload: false,
     watches_known_releases: true,
     follows_until: Until::Wait,
-    aborts_failed: false,
 };
 
 /// What one command does at each step of the path.
@@ -74,8 +70,6 @@ pub(crate) struct Procedure {
     /// The watch for a twin also covers releases that the agent had already.
     pub(super) watches_known_releases: bool,
     pub(super) follows_until: Until,
-    /// A followed release that runs on no machine is stopped.
-    pub(super) aborts_failed: bool,
 }
 
 /// Which checks run at one step.

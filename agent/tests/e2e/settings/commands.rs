@@ -127,3 +127,17 @@ fn the_wait_outlasts_a_restart_and_the_trial_a_readers_delayed_probe() {
     assert!(said.contains("the `delay` of web's [live] probe"), "{said}");
     assert_eq!(fleet.read("site/app.env"), "MODE=good\n");
 }
+
+#[test]
+fn settings_that_are_called_stopped_cannot_go_live_later() {
+    let mut fleet = begin(1);
+    fleet.write("site/component.toml", "kind = 'config'");
+    fleet.write("site/app.env", "MODE=good\n");
+    // Without a version before, the fleet itself would only hold them, and try again.
+    fleet.plan = "hold_s = 3600\n[[probes]]\nexec.command = ['false']\nperiod_ms = 200".to_owned();
+    fleet.write_plan();
+
+    let said = fleet.exits("config publish --wait --plan plan.toml", 1);
+    assert!(said.contains("site 1 was stopped"), "{said}");
+    fleet.until_rollout("1", |rollout| rollout.ending == Some(Ending::Stopped));
+}

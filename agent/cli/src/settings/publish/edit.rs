@@ -93,7 +93,7 @@ impl SaveArgs {
             text += &settings.context.next(&publish_command);
         }
         let json = serde_json::json!({ "changes": edit.lines, "warnings": warnings, "published": published });
-        Ok(CommandOutput::new(text, &json).with_success(published.is_none_or(|report| report.is_success())))
+        Ok(CommandOutput::new(text, &json).with_failure(published.and_then(|report| report.failure())))
     }
 
     fn publish_or_undo(

@@ -39,7 +39,7 @@ pub(super) struct PublishArgs {
     /// Set by `config publish` alone: elsewhere these options name an overlay.
     #[arg(skip)]
     pub(super) audience: Select,
-    /// Wait for the rollout's end, and exit with 1 if it is stopped or its end is not seen
+    /// Wait for the rollout's end, and exit with 1 if it is stopped, or with 8 if it may still go live
     #[arg(long)]
     wait: bool,
     /// The rollout plan [default: short waves, within the policy's limits]

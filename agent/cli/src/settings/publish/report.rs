@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::{audiences, exposure};
-use groundswell_terminal::failure::CliError;
+use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt::print_note;
 use groundswell_terminal::screen::{CommandOutput, Screen, literal};
 use serde::Serialize;
@@ -69,25 +69,33 @@ impl PublishReport {
         match followed.outcome {
             Outcome::Done => self.ending = Some(Ending::Done),
             Outcome::Superseded => self.ending = Some(Ending::Superseded),
-            Outcome::Stopped => {
+            _ if followed.is_final => {
                 self.ending = Some(Ending::Stopped);
                 self.stopped_why = Some(describe_failure(&followed));
             }
-            // The rollout has not ended, but `--wait` got no further. The command fails and reports it as stopped.
-            Outcome::Failed | Outcome::Waiting => self.stopped_why = Some(describe_failure(&followed)),
+            _ => {
+                self.warnings.push(format!("they may still go live, though {}", describe_failure(&followed)))
+            }
         }
     }
 
     pub(crate) fn output(&self, context: &Context) -> CommandOutput {
-        CommandOutput::new(self.render(context), self).with_success(self.is_success())
+        CommandOutput::new(self.render(context), self).with_failure(self.failure())
     }
 
     pub(super) fn was_stopped(&self) -> bool {
         self.stopped_why.is_some()
     }
 
-    pub(super) fn is_success(&self) -> bool {
-        !self.was_stopped() && (!self.has_waited || self.ending.is_some())
+    /// Returns the exit code, unless it is 0. As with `swell deploy`, 1 means that the settings will not go live.
+    pub(super) fn failure(&self) -> Option<Code> {
+        if self.was_stopped() {
+            return Some(Code::Bad);
+        }
+        if self.has_waited && self.ending.is_none() {
+            return Some(Code::Waiting);
+        }
+        None
     }
 
     fn state(&self) -> State<'_> {
