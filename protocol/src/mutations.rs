@@ -176,6 +176,16 @@ mutations! {
     DutyOutlivesLease: ["S17"];
     /// A migration goes on after its release is stopped.
     AbortIgnored: ["S18"];
+    /// A letter that a relay repeats is delivered again.
+    LetterReplayed: ["S19"];
+    /// A letter is delivered however long a relay has held it back.
+    LetterOfAnyAge: ["S19"];
+    /// A juror's answer to an earlier question counts as fresh news.
+    NewsWithoutNonce: ["S5"];
+    /// A member of a large fleet counts as baked without having said so.
+    BakeWithoutWord: ["S4"];
+    /// A machine closes no link to make room for others.
+    FullNodeKeepsLinks: ["S7", "L1", "L2"];
 }
 
 #[cfg(feature = "mutations")]

@@ -107,6 +107,13 @@ twins! {
     duty_hold_time() -> Span { DutyOutlivesLease => Span::seconds(86_400) }
     abort_duty() -> () { AbortIgnored => () }
 
+    // Large fleets
+    was_accepted() -> bool { LetterReplayed => false }
+    is_recent() -> bool { LetterOfAnyAge => true }
+    is_answered_by() -> bool { NewsWithoutNonce => true }
+    needs_word_of_bake() -> bool { BakeWithoutWord => false }
+    close_surplus() -> () { FullNodeKeepsLinks => () }
+
     // Durability
     must_persist(statement: &Statement) -> bool { StopForgotten if matches!(statement, Statement::Command(_)) => false }
     is_decisive(say: BallotValue) -> bool { StopForgotten if matches!(say, BallotValue::Stop(_)) => false }

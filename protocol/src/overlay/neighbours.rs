@@ -6,6 +6,7 @@ use super::ring::position;
 use super::{Action, Dialled, Overlay};
 use crate::bounds::LINKS_KEPT_MAX;
 use crate::identity::NodeId;
+use crate::mutations::swappable;
 use crate::time::{Span, Time};
 use crate::version::AgentVersion;
 
@@ -161,6 +162,7 @@ impl Overlay {
 
     /// Closes idle spare links, and evicts others while there are too many.
     pub(super) fn close_surplus(&mut self, now: Time) {
+        swappable!(close_surplus());
         let mut unneeded: Vec<_> = self
             .neighbours
             .iter()

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use super::message::{Letter, Position, Stamp};
 use crate::bounds::LETTER_AGE_MAX;
+use crate::mutations::swappable;
 use crate::time::Time;
 
 /// Beyond this many letters, the oldest are forgotten and the age limit shrinks.
@@ -60,10 +61,12 @@ impl Replays {
     }
 
     fn is_recent(&self, now: Time, echo: Stamp) -> bool {
+        swappable!(is_recent());
         echo.run == self.run && (self.complete_from..=now).contains(&echo.at)
     }
 
     fn was_accepted(&self, letter: &Accepted) -> bool {
+        swappable!(was_accepted());
         self.accepted.contains(letter)
     }
 

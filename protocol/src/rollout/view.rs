@@ -50,6 +50,7 @@ impl ViewContext<'_> {
     /// A relay can hold a beacon back until its author is dead. A vote that was signed after the bake is the only sign of
     /// life that is certainly newer (S4).
     fn needs_word_of_bake(&self) -> bool {
+        swappable!(needs_word_of_bake());
         self.roster.is_large && self.plan.bake_s > 0
     }
 

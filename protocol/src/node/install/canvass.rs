@@ -10,6 +10,7 @@ use super::{Installer, Node};
 use crate::bounds::{CANVASS_PAUSE_MAX, CANVASS_PAUSE_MIN, CANVASS_WIDENS_BY};
 use crate::facts::{Key, RolloutId};
 use crate::identity::NodeId;
+use crate::mutations::swappable;
 use crate::node::event::Stage;
 use crate::node::outbox::Outbox;
 use crate::node::rollout::Rollout;
@@ -33,6 +34,7 @@ impl Canvass {
     }
 
     fn is_answered_by(&self, news: &News) -> bool {
+        swappable!(is_answered_by());
         news.nonce == self.nonce
     }
 }
