@@ -22,6 +22,7 @@ const PING_EVERY: Span = Span::seconds(5);
 const UNCONFIRMED_MAX: usize = 32;
 /// On a detour, one hop in so many goes to the second best neighbour.
 const DETOUR_ODDS: usize = 3;
+const STRAYS_PER_LOSS: u8 = 4;
 
 impl Packet {
     pub(super) fn new(to: Position, cargo: Cargo) -> Self {
@@ -36,6 +37,11 @@ impl Packet {
         }
     }
 
+    /// After each loss, a packet takes other ways and may stray farther.
+    pub(super) fn after_losses(self, losses: u8) -> Self {
+        Self { detours: losses > 0, strays: self.strays + STRAYS_PER_LOSS * losses, ..self }
+    }
+
     /// The relays for an answer, in its order.
     pub(super) fn way_back(&self) -> Vec<Position> {
         self.trail.iter().skip(1).rev().copied().collect()
@@ -45,7 +51,7 @@ impl Packet {
 #[derive(Debug)]
 struct Unconfirmed {
     number: u64,
-    sent_at: Time,
+    overdue_at: Time,
     /// As it was before this machine passed it on.
     packet: Packet,
 }
@@ -57,6 +63,8 @@ pub(super) struct Hop {
     received: u64,
     receipt_at: Option<Time>,
     unconfirmed: VecDeque<Unconfirmed>,
+    /// The packet whose round trip is being measured, and when it was sent.
+    timed: Option<(u64, Time)>,
     /// Set while the neighbour is silent.
     ping_at: Option<Time>,
 }
@@ -71,7 +79,7 @@ impl Hop {
     }
 
     fn overdue_at(&self) -> Option<Time> {
-        self.unconfirmed.front().map(|oldest| oldest.sent_at + RECEIPT_TIMEOUT)
+        self.unconfirmed.front().map(|oldest| oldest.overdue_at)
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
@@ -102,9 +110,11 @@ impl Overlay {
         };
         let Some(Neighbour { hop, .. }) = self.neighbours.get_mut(&next) else { return };
         hop.sent += 1;
+        hop.timed.get_or_insert((hop.sent, now));
         hop.receipt_at = None;
         if !hop.is_silent() && hop.unconfirmed.len() < UNCONFIRMED_MAX {
-            hop.unconfirmed.push_back(Unconfirmed { number: hop.sent, sent_at: now, packet: packet.clone() });
+            let overdue_at = now + RECEIPT_TIMEOUT + self.lag.of_link().times(2);
+            hop.unconfirmed.push_back(Unconfirmed { number: hop.sent, overdue_at, packet: packet.clone() });
         }
         packet.trail.push(position(&self.me));
         let message = Message::Packet { number: hop.sent, received: hop.received, packet };
@@ -114,11 +124,14 @@ impl Overlay {
 
     fn ends_here(&self, packet: &Packet) -> bool {
         let own_distance = distance(position(&self.me), packet.to);
-        if packet.cargo != Cargo::Search {
+        if !matches!(packet.cargo, Cargo::Search | Cargo::Lookup) {
             return own_distance == 0;
         }
         let distance_of = |node: &NodeId| distance(position(node), packet.to);
         let knows_target = self.unvisited(packet).any(|(node, _)| distance_of(node) == 0);
+        if packet.cargo == Cargo::Lookup {
+            return knows_target || own_distance == 0;
+        }
         let knows_nearer = self.unvisited(packet).any(|(node, neighbour)| {
             neighbour.is_reachable() && !neighbour.hop.is_silent() && distance_of(node) < own_distance
         });
@@ -127,7 +140,8 @@ impl Overlay {
 
     fn unload(&mut self, now: Time, packet: Packet) {
         match packet.cargo {
-            Cargo::Search => self.answer_search(now, &packet),
+            Cargo::Search | Cargo::Lookup => self.answer_search(now, &packet),
+            Cargo::Invitation(contact) => self.handle_invitation(now, contact),
             Cargo::Sealed(ref sealed) => self.handle_sealed(now, &packet, sealed),
             Cargo::Found { position, contacts } => self.handle_found(now, position, contacts),
         }
@@ -190,8 +204,11 @@ impl Overlay {
         }
     }
 
-    pub(super) fn handle_receipt(&mut self, from: &NodeId, received: u64) {
+    pub(super) fn handle_receipt(&mut self, now: Time, from: &NodeId, received: u64) {
         let Some(Neighbour { hop, .. }) = self.neighbours.get_mut(from) else { return };
+        if let Some((_, sent_at)) = hop.timed.take_if(|(number, _)| *number <= received) {
+            self.lag.note_round_trip(now.since(sent_at + RECEIPT_DELAY));
+        }
         hop.unconfirmed.retain(|unconfirmed| unconfirmed.number > received);
         if hop.unconfirmed.is_empty() {
             // Most links are idle most of the time, and need no buffer.

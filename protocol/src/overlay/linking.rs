@@ -21,7 +21,7 @@ const NEAR_LINKS: usize = 2;
 const FAR_LINKS: usize = 6;
 /// Those of a machine that nobody can dial, which takes links of others and gives none.
 const FAR_LINKS_UNREACHABLE: usize = 2;
-/// Members that are remembered on each side: so many whose dial has failed, and so many others.
+/// Members that are remembered on each side: so many whose dial has failed, whose link was lost, and others.
 const CANDIDATES_MAX: usize = 6;
 /// Changes within this time share one review.
 const REVIEW_PAUSE: Span = Span::milliseconds(50);
@@ -29,6 +29,8 @@ const REVIEW_PAUSE: Span = Span::milliseconds(50);
 const DIAL_PATIENCE: Span = Span::seconds(2);
 /// A link that lasted this long was not lost for being refused or evicted.
 const STABLE_AFTER: Span = Span::seconds(30);
+/// The longest pause between dials of a member that another has just named as its neighbour.
+const REDIAL_LIVING_AFTER: Span = Span::seconds(60);
 /// Searches that find no nearer member before this machine suspects that the fleet has two rings.
 const FRUITLESS_SEARCHES: u32 = 3;
 
@@ -40,13 +42,14 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
-    /// The pause doubles from a second to half a minute. It stays there while a short outage may end, and then grows to
+    /// The mean pause doubles from a second to half a minute. It stays there while a short outage may end, and then grows to
     /// a quarter of an hour.
     pub(super) fn note_try(&mut self, now: Time, generator: &mut Generator) {
         let doublings = self.tries.min(5) + self.tries.saturating_sub(12).min(5);
         let pause = Span::seconds(1 << doublings);
         self.tries = self.tries.saturating_add(1);
-        self.next_at = now + pause + Span(generator.below(pause.0 / 4));
+        // Machines that began together drift apart, so that some machine soon notices the end of a split.
+        self.next_at = now + Span(pause.0 / 2 + generator.below(pause.0));
     }
 }
 
@@ -55,6 +58,11 @@ impl Backoff {
 struct Candidate {
     addresses: Vec<String>,
     dials: Backoff,
+    /// It has answered a dial, and is not crowded out by nearer members that never do.
+    has_answered: bool,
+    /// Its last link ended early.
+    was_brief: bool,
+    dialled_at: Time,
     dialling_since: Option<Time>,
 }
 
@@ -90,7 +98,7 @@ impl Linking {
 
     pub(super) fn note_link(&mut self, now: Time, node: &NodeId) {
         if let Some(candidate) = self.candidates.get_mut(node) {
-            candidate.dialling_since = None;
+            candidate.has_answered |= candidate.dialling_since.take().is_some();
         }
         self.review_soon(now);
     }
@@ -105,7 +113,12 @@ impl Overlay {
         }
     }
 
+    /// A machine that nobody can dial takes one on each side, since many like it may hang on the same members.
     fn near_links(&self) -> usize {
+        if self.is_reachable { self.near_links_max() } else { 1 }
+    }
+
+    fn near_links_max(&self) -> usize {
         if self.link_budget() > 3 * NEAR_LINKS { NEAR_LINKS } else { 1 }
     }
 
@@ -123,7 +136,7 @@ impl Overlay {
 
     /// Call when the members have changed.
     pub(super) fn restart_linking(&mut self, now: Time) {
-        let far_links = (self.link_budget().saturating_sub(2 * self.near_links()) / 3).min(FAR_LINKS);
+        let far_links = (self.link_budget().saturating_sub(2 * self.near_links_max()) / 3).min(FAR_LINKS);
         let band = |steps| Band { steps, searches: Backoff::default(), sought: None };
         self.linking.bands = self.ring.bands(far_links).into_iter().map(band).collect();
         self.linking.near_searches = Backoff::default();
@@ -135,6 +148,9 @@ impl Overlay {
     pub(super) fn note_lost_link(&mut self, now: Time, node: &NodeId, lost: &Neighbour) {
         self.linking.review_soon(now);
         let was_stable = now >= lost.since + STABLE_AFTER;
+        if let Some(candidate) = self.linking.candidates.get_mut(node) {
+            candidate.was_brief = !was_stable && lost.own_need == Need::Near;
+        }
         if !was_stable || lost.own_need == Need::None {
             return;
         }
@@ -163,10 +179,14 @@ impl Overlay {
     }
 
     pub(super) fn add_candidates(&mut self, now: Time, contacts: Vec<Contact>) {
-        for Contact { node, addresses, .. } in contacts {
+        for Contact { node, addresses, is_reachable } in contacts {
             let candidate = self.linking.candidates.get_or_insert_with(&node, Candidate::default);
             if candidate.addresses.is_empty() && !addresses.is_empty() {
                 candidate.dials = Backoff::default();
+            }
+            if is_reachable && !candidate.was_brief {
+                candidate.dials.next_at =
+                    candidate.dials.next_at.min(candidate.dialled_at + REDIAL_LIVING_AFTER);
             }
             if !addresses.is_empty() {
                 candidate.addresses = addresses;
@@ -178,21 +198,25 @@ impl Overlay {
 
     fn forget_distant_candidates(&mut self) {
         let mut failed = Vec::new();
+        let mut lost = Vec::new();
         let mut others = Vec::new();
         for (node, candidate) in self.linking.candidates.iter() {
             if *node == self.me || !self.ring.contains(node) {
                 continue;
             }
-            if candidate.dials.tries > 0 && !self.neighbours.contains_key(node) {
-                failed.push(*node);
-            } else {
+            if candidate.dials.tries == 0 || self.neighbours.contains_key(node) {
                 others.push(*node);
+            } else if candidate.has_answered {
+                lost.push(*node);
+            } else {
+                failed.push(*node);
             }
         }
         let mut kept = Vec::new();
         for side in Side::BOTH {
-            kept.extend(side.nearest(position(&self.me), failed.clone(), CANDIDATES_MAX));
-            kept.extend(side.nearest(position(&self.me), others.clone(), CANDIDATES_MAX));
+            for group in [&failed, &lost, &others] {
+                kept.extend(side.nearest(position(&self.me), group.clone(), CANDIDATES_MAX));
+            }
         }
         self.linking.candidates.retain(|node, _| kept.contains(node));
     }
@@ -208,12 +232,18 @@ impl Overlay {
             self.set_needs(now, &near, &far);
             self.search_for_nearer(now);
             self.dial_blindly(now);
+            self.invite_if_due(now);
             self.close_surplus(now);
         }
         self.send_hellos();
     }
 
     fn set_needs(&mut self, now: Time, near: &[NodeId], far: &[NodeId]) {
+        // A full member that takes this machine back for a moment has nothing new to tell.
+        let is_retry = near
+            .iter()
+            .filter_map(|node| self.linking.candidates.get(node))
+            .any(|candidate| candidate.was_brief);
         for (node, neighbour) in self.neighbours.iter_mut() {
             let before = neighbour.own_need;
             neighbour.own_need = if near.contains(node) {
@@ -224,7 +254,7 @@ impl Overlay {
                 Need::None
             };
             // A nearer member has taken its place, and may know one that is nearer still.
-            if before == Need::Near && neighbour.own_need != Need::Near {
+            if before == Need::Near && neighbour.own_need != Need::Near && !is_retry {
                 let searches = &mut self.linking.near_searches;
                 *searches = Backoff { tries: 0, next_at: searches.next_at.min(now + DIAL_PATIENCE) };
             }
@@ -262,6 +292,7 @@ impl Overlay {
         let Some(candidate) = self.linking.candidates.get_mut(&node) else { return false };
         if now >= candidate.dials.next_at && candidate.dialling_since.is_none() {
             candidate.dials.note_try(now, &mut self.generator);
+            candidate.dialled_at = now;
             candidate.dialling_since = Some(now);
             self.actions.push(Action::Dial { node, addresses: candidate.addresses.clone() });
         }
@@ -305,7 +336,7 @@ impl Overlay {
             let Some(sought) = self.ring.step(Side::After, step).as_ref().map(position) else { return };
             let band = &mut self.linking.bands[index];
             // The dial that follows needs time too.
-            band.searches.note_try(now + DIAL_PATIENCE, &mut self.generator);
+            band.searches.note_try(now + DIAL_PATIENCE + self.lag.of_route(), &mut self.generator);
             band.sought = Some(sought);
             let detours = band.searches.tries > 1;
             self.search(now, sought, detours);
@@ -338,7 +369,7 @@ impl Overlay {
             return;
         }
         if now >= self.linking.near_searches.next_at {
-            self.linking.near_searches.note_try(now, &mut self.generator);
+            self.linking.near_searches.note_try(now + self.lag.of_route(), &mut self.generator);
             // A search from afar may end at a member that the nearest neighbours do not know.
             let detours = self.linking.near_searches.tries > 1;
             self.search(now, position(&self.me), detours);

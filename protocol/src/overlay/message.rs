@@ -110,6 +110,10 @@ pub enum Cargo {
     Search,
     /// The machine that answers comes first, then its neighbours around the position.
     Found { position: Position, contacts: Vec<Contact> },
+    /// A search for one member, which only it or a neighbour of it answers.
+    Lookup,
+    /// The sender asks to be dialled, to learn whether that is possible.
+    Invitation(Contact),
 }
 
 /// A reading of one machine's monotonic clock.
@@ -162,7 +166,8 @@ impl Packet {
     fn is_bounded(&self) -> bool {
         let is_cargo_bounded = match &self.cargo {
             Cargo::Sealed(sealed) => sealed.len() <= SEALED_MAX,
-            Cargo::Search => true,
+            Cargo::Search | Cargo::Lookup => true,
+            Cargo::Invitation(contact) => are_valid_addresses(&contact.addresses),
             Cargo::Found { contacts, .. } => are_bounded(contacts),
         };
         is_cargo_bounded

@@ -17,26 +17,34 @@
 //! | `ring` | positions, distances, and the bands in which far links end |
 //! | `neighbours` | the links that exist: who wants each, and which to close |
 //! | `linking` | the links that are missing: whom to look for and to dial |
+//! | `reachability` | learning whether others can dial this machine |
 //! | `searching` | finding the addresses of the members near a position |
 //! | `forwarding` | the next hop, and another if that one is silent |
+//! | `lag` | longer timeouts while everything is slow |
 //! | `tunnels`, `replays` | frames between members without a link |
 //! | `survey` | learning every member's agent version, while a fleet could have released agents |
 
 mod forwarding;
+mod lag;
 mod linking;
 pub mod message;
 mod neighbours;
+mod reachability;
 mod replays;
 mod ring;
 mod searching;
 mod survey;
+#[cfg(test)]
+mod tests;
 mod tunnels;
 
 use std::sync::Arc;
 
+use self::lag::Lag;
 use self::linking::Linking;
 use self::message::{Channel, Contact, Message};
 use self::neighbours::Neighbour;
+use self::reachability::Invitations;
 use self::ring::Ring;
 use self::searching::Lookups;
 use self::survey::Survey;
@@ -123,6 +131,8 @@ pub struct Overlay {
     addresses: Vec<String>,
     /// A peer has dialled this machine, so others probably can.
     is_reachable: bool,
+    invitations: Invitations,
+    lag: Lag,
     ring: Ring,
     neighbours: SmallMap<NodeId, Neighbour>,
     linking: Linking,
@@ -142,6 +152,8 @@ impl Overlay {
             links_max,
             addresses: Vec::new(),
             is_reachable: false,
+            invitations: Invitations::default(),
+            lag: Lag::default(),
             ring: Ring::default(),
             neighbours: SmallMap::default(),
             linking: Linking::default(),
@@ -167,7 +179,12 @@ impl Overlay {
 
     /// Sets where others can dial this machine.
     pub fn set_addresses(&mut self, now: Time, addresses: Vec<String>) {
-        self.addresses = crate::facts::valid_addresses(addresses);
+        let addresses = crate::facts::valid_addresses(addresses);
+        if addresses == self.addresses {
+            return;
+        }
+        self.addresses = addresses;
+        self.invitations = Invitations::default();
         self.greet_neighbours_again(now);
     }
 
@@ -225,11 +242,11 @@ impl Overlay {
             Message::Hello(hello) => self.handle_hello(now, from, hello),
             Message::Referral(contacts) => self.handle_referral(now, contacts),
             Message::Packet { number, received, packet } => {
-                self.handle_receipt(&from, received);
+                self.handle_receipt(now, &from, received);
                 self.owe_receipt(now, &from, Some(number));
                 self.route(now, packet);
             }
-            Message::Receipt(received) => self.handle_receipt(&from, received),
+            Message::Receipt(received) => self.handle_receipt(now, &from, received),
             Message::Ping => self.owe_receipt(now, &from, None),
             Message::Direct { channel, bytes } => {
                 self.note_use(now, &from);

@@ -14,6 +14,8 @@ use crate::version::AgentVersion;
 const SPARE_IDLE: Span = Span::seconds(8);
 /// A new link is not evicted for this long, so that its peer can learn of other members first.
 const GRACE: Span = Span::seconds(2);
+/// The same for a peer that only seeks its place and has got a referral. A whole fleet may be waiting behind it.
+const GRACE_IF_REFERRED: Span = Span::milliseconds(700);
 
 #[derive(Debug)]
 pub(super) struct Neighbour {
@@ -25,9 +27,10 @@ pub(super) struct Neighbour {
     pub(super) since: Time,
     dialled: Dialled,
     used_at: Time,
+    referred_at: Option<Time>,
     hello: Option<Hello>,
-    /// The need in this machine's last hello; `None` if another is due.
-    told: Option<Need>,
+    /// The need and reachability in this machine's last hello; `None` if another is due.
+    told: Option<(Need, bool)>,
 }
 
 impl Neighbour {
@@ -44,6 +47,13 @@ impl Neighbour {
     /// Released agents say nothing, and would dial again.
     fn peers_need(&self) -> Need {
         self.hello.as_ref().map_or(Need::Near, |hello| hello.need)
+    }
+
+    fn grace_ends(&self) -> Time {
+        match self.referred_at {
+            Some(at) if self.peers_need() == Need::Near => at + GRACE_IF_REFERRED,
+            _ => self.since + GRACE,
+        }
     }
 
     fn is_kept(&self) -> bool {
@@ -63,13 +73,19 @@ impl Overlay {
             since: now,
             dialled,
             used_at: now,
+            referred_at: None,
             hello: None,
             told: None,
         };
-        self.neighbours.get_or_insert_with(&node, new).dialled = dialled;
-        if dialled == Dialled::ByPeer && !self.is_reachable {
+        let neighbour = self.neighbours.get_or_insert_with(&node, new);
+        // A second connection takes nothing from what the first has shown.
+        if neighbour.dialled == Dialled::ThroughRelay || dialled == Dialled::ByMe {
+            neighbour.dialled = dialled;
+        }
+        // The peer may have restarted.
+        neighbour.told = None;
+        if dialled == Dialled::ByPeer {
             self.is_reachable = true;
-            self.greet_neighbours_again(now);
         }
         self.linking.note_link(now, &node);
         self.flush_tunnel(now, node);
@@ -126,14 +142,17 @@ impl Overlay {
         }
         self.linking.review_soon(now);
         if is_first && self.neighbours.len() > LINKS_KEPT_MAX.min(self.link_budget()) {
-            self.refer_to_others(from);
+            self.refer_to_others(now, from);
         }
         if is_first {
             self.search_through_newcomer(now, from);
         }
     }
 
-    fn refer_to_others(&mut self, node: NodeId) {
+    fn refer_to_others(&mut self, now: Time, node: NodeId) {
+        if let Some(neighbour) = self.neighbours.get_mut(&node) {
+            neighbour.referred_at = Some(now);
+        }
         let contacts = self.contacts_around(position(&node), position(&node));
         self.transmit(node, &Message::Referral(contacts));
     }
@@ -148,13 +167,14 @@ impl Overlay {
     /// In a small fleet nobody begins, so nothing is sent.
     pub(super) fn send_hellos(&mut self) {
         let is_active = self.is_active();
+        // A member of a full mesh is a good relay, whoever has dialled its links.
+        let is_reachable = self.is_reachable || !is_active && self.ring.has_me();
         for (node, neighbour) in self.neighbours.iter_mut() {
             let need = if is_active { neighbour.own_need } else { Need::Near };
             let is_expected = neighbour.relays && (is_active || neighbour.hello.is_some());
-            if is_expected && neighbour.told != Some(need) {
-                neighbour.told = Some(need);
-                let hello =
-                    Hello { addresses: self.addresses.clone(), is_reachable: self.is_reachable, need };
+            if is_expected && neighbour.told != Some((need, is_reachable)) {
+                neighbour.told = Some((need, is_reachable));
+                let hello = Hello { addresses: self.addresses.clone(), is_reachable, need };
                 self.actions.push(Action::Transmit { to: *node, bytes: Message::Hello(hello).encode() });
             }
         }
@@ -167,19 +187,25 @@ impl Overlay {
             .neighbours
             .iter()
             .filter(|(_, neighbour)| neighbour.own_need == Need::None)
-            .map(|(node, neighbour)| (neighbour.peers_need(), neighbour.used_at, neighbour.since, *node))
+            .map(|(node, neighbour)| {
+                (neighbour.peers_need(), neighbour.used_at, neighbour.grace_ends(), *node)
+            })
             .collect();
-        unneeded.sort_unstable();
-        for (need, used_at, since, node) in unneeded {
+        // The newest far link goes first. If it displaced an older one, that one's peer would displace the next.
+        unneeded.sort_by_key(|&(need, used_at, grace_ends, _)| match need {
+            Need::Far => (need, u64::MAX - grace_ends.0),
+            Need::None | Need::Near => (need, used_at.0),
+        });
+        for (need, used_at, grace_ends, node) in unneeded {
             let keeps_too_many = need == Need::Far && self.kept_links().count() > LINKS_KEPT_MAX;
             let is_in_the_way = keeps_too_many || self.neighbours.len() > self.link_budget();
             if need == Need::None && now >= used_at + SPARE_IDLE {
                 self.close(now, node);
-            } else if is_in_the_way && now >= since + GRACE {
+            } else if is_in_the_way && now >= grace_ends {
                 self.counters.links_evicted += 1;
                 self.close(now, node);
             } else if is_in_the_way {
-                self.linking.review_by(since + GRACE);
+                self.linking.review_by(grace_ends);
                 // No link that is worth more goes in its place.
                 if need != Need::Near && self.neighbours.len() < self.links_max {
                     return;

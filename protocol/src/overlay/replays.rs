@@ -11,7 +11,7 @@ use crate::mutations::swappable;
 use crate::time::Time;
 
 /// Beyond this many letters, the oldest are forgotten and the age limit shrinks.
-const REMEMBERED_MAX: usize = 65_536;
+pub(super) const REMEMBERED_MAX: usize = 65_536;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Novelty {

@@ -37,8 +37,8 @@ impl Overlay {
     /// Looks for a member's addresses for a few seconds. The answer, if any, is [`Action::Located`]. A guest may ask too.
     pub fn look_up(&mut self, now: Time, node: NodeId) {
         if self.lookups.0.len() < LOOKUPS_MAX && !self.lookups.0.contains_key(&node) {
-            self.lookups.0.insert(node, Lookup { tries: 1, next_at: now + LOOKUP_PAUSE });
-            self.search(now, position(&node), false);
+            self.lookups.0.insert(node, Lookup { tries: 0, next_at: now });
+            self.repeat_lookups(now);
         }
     }
 
@@ -46,12 +46,12 @@ impl Overlay {
         self.lookups.0.retain(|_, lookup| now < lookup.next_at || lookup.tries < LOOKUP_TRIES);
         let mut due = Vec::new();
         for (node, lookup) in self.lookups.0.iter_mut().filter(|(_, lookup)| lookup.next_at <= now) {
+            due.push(Packet::new(position(node), Cargo::Lookup).after_losses(lookup.tries));
             lookup.tries += 1;
-            lookup.next_at = now + LOOKUP_PAUSE;
-            due.push(position(node));
+            lookup.next_at = now + LOOKUP_PAUSE + self.lag.of_route();
         }
-        for sought in due {
-            self.search(now, sought, true);
+        for packet in due {
+            self.route(now, packet);
         }
     }
 
@@ -65,9 +65,7 @@ impl Overlay {
 
     pub(super) fn answer_search(&mut self, now: Time, search: &Packet) {
         let Some(&asker) = search.trail.first() else { return };
-        let own =
-            Contact { node: self.me, addresses: self.addresses.clone(), is_reachable: self.is_reachable };
-        let mut contacts = vec![own];
+        let mut contacts = vec![self.own_contact()];
         contacts.extend(self.contacts_around(search.to, asker));
         let cargo = Cargo::Found { position: search.to, contacts };
         self.route(now, Packet { route: search.way_back(), ..Packet::new(asker, cargo) });

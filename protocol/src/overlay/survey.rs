@@ -89,7 +89,7 @@ impl Overlay {
     }
 
     /// Reports the version in a member's first letter since its start.
-    pub(super) fn note_met(&mut self, node: NodeId, letter: &Letter) {
+    pub(super) fn note_met(&mut self, now: Time, node: NodeId, letter: &Letter) {
         let is_surveyed = self.ring.len() <= DIRECT_FLEET_MAX;
         let is_new_run = is_surveyed && self.survey.met.get(&node) != Some(&letter.stamp.run);
         if is_new_run {
@@ -97,6 +97,8 @@ impl Overlay {
         }
         if is_new_run || self.survey.is_old(&node) {
             self.survey.note_version(node, letter.agent);
+            // It may have been the last released agent.
+            self.linking.review_soon(now);
             self.actions.push(Action::Runs { node, version: letter.agent });
         }
     }

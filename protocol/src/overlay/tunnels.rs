@@ -49,6 +49,8 @@ struct Tunnel {
     /// The peer's latest stamp, unless it has stopped answering.
     stamp: Option<Stamp>,
     heard_at: Time,
+    /// The latest time of this machine that the peer has echoed, and the run in which it did.
+    latest_echo: Option<(Time, u64)>,
     route: Vec<Position>,
     /// Until when an answer is awaited.
     answer_by: Option<Time>,
@@ -64,6 +66,18 @@ struct Tunnel {
 }
 
 impl Tunnel {
+    /// Returns false for a letter from before the peer's restart. A later run has seen later stamps.
+    fn admit_run(&mut self, letter: &Letter) -> bool {
+        let Some(echo) = letter.echo else { return false };
+        if let Some((latest, run)) = self.latest_echo
+            && echo.at < latest
+        {
+            return run == letter.stamp.run;
+        }
+        self.latest_echo = Some((echo.at, letter.stamp.run));
+        true
+    }
+
     fn is_open(&self, now: Time) -> bool {
         self.stamp.is_some() && now < self.heard_at + STAMP_USED_FOR
     }
@@ -148,12 +162,11 @@ impl Overlay {
         let failures = tunnel.greetings.min(GREETING_DOUBLINGS);
         tunnel.greetings = tunnel.greetings.saturating_add(1);
         let route = std::mem::take(&mut tunnel.route);
-        self.tunnels.await_answer(peer, Some(now + GREETING_PAUSE.times(1 << failures)));
+        self.tunnels
+            .await_answer(peer, Some(now + GREETING_PAUSE.times(1 << failures) + self.lag.of_route()));
         let letter = Letter { wants_answer: true, ..self.tunnels.letter(now, None) };
-        if let Some(mut packet) = self.seal(&peer, &letter, route) {
-            packet.detours = failures > 0;
-            packet.strays += 2 * failures;
-            self.route(now, packet);
+        if let Some(packet) = self.seal(&peer, &letter, route) {
+            self.route(now, packet.after_losses(failures));
         }
         if failures >= GREETINGS_BEFORE_LINK {
             self.ask_for_link(now, peer);
@@ -195,7 +208,7 @@ impl Overlay {
         let echo = tunnel.stamp;
         let route = tunnel.route.clone();
         if wants_answer {
-            self.tunnels.await_answer(peer, Some(now + ANSWER_TIMEOUT));
+            self.tunnels.await_answer(peer, Some(now + ANSWER_TIMEOUT + self.lag.of_route()));
         }
         let letter = Letter { wants_answer, body, ..self.tunnels.letter(now, echo) };
         if let Some(packet) = self.seal(&peer, &letter, route) {
@@ -261,6 +274,10 @@ impl Overlay {
 
     fn handle_letter(&mut self, now: Time, from: NodeId, letter: Letter, way_back: Vec<Position>) {
         let tunnel = self.tunnels.entry(now, from);
+        if !tunnel.admit_run(&letter) {
+            self.counters.refused += 1;
+            return;
+        }
         let has_greeted = std::mem::take(&mut tunnel.greetings) > 0;
         if tunnel.stamp.is_none_or(|held| held.run != letter.stamp.run || held.at <= letter.stamp.at) {
             tunnel.stamp = Some(letter.stamp);
@@ -268,7 +285,7 @@ impl Overlay {
             tunnel.route = way_back;
         }
         self.tunnels.await_answer(from, None);
-        self.note_met(from, &letter);
+        self.note_met(now, from, &letter);
         let sent = self.flush_tunnel(now, from);
         // The peer could not trust the greeting, and has yet to learn who is there.
         if sent == 0 && (letter.wants_answer || has_greeted) {
