@@ -29,7 +29,7 @@ const REVIEW_PAUSE: Span = Span::milliseconds(50);
 const DIAL_PATIENCE: Span = Span::seconds(2);
 /// A link that lasted this long was not lost for being refused or evicted.
 const STABLE_AFTER: Span = Span::seconds(30);
-/// The longest pause between dials of a member that another has just named as its neighbour.
+/// The longest pause between dials of a member that seems to be back.
 const REDIAL_LIVING_AFTER: Span = Span::seconds(60);
 /// Searches that find no nearer member before this machine suspects that the fleet has two rings.
 const FRUITLESS_SEARCHES: u32 = 3;
@@ -66,6 +66,14 @@ struct Candidate {
     dialling_since: Option<Time>,
 }
 
+impl Candidate {
+    fn hasten_dial(&mut self) {
+        if !self.was_brief {
+            self.dials.next_at = self.dials.next_at.min(self.dialled_at + REDIAL_LIVING_AFTER);
+        }
+    }
+}
+
 #[derive(Debug)]
 struct Band {
     steps: Range<usize>,
@@ -94,6 +102,14 @@ impl Linking {
 
     pub(super) fn review_soon(&mut self, now: Time) {
         self.review_by(now + REVIEW_PAUSE);
+    }
+
+    /// Call when a member has appeared nearby. If a split has ended, others are back too, and the ring closes like a zip.
+    pub(super) fn hasten_dials(&mut self, now: Time) {
+        for candidate in self.candidates.values_mut() {
+            candidate.hasten_dial();
+        }
+        self.review_soon(now);
     }
 
     pub(super) fn note_link(&mut self, now: Time, node: &NodeId) {
@@ -184,9 +200,8 @@ impl Overlay {
             if candidate.addresses.is_empty() && !addresses.is_empty() {
                 candidate.dials = Backoff::default();
             }
-            if is_reachable && !candidate.was_brief {
-                candidate.dials.next_at =
-                    candidate.dials.next_at.min(candidate.dialled_at + REDIAL_LIVING_AFTER);
+            if is_reachable {
+                candidate.hasten_dial();
             }
             if !addresses.is_empty() {
                 candidate.addresses = addresses;
@@ -255,6 +270,7 @@ impl Overlay {
             };
             // A nearer member has taken its place, and may know one that is nearer still.
             if before == Need::Near && neighbour.own_need != Need::Near && !is_retry {
+                self.linking.hasten_dials(now);
                 let searches = &mut self.linking.near_searches;
                 *searches = Backoff { tries: 0, next_at: searches.next_at.min(now + DIAL_PATIENCE) };
             }

@@ -136,6 +136,10 @@ impl Overlay {
 
     pub(super) fn handle_hello(&mut self, now: Time, from: NodeId, hello: Hello) {
         let Some(neighbour) = self.neighbours.get_mut(&from) else { return };
+        let was_near = neighbour.hello.as_ref().is_some_and(|before| before.need == Need::Near);
+        if was_near && hello.need != Need::Near {
+            self.linking.hasten_dials(now);
+        }
         let is_first = neighbour.hello.replace(hello).is_none();
         if let Some(contact) = self.contact_of(from) {
             self.add_candidates(now, vec![contact]);

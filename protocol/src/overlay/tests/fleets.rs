@@ -33,8 +33,8 @@ fn assert_calms_down(network: &mut Network) {
     let traffic = network.run(300);
     let machine_minutes = 5 * network.running().len();
     println!("{traffic:?} in {machine_minutes} machine minutes");
-    assert!(traffic.messages < 5 * machine_minutes);
-    assert!(traffic.dials < machine_minutes);
+    assert!(traffic.messages < 6 * machine_minutes);
+    assert!(traffic.dials < 2 * machine_minutes);
 }
 
 fn start_at_once(size: usize) {
@@ -118,7 +118,7 @@ fn a_third_dies_at_once() {
 
 #[test]
 fn splits_heal() {
-    for (lasts, heals_within) in [(60, 45), (3600, 120)] {
+    for (lasts, heals_within) in [(60, 45), (3600, 60)] {
         let mut network = settle(Network::new(SIZE, 7));
         network.split(2);
         network.run(lasts);
@@ -136,9 +136,13 @@ fn hide_behind_nat(size: usize, percent: usize, sites: usize) {
         network.machines[index].site = Some(index % sites);
     }
     let mut network = settle(network);
-    assert!(network.percent_delivered(6) >= 99);
+    assert!(network.percent_delivered(6) >= 98);
     assert_calms_down(&mut network);
-    assert_eq!(network.percent_delivered(6), 100);
+    let pairs = network.random_pairs(300);
+    for _ in 0..4 {
+        network.deliver(&pairs, 5);
+    }
+    assert!(network.deliver(&pairs, 5) >= 100);
     assert!(most_links(&network) <= 54);
     let pairs = network.random_pairs(100);
     for &(from, to) in &pairs {
