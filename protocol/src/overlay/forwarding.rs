@@ -128,7 +128,10 @@ impl Overlay {
             return own_distance == 0;
         }
         let distance_of = |node: &NodeId| distance(position(node), packet.to);
-        let knows_target = self.unvisited(packet).any(|(node, _)| distance_of(node) == 0);
+        // Members of a full mesh have not told each other their addresses.
+        let knows_target = self
+            .unvisited(packet)
+            .any(|(node, _)| distance_of(node) == 0 && self.contact_of(*node).is_some());
         if packet.cargo == Cargo::Lookup {
             return knows_target || own_distance == 0;
         }

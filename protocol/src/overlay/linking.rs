@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use super::message::{Contact, Need, Position};
+use super::message::{Cargo, Contact, Need, Packet, Position};
 use super::neighbours::Neighbour;
 use super::ring::{Side, distance, position};
 use super::{Action, Overlay};
@@ -389,8 +389,22 @@ impl Overlay {
             // A search from afar may end at a member that the nearest neighbours do not know.
             let detours = self.linking.near_searches.tries > 1;
             self.search(now, position(&self.me), detours);
+            if self.linking.near_searches.tries > FRUITLESS_SEARCHES {
+                self.look_up_nearest(now);
+            }
         }
         self.linking.review_by(self.linking.near_searches.next_at);
+    }
+
+    /// Asks by name for those of the very nearest members that no search has named.
+    fn look_up_nearest(&mut self, now: Time) {
+        for node in self.nearest_in_census() {
+            let is_named =
+                self.linking.candidates.get(&node).is_some_and(|candidate| !candidate.addresses.is_empty());
+            if !is_named && !self.neighbours.contains_key(&node) {
+                self.route(now, Packet::new(position(&node), Cargo::Lookup));
+            }
+        }
     }
 
     /// A new neighbour may belong to another ring, as after a split of the network. One search then joins the two.

@@ -14,8 +14,6 @@ use crate::version::AgentVersion;
 const SPARE_IDLE: Span = Span::seconds(8);
 /// A new link is not evicted for this long, so that its peer can learn of other members first.
 const GRACE: Span = Span::seconds(2);
-/// The same for a peer that only seeks its place and has got a referral. A whole fleet may be waiting behind it.
-const GRACE_IF_REFERRED: Span = Span::milliseconds(700);
 
 #[derive(Debug)]
 pub(super) struct Neighbour {
@@ -27,7 +25,6 @@ pub(super) struct Neighbour {
     pub(super) since: Time,
     dialled: Dialled,
     used_at: Time,
-    referred_at: Option<Time>,
     hello: Option<Hello>,
     /// The need and reachability in this machine's last hello; `None` if another is due.
     told: Option<(Need, bool)>,
@@ -49,13 +46,6 @@ impl Neighbour {
         self.hello.as_ref().map_or(Need::Near, |hello| hello.need)
     }
 
-    fn grace_ends(&self) -> Time {
-        match self.referred_at {
-            Some(at) if self.peers_need() == Need::Near => at + GRACE_IF_REFERRED,
-            _ => self.since + GRACE,
-        }
-    }
-
     fn is_kept(&self) -> bool {
         self.own_need != Need::None || self.peers_need() != Need::None
     }
@@ -73,7 +63,6 @@ impl Overlay {
             since: now,
             dialled,
             used_at: now,
-            referred_at: None,
             hello: None,
             told: None,
         };
@@ -146,17 +135,14 @@ impl Overlay {
         }
         self.linking.review_soon(now);
         if is_first && self.neighbours.len() > LINKS_KEPT_MAX.min(self.link_budget()) {
-            self.refer_to_others(now, from);
+            self.refer_to_others(from);
         }
         if is_first {
             self.search_through_newcomer(now, from);
         }
     }
 
-    fn refer_to_others(&mut self, now: Time, node: NodeId) {
-        if let Some(neighbour) = self.neighbours.get_mut(&node) {
-            neighbour.referred_at = Some(now);
-        }
+    fn refer_to_others(&mut self, node: NodeId) {
         let contacts = self.contacts_around(position(&node), position(&node));
         self.transmit(node, &Message::Referral(contacts));
     }
@@ -187,12 +173,13 @@ impl Overlay {
     /// Closes idle spare links, and evicts others while there are too many.
     pub(super) fn close_surplus(&mut self, now: Time) {
         swappable!(close_surplus());
+        let lag = self.lag.of_link();
         let mut unneeded: Vec<_> = self
             .neighbours
             .iter()
             .filter(|(_, neighbour)| neighbour.own_need == Need::None)
             .map(|(node, neighbour)| {
-                (neighbour.peers_need(), neighbour.used_at, neighbour.grace_ends(), *node)
+                (neighbour.peers_need(), neighbour.used_at, neighbour.since + GRACE + lag, *node)
             })
             .collect();
         // The newest far link goes first. If it displaced an older one, that one's peer would displace the next.

@@ -206,22 +206,26 @@ fn slow_machines_cause_no_storm() {
 
 #[test]
 fn one_of_eight_allows_four_links() {
-    let mut network = Network::new(8, 11);
-    network.machines[5].links_max = 4;
-    let mut network = settle(network);
-    assert_eq!(network.percent_delivered(2), 100);
-    assert_rests(&mut network);
+    for seed in 0..20 {
+        let mut network = Network::new(8, seed);
+        network.machines[5].links_max = 4;
+        let mut network = settle(network);
+        assert_eq!(network.percent_delivered(2), 100);
+        assert_rests(&mut network);
+    }
 }
 
 #[test]
 fn all_of_twenty_allow_eight_links() {
-    let mut network = Network::new(20, 12);
-    for machine in &mut network.machines {
-        machine.links_max = 8;
+    for seed in 0..10 {
+        let mut network = Network::new(20, seed);
+        for machine in &mut network.machines {
+            machine.links_max = 8;
+        }
+        let mut network = settle(network);
+        assert_eq!(network.percent_delivered(2), 100);
+        assert_rests(&mut network);
     }
-    let mut network = settle(network);
-    assert_eq!(network.percent_delivered(2), 100);
-    assert_rests(&mut network);
 }
 
 #[test]
