@@ -138,7 +138,7 @@ pub const PENDING_MAX: usize = 1_024;
 pub const PROPOSE_EVERY: Span = Span::seconds(5);
 /// Sync with a random member this often while a rollout is live.
 pub const SYNC_EVERY_ACTIVE: Span = Span::seconds(10);
-/// Sync period while all live rollouts have drawn juries and this node is neither a juror nor open. Gossip re-announces
+/// Sync period while only juries count the live rollouts, and this node is neither a juror nor open. Gossip re-announces
 /// lost messages for a few heartbeats, and a node speeds up once it is opened.
 pub const SYNC_EVERY_BYSTANDER: Span = Span::seconds(30);
 /// Sync with a random member this often while nothing is live.
@@ -158,13 +158,13 @@ pub const BEACON_UNCHANGED: Span = Span::seconds(110);
 pub const BEACON_GOSSIP_EVERY: Span = Span::seconds(300);
 /// Beacon period of nodes that are neither jurors nor in a wave, in fleets of more than 64 electors.
 pub const BEACON_BYSTANDER: Span = Span::seconds(30);
-/// With a drawn jury, the shortest beacon period of nodes that neither lead nor are on trial. Three periods are half of
+/// Where only the jury counts, the shortest beacon period of nodes that neither lead nor are on trial. Three periods are half of
 /// `SILENCE` and equal to `LEADER_TIMEOUT`.
 pub const BEACON_QUIET: Span = Span::seconds(10);
 /// A drawn jury's members on trial may be silent for a twentieth of the bake, `FRESH_PERIODS` periods, and still count
 /// as fresh at its end.
 pub const BAKE_PERIODS: u64 = 20 * FRESH_PERIODS;
-/// Beacons per second that a drawn juror gets from open non-jurors; their period grows with their number. Up to 30,000
+/// Beacons per second that a juror gets from open non-jurors; their period grows with their number. Up to 30,000
 /// nodes, silence is still noticed as soon as the default trial lets it count.
 pub const JURY_BEACONS_PER_SECOND: u64 = 250;
 /// Beacons sent at the plan's period after a new vote, whatever the fleet's size, in case the vote was lost.
@@ -265,7 +265,7 @@ pub const ANNOUNCE_TIMEOUT: Span = Span::seconds(30);
 pub const ANNOUNCE_STALE: Span = Span::seconds(5);
 /// Jurors whose news a node awaits before it activates are asked this often.
 pub const FRESHEN_EVERY: Span = Span::milliseconds(500);
-/// A node pauses after this long without news from a drawn jury, which does not answer while the wave is full.
+/// A node pauses after this long without news from a jury that does not answer while the wave is full.
 pub const FRESHEN_TIMEOUT: Span = Span::seconds(45);
 /// The pause before jurors are asked again without a full mesh. It grows with the time that has passed.
 pub const CANVASS_PAUSE_MIN: Span = Span::seconds(1);

@@ -200,7 +200,7 @@ impl Node {
         out: &mut impl Outbox,
     ) -> Option<SignedFact> {
         // A peer that knows of a released agent asks by sync, and waits a period longer.
-        if self.is_all_to_all() && !self.is_routed() {
+        if self.is_all_to_all() && (!self.is_routed() || agent < AgentVersion::OVERLAY) {
             self.beacon_on_demand(now, agent, out)
         } else {
             self.cached_beacon(agent)

@@ -14,7 +14,7 @@ use super::Node;
 use super::outbox::Outbox;
 use super::rollout::Rollout;
 use super::syncing::send_facts;
-use crate::bounds::{CIRCLE_EVERY, COMPARE_VOTES_EVERY, DIRECT_FLEET_MAX, VOTE_MARKS_MAX};
+use crate::bounds::{CIRCLE_EVERY, COMPARE_VOTES_EVERY, DIRECT_FLEET_MAX, LIVE_LINGER, VOTE_MARKS_MAX};
 use crate::facts::{Fact, Key, RolloutId, Statement};
 use crate::identity::NodeId;
 use crate::small_map::{SmallMap, SmallSet};
@@ -77,7 +77,13 @@ impl Node {
 
     /// Whether this node's own fact goes to all members by a circle, and not by gossip.
     pub(super) fn circles_among_all(&self, now: Time, fact: &Fact) -> bool {
-        let has_circle = |rollout: &Rollout| !rollout.only_jury_counts() && self.circle_of(rollout).is_some();
+        // The others leave the circle soon after the end, while a latecomer is still at work.
+        let is_recent = now < self.last_change + LIVE_LINGER.times(2);
+        let has_circle = |rollout: &Rollout| {
+            let is_attended =
+                !rollout.ended() || is_recent && (rollout.is_juror || rollout.my_rank.is_some());
+            is_attended && !rollout.only_jury_counts() && self.circle_of(rollout).is_some()
+        };
         self.is_routed()
             && self.rollouts.live(now).any(|rollout| has_circle(rollout) && rollout.depends_on(fact))
     }
@@ -86,8 +92,11 @@ impl Node {
     pub(super) fn pass_round(&mut self, now: Time, fact: &Fact) {
         let is_needed = |rollout: &Rollout| self.circle_of(rollout).is_some() && rollout.depends_on(fact);
         if !self.is_full_mesh() && self.rollouts.live(now).any(is_needed) {
+            // Only the first sets the time, or a steady stream of facts would put it off for ever.
+            if self.circle.risen.is_empty() {
+                self.circle.next_at = self.circle.next_at.max(now + Span(1));
+            }
             self.circle.risen.insert(fact.key.clone(), SmallSet::default());
-            self.circle.next_at = self.circle.next_at.max(now + Span(1));
             self.schedule.mark_timers_changed();
         }
     }

@@ -28,6 +28,11 @@ impl DistantSyncs {
         self.failures = self.failures << 1 | 1;
     }
 
+    /// Gives up on the last draw, and returns whether it was still awaited.
+    pub(super) fn take_unanswered(&mut self) -> bool {
+        self.awaited.take().is_some()
+    }
+
     pub(super) fn note_completed(&mut self, now: Time, partner: NodeId) {
         if self.awaited.take_if(|awaited| *awaited == partner).is_none() {
             return;

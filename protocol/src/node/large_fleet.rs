@@ -120,7 +120,17 @@ impl Node {
         if self.is_full_mesh() || self.versions.own() < AgentVersion::OVERLAY {
             return false;
         }
-        self.needs_overlay() || self.versions.before_overlay().all(|node| self.members.is_device(node))
+        self.needs_overlay() || !self.versions.before_overlay().any(|node| self.is_always_on(node))
+    }
+
+    /// Whether it is a member and no device.
+    pub(super) fn is_always_on(&self, node: &NodeId) -> bool {
+        self.is_member(node) && !self.members.is_device(node)
+    }
+
+    /// The always-on members that this node has a link with.
+    pub(super) fn neighbours(&self) -> Vec<NodeId> {
+        self.links.iter().copied().filter(|node| self.is_always_on(node)).collect()
     }
 
     /// Whether any decision here depends on that node's beacons.
@@ -138,7 +148,7 @@ impl Node {
         !self.is_large() || self.rollouts.iter().any(near)
     }
 
-    /// True in a small fleet, or while any rollout has all electors as jurors.
+    /// True in a small fleet, or while all members count the votes of any rollout.
     pub(super) fn is_all_to_all(&self) -> bool {
         !self.is_large() || self.rollouts.iter().any(|rollout| !rollout.only_jury_counts())
     }
@@ -227,9 +237,8 @@ impl Node {
     fn enter_circle(&mut self, now: Time, fact: &Arc<Fact>, out: &mut impl Outbox) {
         self.pass_round(now, fact);
         let needs = self.registers.needs(fact);
-        let is_able =
-            |node: &NodeId| !self.members.is_device(node) && self.versions.shared_with(node) >= needs;
-        let neighbours: Vec<NodeId> = self.links.iter().copied().filter(is_able).collect();
+        let mut neighbours = self.neighbours();
+        neighbours.retain(|node| self.versions.shared_with(node) >= needs);
         if let Some(neighbour) = neighbours.get(self.draw(neighbours.len())) {
             send_facts(*neighbour, std::slice::from_ref(fact), false, false, out);
         }
@@ -254,7 +263,9 @@ impl Node {
 
     /// Unambiguous, because summaries never list beacons.
     pub(super) fn is_beacon_request(&self, keys: &[u64]) -> bool {
-        keys.len() == 1 && self.is_large() && keys[0] == Key::Beacon(self.me).short()
+        // The fleet may have shrunk since the release was built.
+        let is_asked_so = self.is_large() || self.rollouts.iter().any(Rollout::only_jury_counts);
+        keys.len() == 1 && is_asked_so && keys[0] == Key::Beacon(self.me).short()
     }
 
     /// A member cannot see that its wave is full, so jurors withhold their beacon. The request names no rollout, so
@@ -293,7 +304,7 @@ impl Node {
     }
 
     /// Sends a new fact, and those that go with it, to so many jurors. Beside released agents it goes to all.
-    fn send_to_jury(
+    pub(super) fn send_to_jury(
         &mut self,
         now: Time,
         roster: &Roster,

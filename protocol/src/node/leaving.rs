@@ -5,14 +5,15 @@
 //! come back, it is at fault.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::Node;
 use super::event::Stage;
 use super::outbox::Outbox;
 use super::rollout::Rollout;
 use super::syncing::send_facts;
-use crate::bounds::BEACON_ACTIVE_MAX;
-use crate::facts::{Beacon, BeaconActive, Statement};
+use crate::bounds::{BEACON_ACTIVE_MAX, BEACON_COPIES};
+use crate::facts::{Beacon, BeaconActive, Fact, Statement};
 use crate::identity::NodeId;
 use crate::time::Time;
 use crate::version::AgentVersion;
@@ -43,7 +44,9 @@ impl Node {
                 self.check_in(now, true, out);
             }
         } else if self.may_sign() && !jurors.is_empty() {
-            self.send_last_beacon(&jurors, now, out);
+            // A tunnel may take longer to open than this agent has left, so neighbours pass it on.
+            let receivers = if self.is_routed() { self.neighbours().into_iter().collect() } else { jurors };
+            self.send_last_beacon(&receivers, now, out);
         }
         self.send_last_heartbeat(now, out);
         self.signer.end();
@@ -54,7 +57,7 @@ impl Node {
             && self.replaces_own_software(&rollout.manifest)
     }
 
-    fn send_last_beacon(&mut self, jurors: &BTreeSet<NodeId>, now: Time, out: &mut impl Outbox) {
+    fn send_last_beacon(&mut self, receivers: &BTreeSet<NodeId>, now: Time, out: &mut impl Outbox) {
         let usual = self.compose_beacon(AgentVersion::FIRST, now);
         let causes = self.rollouts.iter().filter(|rollout| self.causes_restart(rollout));
         let causes = causes.map(|rollout| BeaconActive {
@@ -66,8 +69,27 @@ impl Node {
         let stops = usual.active.iter().filter(|active| active.stop).copied();
         let active = causes.chain(stops).take(BEACON_ACTIVE_MAX).collect();
         let fact = self.sign(Statement::Beacon(Beacon { count: Beacon::LAST, active, ..usual }), out);
-        for juror in jurors {
-            send_facts(*juror, std::slice::from_ref(&fact), false, false, out);
+        for receiver in receivers {
+            send_facts(*receiver, std::slice::from_ref(&fact), false, false, out);
+        }
+    }
+
+    /// If the new fact is a neighbour's last beacon, hands it to the juries that watch that neighbour.
+    pub(super) fn forward_last_beacon(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        fact: &Arc<Fact>,
+        out: &mut impl Outbox,
+    ) {
+        let Statement::Beacon(beacon) = &fact.statement else { return };
+        if !beacon.is_last() || beacon.node != from || !self.is_routed() {
+            return;
+        }
+        let watching = self.rollouts.unfinished().filter(|rollout| rollout.roster.rank(&from).is_some());
+        let rosters: Vec<_> = watching.map(|rollout| Arc::clone(&rollout.roster)).collect();
+        for roster in rosters {
+            self.send_to_jury(now, &roster, std::slice::from_ref(fact), BEACON_COPIES, out);
         }
     }
 

@@ -176,7 +176,7 @@ impl Node {
             return self.handle_last_beacon(beacon, now);
         }
         let heard = self.heard_until(beacon, now);
-        // With a drawn jury only the views track non-jurors; see `large_fleet`.
+        // Where only the jury counts, the views alone track non-jurors; see `large_fleet`.
         if is_newest && self.tracks_freshness_of(&beacon.node) {
             self.freshness.record(beacon.node, beacon.rank(), heard);
         }
@@ -265,7 +265,7 @@ impl Node {
         rollout.set_role(&self.me, self.is_device());
         rollout.needs = self.registers.document_needs(fact.id);
         if rollout.only_jury_counts() {
-            // Votes go to a drawn jury directly; syncs do not carry them.
+            // Votes go to the jury alone; syncs do not carry them.
             self.registers.exclude_votes_from_sync(id);
         }
         Some(Box::new(rollout))

@@ -198,7 +198,7 @@ impl Node {
     }
 
     /// Trees of live releases with fewer than [`COPIES_ENOUGH`] known holders, so local bytes may be the last copy.
-    /// With a drawn jury holders are unknown, and every tree counts as scarce. So does the build for another
+    /// Without a full mesh holders are unknown, and every tree counts as scarce. So does the build for another
     /// platform, for as long as its release stands: all its machines may be off.
     pub fn scarce_trees(&self) -> BTreeSet<Digest> {
         let is_scarce = |rollout: &&Rollout| {

@@ -206,8 +206,13 @@ impl Node {
     }
 
     pub(super) fn can_recover_more(&self) -> bool {
-        self.has_unrecovered_rollout()
-            && (self.is_routed() || self.links.iter().any(|node| self.helps_recovery(node)))
+        if !self.has_unrecovered_rollout() {
+            return false;
+        }
+        if self.is_routed() {
+            return self.members.electors.iter().any(|node| *node != self.me && self.helps_recovery(node));
+        }
+        self.links.iter().any(|node| self.helps_recovery(node))
     }
 
     /// Whether a sync with this peer could advance recovery.

@@ -146,7 +146,9 @@ impl Node {
         let gap = beacon.heads.facts != own_heads.facts && now >= self.last_change + SETTLED_AFTER;
         mark!(StopSeenInBeacon if self.shows_unknown_stop(beacon));
         mark!(GapFound if gap);
-        if lacks || gap || self.shows_unknown_stop(beacon) {
+        // A beacon that has come round a circle may be older than the last change.
+        let is_worth_asking = gap && (self.links.contains(&beacon.node) || !self.is_routed());
+        if lacks || is_worth_asking || self.shows_unknown_stop(beacon) {
             self.begin_extra_sync(now, beacon.node, out);
         }
     }
@@ -177,6 +179,12 @@ impl Node {
         }
         let jitter = self.generator.below(every.0 / 4 + 1);
         self.syncs.next_at = Some(now + every - Span(jitter));
+        // Most of the fleet may be off, and those that are left must still converge.
+        if self.syncs.distant.take_unanswered()
+            && let Some(neighbour) = self.draw_neighbour()
+        {
+            self.begin_sync(now, neighbour, out);
+        }
         if let Some(partner) = self.choose_partner(now) {
             self.begin_sync(now, partner, out);
         }
@@ -253,14 +261,19 @@ impl Node {
                 return Some(*elector);
             }
         }
-        let is_partner = |node: &NodeId| self.is_member(node) && !self.members.is_device(node);
-        let neighbours: Vec<NodeId> = self.links.iter().copied().filter(is_partner).collect();
-        if !neighbours.is_empty() && !self.syncs.distant.is_due(now) {
-            return neighbours.get(self.draw(neighbours.len())).copied();
+        if !self.syncs.distant.is_due(now)
+            && let Some(neighbour) = self.draw_neighbour()
+        {
+            return Some(neighbour);
         }
         let partner = self.draw_member()?;
         self.syncs.distant.note_draw(partner);
         Some(partner)
+    }
+
+    fn draw_neighbour(&mut self) -> Option<NodeId> {
+        let neighbours = self.neighbours();
+        neighbours.get(self.draw(neighbours.len())).copied()
     }
 
     fn draw_member(&mut self) -> Option<NodeId> {
@@ -447,6 +460,7 @@ impl Node {
                 Ok(Some(fact)) => {
                     self.accept_foreign_fact(now, &fact, out);
                     self.pass_round(now, &fact);
+                    self.forward_last_beacon(now, from, &fact, out);
                     if let Some(session) = self.syncs.session_mut(&from, version) {
                         session.learned = session.learned.saturating_add(1);
                     }

@@ -24,7 +24,7 @@
 //! | **Per install, one at a time** | | |
 //! | staging retry | `STAGE_RETRY`, doubling | Fetching or building is tried again. |
 //! | no holder | `NO_HOLDER_TIMEOUT` | The fetch falls back to the linked peers. |
-//! | freshen | `FRESHEN_EVERY` | Jurors are asked for news again; a drawn jury only until `FRESHEN_TIMEOUT`. |
+//! | freshen | `FRESHEN_EVERY` | Jurors are asked for news again; without a full mesh only until `FRESHEN_TIMEOUT`. |
 //! | freshen pause | `FRESHEN_PAUSE` | Asking resumes after that timeout. |
 //! | announce | `ANNOUNCE_EVERY` | The `Trying` vote is sent again, until `ANNOUNCE_TIMEOUT`. |
 //! | switch | `SWITCH_TIMEOUT` | An unanswered activation fails; an unanswered revert is repeated. |

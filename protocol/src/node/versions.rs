@@ -283,8 +283,11 @@ impl Node {
     pub(super) fn forget_versions(&mut self) {
         if self.versions.peers.keys().any(|node| !self.is_member(node)) {
             let peers = std::mem::take(&mut self.versions.peers);
-            let members = peers.iter().filter(|(node, _)| self.is_member(node));
-            self.versions.peers = members.map(|(node, version)| (*node, *version)).collect();
+            // A linked guest says its version only once, and needs to be offered what is not gossiped.
+            let stays =
+                |node: &NodeId| self.is_member(node) || !self.is_full_mesh() && self.links.contains(node);
+            let kept = peers.iter().filter(|(node, _)| stays(node));
+            self.versions.peers = kept.map(|(node, version)| (*node, *version)).collect();
         }
     }
 

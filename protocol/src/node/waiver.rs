@@ -67,16 +67,21 @@ impl Node {
 
     /// A machine asks for a lease once, so that one which has just started hears the others first.
     pub(super) fn is_lease_waived(&self, rollout: &Rollout, now: Time) -> bool {
-        if rollout.own_waiver().is_none() || rollout.install.lease_refused.is_none() {
+        let Some(waiver) = rollout.own_waiver() else { return false };
+        if rollout.install.lease_refused.is_none() {
             return false;
         }
+        // With few links and no beacons, silence says nothing. Only those whom the operator has named are absent then.
+        let cannot_hear = self.is_routed() && (!rollout.counts_votes() || rollout.is_done());
         let period = rollout.roster.juror_period(&rollout.manifest.plan);
         // Beacons are rare once a rollout is done.
-        let is_heard = |juror: &&NodeId| {
+        let is_heard = |(seat, juror): &(usize, &NodeId)| {
             **juror == self.me
+                || cannot_hear && !waiver.names(*seat) && self.is_member(juror)
                 || self.freshness.is_fresh(juror, now, period)
                 || rollout.is_done() && self.links.contains(juror)
         };
-        rollout.roster.jury.iter().filter(is_heard).count() < rollout.roster.quorum.quorum as usize
+        rollout.roster.jury.iter().enumerate().filter(is_heard).count()
+            < rollout.roster.quorum.quorum as usize
     }
 }

@@ -248,7 +248,7 @@ impl Roster {
         u32::try_from(self.members.len()).unwrap_or(u32::MAX)
     }
 
-    /// Beacon period of a member on trial: slow enough for a drawn jury to keep up, fast enough to notice silence in
+    /// Beacon period of a member on trial: slow enough for the jury to keep up, fast enough to notice silence in
     /// the bake.
     pub fn member_period(&self, plan: &Plan, open: u32) -> Span {
         if !self.only_jury_counts() {

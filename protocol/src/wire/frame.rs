@@ -76,7 +76,7 @@ pub enum Frame {
         /// What the sender now holds for those keys.
         entries: Vec<Entry>,
     },
-    /// A juror's request for missing beacons and, with a drawn jury, votes.
+    /// A juror's request for missing beacons and, where only the jury counts, votes.
     Missed {
         rollout: RolloutId,
         /// Bitmask of the missing jurors; seat 0 is the lowest bit.

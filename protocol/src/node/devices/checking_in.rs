@@ -161,7 +161,7 @@ impl Node {
 
     pub(in crate::node) fn check_in(&mut self, now: Time, is_leaving: bool, out: &mut impl Outbox) {
         let Some(all) = self.check_ins.as_ref().filter(|_| self.enrolled) else { return };
-        // A drawn jury does not sync votes, so one that was lost on its way there must come again.
+        // Where only the jury counts, votes are not synced, so one that was lost on its way must come again.
         let is_repeated =
             |one: &Rollout| one.install.stage == Stage::Announcing || one.only_jury_counts() && !one.ended();
         let vote_of = |one: &Rollout| match is_repeated(one) {

@@ -160,12 +160,12 @@ impl<O: Outbox> Installer<'_, O> {
         if rollout.install.is_waiting(now) {
             return;
         }
-        let is_drawn = rollout.only_jury_counts();
+        let only_jury_counts = rollout.only_jury_counts();
         let canvasses = rollout.install.canvass.is_some();
         let needed = rollout.roster.quorum.confirmers() as usize;
         let waited = now.since(rollout.install.freshening_since.unwrap_or(now));
         self.state_mut().lacks_news |= waited >= LANE_WAIT_MAX;
-        if (is_drawn || canvasses) && waited >= FRESHEN_TIMEOUT {
+        if (only_jury_counts || canvasses) && waited >= FRESHEN_TIMEOUT {
             return self.enter(Stage::Staged, Some(now + FRESHEN_PAUSE), "jurors give no news");
         }
         if canvasses && !self.node.is_routed() {
@@ -181,7 +181,7 @@ impl<O: Outbox> Installer<'_, O> {
             missing[..linked].rotate_left(self.node.draw(linked));
         }
         for juror in missing.into_iter().take(needed + 2) {
-            if is_drawn {
+            if only_jury_counts {
                 self.node.request_beacon(juror, self.out);
             } else {
                 self.node.begin_sync(now, juror, self.out);
@@ -333,7 +333,7 @@ impl Rollout {
         fresh_jurors >= self.roster.quorum.confirmers()
     }
 
-    /// Such a rank may have been opened to replace this member. A drawn jury sees to that itself.
+    /// Such a rank may have been opened to replace this member. A jury that counts alone sees to that itself.
     fn lacks_ranks_of(&self, beacon: &Beacon) -> bool {
         if self.only_jury_counts() {
             return false;

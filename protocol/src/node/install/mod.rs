@@ -418,8 +418,8 @@ impl<O: Outbox> Installer<'_, O> {
 
     fn ensure_vote_with(&mut self, state: VoteState, beat: u32) -> bool {
         let rollout = self.rollout();
-        // A drawn jury treats `Staged` like no vote, so only a control's is worth a signature, and that of a machine
-        // that must not be replaced while it waits for a lease.
+        // Where only the jury counts, `Staged` is like no vote. So only a control's is worth a signature, and that of a
+        // machine that must not be replaced while it waits for a lease.
         let is_needed =
             rollout.panel.is_some() && rollout.is_in_sample() || rollout.install.lease_refused.is_some();
         let is_unheard = rollout.only_jury_counts() && !is_needed || rollout.is_on_device;

@@ -238,16 +238,16 @@ impl<O: Outbox> Installer<'_, O> {
 }
 
 impl Node {
-    /// With a drawn jury, every new link is a possible holder.
+    /// Where votes name no holders, every new link is a possible holder.
     pub(in crate::node) fn note_possible_holder(&mut self) {
         for rollout in self.rollouts.iter_mut().filter(|rollout| rollout.only_jury_counts()) {
             rollout.install.holders_grew = true;
         }
     }
 
-    /// Members whose votes show that they hold the tree; with a drawn jury, the linked peers. An audience's members may
-    /// all be out of reach, so after a failure the linked peers follow them: the publisher may be among those.
-    /// With several builds they follow at once, since a vote does not say which one its author has.
+    /// Members whose votes show that they hold the tree; where only the jury counts, the linked peers.
+    /// An audience's members may all be out of reach, so after a failure the linked peers follow them: the publisher may
+    /// be among those. With several builds they follow at once, since a vote does not say which one its author has.
     pub(in crate::node) fn holders(&self, rollout: &Rollout) -> Vec<NodeId> {
         if let Some(check_ins) = &self.check_ins {
             return check_ins.holders();
