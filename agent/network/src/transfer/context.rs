@@ -153,6 +153,11 @@ impl<S: Streams> EngineContext<S> {
         sent.is_ok()
     }
 
+    /// See [`Streams::is_distant`].
+    pub(super) fn is_distant(&self, peer: &NodeId) -> bool {
+        self.streams.is_distant(peer)
+    }
+
     /// The peer's current incoming stream.
     pub(super) fn session_of(&self, peer: NodeId) -> Option<SessionId> {
         self.answering.get(&peer).map(|session| session.id)

@@ -31,6 +31,11 @@ pub type PieceStream = Box<dyn Duplex>;
 pub trait Streams: Clone + Send + Sync + 'static {
     /// Opens a stream, connecting to `peer` if necessary. Fails if it is unreachable now.
     fn open(&self, peer: NodeId) -> impl Future<Output = io::Result<PieceStream>> + Send;
+
+    /// Whether a stream to `peer` needs a new link, in a fleet whose machines keep only a few.
+    fn is_distant(&self, _peer: &NodeId) -> bool {
+        false
+    }
 }
 
 /// Reads one message, calling `on_progress` as its bytes arrive. `None` at the end of the stream.

@@ -18,6 +18,8 @@ use tokio::time::{Instant, timeout};
 mod hostile;
 #[path = "lane_tests.rs"]
 mod lanes;
+#[path = "neighbour_tests.rs"]
+mod neighbours;
 #[path = "passing_tests.rs"]
 mod passing;
 #[path = "small_tests.rs"]

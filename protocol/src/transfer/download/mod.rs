@@ -199,6 +199,16 @@ impl Download {
         ready.map(|(id, _)| *id).collect()
     }
 
+    /// Stops asking those of the `unwanted` peers that have failed or lack the blob. Each retry may cost a dial.
+    pub fn drop_useless_peers(&mut self, unwanted: impl Fn(&NodeId) -> bool) {
+        self.peers.retain(|id, peer| {
+            // In these states it has neither pieces nor requests.
+            let has_failed = matches!(peer.state, PeerState::Backoff(_)) && peer.failures > 0;
+            let is_useless = has_failed || matches!(peer.state, PeerState::Absent(_));
+            !(is_useless && unwanted(id))
+        });
+    }
+
     /// Handles an event and appends the resulting actions to `out`.
     pub fn handle(&mut self, now: Time, event: DownloadEvent, out: &mut Vec<Action>) {
         if self.complete {

@@ -183,6 +183,19 @@ mod tests {
         out
     }
 
+    #[test]
+    fn an_unwanted_peer_is_dropped_only_once_it_is_useless() {
+        let blob = Digest([5; 32]);
+        let mut download = Download::new(PublicKey([1; 32]), blob, 9, PieceSet::none(1), None, 1);
+        found(&mut download, Time(0), PUBLISHER, &PieceSet::all(1));
+        download.drop_useless_peers(|_| true);
+        download.handle(Time(1), DownloadEvent::Lost { peer: PUBLISHER }, &mut Vec::new());
+        download.drop_useless_peers(|_| false);
+        assert_eq!(download.peers.len(), 1);
+        download.drop_useless_peers(|_| true);
+        assert!(download.peers.is_empty());
+    }
+
     /// A download and another member in a site of nine. Neither is a coordinator.
     fn members() -> (Download, NodeId) {
         let hashes = Arc::new(PieceHashes::of(&vec![7; 16 * PIECE_BYTES as usize]).unwrap());

@@ -197,6 +197,7 @@ impl Fetches {
         for want in wants {
             if self.fetches.contains_key(&want.blob) {
                 is_raised |= self.raise_lane(want.blob, lane);
+                self.drop_former_holders(want.blob, holders, context);
                 self.add_holders(want.blob, holders, HolderSource::Caller, context);
             } else if context.sources.store.is_complete(&want.blob) {
                 context.report(TransferEvent::Stored { blob: want.blob });
@@ -221,6 +222,21 @@ impl Fetches {
         self.shuffle(&mut new);
         self.queue.waiting_in(lane).extend(new);
         self.start_queued(context);
+    }
+
+    /// Neighbours change, and the caller tries one source after another. Those that it names no more are not dialled again.
+    fn drop_former_holders<S: Streams>(
+        &mut self,
+        blob: Digest,
+        holders: &[NodeId],
+        context: &EngineContext<S>,
+    ) {
+        let Some(fetch) = self.fetches.get_mut(&blob) else { return };
+        let is_former = |peer: &NodeId| !holders.contains(peer) && context.is_distant(peer);
+        fetch.holders.retain(|(peer, _)| !is_former(peer));
+        if let FetchState::Running(running) = &mut fetch.state {
+            running.download.drop_useless_peers(is_former);
+        }
     }
 
     /// Adds possible holders of a wanted blob.
@@ -275,9 +291,13 @@ impl Fetches {
     pub(super) fn on_answer<S: Streams>(
         &mut self,
         peer: NodeId,
-        answer: Answer,
+        mut answer: Answer,
         context: &mut EngineContext<S>,
     ) -> bool {
+        if let Answer::Have(have) = &mut answer {
+            // Each neighbour introduces its own neighbours, which have no more to give than ours.
+            have.peers.retain(|other| !context.is_distant(other));
+        }
         let blob = answer.blob();
         let payload = answer.payload_bytes();
         if payload > 0 {
