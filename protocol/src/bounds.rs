@@ -284,6 +284,28 @@ pub const VOTE_MARKS_MAX: u32 = 1_024;
 pub const SYNC_DISTANT_EVERY: Span = Span::seconds(600);
 /// Without a full mesh, the syncs that a node awaits at once while it recovers.
 pub const RECOVERY_SYNCS_MAX: usize = 8;
+/// Documents in one offer, and awaited from one peer.
+pub const OFFER_ENTRIES_MAX: usize = 32;
+/// Offered documents that a node awaits, and the peers that it remembers for each.
+pub const OFFERS_MAX: usize = 256;
+pub const OFFERERS_MAX: usize = 32;
+/// The next peer is asked for an offered document after this, plus the time for its bytes at 2 Mbit/s.
+pub const OFFER_TIMEOUT: Span = Span::seconds(2);
+pub const OFFER_BYTES_PER_MILLISECOND: u64 = 250;
+/// Without a full mesh, a fetch looks beyond its neighbours once nothing has arrived for this long. The agent reports
+/// progress every 10 s.
+pub const SOURCE_STALL: Span = Span::seconds(12);
+/// The pause between its rounds, which doubles.
+pub const SOURCE_PAUSE_MIN: Span = Span::milliseconds(500);
+pub const SOURCE_PAUSE_MAX: Span = Span::seconds(30);
+/// So many members turn first to the same member of a lower rank.
+pub const SOURCE_FAN_OUT: u32 = 3;
+/// The jurors that know a release's publisher, the claims that each keeps, and how often it names them.
+pub const PUBLISHER_KEEPERS: usize = 4;
+pub const PUBLISHERS_MAX: usize = 3;
+pub const PUBLISHER_ANSWERS_PER_SECOND: u8 = 2;
+/// Without a full mesh, a site that would take more dials than this shrinks to its linked members.
+pub const SITE_DIALS_MAX: usize = 8;
 /// Lower lanes wait for this long behind a release that gets no news from its jurors.
 pub const LANE_WAIT_MAX: Span = Span::seconds(10);
 /// Pause after `FRESHEN_TIMEOUT`.

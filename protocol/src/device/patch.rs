@@ -2,7 +2,7 @@
 //!
 //! Both are tables with a row for each machine. The device sends a hash of each range of keys, and the hub the rows of the
 //! ranges that differ. So the hub need not have the device's version, which may be months old. The device builds the
-//! signed document again, and verifies it like any other.
+//! signed document again, and verifies it like any other. Neighbours in a fleet without a full mesh do the same.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -96,7 +96,7 @@ impl Sketch {
         self.0.is_empty()
     }
 
-    pub(super) fn is_valid(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         self.0.is_empty() || self.0.len().is_power_of_two() && self.0.len() <= RANGES_MAX
     }
 }

@@ -28,6 +28,15 @@ pub enum Key {
 }
 
 impl Key {
+    /// Whether a [short](Self::short) key is that of a census or the inventory.
+    pub(crate) fn is_of_table(short: u64) -> bool {
+        short >> 62 == 1
+    }
+
+    pub(crate) fn is_of_policy_or_manifest(short: u64) -> bool {
+        matches!(short >> 62, 0 | 2)
+    }
+
     /// The key as used in summaries: two bits for dependency order, the rest a digest. Keys that collide are synced
     /// together.
     pub fn short(&self) -> u64 {

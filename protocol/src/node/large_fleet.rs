@@ -13,7 +13,7 @@
 //! - Open members slow down as their number grows, to stay within [`crate::bounds::JURY_BEACONS_PER_SECOND`].
 //! - Jurors decide whether a member's wave has room for it, when it asks them for fresh news.
 //!
-//! Manifests, ballots, proposals and commands always spread by gossip.
+//! Manifests, ballots, proposals and commands spread by gossip, and large documents by [offers](super::offers).
 
 use std::sync::Arc;
 

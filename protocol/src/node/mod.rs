@@ -22,6 +22,7 @@
 //! | `syncing`, `relays` | anti-entropy; the rate limit on gossip |
 //! | `versions` | mixed agent versions |
 //! | `large_fleet`, `circle`, `distant` | without a full mesh: who gets votes and beacons, their way there, and far syncs |
+//! | `offers`, `publishers` | without a full mesh: documents from neighbour to neighbour; finding who has published |
 //! | `signing`, `signing_source`, `writes` | own facts: recover first, sign, persist, then send |
 //! | `waiver`, `leaving` | going on without absent jurors; an orderly end of the agent |
 //! | `signers`, `withdrawn` | who signed a document; the effect of removing keys |
@@ -51,8 +52,10 @@ mod leasing;
 mod leaving;
 mod measured;
 mod merge;
+mod offers;
 pub mod outbox;
 mod placing;
+mod publishers;
 mod quiet;
 pub mod reader;
 pub mod record;
@@ -160,6 +163,7 @@ pub struct Node {
     syncs: Syncs,
     relays: Relays,
     circle: circle::Circle,
+    offers: offers::Offers,
     links: SmallSet<NodeId>,
     addresses: Vec<String>,
     clocks: Clocks,
@@ -477,6 +481,7 @@ impl Node {
                 InputVerdict::Refused(why)
             }
         };
+        self.note_published(now, signed);
         out.verdict(verdict);
     }
 

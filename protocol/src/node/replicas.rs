@@ -11,6 +11,7 @@ use super::record::{Installed, SlotRecord};
 use super::rollout::Rollout;
 use crate::bounds::{REBOOT_DRAIN_MAX, REVERT_RETRY, SWITCH_TIMEOUT};
 use crate::facts::health::Health;
+use crate::identity::NodeId;
 use crate::placement::fit::{Obstacle, Offer, check_labels};
 use crate::placement::holder::{Phase, Replica, Situation};
 use crate::placement::message::{ReplicaState, Usage};
@@ -32,7 +33,7 @@ pub(super) enum ReplicaStep {
 }
 
 impl Rollout {
-    fn replicas(&self) -> Option<&Replicas> {
+    pub(super) fn replicas(&self) -> Option<&Replicas> {
         self.manifest.placement.as_ref().map(|placement| &placement.replicas)
     }
 }
@@ -95,6 +96,18 @@ impl Node {
         !self.is_elsewhere(rollout)
             || rollout.my_rank.is_some() && !rollout.ended()
             || is_spare() == Some(true)
+    }
+
+    /// The other machines that keep the files of a release with replicas in case they get one.
+    pub(super) fn spares_of(&self, rollout: &Rollout) -> Vec<NodeId> {
+        let Some(group) = self.own_group(&rollout.manifest.component) else { return Vec::new() };
+        let Some((_, census)) = self.trust.newest_census() else { return Vec::new() };
+        let drawn =
+            census.members.iter().filter(|member| member.node != self.me && group.is_spare(&member.node));
+        let addressed = drawn
+            .filter(|member| !census.is_device(member) && rollout.manifest.select.includes(census, member));
+        let fitting = addressed.filter(|member| check_labels(group.replicas(), census, member).is_ok());
+        fitting.map(|member| member.node).collect()
     }
 
     /// Whether a trial may begin as far as replicas go.

@@ -12,7 +12,7 @@ use super::status::{
     BallotStatus, ComponentStatus, EndedStatus, MemberStatus, PlanStatus, RequirementStatus, RolloutProgress,
     RolloutStatus, Status, VoteStatus,
 };
-use crate::bounds::{COPIES_ENOUGH, SITE_SILENCE};
+use crate::bounds::{COPIES_ENOUGH, SITE_DIALS_MAX, SITE_SILENCE};
 use crate::digest::Digest;
 use crate::facts::health::HealthNumbers;
 use crate::facts::{BallotKind, BallotValue, Key, RolloutId, SignedFact, Statement, Vote, VoteState};
@@ -193,12 +193,17 @@ impl Node {
         let mut members: Vec<NodeId> = there.filter(|node| *node != self.me && of_site(node)).collect();
         members.sort_unstable();
         members.dedup();
+        // A fetch dials its site. Those heard in a large fleet are its jurors, whom everybody would dial.
+        let unlinked = members.iter().filter(|node| !self.links.contains(node)).count();
+        if self.is_routed() && (self.is_large() || unlinked > SITE_DIALS_MAX) {
+            members.retain(|node| self.links.contains(node));
+        }
         members.truncate(SITE_MEMBERS_MAX);
         (zone.clone(), members)
     }
 
     /// Trees of live releases with fewer than [`COPIES_ENOUGH`] known holders, so local bytes may be the last copy.
-    /// Without a full mesh holders are unknown, and every tree counts as scarce. So does the build for another
+    /// Where only the jury counts, holders are unknown, and every tree counts as scarce. So does the build for another
     /// platform, for as long as its release stands: all its machines may be off.
     pub fn scarce_trees(&self) -> BTreeSet<Digest> {
         let is_scarce = |rollout: &&Rollout| {

@@ -61,6 +61,7 @@ pub(super) fn node(
         freeze: FreezeWatch::default(),
         syncs: Syncs::default(),
         relays: Relays::default(),
+        offers: super::offers::Offers::default(),
         circle: super::circle::Circle::default(),
         links: SmallSet::default(),
         addresses: Vec::new(),

@@ -9,6 +9,7 @@ use super::event::{Event, Hold};
 use super::inquiry::Inquiry;
 use super::install::Install;
 use super::outbox::Outbox;
+use super::publishers::Publishers;
 use super::reader::Reader;
 use super::record::Ending;
 use super::rings::RingProgress;
@@ -67,6 +68,7 @@ pub(super) struct Rollout {
     pub(super) timers: JurorTimers,
     pub(super) inquiry: Inquiry,
     pub(super) comparison: VoteComparison,
+    pub(super) publishers: Publishers,
     pub(super) install: Install,
     /// Since when the rollout has ended and the install has had nothing to do.
     pub(super) settled_at: Option<Time>,
@@ -161,6 +163,7 @@ impl Rollout {
             },
             inquiry: Inquiry::default(),
             comparison: VoteComparison::default(),
+            publishers: Publishers::default(),
             install: Install::default(),
             settled_at: None,
         }

@@ -13,7 +13,7 @@ use super::status::Signing;
 use super::writes::AfterWrite;
 use super::{Frame, Node};
 use crate::bounds::JURY_MAX;
-use crate::facts::{Beacon, Fact, Statement};
+use crate::facts::{Beacon, Fact, Key, Statement};
 use crate::identity::NodeId;
 use crate::marks::mark;
 use crate::mutations::swappable;
@@ -301,11 +301,15 @@ impl Node {
         }
     }
 
-    /// Gossips a fact, if it fits a gossiped frame; larger ones travel by sync.
+    /// Gossips a fact, if it fits a gossiped frame; larger ones travel by [offer](super::offers) or sync.
     pub(crate) fn publish(&mut self, fact: &Fact, out: &mut impl Outbox) {
         let frame = Frame::Gossip(fact.signed.clone()).encode();
-        if frame.len() > crate::bounds::FRAME_MAX || self.is_device() {
+        if self.is_device() {
             return;
+        }
+        let is_offered = matches!(fact.key, Key::Census(..) | Key::Inventory | Key::Directive(_));
+        if frame.len() > crate::bounds::FRAME_MAX || is_offered && self.is_routed() {
+            return self.offer_document(fact);
         }
         match self.registers.needs(fact) {
             needs if needs.is_first() => out.broadcast(frame),

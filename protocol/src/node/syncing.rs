@@ -276,7 +276,7 @@ impl Node {
         neighbours.get(self.draw(neighbours.len())).copied()
     }
 
-    fn draw_member(&mut self) -> Option<NodeId> {
+    pub(super) fn draw_member(&mut self) -> Option<NodeId> {
         let index = self.draw(self.members.always_on().len());
         let all = self.members.always_on();
         // A node that draws itself takes the next member.
@@ -345,6 +345,14 @@ impl Node {
             Frame::VotesHeld { rollout, first, marks } => {
                 self.answer_votes_held(now, from, *rollout, *first, marks, out);
             }
+            Frame::Offer { entries } => self.handle_offer(from, entries),
+            Frame::DocumentRequest { entry, sketch } => {
+                self.answer_document_request(from, *entry, sketch, out)
+            }
+            Frame::Patch { entry, patch } => self.handle_patch(now, from, *entry, patch, out),
+            Frame::Published { rollout } => self.handle_published(from, *rollout),
+            Frame::PublisherRequest { rollout } => self.answer_publisher_request(now, from, *rollout, out),
+            Frame::Publishers { rollout, nodes } => self.handle_publishers(from, *rollout, nodes),
             Frame::Seen { entries } => self.handle_acknowledgement(from, entries),
             Frame::LeaseRequest { round, claim } => self.handle_lease_request(now, from, *round, *claim, out),
             Frame::LeaseAnswer { round, answer } => self.handle_lease_answer(now, from, *round, *answer, out),
@@ -402,11 +410,12 @@ impl Node {
         out: &mut impl Outbox,
     ) {
         // Only the initiator compares, so unsolicited pages cost nothing.
-        let Some(session) = self.syncs.session_mut(&from, version) else { return };
-        let difference = summary::compare(&self.registers, version, keys.clone(), entries);
-        if session.pages.len() >= PAGES_MAX {
+        if self.syncs.session_mut(&from, version).is_none_or(|session| session.pages.len() >= PAGES_MAX) {
             return;
         }
+        let mut difference = summary::compare(&self.registers, version, keys.clone(), entries);
+        self.divert_tables(from, entries, &mut difference, out);
+        let Some(session) = self.syncs.session_mut(&from, version) else { return };
         session.pages.insert(*keys.start(), *keys.end());
         if !difference.wanted.is_empty() {
             session.open_pages = session.open_pages.saturating_add(1);
@@ -460,6 +469,7 @@ impl Node {
                 Ok(Some(fact)) => {
                     self.accept_foreign_fact(now, &fact, out);
                     self.pass_round(now, &fact);
+                    self.offer_document(&fact);
                     self.forward_last_beacon(now, from, &fact, out);
                     if let Some(session) = self.syncs.session_mut(&from, version) {
                         session.learned = session.learned.saturating_add(1);
@@ -469,6 +479,11 @@ impl Node {
                 Err(why) => {
                     out.report(Event::Refused { from: Some(from), why });
                     self.note_if_newer(why, signed, out);
+                    if why == Refusal::MissingParent
+                        && decoded.as_ref().is_ok_and(|fact| self.offers.awaits(fact))
+                    {
+                        self.begin_extra_sync(now, from, out);
+                    }
                 }
             }
             let Ok(fact) = decoded else { continue };

@@ -9,6 +9,7 @@
 //! | sync | `SYNC_EVERY_*` | The node syncs with a random member. |
 //! | relay | the rate limit's window | A change that was held back is gossiped. |
 //! | circle | `CIRCLE_EVERY` | Votes and beacons that have risen go to the partners. |
+//! | offer | `OFFER_TIMEOUT` | The next peer that has offered a document is asked for it. |
 //! | restart | `START_RETRY` | A component that did not start is activated again. |
 //! | lease | `LEASE_*` | A lease is asked for again, given up on, or renewed. |
 //! | placement | `HEARTBEAT_*` and others | Seats are renewed, expire and are filled; an exclusive replica stops. |
@@ -21,9 +22,11 @@
 //! | proposal | `PROPOSE_EVERY` | The leader repeats its proposal. |
 //! | leader | `FRESH_PERIODS`, `LEADER_TIMEOUT` | A juror votes to replace a silent or stalled leader. |
 //! | hold | `hold_s` | A juror votes to stop a rollout that makes no progress. |
+//! | publisher | doubling, to `SOURCE_PAUSE_MAX` | The publisher tells a few jurors that it has the files. |
 //! | **Per install, one at a time** | | |
 //! | staging retry | `STAGE_RETRY`, doubling | Fetching or building is tried again. |
 //! | no holder | `NO_HOLDER_TIMEOUT` | The fetch falls back to the linked peers. |
+//! | sources | `SOURCE_*` | Without a full mesh, a fetch that gets nothing names other sources. |
 //! | freshen | `FRESHEN_EVERY` | Jurors are asked for news again; without a full mesh only until `FRESHEN_TIMEOUT`. |
 //! | freshen pause | `FRESHEN_PAUSE` | Asking resumes after that timeout. |
 //! | announce | `ANNOUNCE_EVERY` | The `Trying` vote is sent again, until `ANNOUNCE_TIMEOUT`. |
@@ -54,6 +57,7 @@ impl Node {
         at(self.syncs.deadline());
         at(self.relays.deadline());
         at(self.circle.deadline());
+        at(self.offers.deadline());
         at(self.leasing.deadline);
         at(self.devices_deadline());
         at(self.placing.active.as_ref().and_then(|active| active.deadline));
@@ -62,6 +66,7 @@ impl Node {
         }
         for rollout in self.rollouts.iter() {
             at((!rollout.ended()).then_some(rollout.review_at));
+            at(rollout.publishers.deadline());
             at(rollout.install.deadline);
         }
         Some(due).filter(|due| *due < Time(u64::MAX))
@@ -95,6 +100,8 @@ impl Node {
         self.sync_if_due(now, out);
         self.relay_if_due(now, out);
         self.circulate_if_due(now, out);
+        self.exchange_offers_if_due(now, out);
+        self.tell_keepers_if_due(now, out);
         self.serve_devices_if_due(now, out);
         self.check_in_if_due(now, out);
     }

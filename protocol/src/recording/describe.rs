@@ -148,6 +148,14 @@ fn describe_frame(bytes: &[u8]) -> String {
         Ok(Frame::NewsRequest { rollout, .. }) => format!("a request for news of {}", rollout.0.short()),
         Ok(Frame::News(news)) => format!("news of {}", news.rollout.0.short()),
         Ok(Frame::VotesHeld { rollout, .. }) => format!("the votes held for {}", rollout.0.short()),
+        Ok(Frame::Offer { entries }) => format!("an offer of {} documents", entries.len()),
+        Ok(Frame::DocumentRequest { .. }) => "a request for an offered document".to_owned(),
+        Ok(Frame::Patch { patch, .. }) => format!("a patch of about {} bytes", patch.bytes()),
+        Ok(Frame::Published { rollout }) => format!("word of having published {}", rollout.0.short()),
+        Ok(Frame::PublisherRequest { rollout }) => {
+            format!("a request for the publisher of {}", rollout.0.short())
+        }
+        Ok(Frame::Publishers { rollout, .. }) => format!("the publishers of {}", rollout.0.short()),
         Ok(Frame::CheckRequest { rollout }) => format!("a request to check {}", rollout.0.short()),
         Ok(Frame::Placement(_)) => "a message about replicas".to_owned(),
         Ok(Frame::Device(message)) => message.name().to_owned(),

@@ -9,10 +9,13 @@ use wincode::{SchemaRead, SchemaWrite};
 
 use super::codec;
 use crate::bounds::{
-    FACTS_PER_FRAME_MAX, INQUIRY_RANKS_MAX, MESSAGE_MAX, SUMMARY_ENTRIES_MAX, VOTE_MARKS_MAX,
+    FACTS_PER_FRAME_MAX, INQUIRY_RANKS_MAX, MESSAGE_MAX, OFFER_ENTRIES_MAX, PUBLISHERS_MAX,
+    SUMMARY_ENTRIES_MAX, VOTE_MARKS_MAX,
 };
+use crate::device::patch::{Patch, Sketch};
 use crate::digest::Digest;
 use crate::facts::{RolloutId, SignedFact};
+use crate::identity::NodeId;
 use crate::lease::{Answer, Claim};
 use crate::placement::message::Message;
 use crate::time::UnixSeconds;
@@ -121,6 +124,32 @@ pub enum Frame {
         /// For each rank a short form of its vote's rank, or 0; at most `VOTE_MARKS_MAX`.
         marks: Vec<u16>,
     },
+    /// Names documents that the sender holds; at most `OFFER_ENTRIES_MAX`.
+    Offer {
+        entries: Vec<Entry>,
+    },
+    /// Asks for an offered document. The answer is a `Patch` to what the sketch is of, or `Facts`.
+    DocumentRequest {
+        entry: Entry,
+        sketch: Sketch,
+    },
+    Patch {
+        /// That of the request.
+        entry: Entry,
+        patch: Patch,
+    },
+    /// Tells a juror that the release was published through the sender, which has its files.
+    Published {
+        rollout: RolloutId,
+    },
+    PublisherRequest {
+        rollout: RolloutId,
+    },
+    /// Those who have sent this juror `Published`; at most `PUBLISHERS_MAX`.
+    Publishers {
+        rollout: RolloutId,
+        nodes: Vec<NodeId>,
+    },
 }
 
 /// What a juror knew when it was asked. The link or tunnel vouches for its sender.
@@ -191,6 +220,10 @@ impl Frame {
             Self::LeaseRequest { .. } | Self::LeaseAnswer { .. } | Self::CheckRequest { .. } => true,
             Self::NewsRequest { .. } | Self::News(_) => true,
             Self::VotesHeld { marks, .. } => marks.len() <= VOTE_MARKS_MAX as usize,
+            Self::Offer { entries } => entries.len() <= OFFER_ENTRIES_MAX,
+            Self::DocumentRequest { sketch, .. } => sketch.is_valid(),
+            Self::Patch { .. } | Self::Published { .. } | Self::PublisherRequest { .. } => true,
+            Self::Publishers { nodes, .. } => nodes.len() <= PUBLISHERS_MAX,
             Self::Placement(message) => message.is_bounded(),
             Self::Device(message) => message.is_bounded(),
             Self::ForAgents { version, .. } => !version.is_first(),

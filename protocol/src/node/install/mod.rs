@@ -30,6 +30,7 @@ mod resume;
 mod retry;
 mod revert;
 mod sharing;
+mod sources;
 mod staging;
 mod trial;
 
@@ -39,6 +40,7 @@ use self::device::OnDevice;
 use self::judging::Judging;
 use self::readings::Reported;
 use self::retry::Retrying;
+use self::sources::SourceSearch;
 use super::Node;
 use super::event::{Event, Stage};
 use super::measured::Measured;
@@ -98,6 +100,8 @@ pub(super) struct Install {
     pub(super) deadline: Option<Time>,
     /// There is a new holder since the last `fetch`.
     pub(super) holders_grew: bool,
+    /// Without a full mesh, whom the fetch asks.
+    search: Option<Box<SourceSearch>>,
     work: Option<Work>,
     /// An earlier part of its bundle was still to come when `work` began.
     awaited_part: bool,
@@ -157,6 +161,7 @@ impl Default for Install {
             stage: Stage::Known,
             deadline: None,
             holders_grew: false,
+            search: None,
             work: None,
             awaited_part: false,
             recipe_index: 0,

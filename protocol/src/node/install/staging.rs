@@ -86,6 +86,8 @@ impl<O: Outbox> Installer<'_, O> {
         if work.recipe == Recipe::Present {
             self.out.stage(&work);
             self.enter(Stage::Staging, None, "the tree is here already");
+        } else if self.node.searches_sources() {
+            self.begin_search(&work);
         } else {
             let holders = self.node.holders(rollout);
             self.out.fetch(&work, &holders);
@@ -159,6 +161,11 @@ impl<O: Outbox> Installer<'_, O> {
         if self.stand_aside() {
             return;
         }
+        if self.node.searches_sources()
+            && let Some(work) = self.state().work.clone()
+        {
+            return self.search_sources(&work);
+        }
         let grew = std::mem::take(&mut self.state_mut().holders_grew);
         let timed_out = self.state().is_due(self.now);
         if !grew && !timed_out {
@@ -180,6 +187,7 @@ impl<O: Outbox> Installer<'_, O> {
         if self.state().stage != Stage::Fetching {
             return;
         }
+        self.state_mut().search = None;
         if let Err(error) = outcome {
             self.retry_staging_later(&error);
         } else if let Some(work) = self.state().work.clone() {

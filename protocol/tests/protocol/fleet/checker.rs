@@ -64,6 +64,12 @@ fn facts_of(frame: Frame) -> Vec<SignedFact> {
         | Frame::LeaseAnswer { .. }
         | Frame::NewsRequest { .. }
         | Frame::VotesHeld { .. }
+        | Frame::Offer { .. }
+        | Frame::DocumentRequest { .. }
+        | Frame::Patch { .. }
+        | Frame::Published { .. }
+        | Frame::PublisherRequest { .. }
+        | Frame::Publishers { .. }
         | Frame::CheckRequest { .. } => Vec::new(),
         Frame::News(news) => news.your_vote.into_iter().collect(),
     }
