@@ -1,4 +1,6 @@
 //! Fleets with more electors than jury seats, where the jury is drawn and most nodes exchange little.
+//!
+//! Each has a released agent, so all talk directly. `few_links` tests the others.
 
 use groundswell_protocol::facts::{Ballot, BallotValue, Beacon, Fact, Heads, Key, Statement};
 use groundswell_protocol::identity::NodeId;
@@ -18,7 +20,7 @@ const SECOND: Span = Span::seconds(1);
 /// freshness.
 #[test]
 fn beacons_of_unknown_jurors_are_fresh_only_once_their_count_rises() {
-    let mut fleet = Fleet::new(65);
+    let mut fleet = Fleet::with_released_agent(65);
     assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));
     let (rollout, manifest) = fleet.release(1, "1.0");
     let ranked = fleet.rank_order(rollout);
@@ -61,7 +63,7 @@ fn beacons_of_unknown_jurors_are_fresh_only_once_their_count_rises() {
 /// Half of a large fleet may ask one juror at once, so a request must cost one beacon rather than a full sync.
 #[test]
 fn a_freshness_request_returns_only_the_jurors_beacon() {
-    let mut fleet = Fleet::new(65);
+    let mut fleet = Fleet::with_released_agent(65);
     assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));
     let (rollout, manifest) = fleet.release(1, "1.0");
     let ranked = fleet.rank_order(rollout);
@@ -107,7 +109,7 @@ fn beacon_count(fleet: &mut Fleet, node: usize) -> u32 {
 /// The leader is replaced as soon as it misses beacons at the plan's rate. A new leader gets time to speed up.
 #[test]
 fn in_a_drawn_jury_only_the_leader_sends_beacons_at_the_plans_rate() {
-    let mut fleet = Fleet::new(65);
+    let mut fleet = Fleet::with_released_agent(65);
     assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));
     let rollout = fleet.publish(0, 1, "1.0");
     fleet.command(0, rollout, Instruction::Flow { counter: 1, pause: true });
@@ -143,7 +145,7 @@ fn in_a_drawn_jury_only_the_leader_sends_beacons_at_the_plans_rate() {
 #[test]
 #[ignore = "long"]
 fn non_jurors_sync_rarely_until_they_are_open() {
-    let mut fleet = Fleet::new(66);
+    let mut fleet = Fleet::with_released_agent(66);
     assert!(fleet.run_until(Span::seconds(60), Fleet::all_can_sign));
     let rollout = fleet.publish(0, 1, "1.0");
     fleet.command(0, rollout, Instruction::Flow { counter: 1, pause: true });
@@ -166,7 +168,7 @@ fn non_jurors_sync_rarely_until_they_are_open() {
     assert!(often >= 5, "{often}");
 }
 
-fn beacon(node: NodeId, count: u32) -> Beacon {
+pub(crate) fn beacon(node: NodeId, count: u32) -> Beacon {
     Beacon {
         rests: false,
         node,

@@ -10,6 +10,7 @@ mod commands;
 mod convergence;
 mod devices;
 mod faults;
+mod few_links;
 mod fleet;
 mod hostile;
 mod inquiry;

@@ -1,6 +1,7 @@
 //! Golden wire-format vectors for every statement and frame type. Older agents depend on these exact bytes.
 //! `GROUNDSWELL_REWRITE=1` regenerates them.
 
+mod few_links;
 mod gates;
 
 use std::path::PathBuf;
@@ -206,9 +207,10 @@ fn wrapped_hex(bytes: &[u8]) -> String {
 #[test]
 fn wire_bytes_match_the_golden_vectors() {
     let fixtures = Fixtures::new(3);
-    let bodies = statements(&fixtures).into_iter();
+    let bodies = statements(&fixtures).into_iter().chain([few_links::manifest(&fixtures)]);
     let bodies = bodies.map(|(name, fact)| (format!("fact-{name}"), codec::encode(&fact.signed)));
-    let frames = frames(&fixtures).into_iter().map(|(name, frame)| (format!("frame-{name}"), frame.encode()));
+    let frames = frames(&fixtures).into_iter().chain(few_links::frames(&fixtures));
+    let frames = frames.map(|(name, frame)| (format!("frame-{name}"), frame.encode()));
     for (name, bytes) in bodies.chain(frames) {
         let path = folder().join(format!("{name}.hex"));
         if should_rewrite() {

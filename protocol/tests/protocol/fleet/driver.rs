@@ -9,6 +9,10 @@ impl Fleet {
             match effect.clone() {
                 Effect::Send { to, frame } => {
                     self.checker.check_frame(fleet, &self.machines[node], &frame);
+                    self.log_frame(&frame);
+                    if (self.network.drops)(&unwrapped(&frame)) {
+                        continue;
+                    }
                     // Cloned machines share a key, so both receive the frame.
                     for other in (0..self.machines.len()).filter(|other| *other != node) {
                         if self.machines[other].id == to {
@@ -44,7 +48,8 @@ impl Fleet {
                     assert!(key.len() <= 128, "keys of records are short");
                     self.machines[node].disk.queue.push_back(DiskOp::Forget(key));
                 }
-                Effect::Fetch { work, .. } => {
+                Effect::Fetch { work, holders } => {
+                    self.sources.extend(holders.into_iter().map(|holder| (node, holder)));
                     let takes = self.fetch_ms.get(&node).copied().unwrap_or(5);
                     self.schedule(node, takes, MachineEvent::Stored(work.rollout));
                 }
@@ -164,12 +169,19 @@ impl Fleet {
 
     /// Gossips a frame to all agents, or only to those that understand extensions if `agents` requires it.
     fn gossip(&mut self, from: usize, agents: AgentVersion, frame: &[u8]) {
+        self.log_frame(frame);
         let least = agents.min(AgentVersion::EXTENSIBLE);
         let reached = if self.network.gossip { self.machines.len() } else { 0 };
         for to in (0..reached).filter(|to| *to != from) {
             if self.machines[to].version >= least && self.machines[to].line.is_none() {
                 self.transmit(from, to, Via::Gossip, frame);
             }
+        }
+    }
+
+    fn log_frame(&mut self, frame: &[u8]) {
+        if let Some(sent) = &mut self.sent {
+            sent.push(unwrapped(frame));
         }
     }
 
@@ -183,5 +195,12 @@ impl Fleet {
             let delay = 1 + self.generator.below(self.network.jitter_ms + 1);
             self.schedule(to, delay, MachineEvent::Frame { from, via, bytes: frame.to_vec() });
         }
+    }
+}
+
+fn unwrapped(bytes: &[u8]) -> Frame {
+    match Frame::decode(bytes).expect("what a node sends is a frame") {
+        Frame::ForAgents { frame, .. } => unwrapped(&frame),
+        frame => frame,
     }
 }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::{Health, HealthNumbers, HealthReport};
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::{Installed, SlotRecord};
 use groundswell_protocol::node::status::{RolloutStatus, Signing, Status};
@@ -51,6 +52,10 @@ pub(crate) struct Network {
     pub(crate) behind_nat: BTreeSet<usize>,
     /// Whether linked nodes exchange their agent versions.
     pub(crate) exchanges_versions: bool,
+    /// If set, nodes stand in a ring and link only at these distances. Other frames arrive as through a tunnel.
+    pub(crate) link_distances: Option<&'static [usize]>,
+    /// The direct frames that are lost.
+    pub(crate) drops: fn(&Frame) -> bool,
 }
 
 /// An event scheduled for a machine.
@@ -97,6 +102,10 @@ pub(crate) struct Fleet {
     /// Of check-ins and their answers.
     pub(crate) check_in_bytes: usize,
     pub(crate) frames_delivered: usize,
+    /// If set, collects the frames that nodes send or gossip.
+    pub(crate) sent: Option<Vec<Frame>>,
+    /// Each node with the peers that its fetches have named.
+    pub(crate) sources: BTreeSet<(usize, NodeId)>,
     pub(crate) checker: Checker,
     pub(crate) events: Vec<(Time, usize, Event)>,
     queue: BTreeMap<(Time, u64), (usize, u64, MachineEvent)>,
@@ -122,6 +131,16 @@ impl Fleet {
     /// A fleet of `count` running nodes that have `FIRST` installed.
     pub(crate) fn new(count: usize) -> Self {
         let mut fleet = Self::bare(count);
+        fleet.install_first();
+        fleet.start_all();
+        fleet
+    }
+
+    /// Like [`Self::new`], but the last node runs a released agent, so that all talk directly at any size up to 72.
+    pub(crate) fn with_released_agent(count: usize) -> Self {
+        let mut fleet = Self::bare(count);
+        fleet.machines[count - 1].version = AgentVersion::new(0, 3, 0);
+        fleet.network.exchanges_versions = true;
         fleet.install_first();
         fleet.start_all();
         fleet
@@ -170,6 +189,8 @@ impl Fleet {
                 group,
                 behind_nat: BTreeSet::new(),
                 exchanges_versions: false,
+                link_distances: None,
+                drops: |_| false,
             },
             unhealthy: BTreeSet::new(),
             health_unknown: BTreeSet::new(),
@@ -185,6 +206,8 @@ impl Fleet {
             cuts_off: BTreeSet::new(),
             check_in_bytes: 0,
             frames_delivered: 0,
+            sent: None,
+            sources: BTreeSet::new(),
             checker: Checker::default(),
             events: Vec::new(),
             queue: BTreeMap::new(),
@@ -245,7 +268,7 @@ impl Fleet {
             for &b in linking.iter().filter(|b| **b != a) {
                 let id_a = self.machines[a].id;
                 let id_b = self.machines[b].id;
-                let up = self.reaches(a, b) && self.is_linked(a, b);
+                let up = self.reaches(a, b) && self.is_linked(a, b) && self.are_neighbours(a, b);
                 for (node, peer) in [(a, id_b), (b, id_a)] {
                     let input = if up { Input::LinkUp(peer) } else { Input::LinkDown(peer) };
                     self.input(node, input);
@@ -264,6 +287,11 @@ impl Fleet {
         self.network.group[a] == self.network.group[b]
             && self.machines[a].node.is_some()
             && self.machines[b].node.is_some()
+    }
+
+    fn are_neighbours(&self, a: usize, b: usize) -> bool {
+        let distance = a.abs_diff(b).min(self.machines.len() - a.abs_diff(b));
+        self.network.link_distances.is_none_or(|distances| distances.contains(&distance))
     }
 
     fn is_linked(&self, a: usize, b: usize) -> bool {

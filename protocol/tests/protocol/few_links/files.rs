@@ -1,0 +1,91 @@
+//! Whom a fetch asks for a release's files.
+
+use std::sync::Arc;
+
+use groundswell_protocol::bounds::PUBLISHER_ANSWERS_PER_SECOND;
+use groundswell_protocol::trust::census::Census;
+
+use super::*;
+
+/// No two of these have a link.
+const PUBLISHER: usize = 20;
+const AUDIENCE: [usize; 3] = [40, 50, 60];
+
+/// Publishes a release for three machines, whose fetches get nothing.
+fn release_for_few() -> (Fleet, RolloutId) {
+    let mut fixtures = Fixtures::with_electors(80, 4);
+    let Statement::Census(census) = &fixtures.census.statement else { unreachable!() };
+    let mut members = census.enrolments();
+    for member in &mut members {
+        if AUDIENCE.iter().any(|node| fixtures.nodes[*node].public() == member.node) {
+            member.class = "rare".into();
+        }
+    }
+    let census = Census::new(1, 1, census.previous, &members);
+    fixtures.census = Fact::sign(fixtures.fleet, Statement::Census(Arc::new(census)), &[&fixtures.enrol]);
+    let mut fleet = started(fixtures);
+    fleet.fetch_ms.extend(AUDIENCE.map(|node| (node, 3_600_000)));
+    let rollout = publish(&mut fleet, PUBLISHER, |manifest| manifest.select.classes = vec!["rare".into()]);
+    (fleet, rollout)
+}
+
+fn has_asked(fleet: &Fleet, node: usize, source: usize) -> bool {
+    fleet.sources.contains(&(node, fleet.machines[source].id))
+}
+
+#[test]
+fn a_release_for_all_is_fetched_from_neighbours_alone_while_bytes_arrive() {
+    for members in [40, 80] {
+        let mut fleet = started(Fixtures::with_electors(members, 4));
+        fleet.fetch_ms.insert(30, 3_600_000);
+        let rollout = publish(&mut fleet, PUBLISHER, |_| {});
+        for _ in 0..2 {
+            fleet.advance(Span::seconds(10));
+            fleet.input(30, Input::Receiving(rollout));
+        }
+        assert_eq!(fleet.sources.len(), members * 6);
+        assert!(fleet.run_until(Span::seconds(15), |fleet| has_asked(fleet, 30, PUBLISHER)));
+    }
+}
+
+#[test]
+fn a_small_audience_soon_finds_a_distant_publisher() {
+    let (mut fleet, _) = release_for_few();
+    fleet.advance(Span::seconds(2));
+    assert!(AUDIENCE.iter().all(|node| has_asked(&fleet, *node, PUBLISHER)));
+    assert!(fleet.sources.len() <= 3 * 8);
+}
+
+#[test]
+fn after_a_restart_of_all_members_find_each_other_and_who_publishes_again() {
+    let (mut fleet, rollout) = release_for_few();
+    fleet.advance(SECOND);
+    for node in 0..80 {
+        fleet.crash(node);
+    }
+    fleet.sources.clear();
+    fleet.start_all();
+    assert!(fleet.run_until(SECOND, |fleet| has_asked(fleet, 40, 50) || has_asked(fleet, 40, 60)));
+    let again = publish(&mut fleet, PUBLISHER, |manifest| manifest.select.classes = vec!["rare".into()]);
+    assert_eq!(again, rollout);
+    assert!(fleet.run_until(Span::seconds(5), |fleet| has_asked(fleet, 40, PUBLISHER)));
+}
+
+#[test]
+fn a_juror_names_the_publisher_to_few_at_once_and_others_name_none() {
+    let (mut fleet, rollout) = release_for_few();
+    fleet.advance(Span::seconds(6));
+    let answers = (5..80).flat_map(|from| deliver(&mut fleet, from, 0, &Frame::PublisherRequest { rollout }));
+    let named = answers.filter(|frame| matches!(frame, Frame::Publishers { .. })).count();
+    assert_eq!(named, usize::from(PUBLISHER_ANSWERS_PER_SECOND));
+
+    let unasked = Frame::Publishers { rollout, nodes: vec![fleet.machines[70].id] };
+    deliver(&mut fleet, 70, 40, &unasked);
+    assert!(!has_asked(&fleet, 40, 70));
+}
+
+#[test]
+fn a_large_site_is_its_linked_members() {
+    let fleet = started(Fixtures::new(40));
+    assert_eq!(fleet.machines[0].node.as_ref().unwrap().site(fleet.now).1.len(), 6);
+}

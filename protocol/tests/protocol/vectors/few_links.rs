@@ -1,0 +1,53 @@
+//! The frames of fleets without a full mesh.
+
+use groundswell_protocol::bounds::{OFFER_ENTRIES_MAX, PUBLISHERS_MAX, VOTE_MARKS_MAX};
+use groundswell_protocol::device::patch::Table;
+use groundswell_protocol::wire::frame::{BadFrame, News};
+
+use super::*;
+
+const ENTRY: Entry = Entry { key: 1 << 62 | 5, rank: 6, id: 7 };
+
+pub(super) fn manifest(fixtures: &Fixtures) -> (&'static str, Fact) {
+    ("manifest-large-fleet", fixtures.sign(Manifest { large_fleet: true, ..fixtures.manifest(1, "1.0") }).1)
+}
+
+pub(super) fn frames(fixtures: &Fixtures) -> Vec<(&'static str, Frame)> {
+    let rollout = RolloutId(Digest::of(b"rollout"));
+    let sketch = Table::of(&Fixtures::new(2).census.statement).unwrap().sketch();
+    let patch = Table::of(&fixtures.census.statement).unwrap().patch(&fixtures.census, &sketch).unwrap();
+    let news = News {
+        rollout,
+        nonce: 9,
+        open: 3,
+        is_halted: true,
+        policy: 1,
+        census: 2,
+        clock: Some(4),
+        your_vote: None,
+    };
+    vec![
+        ("news-request", Frame::NewsRequest { rollout, nonce: 9 }),
+        ("news", Frame::News(news)),
+        ("votes-held", Frame::VotesHeld { rollout, first: 2, marks: vec![0, 0x2c01] }),
+        ("offer", Frame::Offer { entries: vec![ENTRY] }),
+        ("document-request", Frame::DocumentRequest { entry: ENTRY, sketch }),
+        ("patch", Frame::Patch { entry: ENTRY, patch }),
+        ("published", Frame::Published { rollout }),
+        ("publisher-request", Frame::PublisherRequest { rollout }),
+        ("publishers", Frame::Publishers { rollout, nodes: vec![fixtures.nodes[0].public()] }),
+    ]
+}
+
+#[test]
+fn lists_beyond_their_bounds_are_refused() {
+    let rollout = RolloutId(Digest::of(b"rollout"));
+    let too_long = [
+        Frame::VotesHeld { rollout, first: 0, marks: vec![0; VOTE_MARKS_MAX as usize + 1] },
+        Frame::Offer { entries: vec![ENTRY; OFFER_ENTRIES_MAX + 1] },
+        Frame::Publishers { rollout, nodes: vec![Fixtures::new(1).root.public(); PUBLISHERS_MAX + 1] },
+    ];
+    for frame in too_long {
+        assert_eq!(Frame::decode(&frame.encode()), Err(BadFrame::Malformed));
+    }
+}
