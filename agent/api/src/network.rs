@@ -68,6 +68,10 @@ pub enum NoticeKind {
     Device,
     /// `HTTPS_PROXY` cannot be used.
     Proxy,
+    /// This machine keeps refusing links, because it has as many as `links_max` allows.
+    LinksRefused,
+    /// This machine keeps dropping frames, because its queues are full.
+    FramesDropped,
     /// A kind added by a newer agent.
     #[serde(other)]
     Other,

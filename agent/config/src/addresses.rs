@@ -185,6 +185,8 @@ pub enum Transport {
     Tcp,
     /// The same inside a WebSocket: where only HTTP passes.
     WebSocket,
+    /// `/memory/N`: between agents in one process.
+    Memory,
 }
 
 /// The transport of a dialable address (host, then `udp/PORT/quic-v1`, or `tcp/PORT` with or without a WebSocket);
@@ -195,6 +197,7 @@ pub fn transport_of(address: &Multiaddr) -> Option<Transport> {
     }
     let mut parts = address.iter();
     match parts.next()? {
+        Protocol::Memory(_) if parts.next().is_none() => return Some(Transport::Memory),
         Protocol::Ip4(_) | Protocol::Ip6(_) | Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_) => {}
         _ => return None,
     }
@@ -251,7 +254,7 @@ mod tests {
         assert_eq!(transport("/ip4/127.0.0.1/udp/1/quic-v1"), Some(Transport::Quic));
         assert_eq!(transport("/dns4/example.org/tcp/1"), Some(Transport::Tcp));
         assert_eq!(transport("/ip6/::1/udp/1"), None);
-        assert_eq!(transport("/memory/1"), None);
+        assert_eq!(transport("/memory/1"), Some(Transport::Memory));
         assert_eq!(transport("/ip4/127.0.0.1/tcp/1/ws"), Some(Transport::WebSocket));
         assert_eq!(transport("/ip4/127.0.0.1/tcp/1/tls"), None);
         assert_eq!(transport("/ip4/127.0.0.1"), None);

@@ -3,7 +3,7 @@
 //! No IO: the caller supplies time and randomness, and polls [`AddressBook::due`]. Admission is in `gate`, open links
 //! in `connections`. A wrong address only costs a dial that fails the key check.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,8 @@ use super::settings::{ADDRESSES_MAX, ip_of, other_transport, port_of};
 
 /// How many nodes the book holds. Beyond this, a new node evicts another.
 pub(super) const NODES_MAX: usize = 16_384;
+/// A search that has found enough nodes ends after so many entries.
+const SEARCHED_ENOUGH: usize = 128;
 /// Longest address, bytes in its binary form; a DNS name has at most 253.
 const ADDRESS_BYTES_MAX: usize = 320;
 /// Per node: remembered addresses at which a different node answered.
@@ -53,6 +55,8 @@ struct AddressEntry {
     wrong_addresses: Vec<Multiaddr>,
     /// When dials began to fail, and the last error. Bootstrap peers only.
     unreachable: Option<(Instant, String)>,
+    /// The latest dial has failed.
+    has_failed: bool,
     /// How many dials were begun since the backoff was last reset.
     failures: u32,
     /// When the node may be dialled next.
@@ -70,12 +74,18 @@ pub(super) struct UnreachablePeer {
 pub(super) struct AddressBook {
     own: NodeId,
     entries: BTreeMap<NodeId, AddressEntry>,
+    bootstrap: BTreeSet<NodeId>,
     host_backoff: HostBackoff,
 }
 
 impl AddressBook {
     pub(super) fn new(own: NodeId) -> Self {
-        Self { own, entries: BTreeMap::new(), host_backoff: HostBackoff::default() }
+        Self {
+            own,
+            entries: BTreeMap::new(),
+            bootstrap: BTreeSet::new(),
+            host_backoff: HostBackoff::default(),
+        }
     }
 
     /// Adds an address from the configuration, without its `/p2p` part.
@@ -85,6 +95,7 @@ impl AddressBook {
         }
         let due = now + self.head_start(&node);
         self.entry(node, due).configured.push(address);
+        self.bootstrap.insert(node);
     }
 
     /// Adds addresses cached by an earlier run. The first is the one that worked.
@@ -106,6 +117,7 @@ impl AddressBook {
         self.host_backoff.answered(&address);
         if let Some(entry) = self.entries.get_mut(node) {
             entry.unreachable = None;
+            entry.has_failed = false;
             entry.wrong_addresses.clear();
             if let Some(address) = usable(node, address) {
                 entry.last_working = Some(address);
@@ -124,9 +136,11 @@ impl AddressBook {
         }
     }
 
-    /// Records why a dial failed, if the node is a bootstrap peer.
+    /// Records that a dial failed, and why if the node is a bootstrap peer.
     pub(super) fn record_failure(&mut self, node: &NodeId, why: String, now: Instant) {
-        if let Some(entry) = self.entries.get_mut(node).filter(|entry| !entry.configured.is_empty()) {
+        let Some(entry) = self.entries.get_mut(node) else { return };
+        entry.has_failed = true;
+        if !entry.configured.is_empty() {
             let since = entry.unreachable.as_ref().map_or(now, |(since, _)| *since);
             entry.unreachable = Some((since, why));
         }
@@ -273,7 +287,7 @@ impl AddressBook {
         duration: Duration,
     ) -> Vec<UnreachablePeer> {
         let mut peers = Vec::new();
-        for (&node, entry) in &self.entries {
+        for (node, entry) in self.bootstrap_entries() {
             if let Some((since, why)) = &entry.unreachable
                 && now.duration_since(*since) >= duration
             {
@@ -287,12 +301,74 @@ impl AddressBook {
         peers
     }
 
-    /// Nodes whose addresses may be shared: configured or self-reported.
-    pub(super) fn shareable_nodes(&self) -> impl Iterator<Item = &NodeId> {
+    /// Stops counting a bootstrap peer as unreachable, until another dial fails.
+    pub(super) fn forget_unreachable(&mut self, node: &NodeId) {
+        if let Some(entry) = self.entries.get_mut(node) {
+            entry.unreachable = None;
+        }
+    }
+
+    pub(super) fn due_bootstrap_peers(&self, now: Instant) -> impl Iterator<Item = NodeId> {
+        self.bootstrap_entries().filter(move |(_, entry)| entry.due <= now).map(|(node, _)| node)
+    }
+
+    fn bootstrap_entries(&self) -> impl Iterator<Item = (NodeId, &AddressEntry)> {
+        self.bootstrap.iter().filter_map(|node| Some((*node, self.entries.get(node)?)))
+    }
+
+    /// All entries, from a random key on.
+    fn entries_from(&self, random: u64) -> impl Iterator<Item = (&NodeId, &AddressEntry)> {
+        let mut start = self.own;
+        start.0[..8].copy_from_slice(&random.to_be_bytes());
+        self.entries.range(start..).chain(self.entries.range(..start))
+    }
+
+    /// Whether the node's addresses may be shared: they are configured or self-reported.
+    pub(super) fn is_shareable(&self, node: &NodeId) -> bool {
         self.entries
-            .iter()
-            .filter(|(_, entry)| !entry.configured.is_empty() || entry.source > AddressSource::Hint)
-            .map(|(node, _)| node)
+            .get(node)
+            .is_some_and(|entry| !entry.configured.is_empty() || entry.source > AddressSource::Hint)
+    }
+
+    /// The nodes whose addresses may be shared, from a random key on.
+    pub(super) fn shareable_nodes(&self, random: u64) -> impl Iterator<Item = &NodeId> {
+        self.entries_from(random).map(|(node, _)| node).filter(|node| self.is_shareable(node))
+    }
+
+    pub(super) fn knows(&self, node: &NodeId) -> bool {
+        self.entries.contains_key(node)
+    }
+
+    pub(super) fn has_failed(&self, node: &NodeId) -> bool {
+        self.entries.get(node).is_some_and(|entry| entry.has_failed)
+    }
+
+    /// Whether these earlier addresses agree with what the node has said since, and include the one that works.
+    pub(super) fn is_still_at(&self, node: &NodeId, earlier: &[Multiaddr]) -> bool {
+        let Some(entry) = self.entries.get(node) else { return false };
+        let is_listed = |address: &Multiaddr| earlier.contains(address);
+        let agrees = entry.learned.is_empty() || entry.learned.iter().any(is_listed);
+        agrees && entry.last_working.iter().all(is_listed)
+    }
+
+    /// Returns the hints that may be dialled beside the known addresses, and counts the dial against their hosts.
+    pub(super) fn hints_to_dial(
+        &mut self,
+        node: &NodeId,
+        hints: Vec<Multiaddr>,
+        now: Instant,
+    ) -> Vec<Multiaddr> {
+        let known = self.addresses(node);
+        let mut hints = Vec::from_iter(hints.into_iter().filter_map(|hint| usable(node, hint)));
+        hints.retain(|hint| !known.contains(hint) && self.host_backoff.allow_dial(hint, now));
+        hints
+    }
+
+    /// Makes the next dial wait at least until then.
+    pub(super) fn postpone(&mut self, node: &NodeId, until: Instant) {
+        if let Some(entry) = self.entries.get_mut(node) {
+            entry.due = entry.due.max(until);
+        }
     }
 
     /// Starts the backoff when a dial begins, whatever its outcome.
@@ -334,12 +410,14 @@ impl AddressBook {
         random: u64,
         wanted: impl Fn(&NodeId) -> bool,
     ) -> (Vec<NodeId>, Option<Instant>) {
-        let mut start = self.own;
-        start.0[..8].copy_from_slice(&random.to_be_bytes());
-        let around = self.entries.range(start..).chain(self.entries.range(..start));
         let mut due = Vec::new();
         let mut next: Option<Instant> = None;
-        for (node, entry) in around.filter(|(node, _)| wanted(node)) {
+        for (searched, (node, entry)) in
+            self.entries_from(random).filter(|(node, _)| wanted(node)).enumerate()
+        {
+            if due.len() == limit && searched >= SEARCHED_ENOUGH {
+                break;
+            }
             if entry.due > now {
                 next = Some(next.map_or(entry.due, |next| next.min(entry.due)));
             } else if due.len() < limit {
@@ -369,6 +447,7 @@ impl AddressBook {
             change_limiter: AddressChangeLimiter::default(),
             wrong_addresses: Vec::new(),
             unreachable: None,
+            has_failed: false,
             failures: 0,
             due,
         })

@@ -10,6 +10,7 @@ use std::path::Path;
 use groundswell_config::addresses::transport_of;
 use libp2p::Multiaddr;
 
+use super::memory::is_in_memory;
 use super::settings::{ADDRESSES_MAX, ip_of};
 use crate::courtesy::routes::{PROC_NET, default_interfaces};
 
@@ -38,6 +39,9 @@ impl ObservedAddresses {
 /// Returns at most [`ADDRESSES_MAX`] addresses, best first. Loopback ones are used only if there is nothing else (a
 /// fleet on one machine), and link-local ones never.
 pub(super) fn advertised_addresses(listening: &BTreeSet<Multiaddr>, seen: &ObservedAddresses) -> Vec<String> {
+    if listening.iter().all(is_in_memory) {
+        return listening.iter().take(ADDRESSES_MAX).map(ToString::to_string).collect();
+    }
     choose(listening, seen, &rank_interfaces())
 }
 

@@ -54,7 +54,7 @@ const DEVICE_DISCOVERY_EVERY: Duration = Duration::from_secs(3600);
 /// One connection, plus a second until simultaneous dials are resolved.
 const PER_NODE_MAX: u32 = 2;
 /// Connections beyond the links wanted: peers that chose this node, and links for one exchange.
-const SPARE_CONNECTIONS: u32 = 24;
+const SPARE_CONNECTIONS: u32 = 10;
 /// How many links a relay carries for one peer. Each takes one of the connection's streams, and must leave some for the
 /// relay's own traffic.
 const CIRCUITS_PER_PEER_MAX: usize = 40;
@@ -69,7 +69,7 @@ pub(super) struct Behaviour {
     pub(super) gate: Gate,
     handshakes: HandshakeLimit,
     pub(super) limits: connection_limits::Behaviour,
-    memory: memory_connection_limits::Behaviour,
+    memory: Toggle<memory_connection_limits::Behaviour>,
     pub(super) gossip: Gossip,
     pub(super) streams: libp2p_stream::Behaviour,
     identify: identify::Behaviour,
@@ -91,7 +91,10 @@ impl Behaviour {
         let own = keypair.public().to_peer_id();
         let is_relay = settings.relay && !settings.is_device;
         let relay = is_relay.then(|| relay_server(own, links_max(settings) as usize));
-        let mdns = if settings.discover { discovery(own, settings.is_device) } else { None };
+        let owns_process = !settings.is_in_memory();
+        let memory = owns_process
+            .then(|| memory_connection_limits::Behaviour::with_max_bytes(settings.memory_bytes_max));
+        let mdns = if settings.discover && owns_process { discovery(own, settings.is_device) } else { None };
         Ok(Self {
             gate,
             relay: relay.into(),
@@ -99,7 +102,7 @@ impl Behaviour {
             mdns: mdns.into(),
             handshakes: HandshakeLimit::default(),
             limits: connection_limits::Behaviour::new(limits(links_max(settings))),
-            memory: memory_connection_limits::Behaviour::with_max_bytes(settings.memory_bytes_max),
+            memory: memory.into(),
             gossip: gossip(topics, settings.is_device, registry)?,
             streams: libp2p_stream::Behaviour::new(),
             identify: identify::Behaviour::new(
@@ -167,12 +170,13 @@ fn discovery(own: PeerId, is_device: bool) -> Option<mdns::tokio::Behaviour> {
         .ok()
 }
 
+/// Bounds connections, with room for duplicates and for those that are closing. `swarm/room` keeps to `links_max`.
 pub(super) fn limits(links_max: u32) -> ConnectionLimits {
     ConnectionLimits::default()
         .with_max_pending_incoming(Some(PENDING_MAX))
         .with_max_pending_outgoing(Some(PENDING_MAX))
         .with_max_established_per_peer(Some(PER_NODE_MAX))
-        .with_max_established(Some(links_max))
+        .with_max_established(Some(links_max.saturating_mul(PER_NODE_MAX).saturating_add(SPARE_CONNECTIONS)))
 }
 
 /// Configures gossipsub and, except on a device, subscribes to the fleet's topics.

@@ -16,6 +16,7 @@ use groundswell_protocol::identity::NodeId;
 use libp2p::swarm::ConnectionId;
 
 use super::gate::Direction;
+use super::transport::HANDSHAKE_TIMEOUT;
 
 /// Two connections opened within this time count as simultaneous dials.
 const SIMULTANEOUS_WINDOW: Duration = Duration::from_secs(1);
@@ -55,22 +56,36 @@ pub(super) enum CloseOutcome {
 pub(super) struct Connections {
     own: NodeId,
     by_node: BTreeMap<NodeId, Vec<Connection>>,
+    expects_crossing_dials: bool,
 }
 
 impl Connections {
     pub(super) fn new(own: NodeId) -> Self {
-        Self { own, by_node: BTreeMap::new() }
+        Self { own, by_node: BTreeMap::new(), expects_crossing_dials: false }
+    }
+
+    /// In the overlay both ends often dial at once, and under load one handshake may end long after the other.
+    pub(super) fn expect_crossing_dials(&mut self, expects: bool) {
+        self.expects_crossing_dials = expects;
     }
 
     /// Records a new connection, and returns what to do about it.
     pub(super) fn opened(&mut self, node: NodeId, connection: Connection) -> OpenOutcome {
+        let window = |first: &Connection| {
+            let may_have_crossed = first.direction != connection.direction || connection.kind.is_relayed();
+            if self.expects_crossing_dials && may_have_crossed {
+                HANDSHAKE_TIMEOUT
+            } else {
+                SIMULTANEOUS_WINDOW
+            }
+        };
         let connections = self.by_node.entry(node).or_default();
         let opened = match connections.first() {
             None => OpenOutcome::NewLink,
             Some(first) if first.kind.is_relayed() && !connection.kind.is_relayed() => {
                 OpenOutcome::Duplicate(first.id)
             }
-            Some(first) if connection.since.duration_since(first.since) > SIMULTANEOUS_WINDOW => {
+            Some(first) if connection.since.duration_since(first.since) > window(first) => {
                 OpenOutcome::Restarted
             }
             Some(first) if connection.kind.is_relayed() && !first.kind.is_relayed() => {
@@ -98,6 +113,15 @@ impl Connections {
             return CloseOutcome::Last(now.duration_since(connection.since));
         }
         CloseOutcome::Remains
+    }
+
+    /// Forgets a link, and returns its connections for closing.
+    pub(super) fn remove(&mut self, node: &NodeId) -> Vec<Connection> {
+        self.by_node.remove(node).unwrap_or_default()
+    }
+
+    pub(super) fn of(&self, node: &NodeId) -> &[Connection] {
+        self.by_node.get(node).map_or(&[], Vec::as_slice)
     }
 
     pub(super) fn is_linked(&self, node: &NodeId) -> bool {
@@ -222,6 +246,16 @@ mod tests {
         assert_eq!(table.unanswered(late, most), [ConnectionId::new_unchecked(1)]);
         table.reset_ping_timers(late);
         assert!(table.unanswered(late, most).is_empty());
+    }
+
+    #[test]
+    fn slow_dials_that_cross_in_the_overlay_are_no_restart() {
+        let now = Instant::now();
+        let mut table = Connections::new(SMALL);
+        table.expect_crossing_dials(true);
+        table.opened(LARGE, connection(1, Direction::Outbound, now));
+        let slow = connection(2, Direction::Inbound, now + Duration::from_secs(4));
+        assert_eq!(table.opened(LARGE, slow), OpenOutcome::Duplicate(slow.id));
     }
 
     #[test]

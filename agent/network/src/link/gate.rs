@@ -87,8 +87,10 @@ impl Gate {
 
     /// Returns the members that are not devices, or `None` if there are more than `limit` or no census is known.
     pub(super) fn always_on(&self, limit: usize) -> Option<impl Iterator<Item = &NodeId>> {
-        let members =
-            self.members.as_deref().filter(|members| members.len() <= limit + self.devices.len())?;
+        let members = self
+            .members
+            .as_deref()
+            .filter(|members| members.len() <= limit.saturating_add(self.devices.len()))?;
         Some(members.difference(&self.devices))
     }
 

@@ -13,6 +13,7 @@ use libp2p::swarm::{Swarm, SwarmEvent};
 use rustix::net::{AddressFamily, SocketType, sockopt};
 
 use super::behaviour::{Behaviour, BehaviourEvent};
+use super::memory::is_in_memory;
 use super::settings::{LinkError, ip_of, other_transport, port_of};
 
 /// Time for all listeners to report their first address.
@@ -147,6 +148,9 @@ fn listen(swarm: &mut Swarm<Behaviour>, address: &Multiaddr) -> Result<Option<Li
     let listening = swarm.listen_on(address.clone());
     listening.map(Some).map_err(|error| match error {
         TransportError::MultiaddrNotSupported(_) => LinkError::NotListenable { address: address.clone() },
+        TransportError::Other(_) if is_in_memory(address) => {
+            LinkError::AddressInUse { address: address.clone() }
+        }
         TransportError::Other(error) => listen_error(address, error),
     })
 }
@@ -154,6 +158,9 @@ fn listen(swarm: &mut Swarm<Behaviour>, address: &Multiaddr) -> Result<Option<Li
 /// Test-binds the port with a plain socket. libp2p shares TCP ports among a user's sockets (it dials from its listening
 /// port), so a second agent would otherwise start and steal connections. It also gives clearer errors.
 fn check_port_is_free(address: &Multiaddr) -> Result<(), LinkError> {
+    if is_in_memory(address) {
+        return Ok(());
+    }
     let not_listenable = || LinkError::NotListenable { address: address.clone() };
     let ip = ip_of(address).ok_or_else(not_listenable)?;
     let port = port_of(address).ok_or_else(not_listenable)?;

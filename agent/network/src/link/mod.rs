@@ -11,15 +11,16 @@
 //! - A *device* is a member that stays out of the mesh, and checks in with a *hub*, a member that is always on.
 //!
 //! # Modules
-//! - Setup: `settings`, `start`, `transport`, `dns`, `behaviour`, `topics`, `identity`, `listeners`.
+//! - Setup: `settings`, `start`, `transport`, `memory`, `dns`, `behaviour`, `topics`, `identity`, `listeners`.
 //! - Dialling: `dialer` for proxies and WebSockets, `securing` for the handshake, `meter` for a device's bytes.
 //! - Admission: `gate` refuses unknown keys before reading from them; `handshake_limit` bounds handshakes.
 //!   `strangers` hears their join requests and `check_ins`, each one `exchange`.
 //! - Discovery: `address_book`, `peer_cache` (on disk), `dial_limits`, `announcing` (our own addresses), `peers`,
 //!   `query_schedule` and `lookups` (peer exchange).
 //! - Data: `streams` opens substreams for `frames`, `pieces` and `peers`; `receive_budget` bounds memory.
+//! - Large fleets: `shared_overlay` chooses the links and carries frames between them, sealed by `cipher`.
 //! - Queues: `outgoing` to a peer, `unpublished` to a topic, `backlog` to the driver.
-//! - Reporting: `notices` and `route` for the operator, `traffic` for metrics.
+//! - Reporting: `notices`, `sustained` and `route` for the operator, `traffic` for metrics.
 //! - `swarm` is the event loop that ties these together, using `connections`, `usage`, `starvation` and `random`.
 //!
 //! # Guarantees
@@ -35,6 +36,7 @@ mod announcing;
 mod backlog;
 mod behaviour;
 mod check_ins;
+mod cipher;
 mod closing;
 mod connections;
 mod dial_limits;
@@ -47,6 +49,7 @@ mod handshake_limit;
 mod identity;
 mod listeners;
 mod lookups;
+mod memory;
 mod meter;
 mod notices;
 mod outgoing;
@@ -60,10 +63,12 @@ mod receive_budget;
 mod route;
 mod securing;
 mod settings;
+mod shared_overlay;
 mod start;
 mod starvation;
 mod strangers;
 mod streams;
+mod sustained;
 mod swarm;
 #[cfg(test)]
 mod tests;
@@ -80,6 +85,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use groundswell_api::network::{Notice, Route};
+use groundswell_protocol::bounds::TUNNEL_FRAME_MAX;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::version::AgentVersion;
 use libp2p::metrics::Registry;
@@ -89,6 +95,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 pub use check_ins::CheckIn;
 pub(crate) use check_ins::{Reply, Visit};
 pub use dialer::Dialer;
+pub use groundswell_protocol::overlay::message::Channel;
 pub use meter::Meter;
 pub use pieces::{IncomingPieces, PieceStream};
 pub use settings::{
@@ -100,6 +107,7 @@ pub use strangers::{JoinHandler, send_join_request};
 pub use traffic::Traffic;
 
 use outgoing::QueuedFrame;
+use shared_overlay::SharedOverlay;
 use topics::Audience;
 use traffic::TrafficCounters;
 
@@ -107,7 +115,12 @@ use traffic::TrafficCounters;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for the end of a connection to show in the list of links.
 const RELINK_AFTER: Duration = Duration::from_millis(100);
+/// How often a waiting call asks again for its link, which a full peer may have closed at once.
+const RECONNECT_EVERY: Duration = Duration::from_secs(1);
 const CALLS: StreamProtocol = StreamProtocol::new("/groundswell/calls/1");
+
+/// The datagrams of one channel, each with its sender, who may be a guest.
+pub type Datagrams = mpsc::Receiver<(NodeId, Vec<u8>)>;
 
 /// Identifies a gossiped frame when reporting its validation result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +137,7 @@ pub enum Via {
     /// `from` is only the forwarding peer. The frame is forwarded only if [`Link::report_validation`] accepts it within
     /// 8 s.
     Gossip(GossipToken),
-    /// On the sender's own stream.
+    /// On the sender's own stream, or through its tunnel.
     Direct,
 }
 
@@ -144,13 +157,13 @@ pub enum GossipValidation {
 pub enum LinkEvent {
     /// The first connection to an admitted node is established.
     Up { node: NodeId },
-    /// A linked node reported its agent version.
+    /// A node reported its agent version, over a link or through a tunnel.
     PeerVersion { node: NodeId, version: AgentVersion },
     /// The last connection to a node closed. Queued frames from it may still follow.
     Down { node: NodeId },
     /// A frame, not empty, of at most [`GOSSIP_FRAME_BYTES_MAX`] or [`DIRECT_FRAME_BYTES_MAX`] bytes.
     Frame {
-        /// The admitted node whose connection it came over.
+        /// The admitted node whose connection or tunnel it came over.
         from: NodeId,
         via: Via,
         /// Unverified.
@@ -171,6 +184,11 @@ pub enum LinkEvent {
 enum LinkCommand {
     Send {
         to: NodeId,
+        frame: QueuedFrame,
+    },
+    SendDatagram {
+        to: NodeId,
+        channel: Channel,
         frame: QueuedFrame,
     },
     Broadcast(Audience, QueuedFrame),
@@ -202,6 +220,8 @@ struct SharedLink {
     discovered: watch::Receiver<Vec<(NodeId, SocketAddr)>>,
     devices: watch::Sender<swarm::DeviceLinks>,
     check_ins: Mutex<Option<mpsc::Receiver<CheckIn>>>,
+    datagrams: Mutex<BTreeMap<Channel, Datagrams>>,
+    overlay: SharedOverlay,
     dialer: Dialer,
     addresses: watch::Receiver<Arc<Vec<String>>>,
     notices: watch::Receiver<Arc<Vec<Notice>>>,
@@ -232,11 +252,43 @@ impl Link {
 
     /// Sends a frame to one node without blocking: best effort, in order while the link lasts. An unlinked node with a
     /// known address is dialled, and the frame waits up to 5 s. A frame that is empty, too large or overflows a queue
-    /// is dropped and counted in [`Traffic::frames_dropped`].
+    /// is dropped and counted in [`Traffic::frames_dropped`]. If [`Self::routes_to`] holds, it takes a tunnel instead.
     pub fn send(&self, to: NodeId, frame: Vec<u8>) {
-        if !self.try_queue(frame, DIRECT_FRAME_BYTES_MAX, |frame| LinkCommand::Send { to, frame }) {
+        self.queue_direct(frame, DIRECT_FRAME_BYTES_MAX, |frame| LinkCommand::Send { to, frame });
+    }
+
+    /// Sends 1 to [`TUNNEL_FRAME_MAX`] bytes over a link or through a tunnel. They may be lost, and never reach an agent
+    /// that knows no overlay.
+    pub fn send_datagram(&self, to: NodeId, channel: Channel, bytes: Vec<u8>) {
+        self.queue_direct(bytes, TUNNEL_FRAME_MAX, |frame| LinkCommand::SendDatagram { to, channel, frame });
+    }
+
+    fn queue_direct(
+        &self,
+        frame: Vec<u8>,
+        bytes_max: usize,
+        command: impl FnOnce(QueuedFrame) -> LinkCommand,
+    ) {
+        if frame.is_empty() || frame.len() > bytes_max {
             self.shared.counters.frames_dropped.add_one();
+        } else if !self.try_queue(frame, bytes_max, command) {
+            self.shared.counters.count_overflow();
         }
+    }
+
+    /// Returns a channel's datagrams. `None` if they were taken already, and for the core, whose frames are events.
+    pub fn accept_datagrams(&self, channel: Channel) -> Option<Datagrams> {
+        self.shared.datagrams.lock().ok()?.remove(&channel)
+    }
+
+    /// Whether there is no link with the node now, and frames to it take a tunnel.
+    pub fn routes_to(&self, node: &NodeId) -> bool {
+        self.shared.overlay.routes_to(node) && !self.shared.linked.borrow().contains_key(node)
+    }
+
+    /// Whether the overlay chooses this node's links, so that most members have none with it.
+    pub fn has_overlay(&self) -> bool {
+        self.shared.overlay.is_active()
     }
 
     /// Gossips a frame to the fleet, holding it for up to a minute if no peer is subscribed. A frame that is empty,
@@ -367,10 +419,15 @@ impl Link {
         if linked.borrow_and_update().contains_key(&to) {
             return Ok(());
         }
-        self.command(LinkCommand::Connect(to));
-        let up = tokio::time::timeout_at(deadline, linked.wait_for(|linked| linked.contains_key(&to))).await;
-        if matches!(up, Ok(Ok(_))) {
-            return Ok(());
+        let patience = if self.has_overlay() { RECONNECT_EVERY } else { CONNECT_TIMEOUT };
+        while tokio::time::Instant::now() < deadline {
+            self.command(LinkCommand::Connect(to));
+            let until = deadline.min(tokio::time::Instant::now() + patience);
+            match tokio::time::timeout_at(until, linked.wait_for(|linked| linked.contains_key(&to))).await {
+                Ok(Ok(_)) => return Ok(()),
+                Ok(Err(_)) => break,
+                Err(_) => {}
+            }
         }
         let why = format!("no link to node {} within {} s", to.short(), CONNECT_TIMEOUT.as_secs());
         Err(io::Error::new(io::ErrorKind::NotConnected, why))
@@ -404,7 +461,7 @@ impl Link {
 
     /// Counters since the link started.
     pub fn traffic(&self) -> Traffic {
-        self.shared.counters.snapshot(&self.shared.registry)
+        self.shared.counters.snapshot(&self.shared.registry, self.shared.overlay.counters())
     }
 
     /// Asks the link's task for a sign of life. `false` if its queue is full, or it has ended.

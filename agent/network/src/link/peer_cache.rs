@@ -18,17 +18,36 @@ pub(super) const CACHED_NODES_MAX: usize = 64;
 const FILE_BYTES_MAX: usize = 256 * 1024;
 /// Minimum time between writes: links change often while a fleet starts.
 const WRITE_PAUSE: Duration = Duration::from_secs(1);
+/// How often one of the cached peers is tried.
+const PROBE_EVERY: Duration = Duration::from_secs(3600);
 
 /// Writes the cache file at a limited rate.
 pub(super) struct PeerCache {
     path: PathBuf,
-    written: String,
+    /// What the file holds.
+    saved: Vec<(NodeId, Vec<Multiaddr>)>,
+    probes: usize,
+    probe_at: Instant,
     due: Instant,
 }
 
 impl PeerCache {
     pub(super) fn new(path: PathBuf, now: Instant) -> Self {
-        Self { path, written: String::new(), due: now }
+        Self { saved: read(&path), path, probes: 0, probe_at: now + PROBE_EVERY, due: now }
+    }
+
+    pub(super) fn saved(&self) -> &[(NodeId, Vec<Multiaddr>)] {
+        &self.saved
+    }
+
+    /// Returns the peer whose turn it is to show that it still answers.
+    pub(super) fn take_due_probe(&mut self, now: Instant) -> Option<NodeId> {
+        if now < self.probe_at || self.saved.is_empty() {
+            return None;
+        }
+        self.probe_at = now + PROBE_EVERY;
+        self.probes += 1;
+        Some(self.saved[self.probes % self.saved.len()].0)
     }
 
     /// Whether it may be written again.
@@ -44,10 +63,10 @@ impl PeerCache {
     /// Writes the nodes in the background if they changed.
     pub(super) fn save(&mut self, nodes: &[(NodeId, Vec<Multiaddr>)], now: Instant) {
         let text = encode(nodes);
-        if text.is_empty() || text == self.written {
+        if text.is_empty() || text == encode(&self.saved) {
             return;
         }
-        self.written.clone_from(&text);
+        self.saved = nodes.iter().take(CACHED_NODES_MAX).cloned().collect();
         self.due = now + WRITE_PAUSE;
         let path = self.path.clone();
         tokio::task::spawn_blocking(move || {

@@ -7,18 +7,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_config::addresses::{AddressError, Transport, transport_of};
+use groundswell_protocol::bounds::FULL_MESH_MAX;
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
 
 use super::dialer::Dialer;
+use super::memory::is_in_memory;
 use super::strangers::JoinHandler;
 
 /// Largest gossiped frame, bytes. The core's frames are at most this long.
 pub const GOSSIP_FRAME_BYTES_MAX: usize = 16 * 1024;
 /// Largest direct frame, bytes: a census of a large fleet travels in one, with its envelope.
 pub const DIRECT_FRAME_BYTES_MAX: usize = 4 * 1024 * 1024 + 64 * 1024;
-/// Links that a node tries to keep up; smaller fleets are fully meshed.
-pub const CONNECTIONS_TARGET: usize = 24;
+/// Links that a node tries to keep up, unless the overlay chooses them.
+pub const CONNECTIONS_TARGET: usize = FULL_MESH_MAX - 1;
 /// Resident memory above which new connections are refused, bytes.
 pub const MEMORY_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// Addresses advertised for this node, and remembered for each other node.
@@ -38,6 +40,8 @@ pub(super) const OUTGOING_PEER_FRAMES_MAX: usize = 256;
 pub(super) const INCOMING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Events in the channel to the driver. Small, because one may hold a direct frame.
 pub(super) const EVENTS_MAX: usize = 8;
+/// Datagrams of one channel waiting to be picked up.
+pub(super) const DATAGRAMS_MAX: usize = 512;
 /// Incoming piece streams waiting to be picked up.
 pub(super) const INCOMING_PIECES_MAX: usize = 64;
 /// Gossip that waits for the first subscribed peer.
@@ -73,7 +77,7 @@ pub struct LinkSettings {
     pub connections_target: usize,
     /// Resident memory of the process above which new connections are refused, bytes.
     pub memory_bytes_max: usize,
-    /// Links beyond this are refused; `None` for a number that follows from the target.
+    /// The most links at one time; `None` for a number that follows from the target.
     pub links_max: Option<u32>,
     /// Carry the links of peers that cannot reach each other.
     pub relay: bool,
@@ -105,6 +109,11 @@ impl LinkSettings {
             dialer: Dialer::default(),
             is_device: false,
         }
+    }
+
+    /// Whether it has a `/memory/N` address. It then opens no socket, and ignores the memory of the shared process.
+    pub(super) fn is_in_memory(&self) -> bool {
+        self.listen.iter().chain(&self.bootstrap).any(is_in_memory)
     }
 }
 
@@ -173,7 +182,7 @@ pub(crate) fn other_transport(address: &Multiaddr) -> Option<Multiaddr> {
     Some(match transport {
         Transport::Quic => host.with(Protocol::Tcp(port)),
         Transport::Tcp => host.with(Protocol::Udp(port)).with(Protocol::QuicV1),
-        Transport::WebSocket => return None,
+        Transport::WebSocket | Transport::Memory => return None,
     })
 }
 
@@ -181,7 +190,7 @@ pub(crate) fn other_transport(address: &Multiaddr) -> Option<Multiaddr> {
 pub(crate) fn over_tcp(address: &Multiaddr) -> Option<Multiaddr> {
     match transport_of(address)? {
         Transport::Quic => other_transport(address),
-        Transport::Tcp | Transport::WebSocket => Some(address.clone()),
+        Transport::Tcp | Transport::WebSocket | Transport::Memory => Some(address.clone()),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Starts a link: validates the settings, builds the swarm, opens the listeners and spawns the task.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,19 +15,20 @@ use super::behaviour::{Behaviour, PENDING_MAX, links_max};
 use super::gate::Gate;
 use super::identity::keypair;
 use super::listeners::Listeners;
-use super::peer_cache::{self, PeerCache};
+use super::peer_cache::PeerCache;
 use super::peers::QueryKind;
 use super::random::Random;
 use super::settings::{
-    COMMANDS_MAX, CONFIGURED_ADDRESSES_MAX, EVENTS_MAX, INCOMING_PIECES_MAX, LinkError, LinkSettings,
-    OUTGOING_BYTES_MAX,
+    COMMANDS_MAX, CONFIGURED_ADDRESSES_MAX, DATAGRAMS_MAX, EVENTS_MAX, INCOMING_PIECES_MAX, LinkError,
+    LinkSettings, OUTGOING_BYTES_MAX,
 };
+use super::shared_overlay::SharedOverlay;
 use super::strangers::Screening;
 use super::swarm::{Channels, DeviceLinks, SwarmTask, SwarmTaskSetup};
 use super::topics::Topics;
 use super::traffic::TrafficCounters;
 use super::usage::Usage;
-use super::{IncomingPieces, Link, LinkEvent, SharedLink, frames, peers, pieces, transport};
+use super::{Channel, IncomingPieces, Link, LinkEvent, SharedLink, frames, peers, pieces, transport};
 
 /// libp2p's timeout for idle connections is so long that they stay open.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -41,6 +42,7 @@ pub(super) async fn start(
     let keypair = keypair(settings.seed);
     let own = node_of(&keypair.public().to_peer_id()).expect("BUG: an ed25519 key is a node's");
     let random = Random::new().map_err(|error| LinkError::Setup(format!("no randomness: {error}")))?;
+    let overlay = SharedOverlay::new(own, &settings)?;
 
     // Build the swarm and open its sockets. Nothing after that can fail.
     let mut registry = Registry::default();
@@ -63,7 +65,9 @@ pub(super) async fn start(
     let (listeners, early_events) = Listeners::open(&mut swarm, &settings.listen).await?;
 
     let now = Instant::now();
-    let book = initial_address_book(own, bootstrap, &settings, now);
+    let peer_cache = settings.peer_cache.clone().map(|path| PeerCache::new(path, now));
+    let book = initial_address_book(own, bootstrap, peer_cache.as_ref(), now);
+    let send_budget = Arc::new(Semaphore::new(OUTGOING_BYTES_MAX));
     let streams = swarm.behaviour().streams.new_control();
     let usage = Usage::default();
     let counters = Arc::new(TrafficCounters::default());
@@ -78,6 +82,8 @@ pub(super) async fn start(
     let (inbound, from_readers) = mpsc::channel(1);
     let (exchange_sender, exchange_events) = mpsc::channel(1);
     let (pieces_sender, incoming_pieces) = mpsc::channel(INCOMING_PIECES_MAX);
+    let (calls_sender, calls) = mpsc::channel(DATAGRAMS_MAX);
+    let (watch_sender, signs_of_life) = mpsc::channel(DATAGRAMS_MAX);
 
     let mut task = SwarmTask::new(SwarmTaskSetup {
         swarm,
@@ -90,7 +96,8 @@ pub(super) async fn start(
         meter: settings.dialer.meter.clone(),
         book,
         usage: usage.clone(),
-        peer_cache: settings.peer_cache.map(|path| PeerCache::new(path, now)),
+        peer_cache,
+        overlay: overlay.clone(),
         listeners,
         random,
         counters: Arc::clone(&counters),
@@ -106,6 +113,8 @@ pub(super) async fn start(
             addresses: addresses_sender,
             notices: notices_sender,
             discovered: discovered_sender,
+            datagrams: [(Channel::Calls, calls_sender), (Channel::Watch, watch_sender)].into(),
+            send_budget: Arc::clone(&send_budget),
         },
     });
     task.set_announced(&settings.announce);
@@ -134,7 +143,9 @@ pub(super) async fn start(
         dialer: settings.dialer,
         streams,
         usage,
-        send_budget: Arc::new(Semaphore::new(OUTGOING_BYTES_MAX)),
+        send_budget,
+        overlay,
+        datagrams: BTreeMap::from([(Channel::Calls, calls), (Channel::Watch, signs_of_life)]).into(),
         counters,
         registry,
     };
@@ -145,17 +156,15 @@ pub(super) async fn start(
 fn initial_address_book(
     own: NodeId,
     bootstrap: BTreeSet<(NodeId, Multiaddr)>,
-    settings: &LinkSettings,
+    cache: Option<&PeerCache>,
     now: Instant,
 ) -> AddressBook {
     let mut book = AddressBook::new(own);
     for (node, address) in bootstrap {
         book.add_bootstrap(node, address, now);
     }
-    if let Some(path) = &settings.peer_cache {
-        for (node, addresses) in peer_cache::read(path) {
-            book.add_cached(node, addresses.into_iter(), now);
-        }
+    for (node, addresses) in cache.into_iter().flat_map(PeerCache::saved) {
+        book.add_cached(*node, addresses.iter().cloned(), now);
     }
     book
 }

@@ -10,8 +10,12 @@ mod devices;
 mod diagnostics;
 mod discovery;
 mod gossip;
+mod overlay;
 mod peer_exchange;
+mod reaching;
 mod relaying;
+mod remembering;
+mod room;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,18 +24,20 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
-use groundswell_api::network::{Notice, NoticeKind, Route};
+use groundswell_api::network::{Notice, NoticeKind, Route, RouteKind};
 use groundswell_config::addresses::{node_of, peer_of};
 use groundswell_protocol::identity::NodeId;
 use libp2p::core::ConnectedPoint;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::{ConnectionId, Swarm, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, gossipsub, identify, ping, relay};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 
 pub(super) use self::devices::DeviceLinks;
 use self::gossip::Attempt;
+use self::overlay::OverlayState;
+use self::reaching::Reaching;
 use self::relaying::{Relaying, is_circuit};
 use super::address_book::{AddressBook, AddressSource};
 use super::announcing::{self, ObservedAddresses};
@@ -50,12 +56,14 @@ use super::peers::PeerExchangeEvent;
 use super::query_schedule::QuerySchedule;
 use super::random::Random;
 use super::settings::{ADDRESSES_MAX, ip_of};
+use super::shared_overlay::SharedOverlay;
 use super::starvation::Starvation;
+use super::sustained::Sustained;
 use super::topics::Topics;
 use super::traffic::TrafficCounters;
 use super::unpublished::Unpublished;
 use super::usage::Usage;
-use super::{LinkCommand, LinkEvent, Via};
+use super::{Channel, LinkCommand, LinkEvent};
 use crate::link::route::kind_of;
 
 /// A link that lasts this long counts as stable; a shorter one was probably refused by the peer.
@@ -82,6 +90,9 @@ pub(super) struct Channels {
     pub(super) discovered: watch::Sender<Vec<(NodeId, SocketAddr)>>,
     pub(super) addresses: watch::Sender<Arc<Vec<String>>>,
     pub(super) notices: watch::Sender<Arc<Vec<Notice>>>,
+    /// The inbox of each channel but the core's.
+    pub(super) datagrams: BTreeMap<Channel, mpsc::Sender<(NodeId, Vec<u8>)>>,
+    pub(super) send_budget: Arc<Semaphore>,
 }
 
 /// The swarm, and all state of this node's links.
@@ -105,6 +116,11 @@ pub(super) struct SwarmTask {
     lookups: Lookups,
     dialling: BTreeSet<NodeId>,
     relaying: Relaying,
+    overlay: SharedOverlay,
+    overlaid: OverlayState,
+    reaching: Reaching,
+    /// Links that the overlay has given up, and that stay for their streams.
+    draining: BTreeSet<NodeId>,
     /// The nodes that mDNS has found, whether members or not.
     discovered: BTreeSet<(NodeId, Multiaddr)>,
     /// Nodes that this node dialled for one exchange, not to be meshed with.
@@ -114,6 +130,8 @@ pub(super) struct SwarmTask {
     /// Consecutive links that each peer closed immediately.
     rejections: BTreeMap<NodeId, u32>,
     notices: Notices,
+    refusals: Sustained,
+    overflows: Sustained,
     peer_cache: Option<PeerCache>,
     outgoing: SendQueues,
     /// The gossip that waits for a subscriber, in the order of `Audience::ALL`.
@@ -147,6 +165,7 @@ pub(super) struct SwarmTaskSetup {
     pub(super) meter: Option<Meter>,
     pub(super) book: AddressBook,
     pub(super) usage: Usage,
+    pub(super) overlay: SharedOverlay,
     pub(super) peer_cache: Option<PeerCache>,
     pub(super) listeners: Listeners,
     pub(super) random: Random,
@@ -172,6 +191,7 @@ impl SwarmTask {
             usage,
             counters,
             channels,
+            overlay,
         } = setup;
         let now = Instant::now();
         Self {
@@ -192,6 +212,12 @@ impl SwarmTask {
             lookups: Lookups::default(),
             dialling: BTreeSet::new(),
             relaying: Relaying::default(),
+            overlay,
+            overlaid: OverlayState::default(),
+            reaching: Reaching::default(),
+            draining: BTreeSet::new(),
+            refusals: Sustained::default(),
+            overflows: Sustained::default(),
             discovered: BTreeSet::new(),
             on_demand: BTreeSet::new(),
             duplicates: BTreeMap::new(),
@@ -231,6 +257,9 @@ impl SwarmTask {
     pub(super) async fn run(mut self) {
         let events = self.channels.events.clone();
         loop {
+            self.perform_actions();
+            let overlay_at = self.overlay_deadline();
+            let overlay_due = tokio::time::sleep_until(overlay_at.unwrap_or(self.upkeep_at).into());
             let upkeep = tokio::time::sleep_until(self.upkeep_at.into());
             tokio::select! {
                 event = self.swarm.select_next_some() => self.on_swarm_event(event),
@@ -239,7 +268,7 @@ impl SwarmTask {
                     None => return,
                     Some(command) => self.on_command(command),
                 },
-                Some(inbound) = self.channels.inbound.recv(), if self.backlog.accepts_direct() => self.on_inbound(inbound),
+                Some(inbound) = self.channels.inbound.recv(), if self.reads_frames() => self.on_inbound(inbound),
                 Some(event) = self.channels.exchange_events.recv() => self.on_peer_exchange(event),
                 Ok(()) = self.channels.admitted.changed() => self.on_admitted(),
                 Ok(()) = self.channels.device_links.changed() => self.on_device_links(),
@@ -249,6 +278,7 @@ impl SwarmTask {
                 },
                 Some(_) = self.helpers.join_next() => {}
                 () = upkeep => self.upkeep(),
+                () = overlay_due, if overlay_at.is_some() => self.wake_overlay(),
             }
         }
     }
@@ -273,6 +303,9 @@ impl SwarmTask {
         }
         match command {
             LinkCommand::Send { to, frame } => self.send(to, frame),
+            LinkCommand::SendDatagram { to, channel, frame } => {
+                self.send_datagram(to, channel, frame.into_frame())
+            }
             LinkCommand::Broadcast(audience, frame) => {
                 let frame = frame.into_frame();
                 if !self.publish(audience, &frame, Attempt::First) {
@@ -283,7 +316,9 @@ impl SwarmTask {
             LinkCommand::ReportValidation(token, verdict) => self.report_validation(token, verdict),
             LinkCommand::LearnAddresses { node, addresses } => {
                 self.book.learn(node, addresses.into_iter(), AddressSource::Beacon, Instant::now());
-                self.upkeep_soon();
+                if !self.overlay.is_active() {
+                    self.upkeep_soon();
+                }
             }
             LinkCommand::PreferAddress(node, address) => {
                 self.book.add_cached(node, [address].into_iter(), Instant::now());
@@ -297,16 +332,28 @@ impl SwarmTask {
         }
     }
 
-    /// Queues a direct frame, and dials its node if there is no link.
+    /// Sends a direct frame over a link, through a tunnel, or after a dial.
     fn send(&mut self, to: NodeId, frame: QueuedFrame) {
-        let linked = self.connections.is_linked(&to);
-        let reachable = linked || self.dialling.contains(&to) || self.dial_for_frame(to);
-        if !reachable || !self.outgoing.push(to, frame, Instant::now()) {
-            self.counters.frames_dropped.add_one();
-        } else if linked {
-            self.start_writer(to);
+        if self.connections.is_linked(&to) {
+            self.note_use(&to);
+            self.queue(to, frame);
+        } else if self.overlay.routes_to(&to) {
+            self.overlay.tell(|overlay, now| overlay.send(now, to, Channel::Core, frame.into_frame()));
+        } else if self.dialling.contains(&to) || self.dial_for_frame(to) {
+            self.queue(to, frame);
         } else {
-            self.upkeep_soon();
+            self.counters.frames_dropped.add_one();
+        }
+    }
+
+    /// Queues a frame for a link that is up or expected.
+    fn queue(&mut self, to: NodeId, frame: QueuedFrame) {
+        let fits = self.outgoing.push(to, frame, Instant::now());
+        match (fits, self.connections.is_linked(&to)) {
+            (true, true) => self.start_writer(to),
+            (true, false) => self.upkeep_soon(),
+            (false, true) => self.counters.count_overflow(),
+            (false, false) => self.counters.frames_dropped.add_one(),
         }
     }
 
@@ -323,7 +370,7 @@ impl SwarmTask {
             Inbound::Frame { from, bytes } => {
                 // A link that has just been closed may have left a frame behind.
                 if self.may_link(&from) {
-                    self.report(LinkEvent::Frame { from, via: Via::Direct, bytes });
+                    self.on_frame(from, bytes);
                 }
             }
             Inbound::Misbehaved { node, why } => self.on_protocol_violation(node, why),
@@ -340,6 +387,8 @@ impl SwarmTask {
     fn on_admitted(&mut self) {
         let Some(members) = self.channels.admitted.borrow_and_update().clone() else { return };
         self.swarm.behaviour_mut().gate.admit(members);
+        // The overlay needs the devices that belong to this census.
+        self.on_device_links();
         self.census_changed_at = (self.started.elapsed() > STARTUP_TIME).then(Instant::now);
         let gate = &self.swarm.behaviour().gate;
         self.book.retain_admitted(|node| gate.allows(node, Direction::Outbound));
@@ -423,6 +472,7 @@ impl SwarmTask {
                 }
             }
             BehaviourEvent::Mdns(event) => self.on_discovery(&event),
+            BehaviourEvent::Relay(event) => self.on_relay_event(&event),
             BehaviourEvent::Ping(ping::Event { connection, result: Ok(_), peer }) => {
                 if let Some(node) = node_of(&peer) {
                     self.connections.record_pong(&node, connection, Instant::now());
@@ -434,6 +484,8 @@ impl SwarmTask {
 
     /// Handles a peer's version, fleet and addresses, and the address it observes for this node.
     fn on_identified(&mut self, node: NodeId, connection: ConnectionId, info: identify::Info) {
+        let version = behaviour::version_of(&info.agent_version);
+        self.note_version(node, version);
         if self.is_guest(&node) {
             return;
         }
@@ -444,7 +496,6 @@ impl SwarmTask {
             self.relaying.add_relay(node, Instant::now());
             self.upkeep_soon();
         }
-        let version = behaviour::version_of(&info.agent_version);
         self.report(LinkEvent::PeerVersion { node, version });
         self.check_peer_fleet(node, behaviour::fleet_of(&info.protocol_version));
         if !self.is_meshed(&node) {
@@ -478,7 +529,15 @@ impl SwarmTask {
         tracing::debug!(node = %node.short(), ?direction, address = %endpoint.get_remote_address(), "connected");
 
         let connection = Connection { id, kind, direction, since: now, last_pong: now, ip };
-        match self.connections.opened(node, connection) {
+        let outcome = self.connections.opened(node, connection);
+        if let RouteKind::Relay { via } = kind {
+            self.relaying.own_circuits.insert(id, self.usage.begin(via));
+        }
+        if outcome == OpenOutcome::NewLink && !self.make_room_for_new_link(now) {
+            return self.refuse(node, id);
+        }
+        self.tell_overlay_of_link(node);
+        match outcome {
             // The core only answers a guest: it neither syncs with one nor fetches from it.
             OpenOutcome::NewLink if self.is_guest(&node) => self.publish_linked(),
             OpenOutcome::NewLink if !self.is_meshed(&node) && self.has_too_many_devices() => {
@@ -490,8 +549,10 @@ impl SwarmTask {
                 self.publish_linked();
                 self.start_writer(node);
                 if self.is_meshed(&node) {
-                    self.book.record_return(&node, now);
                     self.queries.linked(node, now);
+                }
+                if self.is_meshed(&node) && !self.overlay.routes_to(&node) {
+                    self.book.record_return(&node, now);
                 }
             }
             OpenOutcome::Duplicate(duplicate) => {
@@ -507,24 +568,49 @@ impl SwarmTask {
         self.upkeep_soon();
     }
 
+    /// Closes a new link for which there is no room, before anybody has heard of it.
+    fn refuse(&mut self, node: NodeId, id: ConnectionId) {
+        self.counters.links_refused.add_one();
+        self.counters.links_beyond_max.add_one();
+        self.connections.remove(&node);
+        self.on_demand.remove(&node);
+        self.swarm.close_connection(id);
+        self.overlay.tell(|overlay, now| overlay.dial_failed(now, node));
+    }
+
     /// Records the end of a connection, and reports the link as down if it was the node's last.
     fn on_closed(&mut self, peer: &PeerId, id: ConnectionId, closed_by_dialled_peer: bool) {
         let Some(node) = node_of(peer) else { return };
         self.duplicates.remove(&id);
+        self.relaying.own_circuits.remove(&id);
         let now = Instant::now();
         if let CloseOutcome::Last(lasted) = self.connections.closed(node, id, now) {
-            if lasted >= STABLE_AFTER {
+            // A peer that has identified itself has let this node in, and may just not need the link.
+            let has_served = self.is_sparse() && self.overlaid.versions.contains_key(&node);
+            // A member of a small fleet that uses tunnels is short of links, so dials to it must get rarer.
+            let is_short_of_links = !self.overlay.is_active() && self.overlay.routes_to(&node);
+            if is_short_of_links {
+                self.rejections.remove(&node);
+            } else if lasted >= STABLE_AFTER || has_served {
+                self.rejections.remove(&node);
                 self.book.record_link_lost(&node, now, self.random.next());
             } else if closed_by_dialled_peer && !self.is_device {
                 self.on_rejected_by(node);
             }
-            self.outgoing.remove(&node);
-            self.on_demand.remove(&node);
-            self.queries.unlinked(&node);
-            self.report(LinkEvent::Down { node });
+            self.on_link_ended(node);
         }
         self.publish_linked();
         self.upkeep_soon();
+    }
+
+    fn on_link_ended(&mut self, node: NodeId) {
+        self.outgoing.remove(&node);
+        self.on_demand.remove(&node);
+        self.draining.remove(&node);
+        self.queries.unlinked(&node);
+        self.overlaid.versions.remove(&node);
+        self.overlay.tell(|overlay, now| overlay.link_down(now, node));
+        self.report(LinkEvent::Down { node });
     }
 
     fn add_listen_address(&mut self, address: &Multiaddr) {
@@ -543,6 +629,10 @@ impl SwarmTask {
     fn may_link(&self, node: &NodeId) -> bool {
         let gate = &self.swarm.behaviour().gate;
         gate.allows(node, Direction::Outbound) || gate.is_guest(node)
+    }
+
+    fn is_dialable(&self, node: &NodeId) -> bool {
+        self.is_meshed(node) && self.swarm.behaviour().gate.allows(node, Direction::Outbound)
     }
 
     fn is_guest(&self, node: &NodeId) -> bool {
@@ -600,6 +690,7 @@ impl SwarmTask {
         for new in advertised.into_iter().filter(|address| !before.contains(address)) {
             self.swarm.add_external_address(new);
         }
+        self.overlay.tell(|overlay, now| overlay.set_addresses(now, addresses.clone()));
         self.channels.addresses.send_replace(Arc::new(addresses));
     }
 }

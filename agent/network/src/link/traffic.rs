@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use groundswell_protocol::overlay::Counters;
 use libp2p::metrics::Registry;
 
 /// Counters since the link started.
@@ -15,7 +16,7 @@ pub struct Traffic {
     pub frames_sent: u64,
     /// Direct frames read from a peer's stream.
     pub frames_received: u64,
-    /// Direct frames dropped here: no address, no link in time, a full queue, a broken stream.
+    /// Direct frames dropped here: no address, no link or tunnel in time, a full queue, a broken stream.
     pub frames_dropped: u64,
     /// Gossip that this node originated.
     pub gossip_published: u64,
@@ -39,6 +40,14 @@ pub struct Traffic {
     pub peers_misbehaved: u64,
     /// Links closed because the peer stopped answering pings.
     pub peers_unresponsive: u64,
+    /// Packets of the overlay that were passed on for other members.
+    pub packets_relayed: u64,
+    /// Messages of the overlay that were malformed, forged or repeated.
+    pub packets_refused: u64,
+    /// Links that were given up to make room, although they were in use or their peer wanted them.
+    pub links_evicted: u64,
+    /// Connections that were refused at a limit: of links, of handshakes or of memory.
+    pub links_refused: u64,
 }
 
 #[derive(Default)]
@@ -53,7 +62,7 @@ impl Counter {
         self.0.fetch_add(count as u64, Ordering::Relaxed);
     }
 
-    fn get(&self) -> u64 {
+    pub(super) fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
@@ -72,10 +81,21 @@ pub(super) struct TrafficCounters {
     pub(super) peers_refused: Counter,
     pub(super) peers_misbehaved: Counter,
     pub(super) peers_unresponsive: Counter,
+    pub(super) links_evicted: Counter,
+    pub(super) links_refused: Counter,
+    /// Those of `links_refused` that a higher `links_max` would have let in.
+    pub(super) links_beyond_max: Counter,
+    /// Those of `frames_dropped` that met a full queue. Most others were for members that are down.
+    pub(super) frames_overflowed: Counter,
 }
 
 impl TrafficCounters {
-    pub(super) fn snapshot(&self, registry: &Registry) -> Traffic {
+    pub(super) fn count_overflow(&self) {
+        self.frames_dropped.add_one();
+        self.frames_overflowed.add_one();
+    }
+
+    pub(super) fn snapshot(&self, registry: &Registry, overlay: Counters) -> Traffic {
         let text = MetricsText::of(registry);
         Traffic {
             sent_bytes: text.sum("libp2p_bandwidth_bytes_total{", "direction=\"Outbound\""),
@@ -85,7 +105,7 @@ impl TrafficCounters {
             gossip_mesh: text.samples("mesh_peer_counts{", "").max().unwrap_or(0),
             frames_sent: self.frames_sent.get(),
             frames_received: self.frames_received.get(),
-            frames_dropped: self.frames_dropped.get(),
+            frames_dropped: self.frames_dropped.get() + overlay.frames_dropped,
             gossip_published: self.gossip_published.get(),
             gossip_received: self.gossip_received.get(),
             gossip_dropped: self.gossip_dropped.get(),
@@ -94,6 +114,10 @@ impl TrafficCounters {
             peers_refused: self.peers_refused.get(),
             peers_misbehaved: self.peers_misbehaved.get(),
             peers_unresponsive: self.peers_unresponsive.get(),
+            packets_relayed: overlay.relayed,
+            packets_refused: overlay.refused,
+            links_evicted: self.links_evicted.get() + overlay.links_evicted,
+            links_refused: self.links_refused.get(),
         }
     }
 }

@@ -14,6 +14,7 @@ use libp2p_websocket as websocket;
 
 use super::dialer::DialerTransport;
 use super::dns::DnsTransport;
+use super::memory::InMemory;
 use super::securing::{Connected, STREAMS_PER_CONNECTION_MAX, secure};
 use super::settings::{LinkError, LinkSettings};
 use super::strangers::Screening;
@@ -38,10 +39,11 @@ pub(super) fn build(
     screening: Screening,
     registry: &mut Registry,
 ) -> Result<Boxed<Connected>, LinkError> {
-    seed_randomness()?;
-    let dialled = DialerTransport { dialer: settings.dialer.clone(), keypair: keypair.clone() }.boxed();
-    let plain = DnsTransport::new(quic_or_tcp(keypair)?).boxed();
-    let direct = either(dialled, either(websockets(keypair, settings)?, plain));
+    let direct = if settings.is_in_memory() {
+        secure(InMemory::default(), keypair).map_err(setup_error)?
+    } else {
+        over_sockets(keypair, settings)?
+    };
     let counted =
         BandwidthTransport::new(direct, registry).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
     // Relayed bytes are counted on the link to the relay.
@@ -51,6 +53,13 @@ pub(super) fn build(
         .boxed()
         .and_then(move |connected, point| screening.screen(connected, point))
         .boxed())
+}
+
+fn over_sockets(keypair: &Keypair, settings: &LinkSettings) -> Result<Boxed<Connected>, LinkError> {
+    seed_randomness()?;
+    let dialled = DialerTransport { dialer: settings.dialer.clone(), keypair: keypair.clone() }.boxed();
+    let plain = DnsTransport::new(quic_or_tcp(keypair)?).boxed();
+    Ok(either(dialled, either(websockets(keypair, settings)?, plain)))
 }
 
 /// Seeds the random generator of handshakes. It spends 25 ms of CPU on jitter entropy when first used, which is better

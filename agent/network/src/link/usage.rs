@@ -1,4 +1,4 @@
-//! Which links carry streams for calls or pieces, so that none of them is closed as idle.
+//! Which links carry streams for calls, pieces or circuits, so that none of them is closed as idle.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -32,6 +32,11 @@ impl Usage {
         let streams = by_node.entry(node).or_insert(Streams { open: 0, last_change: Instant::now() });
         streams.open += 1;
         InUse { usage: self.clone(), node }
+    }
+
+    /// Whether a stream with the node is open, or has ended `within` that time.
+    pub(super) fn was_used_within(&self, node: &NodeId, within: Duration, now: Instant) -> bool {
+        self.by_node().get(node).is_some_and(|streams| streams.open > 0 || now < streams.last_change + within)
     }
 
     /// Returns the nodes, sorted, with a stream that is open or has ended `within` that time, and forgets the others.

@@ -150,7 +150,7 @@ fn hints_are_not_shared_and_never_evict() {
     learn_port(&mut book, 3, 1, AddressSource::Hint);
     learn_port(&mut book, 4, 1, AddressSource::SelfReported);
     learn_port(&mut book, 5, 1, AddressSource::Beacon);
-    assert_eq!(book.shareable_nodes().copied().collect::<Vec<_>>(), [node(2), node(4), node(5)]);
+    assert_eq!(book.shareable_nodes(0).copied().collect::<Vec<_>>(), [node(2), node(4), node(5)]);
     for number in 0..u32::try_from(NODES_MAX).unwrap() {
         let mut key = [0; 32];
         key[..4].copy_from_slice(&number.to_le_bytes());

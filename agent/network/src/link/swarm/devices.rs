@@ -29,13 +29,14 @@ pub(in crate::link) struct DeviceLinks {
 
 // What every member does.
 impl SwarmTask {
-    /// Applies a new list of devices to the gate and to the connection limit.
+    /// Applies a new list of devices to the gate, the connection limit and the overlay.
     pub(super) fn on_device_links(&mut self) {
         let devices = Arc::clone(&self.channels.device_links.borrow_and_update().devices);
         let extra_links = u32::try_from(devices.len().min(DEVICE_LINKS_MAX)).unwrap_or(0);
         let behaviour = self.swarm.behaviour_mut();
         *behaviour.limits.limits_mut() = behaviour::limits(self.links_max.saturating_add(extra_links));
         behaviour.gate.devices = devices;
+        self.update_overlay_members();
         self.upkeep_soon();
     }
 

@@ -11,6 +11,7 @@ use libp2p::swarm::{ConnectionDenied, DialError, ListenError};
 use libp2p::{Multiaddr, PeerId};
 
 use super::super::connections::Connection;
+use super::super::dial_limits::doubled;
 use super::super::gate::NotAdmitted;
 use super::super::listeners::clock_is_plausible;
 use super::super::securing::root_cause;
@@ -22,6 +23,12 @@ const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Consecutive immediate closes that mean a peer is rejecting this node.
 const REJECTIONS_MIN: u32 = 2;
+/// The same in a large fleet, whose machines may all be waiting for room at one bootstrap peer.
+const REJECTIONS_MIN_IN_CROWD: u32 = 8;
+/// Refused machines spread their next dials over this time for each member, so that a full peer gets a steady rate.
+const SPREAD_PER_MEMBER: Duration = Duration::from_millis(15);
+const SPREAD_FIRST: Duration = Duration::from_secs(4);
+const SPREAD_MAX: Duration = Duration::from_secs(60);
 const CENSUS_SPREADS_WITHIN: Duration = Duration::from_secs(15);
 
 impl SwarmTask {
@@ -35,6 +42,7 @@ impl SwarmTask {
         self.open_postponed(now);
         self.clear_resolved_notices(now);
         self.check_bootstrap_peers(now);
+        self.check_overload(now);
         self.notices.expire(now);
     }
 
@@ -51,10 +59,36 @@ impl SwarmTask {
         }
     }
 
+    /// Raises notices while links keep being refused, or queues keep overflowing.
+    fn check_overload(&mut self, now: Instant) {
+        if self.refusals.keeps_rising(self.counters.links_beyond_max.get(), now) {
+            let what = format!("this machine keeps refusing links, since all {} are taken", self.links_max);
+            let todo = "raise `links_max` in its agent.toml, and start the agent again";
+            self.raise(NoticeKind::LinksRefused, None, what, todo.to_owned(), now);
+        } else {
+            self.notices.clear(NoticeKind::LinksRefused, None);
+        }
+        if self.overflows.keeps_rising(self.counters.frames_overflowed.get(), now) {
+            let what =
+                "this machine keeps dropping messages, since they come faster than it can pass them on";
+            let todo =
+                "find what uses up the processor, disk or network here or on a linked machine, and limit it";
+            self.raise(NoticeKind::FramesDropped, None, what.to_owned(), todo.to_owned(), now);
+        } else {
+            self.notices.clear(NoticeKind::FramesDropped, None);
+        }
+    }
+
     /// Raises a notice for each bootstrap peer that does not answer.
     fn check_bootstrap_peers(&mut self, now: Instant) {
         for peer in self.book.unreachable_bootstrap_peers(now, UNREACHABLE_AFTER) {
             if self.connections.is_linked(&peer.node) {
+                continue;
+            }
+            // A node that is in a large fleet does not dial it again, and so cannot know whether it is back.
+            if self.is_sparse() && self.direct_links() > 0 {
+                self.book.forget_unreachable(&peer.node);
+                self.notices.clear(NoticeKind::Silent, Some(peer.node));
                 continue;
             }
             let addresses: Vec<String> = peer.addresses.iter().map(ToString::to_string).collect();
@@ -105,17 +139,24 @@ impl SwarmTask {
     pub(super) fn on_rejected_by(&mut self, node: NodeId) {
         let times = self.rejections.entry(node).or_default();
         *times = times.saturating_add(1);
+        let times = *times;
+        if self.is_sparse() {
+            self.spread_next_dial(node, times);
+            if times < REJECTIONS_MIN_IN_CROWD || self.connections.count() > 0 {
+                return;
+            }
+        }
         let is_member = self.swarm.behaviour().gate.is_member(&self.own);
         // Machines that were admitted together learn of it one after the other.
         let is_new_census = self.census_changed_at.is_some_and(|at| at.elapsed() < CENSUS_SPREADS_WITHIN);
         // A peer at its connection limit does this too; a member then finds other peers.
-        if *times < REJECTIONS_MIN || (is_member && (self.connections.count() > 0 || is_new_census)) {
+        if times < REJECTIONS_MIN || (is_member && (self.connections.count() > 0 || is_new_census)) {
             return;
         }
         let own = self.own;
         let fleet = &self.fleet;
         let what = format!("node {} ends every link with this one at once", node.short());
-        let todo = if is_member {
+        let mut todo = if is_member {
             format!(
                 "compare `swell status` on both machines: the fleet (here {fleet}) and the census must be the same; if \
                  that one has an older census, it will have this one soon"
@@ -127,7 +168,17 @@ impl SwarmTask {
                  the bundle of the right one"
             )
         };
+        if self.is_sparse() {
+            todo += "; if many machines are starting, it may only be full, and will have room soon";
+        }
         self.raise(NoticeKind::TurnedAway, Some(node), what, todo, Instant::now());
+    }
+
+    fn spread_next_dial(&mut self, node: NodeId, rejections: u32) {
+        let members = u32::try_from(self.overlaid.members.len()).unwrap_or(u32::MAX);
+        let spread = doubled(SPREAD_FIRST, rejections).min(SPREAD_PER_MEMBER * members).min(SPREAD_MAX);
+        let thousandths = u32::try_from(self.random.below(1_000)).unwrap_or(0);
+        self.book.postpone(&node, Instant::now() + spread * thousandths / 1_000);
     }
 
     /// Raises a notice if the peer reports a different fleet.
@@ -151,7 +202,10 @@ impl SwarmTask {
             return;
         }
         self.dialling.remove(&node);
-        self.on_demand.remove(&node);
+        if !self.connections.is_linked(&node) {
+            self.on_demand.remove(&node);
+        }
+        self.overlay.tell(|overlay, now| overlay.dial_failed(now, node));
         tracing::debug!(node = %node.short(), %error, "dial failed");
         let now = Instant::now();
         self.book.record_failure(&node, describe_dial_error(error), now);
@@ -187,6 +241,7 @@ impl SwarmTask {
     /// Reports a connection that a behaviour denied. `from` is the remote address of an inbound one.
     pub(super) fn on_denied(&mut self, cause: &ConnectionDenied, from: Option<&Multiaddr>) {
         let Some(refusal) = cause.downcast_ref::<NotAdmitted>() else {
+            self.counters.links_refused.add_one();
             tracing::debug!(%cause, "a connection was denied");
             return;
         };

@@ -11,7 +11,6 @@ use groundswell_protocol::identity::NodeId;
 use libp2p::Multiaddr;
 
 use super::super::address_book::AddressSource;
-use super::super::gate::Direction;
 use super::super::peers::{self, ANSWER_NODES_MAX, NodeAddresses, PeerExchangeEvent, QueryError};
 use super::super::random::Random;
 use super::SwarmTask;
@@ -50,11 +49,11 @@ impl SwarmTask {
 
     /// Dials a node for a call, or first looks for its address.
     pub(super) fn connect(&mut self, node: NodeId) {
-        if self.dial_on_demand(node) {
-            return;
-        }
+        let is_expected = self.dial_on_demand(node);
+        // Released agents answer no search of the overlay, so a guest also asks its links.
+        let asks_links = if self.is_sparse() { !self.overlay.is_active() } else { !is_expected };
         let is_unknown = self.book.addresses(&node).is_empty();
-        if is_unknown && self.is_meshed(&node) {
+        if asks_links && is_unknown && self.is_meshed(&node) {
             self.lookups.want(node, Instant::now());
             self.upkeep_soon();
         }
@@ -83,19 +82,25 @@ impl SwarmTask {
     }
 
     fn is_missing_links(&self) -> bool {
+        if self.overlay.is_active() {
+            return false;
+        }
         let linked = self.connections.iter().map(|(node, _)| node);
         self.direct_links() < self.links_target && !self.swarm.behaviour().gate.is_complete(linked)
     }
 
     /// The answer for `asker`. Linked nodes come first, since they are known to be up.
     fn addresses_for(&mut self, asker: &NodeId, wanted: Option<&[NodeId]>) -> Vec<NodeAddresses> {
-        let gate = &self.swarm.behaviour().gate;
-        let (mut chosen, mut others): (Vec<_>, Vec<_>) = self
-            .book
-            .shareable_nodes()
-            .filter(|node| wanted.is_none_or(|wanted| wanted.contains(node)))
-            .filter(|node| *node != asker && self.is_meshed(node) && gate.allows(node, Direction::Outbound))
-            .copied()
+        let candidates = match wanted {
+            Some(wanted) => BTreeSet::from_iter(wanted.iter().copied()),
+            None => {
+                let sample = self.book.shareable_nodes(self.random.next()).take(4 * ANSWER_NODES_MAX);
+                sample.copied().chain(self.connections.nodes()).collect()
+            }
+        };
+        let (mut chosen, mut others): (Vec<_>, Vec<_>) = candidates
+            .into_iter()
+            .filter(|node| node != asker && self.is_dialable(node) && self.book.is_shareable(node))
             .partition(|node| self.connections.is_linked(node));
         keep_random(&mut chosen, ANSWER_NODES_MAX, &mut self.random);
         keep_random(&mut others, ANSWER_NODES_MAX - chosen.len(), &mut self.random);

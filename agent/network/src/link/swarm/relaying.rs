@@ -6,15 +6,16 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use groundswell_config::addresses::peer_of;
+use groundswell_config::addresses::{node_of, peer_of};
 use groundswell_protocol::identity::NodeId;
-use libp2p::Multiaddr;
 use libp2p::core::transport::ListenerId;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::ConnectionId;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
+use libp2p::{Multiaddr, PeerId, relay};
 
 use super::super::dial_limits::{doubled, stretched};
+use super::super::usage::InUse;
 use super::SwarmTask;
 
 /// How long direct dials are tried before a relay is.
@@ -36,6 +37,10 @@ pub(super) struct Relaying {
     relays: BTreeMap<NodeId, Reservation>,
     wanted: BTreeMap<NodeId, WantedLink>,
     dials: BTreeMap<ConnectionId, NodeId>,
+    /// Keeps open the link with the relay of each of this node's circuits.
+    pub(super) own_circuits: BTreeMap<ConnectionId, InUse>,
+    /// Keeps open the links with both ends of each circuit that this node carries.
+    carried: Vec<([PeerId; 2], Vec<InUse>)>,
 }
 
 /// This node's registration with a relay, by which others can reach it there.
@@ -102,9 +107,12 @@ impl SwarmTask {
 
     /// Wants a link with every member if the fleet is small enough for a full mesh, and drops the wishes that are over.
     fn update_wanted_links(&mut self, now: Instant) {
+        if self.overlay.is_active() {
+            return self.relaying.wanted.clear();
+        }
         let gate = &self.swarm.behaviour().gate;
         if let Some(members) = gate.always_on(self.links_target + 1) {
-            for member in members {
+            for member in members.filter(|member| !self.overlay.routes_to(member)) {
                 self.relaying.want(self.own, *member, now);
             }
         }
@@ -115,7 +123,7 @@ impl SwarmTask {
 
     /// Dials each wanted node that is due through its next relay. Returns when the next dial is due.
     fn dial_through_relays(&mut self, now: Instant) -> Option<Instant> {
-        let Relaying { relays, wanted, dials } = &mut self.relaying;
+        let Relaying { relays, wanted, dials, .. } = &mut self.relaying;
         // On an overloaded machine direct dials are merely slow, and a circuit would add to the load.
         let is_overloaded = self.starvation.is_starved() && !self.dialling.is_empty();
         if relays.is_empty() || is_overloaded {
@@ -128,10 +136,7 @@ impl SwarmTask {
             // Each pair begins with another relay, to spread the load.
             let first_relay = usize::from(node.0[0] ^ self.own.0[0]);
             let relay = relays.keys().nth((first_relay + wanted.tries) % relays.len())?;
-            let options = DialOpts::peer_id(peer_of(*node))
-                .condition(PeerCondition::Disconnected)
-                .addresses(vec![circuit(*relay)])
-                .build();
+            let options = circuit_dial(*relay, *node);
             let id = options.connection_id();
             if self.swarm.dial(options).is_ok() {
                 dials.insert(id, *node);
@@ -141,6 +146,40 @@ impl SwarmTask {
             wanted.due = now + doubled(NEXT_RELAY_AFTER, failures).min(stretched(PAUSE_MAX, failures));
         }
         wanted.values().map(|wanted| wanted.due).filter(|due| *due > now).min()
+    }
+
+    /// Dials a node for one exchange through a certain relay, unless such a dial is in flight.
+    pub(super) fn dial_through(&mut self, relay: NodeId, node: NodeId) {
+        if self.relaying.dials.values().any(|dialled| *dialled == node) {
+            return;
+        }
+        let options = circuit_dial(relay, node);
+        let id = options.connection_id();
+        if self.swarm.dial(options).is_ok() {
+            self.relaying.dials.insert(id, node);
+            self.on_demand.insert(node);
+        }
+    }
+
+    /// Counts the circuits that this node carries as streams on both of their links.
+    pub(super) fn on_relay_event(&mut self, event: &relay::Event) {
+        let carried = &mut self.relaying.carried;
+        match *event {
+            relay::Event::CircuitReqAccepted { src_peer_id, dst_peer_id, .. } => {
+                let ends = [src_peer_id, dst_peer_id];
+                carried.push((
+                    ends,
+                    ends.iter().filter_map(node_of).map(|node| self.usage.begin(node)).collect(),
+                ));
+            }
+            relay::Event::CircuitClosed { src_peer_id, dst_peer_id, .. } => {
+                if let Some(index) = carried.iter().position(|(ends, _)| *ends == [src_peer_id, dst_peer_id])
+                {
+                    carried.swap_remove(index);
+                }
+            }
+            _ => {}
+        }
     }
 
     /// Makes the reservations that are due, and forgets the relays without a direct link.
@@ -155,6 +194,13 @@ impl SwarmTask {
             }
         }
     }
+}
+
+fn circuit_dial(relay: NodeId, node: NodeId) -> DialOpts {
+    DialOpts::peer_id(peer_of(node))
+        .condition(PeerCondition::Disconnected)
+        .addresses(vec![circuit(relay)])
+        .build()
 }
 
 /// Returns the address of a circuit through `relay`. The library wants an address of the relay in it, but uses the link

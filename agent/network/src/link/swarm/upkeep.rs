@@ -2,18 +2,20 @@
 //!
 //! A node keeps about `links_target` links. One that it opens beyond that for a frame or a call is *on demand*, and is
 //! closed when idle. While the process is *starved* of CPU, it dials less and waits longer.
+//!
+//! While the overlay is active it chooses the links, and nothing here dials towards the target or closes idle links.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use groundswell_config::addresses::{node_of, peer_of};
-use groundswell_protocol::bounds::JURY_MAX;
+use groundswell_protocol::bounds::DIRECT_FLEET_MAX;
 use groundswell_protocol::identity::NodeId;
 use libp2p::Multiaddr;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 
+use super::super::address_book::AddressSource;
 use super::super::gate::Direction;
-use super::super::peer_cache::CACHED_NODES_MAX;
 use super::super::pings::{PING_EVERY, PING_TIMEOUT};
 use super::super::settings::over_tcp;
 use super::super::topics::Audience;
@@ -43,6 +45,7 @@ impl SwarmTask {
         self.starvation.record_delay(now.saturating_duration_since(self.upkeep_at));
         let expired = self.outgoing.expire(now);
         self.counters.frames_dropped.add(expired);
+        self.expire_held_messages(now);
         if self.unpublished.iter().any(|waiting| !waiting.is_empty()) {
             self.publish_waiting();
         }
@@ -50,6 +53,7 @@ impl SwarmTask {
         self.close_unanswered(now);
         self.close_duplicates(now);
         self.close_disallowed();
+        self.close_drained();
         let next_hub = if self.is_device {
             self.maintain_device_links(now)
         } else {
@@ -57,19 +61,21 @@ impl SwarmTask {
             None
         };
         self.relink_unsubscribed(now);
-        self.save_peer_cache(now);
+        self.maintain_peer_cache(now);
         self.run_diagnostics(now);
 
         let next_dial = self.dial_due(now);
+        let next_demand = self.pursue_demands(now);
         let next_relay = self.maintain_relays(now);
         let next_ask = self.send_due_queries(now);
         let next_duplicate = self.duplicates.values().map(|(_, due)| *due).min();
         let parked = self.outgoing.any_parked().then_some(now + PARKED_CHECK_EVERY);
         let next_write = self.peer_cache.as_ref().and_then(|cache| cache.next_due(now));
-        let next = [next_dial, next_hub, next_relay, next_ask, next_duplicate, next_write, parked]
-            .into_iter()
-            .flatten()
-            .min();
+        let next =
+            [next_dial, next_demand, next_hub, next_relay, next_ask, next_duplicate, next_write, parked]
+                .into_iter()
+                .flatten()
+                .min();
         self.upkeep_at =
             next.map_or(now + UPKEEP_EVERY, |next| next.clamp(now + UPKEEP_PAUSE, now + UPKEEP_EVERY));
     }
@@ -80,16 +86,15 @@ impl SwarmTask {
 
     /// Dials the nodes that are due, and returns when the next one is.
     fn dial_due(&mut self, now: Instant) -> Option<Instant> {
+        if self.overlay.is_active() {
+            return None;
+        }
         let links = self.direct_links() + self.dialling.len();
         let dials_max = if self.starvation.is_starved() { STARVED_DIALS_MAX } else { DIALS_MAX };
         let free = self.links_target.saturating_sub(links).min(dials_max.saturating_sub(self.dialling.len()));
         let random = self.random.next();
-        let gate = &self.swarm.behaviour().gate;
         let wanted = |node: &NodeId| {
-            !self.connections.is_direct(node)
-                && !self.dialling.contains(node)
-                && self.is_meshed(node)
-                && gate.allows(node, Direction::Outbound)
+            !self.connections.is_direct(node) && !self.dialling.contains(node) && self.is_dialable(node)
         };
         let (due, next) = self.book.due(now, free, random, wanted);
         for node in due {
@@ -112,8 +117,21 @@ impl SwarmTask {
         if !self.is_device && !self.is_meshed(&node) {
             return false;
         }
+        if !self.is_sparse() {
+            return self.dial_in_mesh(node);
+        }
+        // A guest cannot tell whether a fleet of this size has released agents, and so no overlay.
+        let may_be_mesh = !self.overlay.is_active() && self.overlaid.members.len() <= DIRECT_FLEET_MAX;
+        if may_be_mesh {
+            self.dial_in_mesh(node);
+        }
+        self.demand_link(node)
+    }
+
+    /// Dials a node at its known addresses, and else through any neighbour. Returns false if it cannot be dialled.
+    fn dial_in_mesh(&mut self, node: NodeId) -> bool {
         // A large fleet asks for random members all the time, most of which no neighbour is linked with.
-        let is_small = self.swarm.behaviour().gate.always_on(JURY_MAX).is_some();
+        let is_small = self.swarm.behaviour().gate.always_on(DIRECT_FLEET_MAX).is_some();
         if is_small || !self.book.addresses(&node).is_empty() {
             self.relaying.want(self.own, node, Instant::now());
             self.upkeep_soon();
@@ -140,17 +158,24 @@ impl SwarmTask {
         true
     }
 
-    fn mesh_links(&self) -> usize {
+    pub(super) fn mesh_links(&self) -> usize {
         self.connections.iter().filter(|(node, _)| self.is_meshed(node)).count()
     }
 
     /// Dials a node now, and starts its backoff.
     pub(super) fn dial(&mut self, node: NodeId, now: Instant) {
+        self.dial_with_hints(node, &[], now);
+    }
+
+    /// Like [`Self::dial`], also at addresses that another member has named. They may be newer than those in the book.
+    pub(super) fn dial_with_hints(&mut self, node: NodeId, hints: &[String], now: Instant) {
+        let hints: Vec<Multiaddr> = hints.iter().filter_map(|text| text.parse().ok()).collect();
+        self.book.learn(node, hints.iter().cloned(), AddressSource::Hint, now);
         let is_isolated = self.mesh_links() == 0 && !self.is_device;
         let random = self.random.next();
         self.book.record_dial(&node, now, is_isolated, random);
 
-        let addresses = self.choose_addresses(node, now);
+        let addresses = self.choose_addresses(node, hints, now);
         let opts =
             DialOpts::peer_id(peer_of(node)).condition(PeerCondition::Always).addresses(addresses).build();
         match self.swarm.dial(opts) {
@@ -162,8 +187,9 @@ impl SwarmTask {
     }
 
     /// Chooses the addresses for one dial, which counts towards their hosts' rate limits.
-    fn choose_addresses(&mut self, node: NodeId, now: Instant) -> Vec<Multiaddr> {
+    fn choose_addresses(&mut self, node: NodeId, hints: Vec<Multiaddr>, now: Instant) -> Vec<Multiaddr> {
         let mut addresses = self.book.addresses_to_dial(&node, now);
+        addresses.extend(self.book.hints_to_dial(&node, hints, now));
 
         // The book prefers what a node once said of itself, but DHCP may have moved it since.
         let nearby =
@@ -196,24 +222,6 @@ impl SwarmTask {
         }
     }
 
-    /// Saves peer addresses, linked peers first.
-    fn save_peer_cache(&mut self, now: Instant) {
-        let Some(cache) = &mut self.peer_cache else { return };
-        if !cache.is_due(now) {
-            return;
-        }
-        let gate = &self.swarm.behaviour().gate;
-        let is_dialable = |node: &NodeId| !gate.is_guest(node) && !gate.devices.contains(node);
-        let linked: Vec<NodeId> = self.connections.nodes().filter(is_dialable).collect();
-        if linked.is_empty() {
-            return;
-        }
-        let others = self.book.shareable_nodes().filter(|node| !linked.contains(node));
-        let nodes = linked.iter().chain(others).take(CACHED_NODES_MAX);
-        let entries: Vec<_> = nodes.map(|node| (*node, self.book.addresses(node))).collect();
-        cache.save(&entries, now);
-    }
-
     /// Closes the second connections whose time to linger is over.
     fn close_duplicates(&mut self, now: Instant) {
         let due: Vec<_> = self
@@ -234,7 +242,8 @@ impl SwarmTask {
     /// Closes idle links that are on demand or relayed, as far as there are more links than the target.
     fn close_idle_on_demand(&mut self, now: Instant) {
         let in_use = self.usage.prune_and_list(ON_DEMAND_IDLE_TIMEOUT, now);
-        if self.mesh_links() <= self.links_target || self.starvation.is_starved() {
+        if self.overlay.is_active() || self.mesh_links() <= self.links_target || self.starvation.is_starved()
+        {
             return;
         }
         let is_unneeded = |node: &NodeId| {

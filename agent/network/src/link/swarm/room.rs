@@ -1,0 +1,99 @@
+//! Keeps the links within `links_max` by closing those that are worth least, so that a full node locks nobody out.
+
+use std::time::{Duration, Instant};
+
+use groundswell_protocol::identity::NodeId;
+
+use super::SwarmTask;
+
+/// A new link stays this long, so that its peer can learn of other members.
+const GRACE: Duration = Duration::from_secs(2);
+/// The time that the last bytes of this node's own call get.
+const CALL_LINGER: Duration = Duration::from_millis(100);
+
+impl SwarmTask {
+    /// Closes a link for the sake of one that has just come up. Returns false if the new one must go instead.
+    pub(super) fn make_room_for_new_link(&mut self, now: Instant) -> bool {
+        if self.mesh_links() <= self.links_max as usize || self.close_idle_spare(now) {
+            return true;
+        }
+        // An active overlay makes room by itself within seconds, and knows better what the ring can spare.
+        let protected = if self.overlay.is_active() { self.overlay.kept_links() } else { Vec::new() };
+        let may_go = |node: &NodeId| {
+            self.is_meshed(node)
+                && !protected.contains(node)
+                && self.connections.all_older_than(node, GRACE, now)
+        };
+        let surplus = |node: &NodeId| {
+            (
+                !self.usage.was_used_within(node, GRACE, now),
+                self.is_guest(node),
+                self.frames_idle_for(node, now),
+            )
+        };
+        let Some(evicted) = self.connections.nodes().filter(may_go).max_by_key(surplus) else { return false };
+        self.counters.links_evicted.add_one();
+        self.drop_link(evicted);
+        true
+    }
+
+    /// Returns whether a link on demand fits beside those `expected`, after closing an idle one if room is short.
+    pub(super) fn make_room_for_dial(&mut self, expected: usize, now: Instant) -> bool {
+        let links_max = self.links_max as usize;
+        if self.mesh_links() + expected >= links_max / 2 {
+            self.close_idle_spare(now);
+        }
+        // The rest is for links that others open.
+        self.mesh_links() + expected < links_max - links_max / 16
+    }
+
+    /// Closes a link that neither end needs and no stream uses. Returns whether there was one.
+    fn close_idle_spare(&mut self, now: Instant) -> bool {
+        let kept = self.overlay.kept_links();
+        let is_active = self.overlay.is_active();
+        let is_idle_spare = |node: &NodeId| {
+            let is_own = self.on_demand.contains(node);
+            let is_spare = if is_active { self.is_meshed(node) && !kept.contains(node) } else { is_own };
+            if self.usage.was_used_within(node, GRACE, now) {
+                return is_spare && is_own && !self.usage.was_used_within(node, CALL_LINGER, now);
+            }
+            is_spare && self.connections.all_older_than(node, GRACE, now)
+        };
+        let idle = self.connections.nodes().filter(is_idle_spare);
+        let Some(node) = idle.max_by_key(|node| self.frames_idle_for(node, now)) else { return false };
+        self.drop_link(node);
+        true
+    }
+
+    fn frames_idle_for(&self, node: &NodeId, now: Instant) -> Duration {
+        self.outgoing.idle_for(node, now).unwrap_or(Duration::MAX)
+    }
+
+    /// Closes a link that the overlay has given up, once its calls and transfers have ended.
+    pub(super) fn close_after_streams(&mut self, node: NodeId) {
+        if self.usage.was_used_within(&node, GRACE, Instant::now()) {
+            self.draining.insert(node);
+        } else {
+            self.drop_link(node);
+        }
+    }
+
+    pub(super) fn close_drained(&mut self) {
+        for node in std::mem::take(&mut self.draining) {
+            self.close_after_streams(node);
+        }
+    }
+
+    /// Ends a link on purpose. Its place is free at once, although its connections take a moment to close.
+    fn drop_link(&mut self, node: NodeId) {
+        if !self.connections.is_linked(&node) {
+            return;
+        }
+        for connection in self.connections.remove(&node) {
+            self.swarm.close_connection(connection.id);
+        }
+        self.book.record_link_lost(&node, Instant::now(), self.random.next());
+        self.on_link_ended(node);
+        self.publish_linked();
+    }
+}

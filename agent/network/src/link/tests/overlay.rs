@@ -1,0 +1,211 @@
+//! Fleets that are too large for a full mesh, over the memory transport.
+
+use futures::StreamExt as _;
+use groundswell_protocol::overlay::message::{Cargo, Message, Packet};
+use libp2p::multiaddr::Protocol;
+
+use super::*;
+
+fn seed_of(number: usize) -> [u8; 32] {
+    *blake3::hash(&number.to_le_bytes()).as_bytes()
+}
+
+/// The settings of a fleet whose first machine is everybody's bootstrap peer.
+fn plan(count: usize, links_max: u32) -> Vec<LinkSettings> {
+    let first_port = getrandom::u64().unwrap() / 2;
+    let address = |number: usize| Multiaddr::from(Protocol::Memory(first_port + number as u64));
+    let first = peer_of(KeyPair::from_seed(&seed_of(0)).public());
+    let machine = |number| LinkSettings {
+        listen: vec![address(number)],
+        bootstrap: vec![address(0).with(Protocol::P2p(first))],
+        links_max: Some(links_max),
+        relay: true,
+        ..LinkSettings::new(seed_of(number), FLEET)
+    };
+    (0..count).map(machine).collect()
+}
+
+/// Starts machines that answer each call with one byte.
+async fn launch(plan: &[LinkSettings]) -> Vec<TestPeer> {
+    let members =
+        BTreeSet::from_iter(plan.iter().map(|settings| KeyPair::from_seed(&settings.seed).public()));
+    let mut peers = Vec::new();
+    for settings in plan {
+        let peer = start_with(settings.clone()).await;
+        peer.link.admit(members.clone());
+        let mut calls = peer.link.accept_calls().unwrap();
+        tokio::spawn(async move {
+            while let Some((_, mut stream)) = calls.recv().await {
+                let _ = stream.write_u8(7).await;
+                let _ = stream.shutdown().await;
+            }
+        });
+        peers.push(peer);
+    }
+    peers
+}
+
+/// Starts a fleet, and waits until each machine has a link with the next by key.
+async fn start_ring(plan: &[LinkSettings]) -> Vec<TestPeer> {
+    let mut peers = launch(plan).await;
+    peers.sort_by_key(|peer| peer.link.own_node());
+    for (peer, next) in peers.iter().zip(peers.iter().cycle().skip(1)) {
+        wait_for("the ring", || peer.link.connected().contains(&next.link.own_node()).then_some(())).await;
+    }
+    peers
+}
+
+async fn call(from: &Link, to: NodeId) -> io::Result<u8> {
+    from.open_call(to).await?.read_u8().await
+}
+
+/// A call may meet a link just as its other end closes it.
+async fn call_until_answered(from: &Link, to: NodeId) {
+    let answered = async {
+        while let Err(error) = call(from, to).await {
+            println!("a call failed: {error}");
+        }
+    };
+    timeout(SOON, answered).await.expect("the call is answered");
+}
+
+/// Repeats frames until each machine has had one from every other.
+async fn exchange_frames(peers: &mut [TestPeer]) {
+    let links = BTreeMap::from_iter(peers.iter().map(|peer| (peer.link.own_node(), peer.link.clone())));
+    for peer in peers {
+        let own = peer.link.own_node();
+        let mut missing = links.clone();
+        missing.remove(&own);
+        let deadline = Instant::now() + SOON;
+        while !missing.is_empty() {
+            assert!(Instant::now() < deadline, "{} machines were not heard", missing.len());
+            for (node, link) in &missing {
+                link.send(own, node.to_string().into_bytes());
+            }
+            while !missing.is_empty()
+                && let Ok((from, bytes)) = timeout(Duration::from_secs(1), peer.direct()).await
+            {
+                assert_eq!(bytes, from.to_string().into_bytes());
+                missing.remove(&from);
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn any_two_of_twenty_exchange_frames_and_calls_over_eight_links() {
+    let mut peers = start_ring(&plan(20, 8)).await;
+    exchange_frames(&mut peers).await;
+    assert!(peers.iter().any(|peer| peer.link.traffic().packets_relayed > 0));
+    let peers = &peers;
+    let call_all = |at: usize| async move {
+        for other in &peers[at + 1..] {
+            call_until_answered(&peers[at].link, other.link.own_node()).await;
+            assert!(peers[at].link.connected().len() <= 8);
+        }
+    };
+    futures::stream::iter(0..peers.len()).for_each_concurrent(3, call_all).await;
+    for peer in peers {
+        assert!(peer.link.has_overlay());
+        assert_eq!(peer.link.traffic().peers_asked, 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn datagrams_pass_while_no_driver_takes_its_frames() {
+    let peers = start_ring(&plan(8, 5)).await;
+    for (peer, next) in peers.iter().zip(peers.iter().cycle().skip(1)) {
+        let mut sent = 0;
+        while next.link.shared.counters.frames_overflowed.get() == 0 {
+            assert!(sent < 100, "the backlog never filled");
+            let before = next.link.traffic().received_bytes;
+            peer.link.send(next.link.own_node(), (0..1 << 20).map(|_| 1).collect());
+            wait_for("the frame", || (next.link.traffic().received_bytes > before).then_some(())).await;
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            sent += 1;
+        }
+    }
+    let sender = &peers[0].link;
+    let receiver = &peers.iter().find(|peer| sender.routes_to(&peer.link.own_node())).unwrap().link;
+    let mut datagrams = receiver.accept_datagrams(Channel::Watch).unwrap();
+    assert!(receiver.accept_datagrams(Channel::Watch).is_none());
+    sender.send_datagram(receiver.own_node(), Channel::Watch, b"alive".to_vec());
+    assert_eq!(timeout(SOON, datagrams.recv()).await.unwrap(), Some((sender.own_node(), b"alive".to_vec())));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_relay_cannot_write_in_the_name_of_another() {
+    let mut peers = start_ring(&plan(3, 8)).await;
+    let position = |at: usize| u64::from_be_bytes(peers[at].link.own_node().0[..8].try_into().unwrap());
+    let packet = Packet {
+        to: position(2),
+        trail: vec![position(0), position(1)],
+        route: Vec::new(),
+        strays: 0,
+        resends: 0,
+        detours: false,
+        cargo: Cargo::Sealed(vec![1; 100]),
+    };
+    peers[1].link.send(peers[2].link.own_node(), Message::Packet { number: 1, received: 0, packet }.encode());
+    wait_for("the refusal", || (peers[2].link.traffic().packets_refused == 1).then_some(())).await;
+    peers[2].assert_no_frame().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bootstrap_peer_with_four_links_lets_everybody_in() {
+    let mut plan = plan(8, 72);
+    plan[0].links_max = Some(4);
+    let mut peers = launch(&plan).await;
+    for peer in &peers[1..] {
+        wait_for("the mesh", || (peer.link.connected().len() >= 6).then_some(())).await;
+    }
+    exchange_frames(&mut peers).await;
+    assert!(peers[0].link.connected().len() <= 4);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_that_nobody_can_dial_call_each_other_through_a_relay() {
+    let mut plan = plan(20, 16);
+    plan[18].listen.clear();
+    plan[19].listen.clear();
+    let peers = launch(&plan).await;
+    let called = peers[19].link.own_node();
+    call_until_answered(&peers[18].link, called).await;
+    assert!(peers[18].link.routes().iter().any(|route| route.node == called && route.kind.is_relayed()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn devices_do_not_make_a_fleet_large() {
+    let peer = start(1, &nodes(1..=50)).await;
+    wait_for("the overlay", || peer.link.has_overlay().then_some(())).await;
+    peer.link.set_devices(nodes(33..=50));
+    wait_for("the full mesh", || (!peer.link.has_overlay()).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_cache_is_not_written_for_new_neighbours_and_leads_back_after_a_restart_of_all() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |node: NodeId| folder.path().join(node.to_string());
+    let mut plan = plan(24, 16);
+    for settings in &mut plan {
+        settings.peer_cache = Some(path(KeyPair::from_seed(&settings.seed).public()));
+    }
+    let peers = start_ring(&plan).await;
+    let cached = |peer: &TestPeer| peer_cache::read(&path(peer.link.own_node()));
+    let mut versions = Vec::new();
+    for _ in 0..2 {
+        for other in &peers[1..] {
+            call_until_answered(&peers[0].link, other.link.own_node()).await;
+        }
+        wait_for("enough peers", || (cached(&peers[0]).len() >= 8).then_some(())).await;
+        versions.push(path(peers[0].link.own_node()).metadata().unwrap().modified().unwrap());
+    }
+    assert_eq!(versions[0], versions[1]);
+
+    futures::future::join_all(peers.iter().map(|peer| peer.link.close())).await;
+    for peer in peers {
+        peer.link.until_ended().await;
+    }
+    // The bootstrap peer does not return.
+    start_ring(&plan[1..]).await;
+}
