@@ -38,13 +38,19 @@ impl SwarmTask {
                 good.push(*node);
             }
         }
-        let enough = if self.is_sparse() { GOOD_PEERS_ENOUGH } else { CACHED_NODES_MAX };
-        if good.len() >= linked.len().min(enough).min(self.links_target.max(1)) {
+        let enough = if self.is_device {
+            GOOD_PEERS_ENOUGH
+        } else if self.is_sparse() {
+            self.links_target.min(GOOD_PEERS_ENOUGH)
+        } else {
+            self.links_target
+        };
+        if good.len() >= linked.len().min(enough) {
             return;
         }
 
         let others = self.book.shareable_nodes(start).copied().take(CACHED_NODES_MAX);
-        let mut entries = Vec::new();
+        let mut entries: Vec<(NodeId, Vec<_>)> = Vec::new();
         for node in linked.into_iter().chain(good).chain(others) {
             if entries.iter().all(|(listed, _)| *listed != node) {
                 entries.push((node, self.book.addresses(&node)));

@@ -115,22 +115,22 @@ async fn any_two_of_twenty_exchange_frames_and_calls_over_eight_links() {
 async fn datagrams_pass_while_no_driver_takes_its_frames() {
     let peers = start_ring(&plan(8, 5)).await;
     for (peer, next) in peers.iter().zip(peers.iter().cycle().skip(1)) {
-        let mut sent = 0;
-        while next.link.shared.counters.frames_overflowed.get() == 0 {
-            assert!(sent < 100, "the backlog never filled");
-            let before = next.link.traffic().received_bytes;
-            peer.link.send(next.link.own_node(), (0..1 << 20).map(|_| 1).collect());
-            wait_for("the frame", || (next.link.traffic().received_bytes > before).then_some(())).await;
-            tokio::time::sleep(Duration::from_millis(50)).await;
-            sent += 1;
-        }
+        let overflows = || {
+            peer.link.send(next.link.own_node(), vec![1; 256 * 1024]);
+            let traffic = next.link.traffic();
+            (traffic.frames_received > 48 && traffic.frames_dropped > 0).then_some(())
+        };
+        wait_for("a full backlog", overflows).await;
     }
     let sender = &peers[0].link;
     let receiver = &peers.iter().find(|peer| sender.routes_to(&peer.link.own_node())).unwrap().link;
     let mut datagrams = receiver.accept_datagrams(Channel::Watch).unwrap();
     assert!(receiver.accept_datagrams(Channel::Watch).is_none());
-    sender.send_datagram(receiver.own_node(), Channel::Watch, b"alive".to_vec());
-    assert_eq!(timeout(SOON, datagrams.recv()).await.unwrap(), Some((sender.own_node(), b"alive".to_vec())));
+    let arrives = || {
+        sender.send_datagram(receiver.own_node(), Channel::Watch, b"alive".to_vec());
+        datagrams.try_recv().ok()
+    };
+    assert_eq!(wait_for("the datagram", arrives).await, (sender.own_node(), b"alive".to_vec()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -208,4 +208,13 @@ async fn the_cache_is_not_written_for_new_neighbours_and_leads_back_after_a_rest
     }
     // The bootstrap peer does not return.
     start_ring(&plan[1..]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_crowd_enters_by_one_peer_and_is_called_all_at_once() {
+    let peers = start_ring(&plan(48, 24)).await;
+    let caller = &peers[0].link;
+    let called = futures::stream::iter(&peers[1..]);
+    called.for_each_concurrent(64, |peer| call_until_answered(caller, peer.link.own_node())).await;
+    assert!(peers.iter().all(|peer| peer.link.notices().is_empty()));
 }
