@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_api::calls::{Caller as _, request};
-use groundswell_api::network::{JoinView, Waiting};
+use groundswell_api::network::{JoinView, Notice, Waiting};
 use groundswell_config::Config;
 use groundswell_network::joining::Documents;
 use groundswell_network::joining::asking::Asking;
@@ -40,6 +40,7 @@ pub(crate) struct Membership {
     documents: watch::Sender<Option<Arc<FleetBundle>>>,
     /// How this machine's own request to join fares.
     join: watch::Sender<JoinView>,
+    isolation: watch::Sender<Option<Notice>>,
 }
 
 impl Membership {
@@ -68,6 +69,7 @@ impl Membership {
             is_device: false,
             documents,
             join: watch::Sender::default(),
+            isolation: watch::Sender::default(),
         };
         membership.update(trust_facts);
         membership.is_device = membership.should_be_device(config);
@@ -139,7 +141,13 @@ impl Membership {
 
     /// Returns the task that asks members to admit this machine, if it has a token.
     pub(crate) fn join_task(&self, link: Link, mailbox: Mailbox) -> Option<impl Future<Output = ()> + use<>> {
-        let asking = Asking::new(Arc::clone(&self.hearing), link, self.is_device, self.join.clone())?;
+        let asking = Asking::new(
+            Arc::clone(&self.hearing),
+            link,
+            self.is_device,
+            self.join.clone(),
+            self.isolation.clone(),
+        )?;
         Some(async move { asking.run(|fact| mailbox.submit(fact)).await })
     }
 
@@ -149,6 +157,11 @@ impl Membership {
             return None;
         }
         Some(self.join.borrow().clone())
+    }
+
+    /// Says why this machine has no link, if it was admitted and has had none for a while.
+    pub(crate) fn isolation_notice(&self) -> Option<Notice> {
+        self.isolation.borrow().clone()
     }
 
     /// Keeps telling the collectors of the requests to join that this machine has heard. They collect all, since in a

@@ -1,6 +1,11 @@
 //! The answer to a join request: one byte for its kind, then its content.
 
+use std::time::Duration;
+
 use groundswell_protocol::trust::names::to_note;
+use groundswell_protocol::wire::codec;
+
+use super::contacts::{CONTACTS_MAX, Contact};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
@@ -10,20 +15,39 @@ pub(super) enum Answer {
     Waiting {
         /// Whether the answering agent is a member itself.
         is_member: bool,
+        /// How long to wait before asking again, in whole seconds. Agents before 0.4 neither send nor read it.
+        pause: Option<Duration>,
     },
-    /// The machine may take part. The bytes are the fleet bundle, or empty on a guest's link.
-    Admitted(Vec<u8>),
+    /// The machine may take part.
+    Admitted {
+        /// The fleet bundle, or nothing on a guest's link.
+        bundle: Vec<u8>,
+        /// Other members to dial. Agents before 0.4 cannot read an answer that has any.
+        contacts: Vec<Contact>,
+    },
     Refused(String),
     /// The token is not for the answering agent's fleet.
     OtherFleet,
 }
 
 impl Answer {
+    pub(super) fn admitted(bundle: Vec<u8>) -> Self {
+        Self::Admitted { bundle, contacts: Vec::new() }
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         match self {
             Self::Busy => Vec::new(),
-            Self::Waiting { is_member } => vec![0, u8::from(*is_member)],
-            Self::Admitted(bundle) => [&[1], &bundle[..]].concat(),
+            Self::Waiting { is_member, pause: None } => vec![0, u8::from(*is_member)],
+            Self::Waiting { is_member, pause: Some(pause) } => {
+                vec![0, u8::from(*is_member), u8::try_from(pause.as_secs()).unwrap_or(u8::MAX)]
+            }
+            Self::Admitted { bundle, contacts } if contacts.is_empty() => [&[1], &bundle[..]].concat(),
+            Self::Admitted { bundle, contacts } => {
+                let contacts = codec::encode(contacts);
+                let length = u16::try_from(contacts.len()).expect("BUG: contacts are few and short");
+                [&[4], &length.to_le_bytes()[..], &contacts[..], &bundle[..]].concat()
+            }
             Self::Refused(why) => [&[2], why.as_bytes()].concat(),
             Self::OtherFleet => vec![3],
         }
@@ -31,11 +55,23 @@ impl Answer {
 
     pub(super) fn decode(bytes: &[u8]) -> Self {
         match bytes {
-            [0, member, ..] => Self::Waiting { is_member: *member == 1 },
-            [1, bundle @ ..] => Self::Admitted(bundle.to_vec()),
+            [0, member, rest @ ..] => {
+                let pause = rest.first().map(|seconds| Duration::from_secs(u64::from(*seconds)));
+                Self::Waiting { is_member: *member == 1, pause }
+            }
+            [1, bundle @ ..] => Self::admitted(bundle.to_vec()),
             [2, why @ ..] => Self::Refused(to_note(&String::from_utf8_lossy(why))),
             [3, ..] => Self::OtherFleet,
+            [4, rest @ ..] => Self::decode_with_contacts(rest).unwrap_or(Self::Busy),
             _ => Self::Busy,
         }
+    }
+
+    fn decode_with_contacts(bytes: &[u8]) -> Option<Self> {
+        let [low, high, rest @ ..] = bytes else { return None };
+        let length = usize::from(u16::from_le_bytes([*low, *high]));
+        let mut contacts: Vec<Contact> = codec::decode(rest.get(..length)?).ok()?;
+        contacts.truncate(CONTACTS_MAX);
+        Some(Self::Admitted { bundle: rest[length..].to_vec(), contacts })
     }
 }

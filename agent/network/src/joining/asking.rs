@@ -11,19 +11,22 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::{self, Either};
 use futures::stream::FuturesUnordered;
-use groundswell_api::network::JoinView;
+use groundswell_api::network::{JoinView, Notice};
 use groundswell_config::addresses::{Multiaddr, StreamAddress, address_of_peer, peer_addresses};
 use groundswell_protocol::facts::SignedFact;
-use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys;
+use groundswell_release::signed::Signed;
 use groundswell_storage::join_record::JoinRecord;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::answer::Answer;
+use super::contacts::AddressedRequest;
 use super::hearing::Hearing;
+use super::isolation::{self, Isolation};
 use crate::link::{Dialer, Link, other_transport, send_join_request};
 
 /// How often the next candidate is asked.
@@ -35,6 +38,8 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// A device pauses longer, since its line may be metered. A request is forgotten after twice this.
 const DEVICE_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The longest pause that a peer can ask for.
+const ADVISED_PAUSE_MAX: Duration = Duration::from_secs(45);
 const OTHER_FLEET_PAUSE: Duration = Duration::from_secs(120);
 const RESOLVE_EVERY: Duration = Duration::from_secs(5);
 /// How many problems the view lists before it leaves out further candidates.
@@ -51,6 +56,8 @@ type Outcome = io::Result<(NodeId, Answer)>;
 struct Candidate {
     due: Instant,
     outcome: Option<Outcome>,
+    /// The pause that it last asked for. It holds after a failure too, which may come from overload.
+    advised_pause: Duration,
 }
 
 /// The task that sends this machine's join requests.
@@ -60,6 +67,11 @@ pub struct Asking {
     link: Link,
     is_device: bool,
     view: watch::Sender<JoinView>,
+    /// Why this machine has no link, although it was admitted.
+    notice: watch::Sender<Option<Notice>>,
+    isolation: Isolation,
+    /// Named peers go first in every other round, so that a crowded local network does not delay them.
+    is_turn_of_named: bool,
     began: Instant,
     /// The addresses of the peers that were named.
     named: BTreeSet<Multiaddr>,
@@ -76,6 +88,7 @@ impl Asking {
         link: Link,
         is_device: bool,
         view: watch::Sender<JoinView>,
+        notice: watch::Sender<Option<Notice>>,
     ) -> Option<Self> {
         let record = hearing.record.clone()?;
         let now = Instant::now();
@@ -86,6 +99,9 @@ impl Asking {
             link,
             is_device,
             view,
+            notice,
+            isolation: Isolation::default(),
+            is_turn_of_named: false,
             began: now,
             named: BTreeSet::new(),
             unresolved: Vec::new(),
@@ -104,11 +120,13 @@ impl Asking {
         while !(self.is_device && self.hearing.is_enrolled()) {
             tokio::select! {
                 _ = rounds.tick() => {
+                    self.publish_isolation();
                     if in_flight.len() < IN_FLIGHT_MAX && let Some(address) = self.next_candidate(&in_flight).await {
                         in_flight.insert(address.clone());
                         let hearing = Arc::clone(&self.hearing);
                         let dialer = self.link.dialer().clone();
-                        asked.push(tokio::spawn(ask(hearing, dialer, self.record.clone(), address)));
+                        let own_addresses = self.addresses_to_tell(&address);
+                        asked.push(tokio::spawn(ask(hearing, dialer, self.record.clone(), address, own_addresses)));
                     }
                 }
                 Some(Ok((address, outcome))) = asked.next() => {
@@ -135,14 +153,45 @@ impl Asking {
         let now = Instant::now();
         self.candidates.retain(|address, _| known.contains(address));
         for address in known {
-            self.candidates.entry(address).or_insert(Candidate { due: self.began, outcome: None });
+            self.candidates.entry(address).or_insert(Candidate {
+                due: self.began,
+                outcome: None,
+                advised_pause: Duration::ZERO,
+            });
         }
+        self.is_turn_of_named = !self.is_turn_of_named;
         let due = self
             .candidates
             .iter()
             .filter(|(address, candidate)| candidate.due <= now && !in_flight.contains(address));
-        due.min_by_key(|(address, candidate)| (candidate.due, !self.named.contains(address)))
-            .map(|(address, _)| address.clone())
+        due.min_by_key(|(address, candidate)| {
+            let is_discovered = !self.named.contains(address);
+            (self.is_turn_of_named && is_discovered, candidate.due, is_discovered)
+        })
+        .map(|(address, _)| address.clone())
+    }
+
+    /// Returns this machine's addresses, unless nobody is to dial it or the candidate is known not to read them.
+    fn addresses_to_tell(&self, candidate: &Multiaddr) -> Option<Vec<String>> {
+        let last_outcome = &self.candidates.get(candidate)?.outcome;
+        let is_released_agent = matches!(last_outcome, Some(Ok((_, Answer::Waiting { pause: None, .. }))));
+        if is_released_agent || self.is_device || self.record.token.invitation.guest {
+            return None;
+        }
+        Some(self.link.own_addresses())
+    }
+
+    fn publish_isolation(&mut self) {
+        let is_alone = !self.is_device && self.link.connected().is_empty() && self.hearing.expects_links();
+        if !self.isolation.observe(is_alone, Instant::now()) {
+            self.notice.send_replace(None);
+            return;
+        }
+        let notice = isolation::explain(&self.view.borrow());
+        if self.notice.borrow().is_none() {
+            tracing::warn!("{}; {}", notice.what, notice.todo);
+        }
+        self.notice.send_replace(Some(notice));
     }
 
     /// Looks up the addresses of the named peers.
@@ -167,7 +216,7 @@ impl Asking {
         self.publish_view();
     }
 
-    /// On admission, gives the fleet's documents to the core and the peer's address to the link. Anybody may have
+    /// On admission, gives the fleet's documents to the core and members' addresses to the link. Anybody may have
     /// answered. The token's fleet id is what makes the documents trustworthy.
     async fn take_documents<F: Future>(
         &self,
@@ -175,8 +224,8 @@ impl Asking {
         outcome: Outcome,
         submit: &impl Fn(SignedFact) -> F,
     ) -> Outcome {
-        let Ok((node, Answer::Admitted(bytes))) = outcome else { return outcome };
-        let bundle = FleetBundle::decode(&bytes)
+        let Ok((node, Answer::Admitted { bundle, contacts })) = outcome else { return outcome };
+        let bundle = FleetBundle::decode(&bundle)
             .map_err(|why| io::Error::other(format!("its fleet documents cannot be used: {why}")))?;
         if bundle.fleet() != self.record.token.invitation.fleet {
             return Ok((node, Answer::OtherFleet));
@@ -184,12 +233,15 @@ impl Asking {
         for fact in bundle.facts() {
             submit(fact).await;
         }
+        for contact in contacts {
+            self.link.hint_addresses(contact.node, &contact.addresses);
+        }
         let both = other_transport(address).into_iter().chain([address.clone()]);
         self.link.learn_addresses(node, &both.map(|address| address.to_string()).collect::<Vec<_>>());
         if self.link.dialer().has_proxy() || other_transport(address).is_none() {
             self.link.prefer_address(node, address.clone());
         }
-        Ok((node, Answer::Admitted(Vec::new())))
+        Ok((node, Answer::admitted(Vec::new())))
     }
 
     fn pause(&self) -> Duration {
@@ -201,10 +253,20 @@ impl Asking {
     fn record_outcome(&mut self, address: Multiaddr, outcome: Outcome) {
         let pause = match &outcome {
             Ok((_, Answer::OtherFleet)) => OTHER_FLEET_PAUSE,
-            Ok((_, Answer::Busy | Answer::Refused(_) | Answer::Admitted(_))) => PAUSE_MAX.max(self.pause()),
+            Ok((_, Answer::Busy | Answer::Refused(_) | Answer::Admitted { .. })) => {
+                PAUSE_MAX.max(self.pause())
+            }
             Ok((_, Answer::Waiting { .. })) | Err(_) => self.pause(),
         };
-        self.candidates.insert(address, Candidate { due: Instant::now() + pause, outcome: Some(outcome) });
+        let advised_pause = match &outcome {
+            Ok((_, Answer::Waiting { pause, .. })) => pause.unwrap_or_default().min(ADVISED_PAUSE_MAX),
+            Ok((_, Answer::Busy)) | Err(_) => {
+                self.candidates.get(&address).map_or(Duration::ZERO, |before| before.advised_pause)
+            }
+            Ok(_) => Duration::ZERO,
+        };
+        let due = Instant::now() + with_jitter(pause.max(advised_pause));
+        self.candidates.insert(address, Candidate { due, outcome: Some(outcome), advised_pause });
         self.publish_view();
     }
 
@@ -220,7 +282,7 @@ impl Asking {
             let address =
                 StreamAddress::of(address).map_or_else(|| address.to_string(), |stream| stream.to_string());
             match &candidate.outcome {
-                Some(Ok((node, Answer::Admitted(_) | Answer::Waiting { is_member: true }))) => {
+                Some(Ok((node, Answer::Admitted { .. } | Answer::Waiting { is_member: true, .. }))) => {
                     view.heard_by = Some(*node);
                     view.heard_by_member = true;
                 }
@@ -254,28 +316,55 @@ async fn ask(
     dialer: Dialer,
     record: JoinRecord,
     address: Multiaddr,
+    own_addresses: Option<Vec<String>>,
 ) -> (Multiaddr, Outcome) {
     let asked = async {
         let sender = keys::generate().map_err(io::Error::other)?;
-        let request = codec::encode(&hearing.request(&record, sender.public()));
-        let tcp = std::pin::pin!(send_join_request(&dialer, address.clone(), sender.seed(), &request));
+        let request = hearing.request(&record, sender.public());
+        let send = |to| send_in_either_form(&dialer, to, &sender, &request, own_addresses.as_deref());
+        let tcp = std::pin::pin!(send(address.clone()));
         let quic = std::pin::pin!(async {
             let address = other_transport(&address).ok_or(io::ErrorKind::Unsupported)?;
             sleep(QUIC_DELAY).await;
-            send_join_request(&dialer, address, sender.seed(), &request).await
+            send(address).await
         });
         // TCP's error says more.
-        let (node, answer) = match future::select(tcp, quic).await {
+        let answered = match future::select(tcp, quic).await {
             Either::Left((Ok(answered), _)) | Either::Right((Ok(answered), _)) => answered,
             Either::Left((Err(error), quic)) => {
                 timeout(QUIC_WAIT_AFTER_TCP, quic).await.ok().and_then(Result::ok).ok_or(error)?
             }
             Either::Right((Err(_), tcp)) => tcp.await?,
         };
-        Ok((node, Answer::decode(&answer)))
+        Ok(answered)
     };
     let outcome = asked.await;
     (address, outcome)
+}
+
+/// Sends the request with this machine's addresses, and again without them if the agent cannot read that.
+pub(super) async fn send_in_either_form(
+    dialer: &Dialer,
+    to: Multiaddr,
+    sender: &KeyPair,
+    request: &Signed,
+    own_addresses: Option<&[String]>,
+) -> Outcome {
+    let decode = |(node, answer): (NodeId, Vec<u8>)| (node, Answer::decode(&answer));
+    if let Some(addresses) = own_addresses {
+        let addressed = AddressedRequest { request: request.clone(), addresses: addresses.to_vec() };
+        match send_join_request(dialer, to.clone(), sender.seed(), &codec::encode(&addressed)).await {
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
+            answered => return answered.map(decode),
+        }
+    }
+    send_join_request(dialer, to, sender.seed(), &codec::encode(request)).await.map(decode)
+}
+
+/// Shortens a pause by up to a quarter, so that machines that started together do not keep asking together.
+fn with_jitter(pause: Duration) -> Duration {
+    let thousandths = getrandom::u32().unwrap_or(0) % 250;
+    pause - pause * thousandths / 1_000
 }
 
 fn tcp_address(socket: std::net::SocketAddr) -> Multiaddr {

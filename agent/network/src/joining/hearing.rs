@@ -15,16 +15,19 @@ use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::joining::{BadToken, Machine, Request};
+use groundswell_release::joining::{BadToken, Invitation, Machine, Request};
 use groundswell_release::signed::Signed;
 use groundswell_storage::join_record::JoinRecord;
 use groundswell_units::clock::unix_seconds;
 
 use super::Documents;
 use super::answer::Answer;
+use super::contacts::{Newcomers, ReceivedRequest};
 use crate::link::JoinHandler;
 
 const WAITING_MAX: usize = 4_096;
+/// The pace that all waiting machines together are asked to keep, since each request costs a handshake.
+const REQUESTS_PER_SECOND: usize = 100;
 /// How many requests beyond a token's number are listed, so that the operator can see them and choose.
 const SURPLUS_MAX: usize = 16;
 const FORGET_AFTER: Duration = Duration::from_secs(120);
@@ -47,6 +50,7 @@ pub struct Hearing {
 struct Lists {
     waiting: BTreeMap<NodeId, WaitingEntry>,
     guests: BTreeMap<NodeId, Guest>,
+    newcomers: Newcomers,
 }
 
 struct WaitingEntry {
@@ -89,7 +93,7 @@ impl Hearing {
     /// Returns the requests that the collectors have not had lately, and marks them as passed on.
     pub fn take_due(&self) -> Vec<Waiting> {
         let mut due = Vec::new();
-        for entry in self.lists().waiting.values_mut() {
+        for entry in self.current_lists().waiting.values_mut() {
             if entry.pass_on_at.is_some_and(|at| at <= entry.heard_at) {
                 entry.pass_on_at = Some(Instant::now() + PASS_ON_EVERY);
                 due.push(entry.waiting.clone());
@@ -122,6 +126,17 @@ impl Hearing {
     /// Returns whether this machine is in the census.
     pub fn is_enrolled(&self) -> bool {
         self.is_member(&self.identity.public())
+    }
+
+    /// Returns whether this machine is in the census, together with another that is always on.
+    pub(super) fn expects_links(&self) -> bool {
+        let own = self.identity.public();
+        let Some(bundle) = self.bundle() else { return false };
+        let Some(census) = bundle.census() else { return false };
+        if census.member(&own).is_none() {
+            return false;
+        }
+        census.always_on().any(|member| member.node != own)
     }
 
     /// This machine's request, for a connection with the key `sender`.
@@ -159,13 +174,13 @@ impl Hearing {
     }
 
     /// Chooses the answer to a request, and lists its machine as waiting or as a guest.
-    fn decide(&self, request: Request, waiting: Waiting) -> Answer {
+    fn decide(&self, request: Request, waiting: Waiting, addresses: Option<Vec<String>>) -> Answer {
         let is_enrolled = self.is_enrolled();
         let now = Instant::now();
         match self.check_token(&request) {
             Err(BadToken::OtherFleet) => Answer::OtherFleet,
             // Its token may have expired since it was admitted.
-            _ if self.is_member(&request.machine.node) => self.admitted_with_documents(),
+            _ if self.is_member(&request.machine.node) => self.welcome(request.machine.node, addresses),
             Err(why) if is_enrolled => Answer::Refused(why.to_string()),
             Ok(()) if !request.invitation.guest => {
                 self.add_waiting(WaitingEntry { request, waiting, heard_at: now, pass_on_at: Some(now) })
@@ -184,14 +199,8 @@ impl Hearing {
                 entry.pass_on_at = before.pass_on_at.or(entry.pass_on_at);
             }
         } else {
-            self.forget_old(&mut lists);
-            let with_same_token =
-                lists.waiting.values().filter(|other| other.request.invitation.key == invitation.key).count();
-            if with_same_token >= SURPLUS_MAX.saturating_add(invitation.machines as usize) {
-                return Answer::Refused(BadToken::UsedUp.to_string());
-            }
-            if lists.waiting.len() >= WAITING_MAX {
-                return Answer::Busy;
+            if let Some(refusal) = self.refuse_if_full(&mut lists, invitation) {
+                return refusal;
             }
             tracing::info!(
                 node = machine.node.short(),
@@ -200,7 +209,36 @@ impl Hearing {
             );
         }
         lists.waiting.insert(machine.node, entry);
-        Answer::Waiting { is_member: self.is_enrolled() }
+        let pause = Duration::from_secs((lists.waiting.len() / REQUESTS_PER_SECOND) as u64);
+        Answer::Waiting { is_member: self.is_enrolled(), pause: Some(pause) }
+    }
+
+    /// Returns the answer for one more machine, if its token or the list has no room.
+    fn refuse_if_full(&self, lists: &mut Lists, invitation: &Invitation) -> Option<Answer> {
+        let token_max = SURPLUS_MAX.saturating_add(invitation.machines as usize);
+        // Otherwise each machine of a crowd would cost a pass over all others.
+        if lists.waiting.len() < token_max.min(WAITING_MAX) {
+            return None;
+        }
+        self.forget_old(lists);
+        let with_same_token =
+            lists.waiting.values().filter(|other| other.request.invitation.key == invitation.key).count();
+        if with_same_token >= token_max {
+            return Some(Answer::Refused(BadToken::UsedUp.to_string()));
+        }
+        if lists.waiting.len() >= WAITING_MAX {
+            return Some(Answer::Busy);
+        }
+        None
+    }
+
+    /// Gives a member the documents, and trades its addresses for those of others.
+    fn welcome(&self, node: NodeId, addresses: Option<Vec<String>>) -> Answer {
+        let bundle = self.encoded_bundle();
+        let Some(addresses) = addresses else { return Answer::admitted(bundle) };
+        let mut contacts = self.lists().newcomers.introduce(node, addresses, Instant::now());
+        contacts.retain(|contact| self.is_member(&contact.node));
+        Answer::Admitted { bundle, contacts }
     }
 
     /// Accepts a guest, unless its token or this member has too many.
@@ -220,14 +258,14 @@ impl Hearing {
         // Under a temporary key the guest only asks for the documents. Under its own, it asks for a link.
         if request.sender != node {
             drop(lists);
-            return self.admitted_with_documents();
+            return Answer::admitted(self.encoded_bundle());
         }
         lists.guests.insert(node, Guest { request, heard_at: Instant::now(), is_linked: false });
-        Answer::Admitted(Vec::new())
+        Answer::admitted(Vec::new())
     }
 
-    fn admitted_with_documents(&self) -> Answer {
-        Answer::Admitted(self.bundle().map(|bundle| bundle.encode()).unwrap_or_default())
+    fn encoded_bundle(&self) -> Vec<u8> {
+        self.bundle().map(|bundle| bundle.encode()).unwrap_or_default()
     }
 
     fn lists(&self) -> MutexGuard<'_, Lists> {
@@ -243,19 +281,20 @@ impl Hearing {
 
     fn forget_old(&self, lists: &mut Lists) {
         lists.waiting.retain(|node, entry| entry.heard_at.elapsed() < FORGET_AFTER && !self.is_member(node));
+        lists.newcomers.forget_old(Instant::now());
         lists.guests.retain(|_, guest| guest.is_linked || guest.heard_at.elapsed() < LINK_TIMEOUT);
     }
 }
 
 impl JoinHandler for Hearing {
     fn answer(&self, sender: NodeId, from: Option<IpAddr>, request: &[u8]) -> Option<Vec<u8>> {
-        let signed = codec::decode(request).ok()?;
+        let ReceivedRequest { signed, addresses } = ReceivedRequest::decode(request)?;
         let request = Request::open(&signed).filter(|request| request.sender == sender)?;
         // A machine may be its own peer.
         if request.machine.node == self.identity.public() {
             return Some(Answer::Busy.encode());
         }
-        Some(self.decide(request, Waiting { request: signed, from }).encode())
+        Some(self.decide(request, Waiting { request: signed, from }, addresses).encode())
     }
 
     fn is_guest(&self, node: &NodeId) -> bool {

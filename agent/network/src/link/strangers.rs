@@ -42,9 +42,10 @@ const LONG_TIMEOUT: Duration = Duration::from_secs(120);
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 /// The period over which join requests are counted.
 const WINDOW: Duration = Duration::from_secs(5);
-/// Requests that are read in one window. A whole site may be behind one address.
-const PER_ADDRESS_MAX: u32 = 50;
-const PER_WINDOW_MAX: u32 = 250;
+/// Requests that are read in one window. A whole site may be behind one address, so this is twice the pace that a crowd
+/// of waiting machines is asked to keep.
+const PER_ADDRESS_MAX: u32 = 1_000;
+const PER_WINDOW_MAX: u32 = 2_000;
 
 /// Decides on join requests. The link only carries their bytes.
 pub trait JoinHandler: Send + Sync + 'static {
@@ -199,6 +200,7 @@ impl Screening {
 #[derive(Default)]
 struct RateLimiter {
     since: Option<Instant>,
+    total: u32,
     counts: BTreeMap<Option<IpAddr>, u32>,
 }
 
@@ -208,7 +210,7 @@ impl RateLimiter {
         if self.since.is_none_or(|since| now >= since + WINDOW) {
             *self = Self { since: Some(now), ..Self::default() };
         }
-        if self.counts.values().sum::<u32>() >= PER_WINDOW_MAX {
+        if self.total >= PER_WINDOW_MAX {
             return false;
         }
         let count = self.counts.entry(from.map(network_of)).or_default();
@@ -216,12 +218,14 @@ impl RateLimiter {
             return false;
         }
         *count += 1;
+        self.total += 1;
         true
     }
 }
 
 /// Sends a request to whoever listens at `address`, over a connection of its own with the key of `seed`. Returns who
-/// answered, and the answer: an empty one if that node hears too many.
+/// answered, and the answer: an empty one if that node hears too many. The error is `Unsupported` if an agent is there,
+/// but gives no answer.
 pub async fn send_join_request(
     dialer: &Dialer,
     address: Multiaddr,
@@ -229,9 +233,9 @@ pub async fn send_join_request(
     request: &[u8],
 ) -> io::Result<(NodeId, Vec<u8>)> {
     let (peer, mut muxer) = connect(dialer, address, seed).await?;
-    let answer = ask_to_join(&mut muxer, request)
-        .await
-        .map_err(|_| io::Error::other("it takes no join requests, and may be older than 0.2"))?;
+    let answer = ask_to_join(&mut muxer, request).await.map_err(|_| {
+        io::Error::new(io::ErrorKind::Unsupported, "it takes no join requests, and may be older than 0.2")
+    })?;
     let _ = timeout(CLOSE_TIMEOUT, muxer.close()).await;
     Ok((node_of(&peer).ok_or(io::ErrorKind::InvalidData)?, answer))
 }
@@ -268,7 +272,9 @@ mod tests {
         let mut limiter = RateLimiter::default();
         let now = Instant::now();
         let mut heard = |host: u8, at| {
-            (0..1_000).map(|_| u32::from(limiter.allow(Some([10, 0, 0, host].into()), at))).sum::<u32>()
+            (0..PER_WINDOW_MAX)
+                .map(|_| u32::from(limiter.allow(Some([10, 0, 0, host].into()), at)))
+                .sum::<u32>()
         };
         assert_eq!(heard(0, now), PER_ADDRESS_MAX);
         assert_eq!((1..100).map(|host| heard(host, now)).sum::<u32>(), PER_WINDOW_MAX - PER_ADDRESS_MAX);

@@ -155,12 +155,15 @@ impl Admitted {
     pub fn check(&self, Request { machine, invitation, .. }: &Request) -> Result<(), BadToken> {
         let used_this_token = |entry: &&Entry| entry.token == invitation.key;
         if self.entries.get(&machine.node).filter(used_this_token).is_some() {
-            Err(BadToken::Retired)
-        } else if self.entries.values().filter(used_this_token).count() >= invitation.machines as usize {
-            Err(BadToken::UsedUp)
-        } else {
-            Ok(())
+            return Err(BadToken::Retired);
         }
+        let uses_max = invitation.machines as usize;
+        // The first condition spares each machine of a large first admission a pass over all others.
+        if self.entries.len() >= uses_max && self.entries.values().filter(used_this_token).count() >= uses_max
+        {
+            return Err(BadToken::UsedUp);
+        }
+        Ok(())
     }
 
     /// Records that the request's machine was admitted with its token.
