@@ -327,6 +327,14 @@ pub struct Counters {
     pub egress_beyond_bytes: u64,
     /// Remaining budget over all releases.
     pub egress_left_bytes: u64,
+    /// This machine's frames that found no way to their member, or no room in a queue.
+    pub frames_dropped: u64,
+    /// Packets that were passed on for other members.
+    pub packets_relayed: u64,
+    /// Links that were closed to make room for others.
+    pub links_evicted: u64,
+    /// Links that were refused for want of room.
+    pub links_refused: u64,
     /// Links that are up.
     pub links: u64,
     /// Memory of the agent's own process.

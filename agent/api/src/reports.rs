@@ -2,6 +2,7 @@
 //!
 //! A machine tells its [`Trouble`] at once. The rest is asked for while somebody looks, so a fleet that is well sends nothing.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use groundswell_protocol::facts::RolloutId;
@@ -21,12 +22,26 @@ use crate::network::Route;
 #[serde(default)]
 pub struct FleetHealth {
     pub troubles: Vec<Trouble>,
-    /// The members' reports, sorted by node. These and `unanswered` are sent only with `?fleet`.
+    /// The members' reports, sorted by node. These and all that follows are sent only with `?fleet`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reports: Vec<MachineReport>,
-    /// Members that were asked for a report in vain, other than those whose agent is too old for one.
+    /// Members that were asked for a report in vain, other than those whose agent is too old for one. In a large
+    /// fleet, also those that their watcher has lost. Sorted by node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unanswered: Vec<Unanswered>,
+    /// Members whose agent is too old for a fleet of this size, sorted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outdated: Vec<NodeId>,
+    /// How many members of a large fleet have neither answered nor failed to yet. Their figures are missing.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub unreported: usize,
+    /// No collector can speak for the `unreported` members either, so they may be dead or ill.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_uncertain: bool,
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 impl FleetHealth {
@@ -112,6 +127,28 @@ pub struct Change {
 pub struct Troubles {
     pub unix_ms: u64,
     pub all: Vec<Trouble>,
+}
+
+/// What one watcher has found out about other members, or a collector from all watchers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Findings {
+    /// The members that do not answer, each with the milliseconds for which it has not.
+    pub silent: BTreeMap<NodeId, u64>,
+    /// The members whose agent is too old for a fleet of this size.
+    pub outdated: BTreeSet<NodeId>,
+    /// Without this, further members may be silent.
+    pub is_complete: bool,
+}
+
+/// All that a collector was told.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Collected {
+    #[serde(flatten)]
+    pub troubles: Troubles,
+    /// Agents before 0.4 have none.
+    #[serde(default)]
+    pub findings: Findings,
 }
 
 /// What a machine answers when it is asked how it fares.

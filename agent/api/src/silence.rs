@@ -1,6 +1,6 @@
 //! When a member counts as silent, from one agent's status.
 
-use groundswell_protocol::bounds::{BEACON_IDLE, JURY_MAX};
+use groundswell_protocol::bounds::{BEACON_IDLE, DIRECT_FLEET_MAX, JURY_MAX};
 use groundswell_protocol::node::status::{MemberStatus, Status};
 
 /// A member is silent after the time in which an idle machine sends two beacons, its signs of life.
@@ -12,7 +12,13 @@ pub const SILENT_AFTER_MS: u64 = 2 * BEACON_IDLE.0;
 /// may be neither heard nor linked, and yet at work.
 pub fn hears_all(status: &Status) -> bool {
     let is_device = status.check_in.is_some();
-    !is_device && !has_drawn_jury(status)
+    !is_device && !lacks_beacons(status)
+}
+
+/// Whether the fleet is so large that beacons go to juries only.
+pub fn lacks_beacons(status: &Status) -> bool {
+    let mut always_on = status.members.iter().filter(|member| !member.enrolment.is_device());
+    always_on.nth(DIRECT_FLEET_MAX).is_some() || has_drawn_jury(status)
 }
 
 fn has_drawn_jury(status: &Status) -> bool {

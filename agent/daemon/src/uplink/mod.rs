@@ -145,9 +145,11 @@ impl UplinkLimits {
             egress_sent_bytes: budgets.iter().map(|budget| budget.sent_bytes).sum(),
             egress_beyond_bytes: budgets.iter().map(|budget| budget.beyond_bytes).sum(),
             egress_left_bytes: budgets.iter().map(|budget| budget.left_bytes).sum(),
+            frames_dropped: traffic.frames_dropped,
             links: self.link.connected().len() as u64,
             resident_bytes: usage.resident_bytes,
             cpu_ms: u64::try_from(usage.cpu.as_millis()).unwrap_or(u64::MAX),
+            ..Counters::default()
         }
     }
 }
