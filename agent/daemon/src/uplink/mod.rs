@@ -10,6 +10,7 @@ use groundswell_network::courtesy::{BackgroundLimit, Uplink};
 use groundswell_network::link::Link;
 use groundswell_network::streams::start_background_limit;
 use groundswell_network::transfer::Transfer;
+use groundswell_protocol::bounds::FULL_MESH_MAX;
 use groundswell_protocol::identity::NodeId;
 use groundswell_running::own_usage;
 use groundswell_units::clock::unix_ms;
@@ -73,6 +74,11 @@ impl UplinkLimits {
             tracing::info!("The caps on pieces are now {}.", caps.describe());
             self.caps = caps;
         }
+    }
+
+    /// Whether one more member of the site matters at once. Finding them all is too much for each link of a large fleet.
+    pub(crate) fn knows_few_of_site(&self) -> bool {
+        self.site_members.len() < FULL_MESH_MAX
     }
 
     /// Tells the transfer if the site's members have changed.
@@ -146,10 +152,12 @@ impl UplinkLimits {
             egress_beyond_bytes: budgets.iter().map(|budget| budget.beyond_bytes).sum(),
             egress_left_bytes: budgets.iter().map(|budget| budget.left_bytes).sum(),
             frames_dropped: traffic.frames_dropped,
+            packets_relayed: traffic.packets_relayed,
+            links_evicted: traffic.links_evicted,
+            links_refused: traffic.links_refused,
             links: self.link.connected().len() as u64,
             resident_bytes: usage.resident_bytes,
             cpu_ms: u64::try_from(usage.cpu.as_millis()).unwrap_or(u64::MAX),
-            ..Counters::default()
         }
     }
 }

@@ -16,6 +16,10 @@ use super::traces::trace_id;
 
 /// Writes an event to the log.
 pub fn log_event(event: &Event, signed_by: &[SignedBy]) {
+    // A juror sees every vote, and must not word those that nobody reads.
+    if level_of(event) == Level::DEBUG && !tracing::enabled!(target: "groundswell", Level::DEBUG) {
+        return;
+    }
     let signed_by = if signed_by.is_empty() { None } else { Some(describe_signers(signed_by)) };
     let signed_by = signed_by.as_deref();
     let message = describe_event(event);

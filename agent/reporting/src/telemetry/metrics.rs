@@ -163,13 +163,14 @@ mod tests {
         let counters =
             Counters { uploaded_bytes: 7, resident_bytes: 9, cpu_ms: 1_500, ..Counters::default() };
         metrics.set_counters(&counters);
-        metrics.set_counters(&Counters { uploaded_bytes: 5, ..counters });
+        metrics.set_counters(&Counters { uploaded_bytes: 5, links_refused: 2, ..counters });
         let text = metrics.render();
         for line in [
             "groundswell_votes_total{case=\"healthy\"} 2",
             "groundswell_votes_total{case=\"failed_recovered\"} 1",
             "groundswell_census_members 12",
             "groundswell_uploaded_bytes_total 7",
+            "groundswell_links_refused_total 2",
             "groundswell_resident_bytes 9",
             "groundswell_cpu_seconds_total 1.5",
             "# HELP groundswell_openings Times that more ranks were opened.",

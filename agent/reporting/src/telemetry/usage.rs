@@ -22,6 +22,10 @@ pub(super) struct UsageMetrics {
     egress_beyond: Counter,
     egress_left: Gauge,
     offences: CaseCounters,
+    frames_dropped: Counter,
+    packets_relayed: Counter,
+    links_evicted: Counter,
+    links_refused: Counter,
     links: Gauge,
     resident: Gauge,
     cpu: Counter<f64, std::sync::atomic::AtomicU64>,
@@ -54,6 +58,22 @@ impl UsageMetrics {
         );
         registry.register("egress_left_bytes", "Remaining egress budget", self.egress_left.clone());
         registry.register("piece_offences", "Piece protocol violations by peers", self.offences.clone());
+        registry.register(
+            "frames_dropped",
+            "Own frames that found no way or no room",
+            self.frames_dropped.clone(),
+        );
+        registry.register(
+            "packets_relayed",
+            "Packets passed on for other members",
+            self.packets_relayed.clone(),
+        );
+        registry.register(
+            "links_evicted",
+            "Links closed to make room for others",
+            self.links_evicted.clone(),
+        );
+        registry.register("links_refused", "Links refused for want of room", self.links_refused.clone());
         registry.register("links", "Links to peers that are up", self.links.clone());
         registry.register("resident_bytes", "Memory of the agent's process", self.resident.clone());
         registry.register("cpu_seconds", "Processor time of the agent's process", self.cpu.clone());
@@ -68,6 +88,10 @@ impl UsageMetrics {
         raise_to(&self.corrupt_pieces, counters.corrupt_pieces);
         raise_to(&self.egress_sent, counters.egress_sent_bytes);
         raise_to(&self.egress_beyond, counters.egress_beyond_bytes);
+        raise_to(&self.frames_dropped, counters.frames_dropped);
+        raise_to(&self.packets_relayed, counters.packets_relayed);
+        raise_to(&self.links_evicted, counters.links_evicted);
+        raise_to(&self.links_refused, counters.links_refused);
         self.egress_left.set(i64::try_from(counters.egress_left_bytes).unwrap_or(i64::MAX));
         self.links.set(i64::try_from(counters.links).unwrap_or(i64::MAX));
         self.resident.set(i64::try_from(counters.resident_bytes).unwrap_or(i64::MAX));
