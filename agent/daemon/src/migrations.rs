@@ -13,7 +13,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use groundswell_api::calls::{Caller as _, request};
 use groundswell_components::jobs::OneOffError;
 use groundswell_protocol::committee::Committee;
@@ -24,6 +27,7 @@ use groundswell_protocol::node::{DriverError, Event};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_storage::copies::blocking;
 use tokio::sync::mpsc;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -31,6 +35,10 @@ use crate::duties::{self, Grantor, Job, Lease};
 use crate::mailbox::{Mailbox, Request};
 use crate::membership::Membership;
 use crate::peers::Peers;
+
+/// How many grantors one look tries, and the pause before each next one.
+const LOOKS_MAX: u32 = 4;
+const LOOK_STAGGER: Duration = Duration::from_millis(700);
 
 /// This machine's two roles in migrations: it wants their outcomes, and it grants leases to others. Clones share it.
 #[derive(Clone)]
@@ -131,6 +139,28 @@ struct MigrationJob {
 }
 
 impl MigrationJob {
+    /// Asks one grantor how the migration stands, and the next ones while that is silent. Any answer will do, and
+    /// without one this machine would claim the lease from all, as would many others of its wave.
+    async fn look(&self, first: NodeId, call: &request::Migration) -> Option<Standing> {
+        let mut grantors = self.peers.committee(Committee::DutyGrantors);
+        let place = grantors.iter().position(|node| *node == first)?;
+        grantors.rotate_left(place);
+
+        let mut replies = FuturesUnordered::new();
+        for (turn, node) in (0..LOOKS_MAX).zip(grantors) {
+            replies.push(async move {
+                sleep(LOOK_STAGGER * turn).await;
+                self.peers.ask(node, call).await
+            });
+        }
+        while let Some(reply) = replies.next().await {
+            if let Ok(standing) = reply {
+                return Some(standing);
+            }
+        }
+        None
+    }
+
     /// Makes one attempt, and tells the core if that has found an outcome.
     async fn attempt(self, grantors: Vec<NodeId>, abort: CancellationToken) {
         let outcome = match duties::attempt(&self, grantors, abort).await {
@@ -151,6 +181,9 @@ impl Job for MigrationJob {
             token: request.token,
             step: request.step.clone(),
         };
+        if request.step == duty::Step::Look {
+            return self.look(request.grantor, &call).await;
+        }
         self.peers.ask(request.grantor, &call).await.ok()
     }
 
@@ -167,11 +200,9 @@ impl Job for MigrationJob {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use groundswell_api::calls::{Call, Request as _};
     use groundswell_protocol::digest::Digest;
-    use tokio::time::{sleep, timeout};
+    use tokio::time::timeout;
 
     use super::*;
     use crate::mailbox::respond;
@@ -220,6 +251,18 @@ mod tests {
         assert!(matches!(second_loop.recv().await, Some(Request::Migrated(_, Ok(())))));
         sleep(Duration::from_secs(60)).await;
         assert!(first_loop.is_empty(), "there was one attempt");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_look_goes_past_dead_grantors() {
+        let members = TestMembers::new(5);
+        let ended = |_| std::future::ready(request::Migration::answer(&Standing::Ended(Ok(()))));
+        members.network.serve(members.node(1), ended);
+        let migration =
+            Migration { component: web(), rollout: RolloutId(Digest([1; 32])), ring: String::new() };
+        let call = request::Migration { migration: migration.clone(), token: 1, step: duty::Step::Look };
+        let job = MigrationJob { migration, peers: members.peers(2), mailbox: Mailbox::new().0 };
+        assert_eq!(job.look(members.node(4), &call).await, Some(Standing::Ended(Ok(()))));
     }
 
     #[tokio::test]
