@@ -1,18 +1,18 @@
 //! When a member counts as silent, from one agent's status.
 
 use groundswell_protocol::bounds::{BEACON_IDLE, DIRECT_FLEET_MAX, JURY_MAX};
-use groundswell_protocol::node::status::{MemberStatus, Status};
+use groundswell_protocol::node::status::{MemberStatus, Status, Watched};
 
 /// A member is silent after the time in which an idle machine sends two beacons, its signs of life.
 pub const SILENT_AFTER_MS: u64 = 2 * BEACON_IDLE.0;
 
 /// Whether this agent would hear every member that runs.
 ///
-/// A device does not. Nor does any machine of a fleet so large that its jury is drawn from the electors: there a member
-/// may be neither heard nor linked, and yet at work.
+/// A device does not. In a large fleet a member may be neither heard nor linked, and yet at work, so there it takes the
+/// word of a collector.
 pub fn hears_all(status: &Status) -> bool {
     let is_device = status.check_in.is_some();
-    !is_device && !lacks_beacons(status)
+    !is_device && (status.watch == Some(Watched::All) || !lacks_beacons(status))
 }
 
 /// Whether the fleet is so large that beacons go to juries only.
@@ -30,12 +30,15 @@ fn has_drawn_jury(status: &Status) -> bool {
 /// Returns for how long a member has been silent, or `None` if the agent cannot tell. One that was never heard has been
 /// silent for the `running_ms` of the agent.
 pub fn silent_for_ms(status: &Status, member: &MemberStatus, running_ms: u64) -> Option<u64> {
-    if !hears_all(status) {
+    if status.watch.is_none() && !hears_all(status) {
         return None;
     }
     // A device may be off, so it is never silent.
     if member.linked || member.enrolment.is_device() || member.enrolment.node == status.node {
         return Some(0);
+    }
+    if status.watch.is_some() {
+        return member.silent_ms;
     }
     Some(member.silent_ms.unwrap_or(running_ms))
 }

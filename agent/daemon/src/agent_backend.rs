@@ -67,6 +67,7 @@ impl Backend for AgentBackend {
         };
         status.swarm.choices.retain(|choice| was_built(choice, &status.node));
         complete_placement(&self.peers, &mut status.node.placement).await;
+        self.health.mark_silence(&mut status.node);
         correct_beacons(&mut status);
         status
     }
@@ -74,6 +75,7 @@ impl Backend for AgentBackend {
     async fn fleet_status(&self) -> AgentStatus {
         let (health, mut status) = tokio::join!(self.health.ask_all(), self.status());
         status.health = health;
+        self.health.mark_silence(&mut status.node);
         correct_beacons(&mut status);
         status
     }

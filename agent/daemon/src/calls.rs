@@ -20,6 +20,7 @@ use tokio::time::timeout;
 
 use crate::blobs::Blobs;
 use crate::copies::Copies;
+use crate::datagrams::Inbox;
 use crate::discovery::Discovery;
 use crate::health::Exchange;
 use crate::mailbox::{Mailbox, Request};
@@ -28,9 +29,12 @@ use crate::migrations::Migrations;
 use crate::orders::Orders;
 use crate::peers::{MESSAGE_TIMEOUT, Peers, write_message};
 use crate::platform;
+use crate::tunnels::Tunnels;
 
 /// How many calls of other members are served at once.
 const CALLS_MAX: usize = 64;
+/// The same for calls through tunnels. They are small, and a whole wave may make one at the same moment.
+const TUNNELLED_CALLS_MAX: usize = 1_024;
 /// One member gets only a part of the calls and of the memory, so that it cannot shut the others out.
 const PER_MEMBER_MAX: usize = 16;
 const PER_MEMBER_BYTES_MAX: usize = message::MEMORY_MAX / 4 * 3;
@@ -61,25 +65,48 @@ struct OpenCall {
 }
 
 impl CallServer {
-    /// Serves the calls of other members. Those of strangers, and those beyond the limits, are dropped.
+    /// Serves the calls that other members make over links.
     pub(crate) async fn serve_members(self: Arc<Self>, link: Link) {
         let Some(mut incoming) = link.accept_calls() else { return };
-        let mut open: Vec<OpenCall> = Vec::new();
+        let mut open = Vec::new();
         while let Some((caller, stream)) = incoming.recv().await {
-            open.retain(|call| !call.task.is_finished());
-            let from_caller: Vec<&OpenCall> = open.iter().filter(|call| call.caller == caller).collect();
-            let has_room = open.len() < CALLS_MAX && from_caller.len() < PER_MEMBER_MAX;
-            if !has_room || !self.peers.is_member(&caller) {
-                continue;
-            }
-
-            let budget = match from_caller.first() {
-                Some(call) => call.budget.clone(),
-                None => MEMORY.part(PER_MEMBER_BYTES_MAX),
-            };
-            let task = tokio::spawn(Arc::clone(&self).serve(caller, Box::new(stream), budget.clone()));
-            open.push(OpenCall { caller, budget, task });
+            self.admit(caller, Box::new(stream), &mut open, CALLS_MAX);
         }
+    }
+
+    /// Runs the tunnels, and serves the calls that come through them.
+    pub(crate) async fn serve_tunnels(self: Arc<Self>, tunnels: Tunnels, inbox: Inbox) {
+        let (accepted, mut incoming) = mpsc::channel(CALLS_MAX);
+        let serving = async {
+            let mut open = Vec::new();
+            while let Some((caller, stream)) = incoming.recv().await {
+                self.admit(caller, stream, &mut open, TUNNELLED_CALLS_MAX);
+            }
+        };
+        tokio::join!(serving, tunnels.run(inbox, |node| self.peers.is_member(node), accepted));
+    }
+
+    /// Begins to serve a call. Those of strangers, and those beyond the limits, are dropped.
+    fn admit(
+        self: &Arc<Self>,
+        caller: NodeId,
+        stream: PieceStream,
+        open: &mut Vec<OpenCall>,
+        open_max: usize,
+    ) {
+        open.retain(|call| !call.task.is_finished());
+        let from_caller: Vec<&OpenCall> = open.iter().filter(|call| call.caller == caller).collect();
+        let has_room = open.len() < open_max && from_caller.len() < PER_MEMBER_MAX;
+        if !has_room || !self.peers.is_member(&caller) {
+            return;
+        }
+
+        let budget = match from_caller.first() {
+            Some(call) => call.budget.clone(),
+            None => MEMORY.part(PER_MEMBER_BYTES_MAX),
+        };
+        let task = tokio::spawn(Arc::clone(self).serve(caller, stream, budget.clone()));
+        open.push(OpenCall { caller, budget, task });
     }
 
     /// Serves the calls that this agent makes to itself.
@@ -194,6 +221,10 @@ impl CallServer {
             Call::Troubled { troubles } => {
                 self.health.take_troubles(caller, troubles);
                 request::Troubled::answer(&())
+            }
+            Call::Found { findings } => {
+                self.health.take_findings(caller, findings);
+                request::Found::answer(&())
             }
             Call::Troubles => request::Troubles::answer(&self.health.collected()),
             Call::Past { component, period } => {

@@ -7,13 +7,14 @@ use std::io;
 
 use futures::future::BoxFuture;
 use groundswell_api::calls::{Answers, Caller as _, Transport, request};
-use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::committee::Committee;
 use groundswell_protocol::identity::NodeId;
 use groundswell_reporting::notifications::claims::Witnesses;
 
-use crate::peers::Peers;
+use crate::peers::{Peers, SMALL_FLEET_MAX};
 
+/// The first members of a large fleet never stand by. They are few, since each keeps asking the collectors.
+const SENDERS: usize = 16;
 /// How many linked members are asked whether they have a receiver.
 const PEERS_ASKED: usize = 8;
 /// How many of them show that most machines have it. It must be high, since a few senders are often the bootstrap
@@ -48,8 +49,10 @@ impl Witnesses for Claims {
     }
 
     async fn stands_by(&self, receiver: &str) -> bool {
-        let place = self.peers.census().and_then(|census| census.index_of(&self.peers.own_node()));
-        if place.is_none_or(|place| place < JURY_MAX) {
+        let Some(census) = self.peers.census() else { return false };
+        let own = self.peers.own_node();
+        let is_sender = census.always_on().take(SENDERS).any(|member| member.node == own);
+        if census.members.len() <= SMALL_FLEET_MAX || census.member(&own).is_none() || is_sender {
             return false;
         }
 
@@ -103,7 +106,7 @@ mod tests {
         for node in &members.linked {
             members.network.serve(*node, |_| ready(request::Receivers::answer(&vec!["chat".to_owned()])));
         }
-        let [early, late] = [63, 64].map(|number| Claims::new(members.peers(number)));
+        let [early, late] = [15, 16].map(|number| Claims::new(members.peers(number)));
         assert!(late.stands_by("chat").await);
         assert!(!late.stands_by("pager").await);
         assert!(!early.stands_by("chat").await);

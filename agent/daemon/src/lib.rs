@@ -63,6 +63,7 @@
 //! | `agent_backend` | implements that trait, by passing each request to a part |
 //! | `calls` | passes other members' requests to the parts |
 //! | `mailbox`, `peers` | how a part reaches the loop, and other machines |
+//! | `datagrams`, `tunnels` | messages to members without a link; calls that travel as such messages |
 //!
 //! | part for this machine | job |
 //! |---|---|
@@ -105,6 +106,7 @@ mod claims;
 mod components;
 pub mod control;
 mod copies;
+mod datagrams;
 mod devices;
 mod discovery;
 mod duties;
@@ -129,6 +131,7 @@ mod staging;
 mod startup;
 #[cfg(test)]
 mod testing;
+mod tunnels;
 mod uplink;
 mod vitals;
 

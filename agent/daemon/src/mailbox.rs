@@ -16,6 +16,7 @@ use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::node::{DriverError, InputVerdict, Refusal};
 use groundswell_protocol::placement::fit::Offer;
 use groundswell_protocol::placement::status::PlacementStatus;
+use groundswell_protocol::trust::audience::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use tokio::sync::{mpsc, oneshot};
 
@@ -45,6 +46,8 @@ pub(crate) enum Request {
     Placement(Responder<PlacementStatus>),
     /// Asks in which rings this machine should look for instances. The answer is `None` for an unknown component.
     RingsFor(ComponentName, Responder<Option<Vec<String>>>),
+    /// Asks whom a component's releases are for, apart from those that have replicas.
+    Audiences(ComponentName, Responder<Vec<Select>>),
     Component(ComponentName, Responder<Option<(ComponentConfig, ComponentView)>>),
 
     /// Gives the core a fact. One that it accepts is answered once it is on disk.

@@ -15,6 +15,10 @@ use groundswell_protocol::trust::census::Census;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 
+use crate::tunnels::Tunnels;
+
+/// Up to this many members, a part may talk to all of them all the time. Released agents draw the same line.
+pub(crate) const SMALL_FLEET_MAX: usize = 64;
 /// How long reading or writing one message of a call may take.
 pub(crate) const MESSAGE_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -33,11 +37,17 @@ pub(crate) struct Peers {
     own_node: NodeId,
     documents: Documents,
     network: Arc<dyn Network>,
+    tunnels: Option<Tunnels>,
 }
 
 impl Peers {
     pub(crate) fn new(own_node: NodeId, documents: Documents, network: impl Network + 'static) -> Self {
-        Self { own_node, documents, network: Arc::new(network) }
+        Self { own_node, documents, network: Arc::new(network), tunnels: None }
+    }
+
+    /// Lets calls to members without a link take tunnels, from this handle and from its later clones.
+    pub(crate) fn use_tunnels(&mut self, tunnels: Tunnels) {
+        self.tunnels = Some(tunnels);
     }
 
     pub(crate) fn own_node(&self) -> NodeId {
@@ -67,6 +77,11 @@ impl Peers {
         self.linked().into_iter().filter(|node| self.is_member(node)).collect()
     }
 
+    /// Whether the member has no link by design, so that the lack of one says nothing about it.
+    pub(crate) fn has_tunnel_to(&self, node: &NodeId) -> bool {
+        self.tunnels.as_ref().is_some_and(|tunnels| tunnels.lead_to(node))
+    }
+
     pub(crate) fn routes(&self) -> Vec<Route> {
         self.network.routes()
     }
@@ -78,6 +93,11 @@ impl Peers {
 
 impl Transport for Peers {
     fn deliver(&self, node: NodeId, message: Vec<u8>) -> BoxFuture<'_, io::Result<Answers>> {
+        if let Some(tunnels) = &self.tunnels
+            && tunnels.carries(&node, &message)
+        {
+            return Box::pin(tunnels.call(node, message));
+        }
         self.network.deliver(node, message)
     }
 }

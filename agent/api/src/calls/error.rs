@@ -20,7 +20,7 @@ pub struct CallError {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallErrorKind {
-    /// There is no link to the member.
+    /// No link or tunnel leads to the member.
     Unreachable,
     /// The connection broke or stalled. The request may have taken effect.
     ConnectionLost,

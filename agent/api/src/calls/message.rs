@@ -89,6 +89,13 @@ pub async fn read<T: DeserializeOwned>(
     }
 }
 
+/// Parses the JSON of a small message that is in memory already.
+pub fn peek<T: DeserializeOwned>(message: &[u8]) -> Option<T> {
+    let (length, rest) = message.split_first_chunk()?;
+    let json = rest.get(..u32::from_le_bytes(*length) as usize)?;
+    serde_json::from_slice(json).ok()
+}
+
 /// Reads an answer and the bytes that come with it. A [`failure`] becomes the error that it was made from.
 pub async fn read_answer<T: DeserializeOwned>(
     from: &mut (impl AsyncRead + Unpin),

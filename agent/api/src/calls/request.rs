@@ -340,11 +340,26 @@ impl Request for Troubled {
     }
 }
 
-/// Asks a collector for the troubles that it was told.
+/// Tells a collector the caller's findings as a watcher, in the place of those that it told before.
+pub struct Found {
+    pub findings: reports::Findings,
+}
+
+impl Request for Found {
+    type Answer = ();
+    const TIME_LIMIT: Duration = HEALTH_TIME_LIMIT;
+    const RETRY_AFTER: Option<Duration> = Some(Duration::from_secs(1));
+
+    fn to_call(&self) -> Call {
+        Call::Found { findings: self.findings.clone() }
+    }
+}
+
+/// Asks a collector for the troubles and findings that it was told.
 pub struct Troubles;
 
 impl Request for Troubles {
-    type Answer = reports::Troubles;
+    type Answer = reports::Collected;
 
     fn to_call(&self) -> Call {
         Call::Troubles

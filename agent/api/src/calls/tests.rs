@@ -17,7 +17,7 @@ use super::memory::MemoryNetwork;
 use super::permit::{Order, Permit};
 use super::*;
 use crate::receivers::{Item, Step};
-use crate::reports::Period;
+use crate::reports::{Collected, Findings, Period, Troubles};
 
 const DIGEST: Digest = Digest([0xab; 32]);
 
@@ -89,12 +89,24 @@ fn requests_have_the_json_that_released_agents_read() {
         &request::Troubled { troubles: Vec::new(), clock: || 5 },
         r#"{"call":"troubled","troubles":{"unix_ms":5,"all":[]}}"#,
     );
+    assert_json(
+        &request::Found { findings: Findings::default() },
+        r#"{"call":"found","findings":{"silent":{},"outdated":[],"is_complete":false}}"#,
+    );
     assert_json(&request::Troubles, r#"{"call":"troubles"}"#);
     assert_json(
         &request::Past { component: web(), period: Period::Day },
         r#"{"call":"past","component":"web","period":"24h"}"#,
     );
     assert_json(&request::AddHistory { records: Vec::new() }, r#"{"call":"add_history","records":[]}"#);
+}
+
+#[test]
+fn a_released_collector_speaks_for_no_watcher_and_a_released_reader_understands_a_new_one() {
+    let collected: Collected = serde_json::from_str(r#"{"unix_ms":5,"all":[]}"#).unwrap();
+    assert!(!collected.findings.is_complete);
+    let json = serde_json::to_string(&collected).unwrap();
+    assert_eq!(serde_json::from_str::<Troubles>(&json).unwrap(), collected.troubles);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::permit;
 use crate::network::Waiting;
 use crate::receivers;
-use crate::reports::{Period, Troubles};
+use crate::reports::{Findings, Period, Troubles};
 use crate::rollouts::RolloutRecord;
 
 /// A batch of blobs or objects is filled until it has this many bytes, or [`BATCH_ITEMS`] items.
@@ -47,9 +47,17 @@ pub enum Call {
     Report,
     Troubled { troubles: Troubles },
     Troubles,
+    Found { findings: Findings },
     Past { component: ComponentName, period: Period },
     Direct { order: permit::Order },
     AddHistory { records: Vec<RolloutRecord> },
+}
+
+impl Call {
+    /// Whether it or its answer may have megabytes.
+    pub fn is_bulk(&self) -> bool {
+        matches!(self, Self::Blobs { .. } | Self::Outcome { .. } | Self::Copy { .. })
+    }
 }
 
 /// One step of moving a copy of state. Sending takes the first three, and fetching the other two.

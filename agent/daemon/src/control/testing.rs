@@ -77,6 +77,7 @@ pub fn key() -> KeyPair {
 pub fn status() -> Status {
     Status {
         check_in: None,
+        watch: None,
         fleet: fleet(),
         fleet_name: "test".into(),
         node: key().public(),

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use groundswell_api::discovery::{Distance, NamedPort};
 use groundswell_api::network::Route;
+use groundswell_protocol::identity::NodeId;
 
 /// Returns the IP addresses in a machine's multiaddresses, once each and without those of relays.
 pub(super) fn direct_ips(multiaddresses: &[String]) -> Vec<IpAddr> {
@@ -24,6 +25,15 @@ pub(super) fn own_address(routes: &[Route]) -> Option<IpAddr> {
     let socket = UdpSocket::bind(if peer.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
     socket.connect((peer, 9)).ok()?;
     Some(socket.local_addr().ok()?.ip())
+}
+
+/// Returns the address of the link with a member. One without a link is taken to share this host if all peers do.
+pub(super) fn link_address(routes: &[Route], node: &NodeId) -> Option<IpAddr> {
+    if let Some(route) = routes.iter().find(|route| route.node == *node) {
+        return route.ip;
+    }
+    let mut ips = routes.iter().filter_map(|route| route.ip);
+    if ips.clone().all(|ip| ip.is_loopback()) { ips.next() } else { None }
 }
 
 /// Gives a machine's ports the addresses at which they are reached from here. `link_ip` is that of the link to it.

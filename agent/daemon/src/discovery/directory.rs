@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use groundswell_api::calls::{Caller as _, request};
 use groundswell_api::discovery::{Distance, Instance, Instances, Served};
-use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::names::ComponentName;
@@ -15,11 +14,11 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::addresses::{own_address, reachable};
+use super::addresses::{link_address, own_address, reachable};
 use super::announcer;
+use super::choice::{Choice, distance};
 use crate::mailbox::{Mailbox, Request};
-use crate::peers::Peers;
-use crate::replicas::complete_placement;
+use crate::peers::{Peers, SMALL_FLEET_MAX};
 
 /// A component is watched for so long after its last lookup.
 const WATCHED_FOR: Duration = Duration::from_secs(600);
@@ -29,10 +28,9 @@ const FIRST_ANSWER_WITHIN: Duration = Duration::from_millis(800);
 const LATENESS_MAX: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
+const TUNNEL_PAUSE_MAX: Duration = Duration::from_secs(8);
 /// How often the machines to watch are chosen again.
 const REVIEW_EVERY: Duration = Duration::from_secs(2);
-/// In a fleet beyond [`JURY_MAX`]: so many of a component's nearest replicas are watched, and as many linked members.
-const SAMPLE: usize = 16;
 /// A watch counts as a lookup this often, which keeps its component watched.
 const RENEW_EVERY: Duration = Duration::from_secs(60);
 
@@ -129,7 +127,7 @@ impl Directory {
             let distance = distance(census, self.peers.own_node(), *node);
             let link_ip = match distance {
                 Distance::Machine => own_address(&routes),
-                _ => routes.iter().find(|route| route.node == *node).and_then(|route| route.ip),
+                _ => link_address(&routes, node),
             };
             let ports = reachable(&served.ports, &peer.served.addresses, link_ip, distance);
             let is_in_ring = rings.is_empty() || has_ring(rings, &member.ring);
@@ -175,6 +173,7 @@ impl Directory {
     pub(super) async fn run(self) {
         let mut watched = Arc::new(Vec::new());
         let mut tasks = BTreeMap::new();
+        let mut choice = Choice::new();
         let mut linked_before = BTreeSet::new();
         loop {
             if watched.is_empty() {
@@ -187,10 +186,11 @@ impl Directory {
             if components != *watched {
                 watched = Arc::new(components);
                 tasks.clear();
+                choice = Choice::new();
             }
 
             let linked: BTreeSet<NodeId> = self.peers.routes().iter().map(|route| route.node).collect();
-            let machines = self.choose_machines(&watched, &linked).await;
+            let machines = self.choose_machines(&watched, &mut choice).await;
             tasks.retain(|node, _| machines.contains(node));
             // A machine that is back gets a new task, which need not wait for the next try.
             for node in linked.difference(&linked_before) {
@@ -215,29 +215,29 @@ impl Directory {
         self.state.borrow().lookups.keys().cloned().collect()
     }
 
-    /// Chooses whom to watch: all members, or in a large fleet the nearest replicas and neighbours.
-    async fn choose_machines(
-        &self,
-        components: &[ComponentName],
-        linked: &BTreeSet<NodeId>,
-    ) -> BTreeSet<NodeId> {
+    /// Chooses whom to watch: all members, or in a large fleet the nearest that serve the components.
+    async fn choose_machines(&self, components: &[ComponentName], choice: &mut Choice) -> BTreeSet<NodeId> {
         if components.is_empty() {
             return BTreeSet::new();
         }
         let Some(census) = self.peers.census() else { return BTreeSet::new() };
-        if census.members.len() <= JURY_MAX {
+        if census.members.len() <= SMALL_FLEET_MAX {
             return census.members.iter().map(|member| member.node).collect();
         }
 
-        let mut placement = self.mailbox.ask(Request::Placement).await.unwrap_or_default();
-        complete_placement(&self.peers, &mut placement).await;
-
-        let own = self.peers.own_node();
-        let mut machines = BTreeSet::from([own]);
-        machines.extend(nearest(&census, own, linked.iter().copied()));
-        for group in placement.groups.iter().filter(|group| components.contains(&group.component)) {
-            machines.extend(nearest(&census, own, group.replicas.iter().map(|replica| replica.node)));
+        // Members take no calls from a guest, which would dial each of them in vain.
+        if census.member(&self.peers.own_node()).is_none() {
+            return BTreeSet::from([self.peers.own_node()]);
         }
+
+        choice.renew_if_due(components, &self.peers, &self.mailbox).await;
+        let mut serving = BTreeSet::new();
+        for (node, peer) in &self.state.borrow().peers {
+            let ready = peer.served.components.iter().filter(|served| !served.is_leaving);
+            serving.extend(ready.map(|served| (served.component.clone(), *node)));
+        }
+        let mut machines = choice.choose(&serving);
+        machines.insert(self.peers.own_node());
         machines
     }
 
@@ -276,7 +276,9 @@ impl Directory {
             let is_lost = Instant::now() + RETRY_PAUSE >= valid_until;
             self.record(node, &components, is_lost.then(Served::default));
             sleep(pause).await;
-            pause = if is_lost { (pause * 2).min(RETRY_PAUSE_MAX) } else { RETRY_PAUSE };
+            // No new link would show that a member behind a tunnel is back.
+            let pause_max = if self.peers.has_tunnel_to(&node) { TUNNEL_PAUSE_MAX } else { RETRY_PAUSE_MAX };
+            pause = if is_lost { (pause * 2).min(pause_max) } else { RETRY_PAUSE };
         }
     }
 
@@ -297,25 +299,4 @@ impl Directory {
 
 fn has_ring(rings: &[String], wanted: &str) -> bool {
     rings.iter().any(|ring| ring.eq_ignore_ascii_case(wanted))
-}
-
-fn distance(census: &Census, own: NodeId, other: NodeId) -> Distance {
-    let zone = |node| census.member(&node).map(|member| member.zone);
-    if own == other {
-        Distance::Machine
-    } else if zone(own) == zone(other) {
-        Distance::Zone
-    } else {
-        Distance::Fleet
-    }
-}
-
-/// Returns the [`SAMPLE`] nearest members among `nodes`.
-fn nearest(census: &Census, own: NodeId, nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
-    // Each machine has an order of its own, so that they do not all choose the same.
-    let own_order = |node: &NodeId| std::array::from_fn::<u8, 8, _>(|index| node.0[index] ^ own.0[index]);
-    let mut members: Vec<NodeId> = nodes.filter(|node| census.member(node).is_some()).collect();
-    members.sort_by_cached_key(|node| (distance(census, own, *node), own_order(node)));
-    members.truncate(SAMPLE);
-    members
 }

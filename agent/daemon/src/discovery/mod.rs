@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `announcer` | tells those who watch what this machine serves |
 //! | `directory` | watches others, and answers lookups |
+//! | `choice` | whom it watches in a large fleet |
 //! | `addresses` | the addresses at which an instance is reached from here |
 //! | `names` | the names under `swell.internal`, and their records |
 //! | `dns` | the DNS server |
@@ -14,6 +15,7 @@
 
 mod addresses;
 mod announcer;
+mod choice;
 mod directory;
 mod dns;
 mod names;
@@ -29,6 +31,7 @@ use groundswell_config::Dns;
 use groundswell_network::transfer::PieceStream;
 use groundswell_protocol::bounds::COMPONENTS_MAX;
 use groundswell_protocol::node::Node;
+use groundswell_protocol::trust::audience::Select;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 use tokio::sync::{Semaphore, watch};
@@ -43,7 +46,7 @@ use crate::peers::Peers;
 use crate::vitals::Vitals;
 
 /// Limits how many watch this machine. A member has one watch, and two while it changes what it watches.
-static WATCHERS: Semaphore = Semaphore::const_new(512);
+static WATCHERS: Semaphore = Semaphore::const_new(8_192);
 
 /// Both sides of discovery on this machine. Clones share them.
 #[derive(Clone)]
@@ -143,4 +146,13 @@ pub(crate) fn rings_for(
     let for_own_ring = manifests.into_iter().filter(|manifest| manifest.select.rings.contains(&own.ring));
     let newest = for_own_ring.max_by_key(|manifest| manifest.order);
     Some(newest.map(|manifest| manifest.select.rings.clone()).unwrap_or_default())
+}
+
+/// Returns whom the component's releases are for, apart from those whose replicas the fleet places.
+pub(crate) fn audiences_of(component: &ComponentName, node: &Node) -> Vec<Select> {
+    let manifests = node.manifests_of(component).map(|(_, manifest)| manifest);
+    manifests
+        .filter(|manifest| manifest.placement.is_none())
+        .map(|manifest| manifest.select.clone())
+        .collect()
 }

@@ -10,10 +10,10 @@ use crate::mailbox::{Request, respond};
 use crate::testing::{TestMembers, fake_loop, web};
 
 fn start(members: &TestMembers) -> Discovery {
-    let mailbox = fake_loop(|request| {
-        if let Request::RingsFor(component, answer) = request {
-            respond(answer, (component == web()).then(Vec::new));
-        }
+    let mailbox = fake_loop(|request| match request {
+        Request::RingsFor(component, answer) => respond(answer, (component == web()).then(Vec::new)),
+        Request::Audiences(_, answer) => respond(answer, vec![Select::default()]),
+        _ => {}
     });
     let discovery = Discovery::new(Statuses::default(), members.peers(0), mailbox);
     tokio::spawn(discovery.directory.clone().run());
@@ -51,4 +51,15 @@ async fn an_unknown_component_or_ring_has_no_answer() {
     let discovery = start(&members);
     assert_eq!(discovery.follow(ComponentName::new("db").unwrap(), None).next().await, None);
     assert_eq!(discovery.follow(web(), Some("moon".to_owned())).next().await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_few_instances_of_a_large_fleet_are_found_without_any_link() {
+    let members = TestMembers::new(200);
+    for number in [3, 100, 199] {
+        serve_web(&members, number, false);
+    }
+    let mut changes = start(&members).follow(web(), None);
+    let all_found = async { while changes.next().await.unwrap().instances.len() < 3 {} };
+    tokio::time::timeout(std::time::Duration::from_secs(60), all_found).await.unwrap();
 }

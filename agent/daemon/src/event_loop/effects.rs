@@ -113,6 +113,7 @@ impl Agent {
                 self.links.update_devices(&self.node);
             }
             Event::Imported { .. } => self.shared.imports.save(&self.node.imported()),
+            Event::Done { .. } | Event::Stopped { .. } => self.health.exchange.expect_changes(),
             Event::Synced { .. } => self.links.note_sync(),
             _ => {}
         }

@@ -63,9 +63,14 @@ impl Agent {
                 self.update_addresses();
                 self.feed(Input::LinkUp(node));
                 // After a start, fetches begin before housekeeping has seen any member of the site.
-                self.uplink.update_site(&self.node);
+                if self.uplink.knows_few_of_site() {
+                    self.uplink.update_site(&self.node);
+                }
             }
-            LinkEvent::PeerVersion { node, version } => self.feed(Input::PeerRuns { peer: node, version }),
+            LinkEvent::PeerVersion { node, version } => {
+                self.health.exchange.note_agent(node, version);
+                self.feed(Input::PeerRuns { peer: node, version });
+            }
             LinkEvent::Down { node } => self.feed(Input::LinkDown(node)),
             LinkEvent::Frame { from, via: link::Via::Direct, bytes } => {
                 if let Some(device) = &self.device {

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use super::Agent;
 use crate::devices::Device;
-use crate::discovery::rings_for;
+use crate::discovery::{audiences_of, rings_for};
 use crate::health::{MachineDetails, Observation};
 use crate::mailbox::{Request, Responder, respond};
 use crate::maintenance;
@@ -42,6 +42,7 @@ impl Agent {
             Request::RingsFor(component, answer) => {
                 respond(answer, rings_for(&component, &self.node, &self.shared.membership, statuses));
             }
+            Request::Audiences(component, answer) => respond(answer, audiences_of(&component, &self.node)),
             Request::Component(name, answer) => respond(answer, self.components.describe(&name)),
 
             Request::Submit(fact, answer) => self.submit(fact, answer),

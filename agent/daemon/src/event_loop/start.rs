@@ -9,6 +9,7 @@ use groundswell_components::status::Statuses;
 use groundswell_config::Config;
 use groundswell_network::link::Meter;
 use groundswell_network::transfer::PieceStream;
+use groundswell_protocol::overlay::message::Channel;
 use groundswell_running::self_update::channel::Launched;
 use groundswell_storage::slots::Slots;
 use groundswell_storage::store::blobs::{BlobStore, StoreLimits};
@@ -28,9 +29,10 @@ use crate::components::Components;
 use crate::control::Backend as _;
 use crate::control::stored::Storage;
 use crate::copies::Copies;
+use crate::datagrams::{self, Inbox};
 use crate::devices::{Device, Hub};
 use crate::discovery::Discovery;
-use crate::health::{Health, notify_of_troubles};
+use crate::health::{Health, Watcher, notify_of_troubles};
 use crate::imports::Imports;
 use crate::journal::JournalQueue;
 use crate::links::Links;
@@ -46,6 +48,7 @@ use crate::reporting::{Outputs, Reporting};
 use crate::retention::Retention;
 use crate::staging::{Content, Staging};
 use crate::startup::{self, AgentError, AgentOptions, Listeners, Restored, system_error};
+use crate::tunnels::Tunnels;
 use crate::uplink::UplinkLimits;
 use crate::vitals::Vitals;
 
@@ -86,7 +89,10 @@ pub(super) async fn start(
 
     // The network
     let meter = membership.is_device.then(Meter::default);
-    let (links, incoming) = Links::start(&config, &membership, head.fleet, meter.clone()).await?;
+    let (mut links, incoming) = Links::start(&config, &membership, head.fleet, meter.clone()).await?;
+    let (call_datagrams, call_inbox) = datagrams::open(&links.link, Channel::Calls);
+    let tunnels = Tunnels::new(call_datagrams);
+    links.peers.use_tunnels(tunnels.clone());
     let peers = links.peers.clone();
     let device = match meter {
         Some(meter) => Some(Device::start(&config, &membership, &links, meter).await),
@@ -110,7 +116,8 @@ pub(super) async fn start(
     // A job that is due at once must know of a trial that an earlier agent began.
     components.update_demands(&node);
     let (maintenance, maintenance_requests) = start_maintenance(&config, options, &membership, &statuses);
-    let reporting = Reporting::open(&config, &membership.identity, &node)
+    let health = Health::new(peers.clone());
+    let reporting = Reporting::open(&config, &membership.identity, &node, health.exchange.clone())
         .map_err(system_error("cannot start the history's thread"))?;
     let process = Process::new(launcher, options);
 
@@ -127,7 +134,7 @@ pub(super) async fn start(
             peers.clone(),
             mailbox.clone(),
         ),
-        discovery: Discovery::new(statuses.clone(), peers.clone(), mailbox.clone()),
+        discovery: Discovery::new(statuses.clone(), peers, mailbox.clone()),
         imports: Imports::new(data, mailbox.clone()),
         migrations,
         membership,
@@ -136,7 +143,7 @@ pub(super) async fn start(
     let agent = Agent {
         busy: Busy::new(data.clone(), statuses),
         capacity: MachineCapacity::measure().await,
-        health: Health::new(peers),
+        health,
         hub: Hub::open(data),
         config,
         process,
@@ -165,7 +172,7 @@ pub(super) async fn start(
 
     let backend = Arc::new(backend(&agent, file, mailbox));
     let mut spawner = Spawner { agent: &agent, backend, vitals, tasks: JoinSet::new() };
-    spawner.answer_calls(incoming.local_calls);
+    spawner.answer_calls(incoming.local_calls, tunnels, call_inbox);
     spawner.run_parts(migration_runner);
     let tasks = spawner.serve(listeners)?;
     Ok(Started { agent, inboxes, tasks })
@@ -230,7 +237,12 @@ impl Spawner<'_> {
         self.tasks.spawn(self.vitals.keep(name, task));
     }
 
-    fn answer_calls(&mut self, local_calls: mpsc::UnboundedReceiver<PieceStream>) {
+    fn answer_calls(
+        &mut self,
+        local_calls: mpsc::UnboundedReceiver<PieceStream>,
+        tunnels: Tunnels,
+        inbox: Inbox,
+    ) {
         let Agent { links, shared, health, reporting, .. } = self.agent;
         let server = Arc::new(CallServer {
             peers: links.peers.clone(),
@@ -245,6 +257,7 @@ impl Spawner<'_> {
             orders: Arc::clone(&self.backend.orders),
         });
         self.keep("calls", Arc::clone(&server).serve_members(links.link.clone()));
+        self.keep("tunnels", Arc::clone(&server).serve_tunnels(tunnels, inbox));
         self.keep("local calls", server.serve_local(local_calls));
     }
 
@@ -264,6 +277,8 @@ impl Spawner<'_> {
         let Outputs { notifier, tracer, .. } = reporting.outputs.clone();
         let exchange = health.exchange.clone();
         let backend = Arc::clone(&self.backend);
+        let (pings, inbox) = datagrams::open(&links.link, Channel::Watch);
+        self.keep("watch", Watcher::new(links.peers.clone(), exchange.clone(), pings, inbox).run());
         self.keep("health", exchange.clone().run());
         self.keep("notifications", notifier.clone().run(claims.clone()));
         self.keep("traces", tracer.run(claims.clone()));

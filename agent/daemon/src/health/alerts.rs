@@ -13,6 +13,8 @@ use super::exchange::REPEAT_EVERY;
 const NOTIFY_EVERY: Duration = Duration::from_secs(5);
 /// A status lists every member, so a large fleet takes them less often.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
+/// The collectors' word must not run out between two turns.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How long a machine that leaves the messages to others stays with that.
 const STANDS_BY_FOR: Duration = Duration::from_secs(600);
 
@@ -41,6 +43,7 @@ pub(crate) async fn notify_of_troubles<F: Future<Output = AgentStatus>>(
         // Until then, a trouble that was told before this start may not have been told again.
         let knows_all = began.elapsed() > REPEAT_EVERY * 3 / 2;
         notifier.observe_troubles(&status, knows_all);
-        sleep(PAUSE_PER_MEMBER * u32::try_from(status.node.members.len()).unwrap_or(u32::MAX)).await;
+        let pause = PAUSE_PER_MEMBER * u32::try_from(status.node.members.len()).unwrap_or(u32::MAX);
+        sleep(pause.min(PAUSE_MAX)).await;
     }
 }

@@ -9,13 +9,11 @@ use groundswell_protocol::bounds::COMPONENTS_MAX;
 use groundswell_protocol::identity::NodeId;
 use tokio::time::Instant;
 
-/// How many machines in trouble are remembered.
-const MACHINES_MAX: usize = 2_000;
 /// How many troubles are remembered, of all machines together.
 const TROUBLES_MAX: usize = 20_000;
 const WORDS_BYTES_MAX: usize = 600;
 /// Readers share a report for so long.
-const FRESH_FOR: Duration = Duration::from_millis(800);
+pub(super) const FRESH_FOR: Duration = Duration::from_millis(800);
 /// Reports take memory, and are dropped once nobody looks.
 const KEPT_FOR: Duration = Duration::from_secs(60);
 /// A smaller difference between two clocks may be the time that the message took.
@@ -117,13 +115,11 @@ impl Board {
     pub(super) fn take_troubles(&mut self, node: NodeId, troubles: Troubles, unix_ms: u64) {
         let others = self.members.iter().filter(|(other, _)| **other != node);
         let room = TROUBLES_MAX.saturating_sub(others.map(|(_, member)| member.troubles.len()).sum());
-        if self.members.len() < MACHINES_MAX || self.members.contains_key(&node) {
-            let member = self.members.entry(node).or_default();
-            member.troubles = own_troubles(node, troubles, CallTime::at(unix_ms));
-            member.troubles.truncate(room);
-            // The next reader asks anew. One that is waiting for others still needs this machine's answer.
-            member.told_at = Some(Instant::now());
-        }
+        let member = self.members.entry(node).or_default();
+        member.troubles = own_troubles(node, troubles, CallTime::at(unix_ms));
+        member.troubles.truncate(room);
+        // The next reader asks anew. One that is waiting for others still needs this machine's answer.
+        member.told_at = Some(Instant::now());
     }
 
     /// Records one answer of each collector. All count, since one that has restarted knows less than the others.
@@ -155,11 +151,28 @@ impl Board {
         self.members.entry(node).and_modify(|member| member.may_have_changed = true);
     }
 
+    pub(super) fn expect_changes(&mut self) {
+        for member in self.members.values_mut() {
+            member.may_have_changed = true;
+        }
+    }
+
+    /// Returns whether the member has sent a report within that time.
+    pub(super) fn has_reported_within(&self, node: &NodeId, time: Duration) -> bool {
+        let Some(member) = self.members.get(node) else { return false };
+        member.report.is_some() && member.answered_at.is_some_and(|at| at.elapsed() < time)
+    }
+
+    /// Returns the members that were last asked in vain.
+    pub(super) fn unanswered(&self) -> impl Iterator<Item = NodeId> {
+        self.members.iter().filter(|(_, member)| member.unanswered.is_some()).map(|(node, _)| *node)
+    }
+
     /// Returns whether the caller is to ask it, and then to call [`Self::take_answer`].
-    pub(super) fn begin_asking(&mut self, node: NodeId) -> bool {
+    pub(super) fn begin_asking(&mut self, node: NodeId, fresh_for: Duration) -> bool {
         let member = self.members.entry(node).or_default();
         let is_fresh =
-            member.answered_at.is_some_and(|at| at.elapsed() < FRESH_FOR && member.told_at < Some(at));
+            member.answered_at.is_some_and(|at| at.elapsed() < fresh_for && member.told_at < Some(at));
         let asks = (!is_fresh || member.may_have_changed) && !member.is_being_asked();
         if asks {
             member.asked_at = Some(Instant::now());
@@ -302,7 +315,11 @@ mod tests {
     async fn only_the_first_reader_waits_for_a_dead_machine_and_its_trouble_stays() {
         let mut board = Board::default();
         board.take_troubles(ONE, troubles(&[ONE], 5_000), 5_000);
-        assert!(board.begin_asking(ONE) && !board.begin_asking(ONE) && board.awaits(&ONE, false));
+        assert!(
+            board.begin_asking(ONE, FRESH_FOR)
+                && !board.begin_asking(ONE, FRESH_FOR)
+                && board.awaits(&ONE, false)
+        );
         board.give_up_on(&[ONE], Instant::now(), 7_000);
         assert!(!board.awaits(&ONE, false));
         board.take_answer(ONE, Answer::None("no link".to_owned()), CallTime { before: 9_000, after: 9_500 });

@@ -10,17 +10,23 @@
 //! | `own`, `charts` | this machine's troubles over time; the last day of its figures |
 //! | `report` | what this machine says when it is asked |
 //! | `exchange`, `board` | tells and asks other members; what they have said |
+//! | `audience` | whom it tells |
+//! | `watcher`, `ledger`, `reading` | who is dead in a large fleet: as a member finds it, a collector keeps it, and a reader learns it |
 //! | `alerts` | passes the fleet's troubles on to receivers |
 
 mod alerts;
+mod audience;
 mod board;
 mod charts;
 mod exchange;
+mod ledger;
 mod observation;
 mod own;
+mod reading;
 mod report;
 mod rules;
 mod symptoms;
+mod watcher;
 
 use std::time::Duration;
 
@@ -34,6 +40,7 @@ pub(crate) use self::exchange::Exchange;
 pub(crate) use self::observation::Observation;
 use self::own::OwnHealth;
 pub(crate) use self::report::{MachineDetails, correct_beacons};
+pub(crate) use self::watcher::Watcher;
 use crate::peers::Peers;
 
 /// How often the event loop calls [`Health::review`].

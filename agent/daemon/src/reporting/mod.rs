@@ -33,6 +33,7 @@ use self::audit::AuditLog;
 pub(crate) use self::schedule::needs_snapshot;
 use self::schedule::{REFRESH_EVERY, SnapshotSchedule};
 use crate::control::EventLog;
+use crate::health::Exchange;
 use crate::node::LocalNode;
 
 const HISTORY_FILE: &str = "history.jsonl";
@@ -50,6 +51,7 @@ pub(crate) struct Outputs {
 
 pub(crate) struct Reporting {
     pub(crate) outputs: Outputs,
+    health: Exchange,
     audit: AuditLog,
     tracker: HistoryTracker,
     history: HistoryWriter,
@@ -62,7 +64,12 @@ pub(crate) struct Reporting {
 
 impl Reporting {
     /// Opens all outputs, and takes the first snapshot. Fails if a writer's thread cannot start.
-    pub(crate) fn open(config: &Config, key: &KeyPair, node: &LocalNode) -> io::Result<Self> {
+    pub(crate) fn open(
+        config: &Config,
+        key: &KeyPair,
+        node: &LocalNode,
+        health: Exchange,
+    ) -> io::Result<Self> {
         let (history, records) = HistoryWriter::start(config.data.join(HISTORY_FILE))?;
         let archive = Archive::start(&config.data)?;
         let status = node.current_status();
@@ -80,6 +87,7 @@ impl Reporting {
         let mut reporting = Self {
             ended_before: ended.map(|record| record.rollout).collect(),
             outputs,
+            health,
             audit,
             tracker: HistoryTracker::new(records),
             history,
@@ -154,7 +162,8 @@ impl Reporting {
 
     /// Brings every output that follows the status up to date.
     pub(crate) fn take_snapshot(&mut self, node: &LocalNode) {
-        let status = node.current_status();
+        let mut status = node.current_status();
+        self.health.mark_silence(&mut status);
         self.outputs.metrics.set_status(&status);
 
         let changed = self.tracker.update(&status, unix_ms(), self.snapshots.is_first());
@@ -169,7 +178,7 @@ impl Reporting {
         self.archive.update(&status, |rollout| node.release_facts(rollout).into_iter().next());
     }
 
-    /// Takes a snapshot now, or with many rollouts leaves it for [`Self::deferred_snapshot_at`].
+    /// Takes a snapshot now, or with many rollouts or members leaves it for [`Self::deferred_snapshot_at`].
     pub(crate) fn take_snapshot_soon(&mut self, node: &LocalNode) {
         if self.snapshots.is_throttled() {
             self.snapshots.defer();

@@ -7,12 +7,17 @@ use groundswell_protocol::node::{Event, Status};
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_units::clock::unix_seconds;
 
+use crate::peers::SMALL_FLEET_MAX;
+
 /// The pause between snapshots while something is going on, since measurements and waits change without events.
 pub(super) const REFRESH_EVERY: Duration = Duration::from_secs(5);
 /// The pause while nothing is, since no event says that another machine has fallen behind.
 const IDLE_REFRESH_EVERY: Duration = Duration::from_secs(15);
 /// A snapshot lists every member, so a large fleet takes them less often.
-const REFRESH_PER_MEMBER: Duration = Duration::from_millis(1);
+const REFRESH_PER_MEMBER: Duration = Duration::from_millis(5);
+const IDLE_REFRESH_PER_MEMBER: Duration = Duration::from_millis(60);
+/// Lost machines are notified from a snapshot, so the pause has a limit.
+const PAUSE_MAX: Duration = Duration::from_secs(120);
 /// It also lists every rollout, and each of those causes several. Beyond this many, events share a snapshot.
 const FEW_ROLLOUTS_MAX: usize = 32;
 const SHARED_EVERY: Duration = Duration::from_secs(1);
@@ -21,7 +26,7 @@ const SHARED_EVERY: Duration = Duration::from_secs(1);
 pub(super) struct SnapshotSchedule {
     /// When the next snapshot is due without any event, or `None` before the first.
     refresh_at: Option<Instant>,
-    /// With many rollouts, no event causes a snapshot before this.
+    /// With many rollouts or members, no event causes a snapshot before this.
     throttled_until: Option<Instant>,
     /// An event waits for `throttled_until`.
     is_deferred: bool,
@@ -51,8 +56,8 @@ impl SnapshotSchedule {
     /// Schedules the snapshot after the one that has this `status`.
     pub(super) fn note_taken(&mut self, status: &Status, receivers: &[String]) {
         let now = Instant::now();
-        let has_many_rollouts = status.rollouts.len() > FEW_ROLLOUTS_MAX;
-        self.throttled_until = has_many_rollouts.then(|| now + SHARED_EVERY);
+        let is_costly = status.rollouts.len() > FEW_ROLLOUTS_MAX || status.members.len() > SMALL_FLEET_MAX;
+        self.throttled_until = is_costly.then(|| now + SHARED_EVERY);
         self.is_deferred = false;
 
         let has_live_rollout =
@@ -60,8 +65,9 @@ impl SnapshotSchedule {
         // Receivers must hear of lost machines, which no event reports.
         let is_idle = !has_live_rollout && status.behind.is_empty() && receivers.is_empty();
         let pause = if is_idle { idle_pause(status) } else { REFRESH_EVERY };
-        let pause_for_size = REFRESH_PER_MEMBER * u32::try_from(status.members.len()).unwrap_or(u32::MAX);
-        self.refresh_at = Some(now + pause.max(pause_for_size));
+        let per_member = if is_idle { IDLE_REFRESH_PER_MEMBER } else { REFRESH_PER_MEMBER };
+        let pause_for_size = per_member * u32::try_from(status.members.len()).unwrap_or(u32::MAX);
+        self.refresh_at = Some(now + pause.max(pause_for_size).min(PAUSE_MAX));
     }
 }
 

@@ -252,7 +252,7 @@ fn waiting_rollout(status: &Status, rollout: &RolloutStatus) -> Option<Notice> {
     Some(warning(EventKind::Held, &describe_waiting_after_name(rollout)))
 }
 
-/// Makes one notice for all machines that are lost. With a drawn jury no machine hears all others.
+/// Makes one notice for all machines that are lost.
 fn lost_machines(
     status: &Status,
     known_for: &dyn Fn(&NodeId) -> Duration,

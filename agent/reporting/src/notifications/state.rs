@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::receivers;
 use groundswell_api::rollouts::RolloutRecord;
-use groundswell_api::silence::{SILENT_AFTER_MS, is_silent};
+use groundswell_api::silence::{SILENT_AFTER_MS, hears_all, is_silent, lacks_beacons};
 use groundswell_config::receivers::{EventKind, NotificationsConfig};
 use groundswell_explain::health::member;
 use groundswell_protocol::facts::RolloutId;
@@ -220,6 +220,10 @@ impl State {
 fn stays_open(open: &Notice, status: &Status, uptime: Duration, lost_after: Duration) -> bool {
     let is_from_before_start = || open.unix_ms + (uptime.as_secs() + 1) * 1000 < unix_ms();
     match open.event {
+        // A watcher that has restarted counts the silence anew, and without a collector nobody is known to be back.
+        EventKind::MachineLost if lacks_beacons(status) => {
+            !hears_all(status) || status.members.iter().any(|member| is_silent(status, member, 0))
+        }
         // Just after a start, every machine that has no link yet may still be lost.
         EventKind::MachineLost if uptime < lost_after => {
             status.members.iter().any(|member| was_never_heard(member) && !member.linked)

@@ -1,74 +1,47 @@
 //! Tells other members of this machine's troubles, and asks them for their reports.
 //!
-//! Up to 64 machines, each tells and asks all others. In a larger fleet each tells the first few electors, and a reader
-//! asks those, some machines in trouble and some neighbours. Devices and guests take no part.
+//! In a small fleet, each tells and asks all others. In a large one each tells the first few electors, the *collectors*,
+//! and a reader begins its `sweep` with those. Devices and guests take no part.
 
+mod sweep;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use groundswell_api::calls::{CallErrorKind, Caller as _, request};
-use groundswell_api::reports::{FleetHealth, Trouble, Troubles};
-use groundswell_protocol::bounds::JURY_MAX;
-use groundswell_protocol::committee::Committee;
+use groundswell_api::reports::{Collected, Findings, FleetHealth, Trouble, Troubles};
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::Status;
+use groundswell_protocol::version::AgentVersion;
 use groundswell_units::clock::unix_ms;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::board::{Answer, Board, CallTime, TOO_LATE, are_same};
+use super::audience::Audience;
+use super::board::{Answer, Board, CallTime, FRESH_FOR, TOO_LATE, are_same};
+use super::ledger::Ledger;
+use super::reading::{self, Reading};
 use crate::peers::Peers;
 
-/// How long a reader waits for a machine that answered last time, and for one that did not but has a link.
+/// How long a reader waits for a machine that answered last time, and for one that did not but may be back.
 const PATIENCE: Duration = Duration::from_secs(3);
 const SHORT_PATIENCE: Duration = Duration::from_millis(500);
 /// Troubles are told again, for those who have restarted or missed them.
 pub(crate) const REPEAT_EVERY: Duration = Duration::from_secs(120);
-const REPEAT_IN_LARGE_FLEETS: Duration = Duration::from_secs(600);
-/// Spreads the calls of a large fleet whose machines all fail at once.
-const DELAY_PER_MEMBER: Duration = Duration::from_millis(2);
-/// How many machines in trouble a reader asks in a large fleet, and how many neighbours.
-const SAMPLE: usize = 24;
-
-/// Whom this machine tells of its troubles.
-enum Audience {
-    /// The fleet is small, and these are all its other members.
-    Everybody(Vec<NodeId>),
-    /// The fleet is large, and this machine tells the collectors after a delay of its own.
-    Collectors { collectors: Vec<NodeId>, delay: Duration },
-}
-
-impl Audience {
-    fn of(peers: &Peers) -> Self {
-        let own = peers.own_node();
-        let Some(census) = peers.census() else { return Self::Everybody(Vec::new()) };
-        let always_on = census.always_on().map(|member| member.node);
-        if !always_on.clone().any(|node| node == own) {
-            return Self::Everybody(Vec::new());
-        }
-        let is_small = always_on.clone().nth(JURY_MAX).is_none();
-        if is_small {
-            return Self::Everybody(always_on.filter(|node| *node != own).collect());
-        }
-
-        let place = census.index_of(&own).and_then(|place| place.try_into().ok()).unwrap_or(0);
-        let mut collectors = Committee::TroubleCollectors.members(&census);
-        collectors.retain(|node| *node != own);
-        Self::Collectors { collectors, delay: DELAY_PER_MEMBER * place }
-    }
-
-    fn repeat_every(&self) -> Duration {
-        match self {
-            Self::Everybody(_) => REPEAT_EVERY,
-            Self::Collectors { .. } => REPEAT_IN_LARGE_FLEETS,
-        }
-    }
-}
+/// The same if no collector has heard them, as when the whole fleet starts.
+const REPEAT_UNHEARD_AFTER: Duration = Duration::from_secs(5);
+const TRIES_WITH_COLLECTORS: usize = 8;
+/// Readers share the collectors' answers for so long.
+const COLLECTED_FRESH_FOR: Duration = Duration::from_millis(1_500);
+/// How many members are asked at once. One that is slow to answer loses its turn, so that the dead hold nobody up.
+const ASKED_AT_ONCE: usize = 128;
+const TURN_TIME: Duration = Duration::from_secs(1);
 
 /// What this machine knows of the fleet's health. Clones share it.
 #[derive(Clone)]
@@ -77,11 +50,24 @@ pub(crate) struct Exchange {
     board: watch::Sender<Board>,
     /// This machine's urgent troubles.
     own: watch::Sender<Vec<Trouble>>,
+    ledger: watch::Sender<Ledger>,
+    reading: watch::Sender<Reading>,
+    /// The peers whose agent was older than 0.4 when they were last met.
+    old_agents: watch::Sender<BTreeSet<NodeId>>,
+    turns: Arc<Semaphore>,
 }
 
 impl Exchange {
     pub(super) fn new(peers: Peers) -> Self {
-        Self { peers, board: watch::Sender::default(), own: watch::Sender::default() }
+        Self {
+            peers,
+            board: watch::Sender::default(),
+            own: watch::Sender::default(),
+            ledger: watch::Sender::default(),
+            reading: watch::Sender::default(),
+            old_agents: watch::Sender::default(),
+            turns: Arc::new(Semaphore::new(ASKED_AT_ONCE)),
+        }
     }
 
     /// Sets this machine's troubles. Others are told when one begins or ends, and not when only its words change.
@@ -104,6 +90,51 @@ impl Exchange {
         self.board.send_modify(|board| board.expect_change(node));
     }
 
+    /// Marks all reports as stale, as the end of a rollout makes them.
+    pub(crate) fn expect_changes(&self) {
+        self.board.send_modify(Board::expect_changes);
+    }
+
+    pub(crate) fn note_agent(&self, node: NodeId, version: AgentVersion) {
+        self.old_agents.send_if_modified(|old| {
+            if version < AgentVersion::OVERLAY { old.insert(node) } else { old.remove(&node) }
+        });
+    }
+
+    pub(super) fn has_old_agent(&self, node: &NodeId) -> bool {
+        self.old_agents.borrow().contains(node)
+    }
+
+    /// Records what a watcher has told.
+    pub(crate) fn take_findings(&self, watcher: NodeId, findings: Findings) {
+        self.ledger.send_modify(|ledger| ledger.take(watcher, findings));
+    }
+
+    /// Records a round of this machine's watcher, which also shows whether the others could reach it.
+    pub(super) fn take_own_findings(&self, findings: Findings, is_collector: bool) {
+        self.ledger.send_modify(|ledger| ledger.review(is_collector && findings.is_complete));
+        self.take_findings(self.peers.own_node(), findings);
+    }
+
+    /// Returns what the collectors have lately said of the members, but for what this machine knows better.
+    fn findings(&self) -> Option<Findings> {
+        let mut findings = self.reading.borrow().current()?;
+        let board = self.board.borrow();
+        findings.silent.remove(&self.peers.own_node());
+        findings.silent.retain(|node, silent_ms| {
+            self.peers.is_member(node) && !board.has_reported_within(node, Duration::from_millis(*silent_ms))
+        });
+        findings.outdated.retain(|node| self.peers.is_member(node));
+        Some(findings)
+    }
+
+    /// Notes in the status of a large fleet which members are silent, if the collectors were asked lately.
+    pub(crate) fn mark_silence(&self, status: &mut Status) {
+        if let Some(findings) = self.findings() {
+            reading::mark_silence(status, &findings);
+        }
+    }
+
     /// Returns the urgent troubles of all machines, without asking any.
     pub(crate) fn troubles(&self) -> Vec<Trouble> {
         let heard = self.board.borrow().troubles();
@@ -112,9 +143,10 @@ impl Exchange {
 
     /// Returns a collector's answer. It leaves out what other collectors have said, which would otherwise go round
     /// for ever.
-    pub(crate) fn collected(&self) -> Troubles {
+    pub(crate) fn collected(&self) -> Collected {
         let told = self.board.borrow().told().cloned().collect();
-        Troubles { unix_ms: unix_ms(), all: self.with_own(told) }
+        let troubles = Troubles { unix_ms: unix_ms(), all: self.with_own(told) };
+        Collected { troubles, findings: self.ledger.borrow().findings() }
     }
 
     /// Puts this machine's current troubles in the place of what the board has `heard` about it.
@@ -124,44 +156,24 @@ impl Exchange {
         troubles
     }
 
-    /// Asks all members for their reports, or a sample of a large fleet, and waits a few seconds for them.
+    /// Asks all members for their reports, and waits a few seconds for them.
     pub(crate) async fn ask_all(&self) -> FleetHealth {
-        let linked = self.peers.linked();
-        let disputed = self.ask_collectors().await;
-        let asked = self.whom_to_ask(disputed, &linked);
+        let Audience::Everybody(mut asked) = Audience::of(&self.peers) else { return self.sweep().await };
+        self.forget_collectors();
+        asked.push(self.peers.own_node());
+        asked.sort_unstable();
+        let mut back = self.peers.linked();
+        back.extend(asked.iter().filter(|node| self.peers.has_tunnel_to(node)));
 
         let began_unix_ms = unix_ms();
         for node in &asked {
-            self.ask(*node);
+            self.ask(*node, FRESH_FOR);
         }
         let asked_at = Instant::now();
-        tokio::join!(self.wait(&asked, &[], PATIENCE), self.wait(&asked, &linked, SHORT_PATIENCE));
+        tokio::join!(self.wait(&asked, &[], PATIENCE), self.wait(&asked, &back, SHORT_PATIENCE));
 
         self.board.send_modify(|board| board.give_up_on(&asked, asked_at, began_unix_ms));
         self.board.borrow().health(&asked)
-    }
-
-    /// Returns the members whose reports a reader gets, sorted.
-    fn whom_to_ask(&self, disputed: Vec<NodeId>, linked: &[NodeId]) -> Vec<NodeId> {
-        let mut asked = BTreeSet::from([self.peers.own_node()]);
-        match Audience::of(&self.peers) {
-            Audience::Everybody(others) => asked.extend(others),
-            Audience::Collectors { collectors, .. } => {
-                // A reader must learn that the collectors are gone.
-                asked.extend(collectors);
-
-                let mut troubled =
-                    Vec::from_iter(self.board.borrow().troubles().iter().map(|trouble| trouble.node));
-                troubled.dedup();
-                asked.extend(disputed.into_iter().chain(troubled).take(SAMPLE));
-
-                if let Some(census) = self.peers.census() {
-                    let always_on = census.always_on().map(|member| member.node);
-                    asked.extend(always_on.filter(|node| linked.binary_search(node).is_ok()).take(SAMPLE));
-                }
-            }
-        }
-        Vec::from_iter(asked)
     }
 
     /// Waits for the answers of `asked`. Those in `back` are waited for even if they did not answer last time.
@@ -172,14 +184,22 @@ impl Exchange {
 
     /// Asks for a report, unless a fresh one is here or on its way. It arrives on the board, also after the reader
     /// has gone.
-    fn ask(&self, node: NodeId) {
-        if !self.board.send_if_modified(|board| board.begin_asking(node)) {
+    fn ask(&self, node: NodeId, fresh_for: Duration) {
+        if !self.board.send_if_modified(|board| board.begin_asking(node, fresh_for)) {
             return;
         }
-        let Self { peers, board, .. } = self.clone();
+        let Self { peers, board, turns, .. } = self.clone();
         tokio::spawn(async move {
+            let turn = turns.acquire().await;
             let before = unix_ms();
-            let answer = match peers.ask(node, &request::Report).await {
+            let mut call = peers.ask(node, &request::Report);
+            let prompt = timeout(TURN_TIME, &mut call).await;
+            drop(turn);
+            let reply = match prompt {
+                Ok(reply) => reply,
+                Err(_) => call.await,
+            };
+            let answer = match reply {
                 Ok(report) => Answer::Report(Box::new(report)),
                 Err(error) => match error.kind() {
                     CallErrorKind::TooOld => Answer::TooOld,
@@ -192,35 +212,48 @@ impl Exchange {
         });
     }
 
-    /// Asks the collectors of a large fleet what they were told. Returns the machines that it has asked as well,
-    /// because their own last word differs from that of the collectors.
-    pub(super) async fn ask_collectors(&self) -> Vec<NodeId> {
-        let Audience::Collectors { collectors, .. } = Audience::of(&self.peers) else {
-            // The fleet may have been larger.
-            self.board.send_modify(|board| board.take_collected(Vec::new(), 0));
-            return Vec::new();
+    /// Forgets what was learnt while the fleet was large.
+    fn forget_collectors(&self) {
+        self.board.send_modify(|board| board.take_collected(Vec::new(), 0));
+        self.reading.send_replace(Reading::default());
+    }
+
+    /// Asks the collectors of a large fleet what they were told, and then the machines whose own last word differs.
+    pub(super) async fn ask_collectors(&self) {
+        let Audience::Collectors { collectors, is_collector, .. } = Audience::of(&self.peers) else {
+            self.forget_collectors();
+            return;
         };
+        if self.reading.borrow().is_newer_than(COLLECTED_FRESH_FOR) {
+            return;
+        }
 
         let mut calls: FuturesUnordered<_> =
-            collectors.into_iter().map(|node| self.peers.ask(node, &request::Troubles)).collect();
+            collectors.iter().copied().map(|node| self.peers.ask(node, &request::Troubles)).collect();
         let mut answers = Vec::new();
+        let mut findings = Vec::new();
         let mut deadline = Instant::now() + PATIENCE;
         while let Ok(Some(reply)) = timeout_at(deadline, calls.next()).await {
-            if let Ok(troubles) = reply {
-                answers.push(troubles);
+            if let Ok(collected) = reply {
+                answers.push(collected.troubles);
+                findings.push(collected.findings);
                 deadline = deadline.min(Instant::now() + SHORT_PATIENCE);
             }
         }
-        if !answers.is_empty() {
-            self.board.send_modify(|board| board.take_collected(answers, unix_ms()));
+        if is_collector {
+            findings.push(self.ledger.borrow().findings());
         }
+        self.reading.send_modify(|reading| reading.take(&findings, &collectors));
+        if answers.is_empty() {
+            return;
+        }
+        self.board.send_modify(|board| board.take_collected(answers, unix_ms()));
 
         let mut disputed = self.board.borrow().disputed();
-        disputed.truncate(SAMPLE);
+        disputed.truncate(ASKED_AT_ONCE);
         for node in &disputed {
-            self.ask(*node);
+            self.ask(*node, FRESH_FOR);
         }
-        disputed
     }
 
     pub(crate) async fn run(self) {
@@ -233,13 +266,15 @@ impl Exchange {
         let mut has_told = false;
         let mut _latest_round;
         loop {
-            let _ = timeout(Audience::of(&self.peers).repeat_every(), own.changed()).await;
+            let _ = timeout(REPEAT_EVERY, own.changed()).await;
             if own.borrow().is_empty() && !has_told {
                 continue;
             }
-            let listeners = match Audience::of(&self.peers) {
+            let audience = Audience::of(&self.peers);
+            let tries = if matches!(audience, Audience::Everybody(_)) { 1 } else { TRIES_WITH_COLLECTORS };
+            let listeners = match audience {
                 Audience::Everybody(others) => others,
-                Audience::Collectors { collectors, delay } => {
+                Audience::Collectors { collectors, delay, .. } => {
                     sleep(delay).await;
                     collectors
                 }
@@ -249,7 +284,14 @@ impl Exchange {
             has_told = !request.troubles.is_empty();
             // A listener that is dead must not delay the next news to the others, so that ends this round.
             let peers = self.peers.clone();
-            let round = tokio::spawn(async move { peers.gather(&listeners, &request).await });
+            let round = tokio::spawn(async move {
+                for _ in 0..tries {
+                    if !peers.gather(&listeners, &request).await.is_empty() {
+                        return;
+                    }
+                    sleep(REPEAT_UNHEARD_AFTER).await;
+                }
+            });
             _latest_round = AbortOnDropHandle::new(round);
             sleep(Duration::from_secs(1)).await;
         }
@@ -259,14 +301,15 @@ impl Exchange {
     async fn keep_tidy(&self) {
         loop {
             sleep(REPEAT_EVERY / 4).await;
-            let silence = Audience::of(&self.peers).repeat_every() * 3 / 2;
+            self.old_agents.send_modify(|old| old.retain(|node| self.peers.is_member(node)));
+            let silence = REPEAT_EVERY * 3 / 2;
             let mut overdue = Vec::new();
             self.board.send_if_modified(|board| {
                 overdue = board.tidy(|node| self.peers.is_member(node), silence);
                 false
             });
-            for node in overdue.into_iter().take(JURY_MAX) {
-                self.ask(node);
+            for node in overdue.into_iter().take(ASKED_AT_ONCE) {
+                self.ask(node, FRESH_FOR);
             }
         }
     }
