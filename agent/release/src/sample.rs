@@ -121,6 +121,20 @@ pub fn component(name: &str, version: &str) -> ComponentStatus {
     }
 }
 
+/// Node 5's view of a fleet of so many electors, none of which it hears or is linked with.
+pub fn large_status(members: u8, rollouts: Vec<RolloutStatus>) -> Status {
+    let mut status = status(rollouts);
+    let mut member =
+        MemberStatus { silent_ms: None, linked: false, agent: None, ..status.members[0].clone() };
+    status.members.clear();
+    for number in 0..members {
+        member.enrolment.node = node(number);
+        status.members.push(member.clone());
+    }
+    status.quorum = Quorum::of(u32::from(members).min(64));
+    status
+}
+
 /// Node 5's view of the fleet.
 pub fn status(rollouts: Vec<RolloutStatus>) -> Status {
     let member = |number: u8| MemberStatus {
