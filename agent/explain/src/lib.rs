@@ -27,6 +27,7 @@ mod install_errors;
 mod measured;
 pub mod member_health;
 pub mod model;
+pub mod old_agents;
 pub mod past;
 pub mod replicas;
 pub mod rings;

@@ -8,6 +8,7 @@ mod causes;
 mod holds;
 mod votes;
 
+use groundswell_api::jury;
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status, WaitReason};
@@ -48,6 +49,10 @@ fn compose(status: &Status, rollout: &RolloutStatus, wording: &Wording, own_stag
     }
     lines.extend(describe_audience(status, rollout));
     lines.extend(local_lines(&gates, own_stage));
+    if is_live && jury::lacks_votes(status, rollout) {
+        lines.push(describe_missing_votes(rollout, wording));
+        return lines.join("\n");
+    }
 
     let reason = if is_live { gates.reason() } else { None };
     if is_live {
@@ -80,6 +85,14 @@ pub fn headline(status: &Status, rollout: &RolloutStatus) -> String {
     } else {
         describe_progress(rollout)
     }
+}
+
+fn describe_missing_votes(rollout: &RolloutStatus, wording: &Wording) -> String {
+    let jurors: Vec<_> = rollout.ballots.iter().map(|ballot| ballot.juror).collect();
+    format!(
+        "Only its jurors know its votes and what it waits for, and none has told this node. Try again, or ask one with --agent: {}.",
+        wording.machines(&jurors)
+    )
 }
 
 /// Describes this node's part in the rollout.

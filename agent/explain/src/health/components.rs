@@ -7,7 +7,7 @@ use groundswell_api::components::ComponentState;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::{ComponentReport, Figures, Trouble, TroubleKind};
 use groundswell_api::rollouts::RolloutRecord;
-use groundswell_api::silence::{SILENT_AFTER_MS, is_silent};
+use groundswell_api::silence::{SILENT_AFTER_MS, is_silent, lacks_beacons};
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::facts::{BeaconInstalled, RolloutId, VoteState};
@@ -18,6 +18,7 @@ use groundswell_protocol::measure::words::amount;
 use groundswell_protocol::node::status::MemberStatus;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::version::AgentVersion;
 use groundswell_units::formatting::{count, truncated_list};
 use serde::Serialize;
 
@@ -32,7 +33,7 @@ const VERSIONS_SHOWN: usize = 2;
 #[serde(rename_all = "snake_case")]
 pub enum Standing {
     Unhealthy,
-    /// Its machine does not answer.
+    /// Its machine does not answer, or has not yet.
     NotKnown,
     /// The machine should have it, and has no version.
     Missing,
@@ -162,7 +163,46 @@ pub fn installations<'a>(agent: &'a AgentStatus, records: &'a [RolloutRecord]) -
             });
         }
     }
+    if lacks_beacons(status) {
+        found.extend(presumed_installations(agent, &found));
+    }
     found
+}
+
+/// Returns what the machines without a report should have, by the releases that others run. Without beacons, a dead
+/// machine would otherwise vanish from the sums and from `--machine all`.
+fn presumed_installations<'a>(agent: &'a AgentStatus, known: &[Installation<'a>]) -> Vec<Installation<'a>> {
+    let status = &agent.node;
+    let in_use: BTreeSet<RolloutId> = known.iter().filter_map(|known| Some(known.report?.rollout)).collect();
+    let mut expected = BTreeSet::new();
+    for rollout in status.rollouts.iter().filter(|rollout| in_use.contains(&rollout.rollout)) {
+        let has_replicas = status.placement.groups.iter().any(|group| group.component == rollout.component);
+        if !has_replicas {
+            let audience = status.members.iter().filter(|member| rollout.select.selects(&member.enrolment));
+            expected.extend(audience.map(|member| (member.enrolment.node, &rollout.component)));
+        }
+    }
+    for group in &status.placement.groups {
+        expected.extend(group.replicas.iter().map(|replica| (replica.node, &group.component)));
+    }
+    for installation in known {
+        expected.remove(&(installation.node(), installation.component));
+    }
+
+    let mut presumed = Vec::new();
+    for (node, component) in expected {
+        let Some(member) = super::member(status, &node) else { continue };
+        if agent.health.report_of(&node).is_none() && !member.enrolment.is_device() {
+            presumed.push(Installation {
+                member,
+                component,
+                version: None,
+                standing: Standing::NotKnown,
+                report: None,
+            });
+        }
+    }
+    presumed
 }
 
 /// The parts of a status that are looked up for every member.
@@ -349,9 +389,17 @@ impl RowSource<'_> {
 
     /// Counts the ready replicas that are in no report or beacon. In a large fleet, only the grantors know of most.
     fn unreported_ready_replicas(&self, agent: &AgentStatus) -> usize {
+        let is_only_presumed = |installation: &Installation<'_>| {
+            installation.standing == Standing::NotKnown
+                && installation.version.is_none()
+                && !agent.health.is_unanswered(&installation.node())
+        };
         let is_reported = |node: NodeId| {
             agent.health.report_of(&node).is_some()
-                || self.installations.iter().any(|installation| installation.node() == node)
+                || self
+                    .installations
+                    .iter()
+                    .any(|installation| installation.node() == node && !is_only_presumed(installation))
         };
         let replicas = self.groups.iter().flat_map(|group| &group.replicas);
         replicas.filter(|replica| replica.is_ready() && !is_reported(replica.node)).count()
@@ -510,6 +558,18 @@ pub fn coverage(agent: &AgentStatus) -> Option<String> {
 
     let always_on = status.members.iter().filter(|member| !member.enrolment.is_device());
     let machines = always_on.clone().count();
+    if health.is_uncertain {
+        return Some(format!(
+            "it is not known whether {} of {machines} machines are well",
+            health.unreported
+        ));
+    }
+    if health.unreported > 0 {
+        return Some(format!(
+            "the figures of {} of {machines} machines have not come yet",
+            health.unreported
+        ));
+    }
     if health.reports.len() + health.unanswered.len() >= machines {
         return undecided(agent);
     }
@@ -518,7 +578,9 @@ pub fn coverage(agent: &AgentStatus) -> Option<String> {
             "this agent is too old to ask the others, and knows only whether they are healthy".to_owned(),
         );
     }
-    if machines > JURY_MAX {
+    let asks_a_sample =
+        agent.version.parse().is_ok_and(|version: AgentVersion| version < AgentVersion::OVERLAY);
+    if asks_a_sample && machines > JURY_MAX {
         return Some(format!(
             "figures are from {} of {machines} machines; the others report only trouble, and a dead one reports nothing",
             health.reports.len()

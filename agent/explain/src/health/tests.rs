@@ -146,3 +146,40 @@ fn a_conflict_needs_attention_until_the_next_release() {
     agent.node.rollouts.push(sample::rollout("api", 3));
     assert!(attention(&agent).is_empty());
 }
+
+/// Returns 100 machines, of which all but the last report `web` as ready.
+fn large_fleet() -> AgentStatus {
+    let mut agent = fleet();
+    agent.node = sample::large_status(100, vec![sample::rollout("web", 1)]);
+    let mut report = agent.health.reports[0].clone();
+    agent.health.reports.clear();
+    for number in 0..99 {
+        report.node = sample::node(number);
+        agent.health.reports.push(report.clone());
+    }
+    agent
+}
+
+#[test]
+fn a_machine_of_a_large_fleet_counts_without_a_report_or_a_beacon() {
+    let mut agent = large_fleet();
+    agent.health.unreported = 1;
+    assert_eq!(rows(&agent, &installations(&agent, &[]))[0].describe_ready(), "99 of 100");
+    assert_eq!(coverage(&agent).unwrap(), "the figures of 1 of 100 machines have not come yet");
+    agent.health.is_uncertain = true;
+    assert_eq!(coverage(&agent).unwrap(), "it is not known whether 1 of 100 machines are well");
+}
+
+#[test]
+fn released_agents_need_attention_only_in_a_large_fleet() {
+    let mut agent = large_fleet();
+    assert!(attention(&agent).is_empty());
+    agent.node.members[1].agent = "0.3.0".parse().ok();
+    agent.health.outdated = vec![sample::node(2)];
+    let [item] = &attention(&agent)[..] else { panic!("one item") };
+    assert_eq!(item.machines, [1, 2].map(sample::node));
+    assert!(item.suggestions()[0].contains("package"));
+
+    agent.node.members.truncate(72);
+    assert!(crate::old_agents::find(&agent).is_empty());
+}

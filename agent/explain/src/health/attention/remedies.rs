@@ -1,7 +1,6 @@
 //! Chooses the operations that may mend a machine's trouble, the likeliest first.
 
 use groundswell_api::reports::{Change, ComponentReport, MachineReport, TroubleKind};
-use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_units::formatting::truncated_list;
 
@@ -66,9 +65,7 @@ impl Survey<'_> {
 
     /// Names the item's machines one by one, or as `all` if they are all the `peers` that have the component there.
     fn on_troubled_machines(&self, verb: Verb, item: &Item, peers: usize) -> Operation {
-        let is_everywhere = item.machines.len() > 2
-            && item.machines.len() >= peers
-            && self.agent.node.members.len() <= JURY_MAX;
+        let is_everywhere = item.machines.len() > 2 && item.machines.len() >= peers;
         let can_name_environment = !self.has_environments || !item.environment.is_empty();
         if is_everywhere && can_name_environment {
             return Operation::new(verb).on("all").within(&item.environment);

@@ -23,6 +23,7 @@ use crate::health::components::{Installation, Standing};
 use crate::health::operation::{Operation, Verb};
 use crate::health::silences::{self, Silence};
 use crate::health::{environment_of, member};
+use crate::old_agents;
 use crate::{Wording, behind, conflicts, replicas};
 
 const MACHINES_NAMED: usize = 5;
@@ -71,6 +72,7 @@ impl<'a> Survey<'a> {
         let mut items = self.trouble_items();
         items.extend(self.beacon_items());
         items.extend(self.unanswered_items());
+        items.extend(self.outdated_agents());
         for group in &status.placement.groups {
             items.extend(self.missing_replicas(group));
         }
@@ -81,6 +83,16 @@ impl<'a> Survey<'a> {
         }
         items.extend(conflicts::unresolved(status).map(conflict_item));
         items
+    }
+
+    fn outdated_agents(&self) -> Option<Item> {
+        let machines = old_agents::find(self.agent);
+        if machines.is_empty() {
+            return None;
+        }
+        let item =
+            Item::new(TroubleKind::Warning, old_agents::title(&machines, self.wording), old_agents::reason());
+        Some(Item { machines, advice: Some(old_agents::REMEDY.to_owned()), ..item })
     }
 
     fn trouble_items(&self) -> Vec<Item> {
