@@ -2,61 +2,60 @@
 //!
 //! Each machine is read by a [`MachineReader`], which sends [`Event`]s to the one [`FleetReader`]. That waits until every
 //! machine has sent its past lines, prints those in the order of their times, and then prints new lines as they come.
+//!
+//! A stream holds one of the few connections that an agent's socket takes. So more than [`STREAMS_MAX`] machines are
+//! followed by asking them in turns.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::collections::btree_map::Entry;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
-use futures::future::{AbortHandle, LocalBoxFuture, abortable};
+use futures::future::{LocalBoxFuture, abortable};
 use futures::stream::FuturesUnordered;
 use groundswell_api::Client;
-use groundswell_api::calls::permit::{Order, Permit};
-use groundswell_api::calls::{AnswerStream, CallError, CallErrorKind, Caller, Incompatibility, request};
-use groundswell_api::logs::{LogLine, LogRequest, pattern};
+use groundswell_api::calls::{CallError, CallErrorKind};
+use groundswell_api::logs::LogLine;
 use groundswell_api::messages::AgentStatus;
-use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::keys::AnySigner;
-use groundswell_release::problem::Problem;
-use groundswell_release::signed::Signed;
 use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_terminal::prompt::print_labelled_note;
 use groundswell_units::clock::unix_ms;
-use groundswell_units::formatting::span;
-use tokio::sync::mpsc;
-use tokio::time::{interval, sleep, timeout};
+use groundswell_units::formatting::{count, span};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::{interval, sleep};
 
+use super::machine::{Event, MachineReader, ReadError, no_answer};
 use super::merger::Merger;
-use super::{LINES_SINCE, LogsArgs, MachineColumn, Output, note_old_agent, print_line, until_closed};
+use super::source::Source;
+use super::{LINES_SINCE, LogsArgs, MachineColumn, Output, print_line, until_closed};
 use crate::context::Context;
-use crate::members::Machine;
-use crate::orders::{
-    LogOrder, call_error_with_name, find_machines, is_too_large_for_all, means_all, reader_key,
-};
+use crate::daemon::CALLS_AT_ONCE;
+use crate::members::{self, Machine};
+use crate::orders::{call_error_with_name, find_machines, means_all, reader_key};
 
-const CHALLENGE_TIMEOUT: Duration = Duration::from_secs(8);
-/// How long to wait for a batch of past lines. A machine may search for 20 s.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(40);
 const PRINT_INTERVAL: Duration = Duration::from_millis(100);
 /// How often `--follow` looks for machines that are back, or have got the component.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
+const STREAMS_MAX: usize = 32;
+const TURN_PAUSE_MIN: Duration = Duration::from_secs(2);
+/// The pause grows with the machines, so that the agent asks at most 50 a second.
+const TURN_PAUSE_PER_MACHINE: Duration = Duration::from_millis(20);
+/// More machines than this with the same kind of news share one note.
+const NOTES_MAX: usize = 8;
 
 pub(super) fn run(args: &LogsArgs, context: &Context) -> Result<ExitCode, CliError> {
     let daemon = context.daemon()?;
     let agent = daemon.fleet_status(context.screen)?;
     let key = reader_key(&daemon, context)?;
     let machines = if args.machine.is_empty() { vec!["all".to_owned()] } else { args.machine.clone() };
-    if means_all(&machines) && is_too_large_for_all(&agent.node) {
-        print_labelled_note(
-            "in a fleet this large, `all` is at most 64 machines: those in trouble, and some others",
-        );
-    }
+    let turns = Semaphore::new(CALLS_AT_ONCE);
 
     daemon.request(async |client| {
-        let (sender, receiver) = mpsc::channel(JURY_MAX);
+        let (sender, receiver) = mpsc::channel(2 * STREAMS_MAX);
         let mut reader = FleetReader {
             args,
             context,
@@ -69,35 +68,14 @@ pub(super) fn run(args: &LogsArgs, context: &Context) -> Result<ExitCode, CliErr
             tasks: FuturesUnordered::new(),
             merger: Merger::default(),
             is_past_shown: false,
+            turns: &turns,
+            progress: Some(ProgressDisplay::new(context.screen)),
+            unreported: Vec::new(),
         };
         reader.update_sources(&agent)?;
         until_closed(reader.run(receiver)).await
     })
 }
-
-enum Event {
-    Lines(NodeId, Vec<LogLine>),
-    /// The machine has sent all its past lines.
-    CaughtUp(NodeId),
-    Ended(NodeId, Result<(), ReadError>),
-    Status(Box<Result<AgentStatus, CliError>>),
-}
-
-/// Why a machine's output was not read to its end.
-enum ReadError {
-    /// The order could not be signed, which ends the whole command.
-    Signing(Problem),
-    Call(CallError),
-}
-
-impl From<CallError> for ReadError {
-    fn from(error: CallError) -> Self {
-        Self::Call(error)
-    }
-}
-
-/// A machine's next lines, or `None` at the end.
-type Batch = Option<Vec<LogLine>>;
 
 /// Collects, merges and prints the lines of all machines.
 struct FleetReader<'a> {
@@ -113,13 +91,28 @@ struct FleetReader<'a> {
     tasks: FuturesUnordered<LocalBoxFuture<'a, ()>>,
     merger: Merger,
     is_past_shown: bool,
+    turns: &'a Semaphore,
+    /// Counts the machines until the past lines are shown.
+    progress: Option<ProgressDisplay>,
+    /// The machines whose failure has had no note yet.
+    unreported: Vec<NodeId>,
 }
 
 impl FleetReader<'_> {
     async fn run(&mut self, mut events: mpsc::Receiver<Event>) -> Result<ExitCode, CliError> {
         let retries = self.args.follow && !self.is_single_machine();
         if retries {
-            self.tasks.push(Box::pin(poll_status(self.client, self.events.clone())));
+            let pause = turn_pause(self.sources.len()).unwrap_or_default().max(STATUS_INTERVAL);
+            self.tasks.push(Box::pin(poll_status(self.client, pause, self.events.clone())));
+        }
+        if self.args.follow
+            && let Some(pause) = turn_pause(self.sources.len())
+        {
+            print_labelled_note(&format!(
+                "{} machines are asked in turns, each about every {}; up to {STREAMS_MAX} are followed without a delay",
+                self.sources.len(),
+                span(pause.as_secs() * 1000)
+            ));
         }
 
         let mut ticks = interval(PRINT_INTERVAL);
@@ -134,6 +127,7 @@ impl FleetReader<'_> {
             let lines = if !self.is_past_shown {
                 let Some(past) = self.take_past() else { continue };
                 self.is_past_shown = true;
+                self.progress = None;
                 self.args.note_if_cut(past.len());
                 past
             } else if has_ended {
@@ -141,6 +135,7 @@ impl FleetReader<'_> {
             } else {
                 self.merger.take_due(Instant::now())
             };
+            self.note_failures();
             if self.print(&lines)? == Output::Closed {
                 return Ok(ExitCode::SUCCESS);
             }
@@ -162,6 +157,11 @@ impl FleetReader<'_> {
             Event::CaughtUp(node) => {
                 if let Some(source) = self.sources.get_mut(&node) {
                     source.mark_caught_up();
+                }
+            }
+            Event::Resumed(node) => {
+                if let Some(source) = self.sources.get_mut(&node) {
+                    source.resume(self.began_unix_ms);
                 }
             }
             Event::Ended(node, result) => self.handle_end(node, result)?,
@@ -191,9 +191,10 @@ impl FleetReader<'_> {
 
     /// Starts to read the wanted machines that are not being read, and stops reading those that do not answer.
     fn update_sources(&mut self, agent: &AgentStatus) -> Result<(), CliError> {
-        for machine in self.wanted_machines(agent)? {
-            let node = machine.node;
-            let source = self.sources.entry(node).or_insert_with(|| Source::new(machine, agent));
+        let machines = self.wanted_machines(agent)?;
+        self.add_sources(&machines, agent);
+        for Machine { node, .. } in machines {
+            let Some(source) = self.sources.get_mut(&node) else { continue };
             if agent.health.is_unanswered(&node) {
                 if let Some(task) = source.task.take() {
                     task.abort();
@@ -206,7 +207,28 @@ impl FleetReader<'_> {
         Ok(())
     }
 
-    /// Returns the machines to read. If they are too many, those with a health report are preferred.
+    fn add_sources(&mut self, machines: &[Machine], agent: &AgentStatus) {
+        let mut wrong_clocks = Vec::new();
+        for machine in machines {
+            let Entry::Vacant(entry) = self.sources.entry(machine.node) else { continue };
+            let source = entry.insert(Source::new(machine.clone(), agent));
+            if source.clock_ahead_ms != 0 {
+                wrong_clocks.push(machine.clone());
+            }
+        }
+
+        if wrong_clocks.len() > NOTES_MAX {
+            let names = members::list(&wrong_clocks);
+            print_labelled_note(&format!("the clocks of {names} are off; their times are corrected"));
+            return;
+        }
+        for machine in wrong_clocks {
+            let offset = span(self.sources[&machine.node].clock_ahead_ms.unsigned_abs());
+            print_labelled_note(&format!("the clock of {machine} is {offset} off; its times are corrected"));
+        }
+    }
+
+    /// Returns the machines to read. Those with a health report come first, since they are likely to answer.
     fn wanted_machines(&self, agent: &AgentStatus) -> Result<Vec<Machine>, CliError> {
         let audience = self.args.audience.select();
         let mut machines =
@@ -220,7 +242,6 @@ impl FleetReader<'_> {
                 }
             }
         }
-        machines.truncate(JURY_MAX);
         Ok(machines)
     }
 
@@ -245,13 +266,13 @@ impl FleetReader<'_> {
     }
 
     fn start_reading(&mut self, node: NodeId) {
+        let pause = turn_pause(self.sources.len());
         let Some(source) = self.sources.get_mut(&node) else { return };
         let mut request = self.args.request();
         if self.is_past_shown {
             // Ask only for what was missed, with a margin. `Source::accept` drops what is repeated.
-            let resumes_after = source.last_unix_ms.unwrap_or(self.began_unix_ms);
+            let resumes_after = source.resume(self.began_unix_ms);
             let missed_s = unix_ms().saturating_sub(resumes_after) / 1000 + 2;
-            source.resumes_after = Some(resumes_after);
             request.lines = LINES_SINCE;
             request.since_s = missed_s.try_into().ok();
         }
@@ -263,6 +284,8 @@ impl FleetReader<'_> {
             component: &self.args.component,
             request,
             events: self.events.clone(),
+            turns: self.turns,
+            pause,
         };
         let (task, handle) = abortable(reader.run());
         source.task = Some(handle);
@@ -277,9 +300,23 @@ impl FleetReader<'_> {
         let what = format!("cannot read the output on {}", source.machine);
         let error = call_error_with_name(&what, error, "it");
         if source.error.is_none() && !is_single_machine {
-            print_labelled_note(&format!("{}: {}", error.what, error.why));
+            self.unreported.push(node);
         }
         source.error = Some(error);
+    }
+
+    fn note_failures(&mut self) {
+        let mut by_reason = BTreeMap::<&str, Vec<&Machine>>::new();
+        for node in std::mem::take(&mut self.unreported) {
+            if let Some(Source { machine, error: Some(error), .. }) = self.sources.get(&node) {
+                by_reason.entry(&error.why).or_default().push(machine);
+            }
+        }
+        for (why, machines) in by_reason {
+            for note in describe_failures(&machines, why) {
+                print_labelled_note(&note);
+            }
+        }
     }
 
     /// Returns whether just one machine was named, whose failure is then the command's.
@@ -292,10 +329,13 @@ impl FleetReader<'_> {
         let follows = self.args.follow;
         let limit = self.args.request().lines as usize;
         let new_from_ms = follows.then_some(self.began_unix_ms);
-        let is_complete =
-            self.sources.values().all(|source| source.task.is_none() || (follows && source.has_caught_up));
+        let is_read = |source: &&Source| source.task.is_none() || source.has_caught_up;
+        let read = self.sources.values().filter(is_read).count();
 
-        if !is_complete {
+        if read < self.sources.len() {
+            if let Some(progress) = &self.progress {
+                progress.step("machines read", read as u64, self.sources.len() as u64);
+            }
             self.merger.trim_if_large(limit, new_from_ms);
             return None;
         }
@@ -304,6 +344,9 @@ impl FleetReader<'_> {
     }
 
     fn print(&self, lines: &[(NodeId, LogLine)]) -> Result<Output, CliError> {
+        if lines.is_empty() {
+            return Ok(Output::Open);
+        }
         let name_widths = self.sources.values().map(|source| source.machine.to_string().chars().count());
         let width = name_widths.max().unwrap_or(0);
         for (node, line) in lines {
@@ -328,159 +371,53 @@ impl FleetReader<'_> {
     }
 }
 
-async fn poll_status(client: &Client, events: mpsc::Sender<Event>) {
+async fn poll_status(client: &Client, pause: Duration, events: mpsc::Sender<Event>) {
     loop {
-        sleep(STATUS_INTERVAL).await;
+        sleep(pause).await;
         let status = client.fleet_status().await.map_err(CliError::from);
         let _ = events.send(Event::Status(Box::new(status))).await;
     }
 }
 
-/// How far one machine has been read. Times are on the clock of the machine that runs this command.
-struct Source {
-    machine: Machine,
-    clock_ahead_ms: i64,
-    /// The task that reads the machine, while one does.
-    task: Option<AbortHandle>,
-    has_caught_up: bool,
-    /// The time of the newest line so far.
-    last_unix_ms: Option<u64>,
-    /// After a break, lines up to this time are repetitions.
-    resumes_after: Option<u64>,
-    error: Option<CliError>,
+/// Returns the pause between two turns of a machine, or `None` if each of so many can have a stream.
+fn turn_pause(machines: usize) -> Option<Duration> {
+    if machines <= STREAMS_MAX {
+        return None;
+    }
+    let machines = u32::try_from(machines).unwrap_or(u32::MAX);
+    Some(TURN_PAUSE_MIN.max(TURN_PAUSE_PER_MACHINE * machines))
 }
 
-impl Source {
-    /// Works out how far the machine's clock is off, and prints a note if it is.
-    fn new(machine: Machine, agent: &AgentStatus) -> Self {
-        let ahead_of_agent_ms =
-            agent.health.report_of(&machine.node).map_or(0, |report| report.clock_ahead_ms);
-        let clock_ahead_ms = ahead_of_agent_ms.saturating_add(agent_clock_ahead_ms(agent));
-        if clock_ahead_ms != 0 {
-            let offset = span(clock_ahead_ms.unsigned_abs());
-            print_labelled_note(&format!("the clock of {machine} is {offset} off; its times are corrected"));
-        }
-        Self {
-            machine,
-            clock_ahead_ms,
-            task: None,
-            has_caught_up: false,
-            last_unix_ms: None,
-            resumes_after: None,
-            error: None,
-        }
+/// Returns the notes on machines that have failed for the same reason. They name every one.
+fn describe_failures(machines: &[&Machine], why: &str) -> Vec<String> {
+    let mut names: Vec<String> = machines.iter().map(ToString::to_string).collect();
+    names.sort();
+    if names.len() <= NOTES_MAX {
+        return names.iter().map(|name| format!("cannot read the output on {name}: {why}")).collect();
     }
-
-    fn has_refused(&self) -> bool {
-        self.error.as_ref().is_some_and(|error| error.code == Code::Refused)
-    }
-
-    /// Corrects the times of the lines, and returns those that are no repetitions.
-    fn accept(&mut self, lines: Vec<LogLine>) -> Vec<LogLine> {
-        let mut accepted = Vec::new();
-        for mut line in lines {
-            if let Some(time) = &mut line.unix_ms {
-                *time = time.saturating_add_signed(self.clock_ahead_ms.saturating_neg());
-                if self.resumes_after.is_some_and(|seen_until| *time <= seen_until) {
-                    continue;
-                }
-            }
-            self.last_unix_ms = self.last_unix_ms.max(line.unix_ms);
-            accepted.push(line);
-        }
-        accepted
-    }
-
-    fn mark_caught_up(&mut self) {
-        self.has_caught_up = true;
-        self.resumes_after = None;
-        if self.error.take().is_some() {
-            print_labelled_note(&format!("{} answers again", self.machine));
-        }
-    }
+    let machines = count(names.len() as u64, "machine");
+    vec![format!("cannot read the output on {machines} ({why}): {}", names.join(", "))]
 }
 
-/// Returns how far the agent's clock is ahead of this machine's, or 0 if a slow answer may explain the difference.
-fn agent_clock_ahead_ms(agent: &AgentStatus) -> i64 {
-    match i64::try_from(i128::from(agent.now_unix_ms) - i128::from(unix_ms())) {
-        Ok(ahead_ms) if ahead_ms.unsigned_abs() > 60_000 => ahead_ms,
-        _ => 0,
-    }
-}
+#[cfg(test)]
+mod tests {
+    use groundswell_release::sample::node;
 
-/// Requests the output of one machine, and passes it on as events.
-struct MachineReader<'a> {
-    client: &'a Client,
-    key: &'a AnySigner,
-    node: NodeId,
-    component: &'a ComponentName,
-    request: LogRequest,
-    events: mpsc::Sender<Event>,
-}
+    use super::*;
 
-impl MachineReader<'_> {
-    async fn run(self) {
-        let result = self.read().await;
-        let _ = self.events.send(Event::Ended(self.node, result)).await;
+    #[test]
+    fn turns_slow_down_as_the_machines_grow() {
+        let pauses = [32, 33, 1_000].map(|machines| turn_pause(machines).map(|pause| pause.as_secs()));
+        assert_eq!(pauses, [None, Some(2), Some(20)]);
     }
 
-    async fn read(&self) -> Result<(), ReadError> {
-        let request = &self.request;
-        let search = Order::SearchLogs { component: self.component.clone(), request: request.clone() };
-        let mut answers = self.send(search).await?;
-        let mut batch = next_batch(&mut answers, SEARCH_TIMEOUT).await;
-
-        // An agent before 0.3.0 does not search, and does not say where the past ends.
-        let mut local_grep = None;
-        if batch.as_ref().is_err_and(is_unknown_permit) {
-            let order = Order::Logs {
-                component: self.component.clone(),
-                lines: request.lines,
-                follow: request.follow,
-            };
-            answers = self.send(order).await?;
-            batch = Ok(Some(Vec::new()));
-            local_grep = pattern(&request.grep).ok();
-            note_old_agent(request);
-        }
-
-        let mut time_limit = SEARCH_TIMEOUT;
-        while let Some(mut lines) = batch? {
-            // An empty batch marks the end of the past.
-            if lines.is_empty() {
-                if request.follow {
-                    time_limit = Duration::MAX;
-                }
-                let _ = self.events.send(Event::CaughtUp(self.node)).await;
-            }
-            if let Some(pattern) = &local_grep {
-                lines.retain(|line| line.matches(pattern));
-            }
-            let _ = self.events.send(Event::Lines(self.node, lines)).await;
-            batch = next_batch(&mut answers, time_limit).await;
-        }
-        Ok(())
+    #[test]
+    fn many_failures_share_a_note_that_names_them_all() {
+        let machines = Vec::from_iter((0..100).map(|number| Machine { node: node(number), name: None }));
+        let machines = Vec::from_iter(&machines);
+        assert_eq!(describe_failures(&machines[..2], "off").len(), 2);
+        let notes = describe_failures(&machines, "off");
+        assert_eq!(notes.len(), 1);
+        assert!(machines.iter().all(|machine| notes[0].contains(&machine.to_string())));
     }
-
-    /// Signs and sends an order.
-    async fn send(&self, order: Order) -> Result<AnswerStream<Batch>, ReadError> {
-        let node = self.node;
-        let call = self.client.ask(node, &request::Challenge);
-        let challenge = timeout(CHALLENGE_TIMEOUT, call).await.map_err(|_| no_answer())??;
-        let permit =
-            Signed::new(&Permit { node, challenge, order }, &[self.key]).map_err(ReadError::Signing)?;
-        Ok(self.client.subscribe(node, &LogOrder::permitted(permit)).await?)
-    }
-}
-
-async fn next_batch(answers: &mut AnswerStream<Batch>, time_limit: Duration) -> Result<Batch, CallError> {
-    timeout(time_limit, answers.next()).await.map_err(|_| no_answer())?
-}
-
-fn is_unknown_permit(error: &CallError) -> bool {
-    error.incompatibility() == Some(Incompatibility::Permit)
-}
-
-fn no_answer() -> CallError {
-    io::Error::new(io::ErrorKind::TimedOut, "it does not answer").into()
 }

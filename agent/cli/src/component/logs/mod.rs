@@ -3,7 +3,9 @@
 //! This file reads the agent's own machine, and prints lines. [`fleet`] reads other machines.
 
 mod fleet;
+mod machine;
 mod merger;
+mod source;
 
 use std::io::{self, Write};
 use std::os::fd::AsFd;

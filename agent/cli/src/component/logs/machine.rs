@@ -1,0 +1,164 @@
+//! Reads a component's output on one machine: once, as a stream, or in turns with many other machines.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use groundswell_api::Client;
+use groundswell_api::calls::permit::{Order, Permit};
+use groundswell_api::calls::{AnswerStream, CallError, Caller, Incompatibility, request};
+use groundswell_api::logs::{LogLine, LogRequest, pattern};
+use groundswell_api::messages::AgentStatus;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::keys::AnySigner;
+use groundswell_release::problem::Problem;
+use groundswell_release::signed::Signed;
+use groundswell_terminal::failure::CliError;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::{sleep, timeout};
+
+use super::{LINES_SINCE, note_old_agent};
+use crate::orders::LogOrder;
+
+const CHALLENGE_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long to wait for a batch of past lines. A machine may search for 20 s.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(40);
+/// A turn reaches this far back into the one before, since its request takes a while to arrive.
+const TURN_OVERLAP: Duration = Duration::from_secs(CHALLENGE_TIMEOUT.as_secs() + 2);
+
+pub(super) enum Event {
+    Lines(NodeId, Vec<LogLine>),
+    /// The machine has sent all its past lines.
+    CaughtUp(NodeId),
+    /// The lines that follow may repeat earlier ones.
+    Resumed(NodeId),
+    Ended(NodeId, Result<(), ReadError>),
+    Status(Box<Result<AgentStatus, CliError>>),
+}
+
+/// Why a machine's output was not read to its end.
+pub(super) enum ReadError {
+    /// The order could not be signed, which ends the whole command.
+    Signing(Problem),
+    Call(CallError),
+}
+
+impl From<CallError> for ReadError {
+    fn from(error: CallError) -> Self {
+        Self::Call(error)
+    }
+}
+
+/// A machine's next lines, or `None` at the end.
+type Batch = Option<Vec<LogLine>>;
+
+/// Requests the output of one machine, and passes it on as events.
+pub(super) struct MachineReader<'a> {
+    pub(super) client: &'a Client,
+    pub(super) key: &'a AnySigner,
+    pub(super) node: NodeId,
+    pub(super) component: &'a ComponentName,
+    pub(super) request: LogRequest,
+    pub(super) events: mpsc::Sender<Event>,
+    /// Limits how many machines are asked at once, streams apart.
+    pub(super) turns: &'a Semaphore,
+    /// The pause between two turns, if there are too many machines for a stream from each.
+    pub(super) pause: Option<Duration>,
+}
+
+impl MachineReader<'_> {
+    pub(super) async fn run(self) {
+        let result = match self.pause {
+            _ if !self.request.follow => self.read_past(self.request.clone(), Instant::now()).await.map(drop),
+            Some(pause) => self.follow_in_turns(pause).await,
+            None => self.read(&self.request).await,
+        };
+        let _ = self.events.send(Event::Ended(self.node, result)).await;
+    }
+
+    async fn follow_in_turns(&self, pause: Duration) -> Result<(), ReadError> {
+        let mut request = LogRequest { follow: false, ..self.request.clone() };
+        let mut asked_at = Instant::now();
+        loop {
+            asked_at = self.read_past(request.clone(), asked_at).await?;
+            let _ = self.events.send(Event::CaughtUp(self.node)).await;
+            sleep(pause).await;
+
+            let _ = self.events.send(Event::Resumed(self.node)).await;
+            request.lines = LINES_SINCE;
+            request.since_s = Some(seconds(TURN_OVERLAP));
+        }
+    }
+
+    /// Waits for a turn, and reads. The request's `since_s` counts back from `origin`. Returns when the turn began.
+    async fn read_past(&self, mut request: LogRequest, origin: Instant) -> Result<Instant, ReadError> {
+        let _turn = self.turns.acquire().await;
+        let began = Instant::now();
+        if let Some(since_s) = &mut request.since_s {
+            *since_s = since_s.saturating_add(seconds(origin.elapsed()));
+        }
+        self.read(&request).await?;
+        Ok(began)
+    }
+
+    async fn read(&self, request: &LogRequest) -> Result<(), ReadError> {
+        let search = Order::SearchLogs { component: self.component.clone(), request: request.clone() };
+        let mut answers = self.send(search).await?;
+        let mut batch = next_batch(&mut answers, SEARCH_TIMEOUT).await;
+
+        // An agent before 0.3.0 does not search, and does not say where the past ends.
+        let mut local_grep = None;
+        if batch.as_ref().is_err_and(is_unknown_permit) {
+            let order = Order::Logs {
+                component: self.component.clone(),
+                lines: request.lines,
+                follow: request.follow,
+            };
+            answers = self.send(order).await?;
+            batch = Ok(Some(Vec::new()));
+            local_grep = pattern(&request.grep).ok();
+            note_old_agent(request);
+        }
+
+        let mut time_limit = SEARCH_TIMEOUT;
+        while let Some(mut lines) = batch? {
+            // An empty batch marks the end of the past.
+            if lines.is_empty() && request.follow {
+                time_limit = Duration::MAX;
+                let _ = self.events.send(Event::CaughtUp(self.node)).await;
+            }
+            if let Some(pattern) = &local_grep {
+                lines.retain(|line| line.matches(pattern));
+            }
+            let _ = self.events.send(Event::Lines(self.node, lines)).await;
+            batch = next_batch(&mut answers, time_limit).await;
+        }
+        Ok(())
+    }
+
+    /// Signs and sends an order.
+    async fn send(&self, order: Order) -> Result<AnswerStream<Batch>, ReadError> {
+        let node = self.node;
+        let call = self.client.ask(node, &request::Challenge);
+        let challenge = timeout(CHALLENGE_TIMEOUT, call).await.map_err(|_| no_answer())??;
+        let permit =
+            Signed::new(&Permit { node, challenge, order }, &[self.key]).map_err(ReadError::Signing)?;
+        Ok(self.client.subscribe(node, &LogOrder::permitted(permit)).await?)
+    }
+}
+
+async fn next_batch(answers: &mut AnswerStream<Batch>, time_limit: Duration) -> Result<Batch, CallError> {
+    timeout(time_limit, answers.next()).await.map_err(|_| no_answer())?
+}
+
+fn seconds(time: Duration) -> u32 {
+    time.as_secs().try_into().unwrap_or(u32::MAX)
+}
+
+fn is_unknown_permit(error: &CallError) -> bool {
+    error.incompatibility() == Some(Incompatibility::Permit)
+}
+
+pub(super) fn no_answer() -> CallError {
+    io::Error::new(io::ErrorKind::TimedOut, "it does not answer").into()
+}
