@@ -1,5 +1,6 @@
 //! Finds the members whose agent version is too old for a document, as far as the local agent knows.
 
+use groundswell_api::jury::needs_overlay;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::version::AgentVersion;
@@ -31,6 +32,16 @@ impl OutdatedAgents {
                 Some(_) => {}
                 None => agents.unknown.push(member.enrolment.node),
             }
+        }
+        agents
+    }
+
+    /// Like [`Self::of`], for a release. In a large fleet an agent meets only its neighbours, and the others count as
+    /// running the first version that can take part in one.
+    pub(crate) fn for_release(status: &Status, needs: AgentVersion) -> Self {
+        let mut agents = Self::of(status, needs);
+        if needs <= AgentVersion::OVERLAY && needs_overlay(status) {
+            agents.unknown.clear();
         }
         agents
     }
@@ -74,6 +85,18 @@ mod tests {
         assert_eq!(agents.unknown, [status.members[2].enrolment.node]);
         assert_eq!(describe_members(&agents.older, &Admitted::default()), "1 member (01010101)");
         assert!(OutdatedAgents::of(&status, AgentVersion::FIRST).older.is_empty());
+    }
+
+    #[test]
+    fn a_release_to_a_large_fleet_does_not_wait_for_all_versions() {
+        let mut status = sample::large_status(73, Vec::new());
+        status.members[1].agent = Some(AgentVersion::FIRST);
+        let agents = OutdatedAgents::for_release(&status, AgentVersion::DEPLOY);
+        assert_eq!(agents, OutdatedAgents { older: vec![sample::node(1)], unknown: Vec::new() });
+        assert_eq!(OutdatedAgents::of(&status, AgentVersion::DEPLOY).unknown.len(), 72);
+
+        status.members.pop();
+        assert_eq!(OutdatedAgents::for_release(&status, AgentVersion::DEPLOY).unknown.len(), 71);
     }
 
     #[test]

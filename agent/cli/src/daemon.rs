@@ -1,5 +1,6 @@
 //! A command's connection to an agent: the asynchronous client of the control API, wrapped in blocking calls.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -7,12 +8,14 @@ use futures::StreamExt as _;
 use groundswell_api::Client;
 use groundswell_api::calls::{CallError, Caller, Reply, Request};
 use groundswell_api::command::CommandTarget;
+use groundswell_api::jury::needs_overlay;
 use groundswell_api::messages::{AgentStatus, ReloadOutcome, SubmitOutcome};
+use groundswell_api::silence::lacks_beacons;
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::rollout::quorum::Quorum;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
@@ -20,15 +23,18 @@ use groundswell_release::directory::NamedBlob;
 use groundswell_release::problem::Problem;
 use groundswell_release::publish::Recipient;
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::progress::spinner;
+use groundswell_terminal::progress::{ProgressDisplay, spinner};
 use groundswell_terminal::runtime::single_threaded;
 use groundswell_terminal::screen::Screen;
 use groundswell_units::clock::unix_seconds;
 use tokio::runtime::Runtime;
 
-const CALLS_AT_ONCE: usize = 24;
+pub(crate) const CALLS_AT_ONCE: usize = 24;
 /// How long after its start an agent may still be linking to the members.
 const LINKING_TIME: Duration = Duration::from_secs(10);
+const REPORTS_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// By then a call to a dead machine has failed.
+const REPORTS_STALLED_AFTER: Duration = Duration::from_secs(9);
 
 /// A running agent.
 pub struct Daemon {
@@ -67,18 +73,91 @@ impl Daemon {
 
     /// Asks several members, up to [`CALLS_AT_ONCE`] at a time. The replies are in the order of `nodes`.
     pub(crate) fn ask_each<R: Request>(&self, nodes: &[NodeId], request: &R) -> Vec<(NodeId, Reply<R>)> {
-        let calls = nodes.iter().map(|node| async { (*node, self.client.ask(*node, request).await) });
-        self.runtime.block_on(futures::stream::iter(calls).buffered(CALLS_AT_ONCE).collect())
+        self.ask_each_counting(nodes, request, |_| {})
+    }
+
+    /// Asks like [`Self::ask_each`], and shows how many have replied.
+    pub(crate) fn survey<R: Request>(
+        &self,
+        nodes: &[NodeId],
+        request: &R,
+        screen: Screen,
+    ) -> Vec<(NodeId, Reply<R>)> {
+        let progress = ProgressDisplay::new(screen);
+        self.ask_each_counting(nodes, request, |done| {
+            progress.step("machines asked", done as u64, nodes.len() as u64)
+        })
+    }
+
+    fn ask_each_counting<R: Request>(
+        &self,
+        nodes: &[NodeId],
+        request: &R,
+        show_count: impl Fn(usize),
+    ) -> Vec<(NodeId, Reply<R>)> {
+        let calls = nodes.iter().enumerate();
+        let calls = calls.map(|(index, node)| async move { (index, self.client.ask(*node, request).await) });
+        // If replies were taken in order, each dead machine would hold up all that come after it.
+        let mut calls = futures::stream::iter(calls).buffer_unordered(CALLS_AT_ONCE);
+        let mut replies = BTreeMap::new();
+        while let Some((index, reply)) = self.runtime.block_on(calls.next()) {
+            replies.insert(index, (nodes[index], reply));
+            show_count(replies.len());
+        }
+        replies.into_values().collect()
     }
 
     pub fn status(&self) -> Result<AgentStatus, CliError> {
         Ok(self.runtime.block_on(self.client.status())?)
     }
 
-    /// Returns the agent's status, together with the health reports of the other members.
+    /// Returns the status with the votes of the wanted rollouts, which in a large fleet come from a juror.
+    pub(crate) fn status_with_votes(
+        &self,
+        is_wanted: impl Fn(&RolloutStatus) -> bool,
+    ) -> Result<AgentStatus, CliError> {
+        let mut status = self.status()?;
+        self.add_votes(&mut status.node, is_wanted);
+        Ok(status)
+    }
+
+    /// Returns the status with the votes of the rollouts that are under way.
+    pub(crate) fn live_status(&self) -> Result<AgentStatus, CliError> {
+        self.status_with_votes(|rollout| rollout.ending.is_none())
+    }
+
+    pub(crate) fn add_votes(&self, status: &mut Status, is_wanted: impl Fn(&RolloutStatus) -> bool) {
+        self.runtime.block_on(self.client.add_votes(status, is_wanted));
+    }
+
+    /// Returns the agent's status, together with the health reports of the other members. In a large fleet it waits
+    /// for as long as more of them arrive.
     pub(crate) fn fleet_status(&self, screen: Screen) -> Result<AgentStatus, CliError> {
-        let _spinner = spinner("asking the machines", screen);
-        Ok(self.runtime.block_on(self.client.fleet_status())?)
+        let spinner = spinner("asking the machines", screen);
+        let mut fewest_unreported = usize::MAX;
+        let mut advanced_at = Instant::now();
+        loop {
+            let status = self.runtime.block_on(self.client.fleet_status())?;
+            let unreported = status.health.unreported;
+            if unreported < fewest_unreported {
+                fewest_unreported = unreported;
+                advanced_at = Instant::now();
+            }
+            if unreported == 0 || advanced_at.elapsed() >= REPORTS_STALLED_AFTER {
+                return Ok(status);
+            }
+            if let Some(spinner) = &spinner {
+                spinner.set_message(format!("asking the machines, {unreported} to go"));
+            }
+            std::thread::sleep(REPORTS_POLL_INTERVAL);
+        }
+    }
+
+    /// Returns a status that says which members run, with which agent and releases. In a large fleet no beacons tell
+    /// that, so all are asked.
+    pub(crate) fn member_status(&self, screen: Screen) -> Result<AgentStatus, CliError> {
+        let status = self.status()?;
+        if lacks_beacons(&status.node) { self.fleet_status(screen) } else { Ok(status) }
     }
 
     /// Returns the status for building a release. An agent that has just started gets time to learn which agent
@@ -86,7 +165,7 @@ impl Daemon {
     pub(crate) fn settled_status(&self) -> Result<AgentStatus, CliError> {
         let began = Instant::now();
         loop {
-            let status = self.status()?;
+            let status = self.live_status()?;
             if !is_still_linking(&status) || began.elapsed() >= LINKING_TIME {
                 return Ok(status);
             }
@@ -168,7 +247,7 @@ pub(crate) fn is_older_than(agent: &AgentStatus, version: AgentVersion) -> bool 
 /// Returns whether the agent has just started, and knows the versions of fewer members than make a quorum.
 fn is_still_linking(agent: &AgentStatus) -> bool {
     let uptime_s = unix_seconds().abs_diff(agent.started_unix_ms / 1000);
-    if uptime_s >= LINKING_TIME.as_secs() {
+    if uptime_s >= LINKING_TIME.as_secs() || needs_overlay(&agent.node) {
         return false;
     }
 

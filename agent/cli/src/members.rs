@@ -1,6 +1,6 @@
 //! Names machines, and finds the one that a person means.
 
-use groundswell_api::silence::SILENT_AFTER_MS;
+use groundswell_api::silence::{SILENT_AFTER_MS, hears_all};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{MemberStatus, Status};
 use groundswell_release::bundle::FleetBundle;
@@ -58,12 +58,16 @@ pub fn fingerprint(node: &NodeId) -> String {
 }
 
 /// Returns whether the member is likely to answer a call.
-pub(crate) fn is_heard(member: &MemberStatus, status: &Status) -> bool {
+pub(crate) fn may_answer(member: &MemberStatus, status: &Status) -> bool {
     if member.enrolment.node == status.node || member.linked {
         return true;
     }
+    if member.enrolment.is_device() {
+        return false;
+    }
     let was_heard_lately = member.silent_ms.is_some_and(|silent| silent <= SILENT_AFTER_MS);
-    was_heard_lately && !member.enrolment.is_device()
+    // In a large fleet the agent may not know who runs, and then only the call can tell.
+    was_heard_lately || (status.check_in.is_none() && !hears_all(status))
 }
 
 pub(crate) fn members_of(status: &Status) -> Vec<NodeId> {
@@ -135,5 +139,26 @@ pub(crate) fn find_node(
                 format!("{}; for a new machine, all that `swell identity` prints as its id", problem.todo);
             Err(Problem::usage(problem.what, problem.why, todo))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_release::sample;
+
+    use super::*;
+
+    #[test]
+    fn silence_rules_a_member_out_only_where_all_are_heard() {
+        let small = sample::large_status(64, Vec::new());
+        assert!(!may_answer(&small.members[0], &small));
+
+        let mut large = sample::large_status(100, Vec::new());
+        for member in &mut large.members[3..] {
+            member.enrolment.elector = false;
+        }
+        large.members[9].enrolment.set_device(true);
+        assert!(may_answer(&large.members[8], &large));
+        assert!(!may_answer(&large.members[9], &large));
     }
 }

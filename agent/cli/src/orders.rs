@@ -8,10 +8,9 @@ use groundswell_api::calls::permit::{ExplainedPermit, Order, Permit};
 use groundswell_api::calls::request::{Challenge, Obey};
 use groundswell_api::logs::LogLine;
 use groundswell_api::messages::AgentStatus;
-use groundswell_explain::health::components::installations;
+use groundswell_explain::health::components::{Standing, installations};
 use groundswell_explain::health::effects::Effects;
 use groundswell_explain::health::member;
-use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
@@ -44,11 +43,6 @@ pub(crate) fn find_member(text: &str, status: &Status, context: &Context) -> Res
 /// Returns whether `--machine` is `all`.
 pub(crate) fn means_all(texts: &[String]) -> bool {
     texts.iter().any(|text| text.trim().eq_ignore_ascii_case("all"))
-}
-
-/// Returns whether the fleet is so large that no agent knows all the machines that have a component.
-pub(crate) fn is_too_large_for_all(status: &Status) -> bool {
-    status.members.iter().filter(|member| !member.enrolment.is_device()).count() > JURY_MAX
 }
 
 /// Returns the machines of `--machine` that are in the audience. `all` stands for those that have the component.
@@ -95,7 +89,8 @@ fn machines_with(
     let names = context.wording(&agent.node).names;
     let mut machines = Vec::new();
     for installation in installed {
-        if installation.version.is_some() && !installation.member.enrolment.is_device() {
+        let may_have_it = installation.version.is_some() || installation.standing == Standing::NotKnown;
+        if may_have_it && !installation.member.enrolment.is_device() {
             machines.push(Machine::of(installation.node(), &names));
         }
     }

@@ -19,6 +19,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 const STATUS_SHARE: u32 = 10;
 /// The longest that a small fleet's poll counts as having taken.
 const SMALL_FLEET_TIME_MAX: Duration = Duration::from_millis(300);
+/// The same in a large fleet, where a dead machine must not freeze the screen for minutes.
+const LARGE_FLEET_TIME_MAX: Duration = Duration::from_secs(1);
 /// How often a lost agent is tried again.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// How many event lines one update has at most.
@@ -102,17 +104,19 @@ impl Feed {
     /// Fetches and forwards a status. Returns how long that took.
     async fn poll(&mut self) -> Result<Result<Duration, Disconnect>, Closed> {
         let began = Instant::now();
-        let status = match timeout(STATUS_TIMEOUT, self.client.fleet_status()).await {
+        let mut status = match timeout(STATUS_TIMEOUT, self.client.fleet_status()).await {
             Ok(Ok(status)) => status,
             Ok(Err(error)) => return Ok(Err(error.into())),
             Err(_) => return Ok(Err(Disconnect::timed_out())),
         };
+        self.client.add_votes(&mut status.node, |_| true).await;
         if status.started_unix_ms != self.started_unix_ms {
             self.started_unix_ms = status.started_unix_ms;
             self.after = 0;
         }
         // A small fleet is slow only while the agent waits for a machine, and must be shown soon then.
-        let most = if status.node.members.len() <= JURY_MAX { SMALL_FLEET_TIME_MAX } else { Duration::MAX };
+        let most =
+            if status.node.members.len() <= JURY_MAX { SMALL_FLEET_TIME_MAX } else { LARGE_FLEET_TIME_MAX };
         self.forward(FeedUpdate::Status(Box::new(status))).await?;
         Ok(Ok(began.elapsed().min(most)))
     }

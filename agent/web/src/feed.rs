@@ -27,6 +27,8 @@ const REST_FACTOR: u32 = 5;
 const REST_MIN: Duration = REFRESH_EVERY.saturating_sub(Duration::from_millis(100));
 const SMALL_REST_MAX: Duration = Duration::from_secs(3);
 const PAST_FRESH_FOR: Duration = Duration::from_secs(5);
+/// An open page asks at most 20 machines a second for their charts.
+const PAST_FRESH_PER_MACHINE: Duration = Duration::from_millis(50);
 const PASTS_KEPT: usize = 8;
 const CALLS_AT_ONCE: usize = 16;
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
@@ -52,6 +54,7 @@ impl Snapshot {
     /// Takes a snapshot, and reuses the history of the one `before` if that has not changed.
     async fn after(client: &Client, before: Option<&Self>) -> Result<Self, ClientError> {
         let mut agent = client.fleet_status().await?;
+        client.add_votes(&mut agent.node, |_| true).await;
         agent.remove_output();
         if let Some(before) =
             before.filter(|before| before.agent.history == agent.history && agent.history.entries > 0)
@@ -192,7 +195,9 @@ impl Feed {
         agent: &AgentStatus,
     ) -> Pasts {
         let mut cache = self.pasts.lock().await;
-        cache.retain(|entry| entry.fetched_at.elapsed() < PAST_FRESH_FOR);
+        let reporting = u32::try_from(agent.health.reports.len()).unwrap_or(u32::MAX);
+        let fresh_for = PAST_FRESH_FOR.max(PAST_FRESH_PER_MACHINE * reporting);
+        cache.retain(|entry| entry.fetched_at.elapsed() < fresh_for);
         if let Some(entry) =
             cache.iter().find(|entry| entry.component == *component && entry.period == period)
         {
@@ -207,7 +212,9 @@ impl Feed {
             async move { Some((node, client.ask(node, &request).await.ok()?)) }
         };
         let calls: Vec<_> = machines.map(ask).collect();
-        let answers: Vec<_> = futures::stream::iter(calls).buffered(CALLS_AT_ONCE).collect().await;
+        let mut answers: Vec<_> =
+            futures::stream::iter(calls).buffer_unordered(CALLS_AT_ONCE).collect().await;
+        answers.sort_by_key(|answer| answer.as_ref().map(|(node, _)| *node));
         let pasts: Pasts = answers.into_iter().flatten().collect();
 
         cache.truncate(PASTS_KEPT - 1);

@@ -131,7 +131,8 @@ async fn propose(
     id: RolloutId,
 ) -> Result<Proposal, Problem> {
     let client = feed.client();
-    let status = client.status().await.map_err(agent_problem)?.node;
+    let mut status = client.status().await.map_err(agent_problem)?.node;
+    client.add_votes(&mut status, |rollout| rollout.rollout == id).await;
     let live = status.rollouts.iter().find(|rollout| rollout.rollout == id && rollout.ending.is_none());
     let claimed = live.ok_or_else(|| refused("the rollout has ended"))?;
     let keys = operator.keys()?;

@@ -24,7 +24,7 @@ use groundswell_release::rollback::PastRelease;
 
 use super::Agent;
 use crate::daemon::Daemon;
-use crate::members::is_heard;
+use crate::members::may_answer;
 
 /// How many members are asked for a blob, besides the agent itself.
 const MEMBERS_ASKED_MAX: usize = 4;
@@ -104,7 +104,7 @@ fn likely_holders(node: &Status, release: &PastRelease) -> Vec<NodeId> {
         let enrolment = &member.enrolment;
         let keeps_for_devices = enrolment.elector && !manifest.devices.is_empty();
         let may_have_files = manifest.select.selects(enrolment) || keeps_for_devices;
-        if may_have_files && enrolment.node != node.node && is_heard(member, node) {
+        if may_have_files && enrolment.node != node.node && may_answer(member, node) {
             members.push(member);
         }
     }

@@ -2,10 +2,11 @@
 
 use clap::Args;
 use groundswell_api::calls::permit::Order;
+use groundswell_api::calls::request;
 use groundswell_api::components::{Action, ActionOutcome, ComponentState};
 use groundswell_api::messages::AgentStatus;
+use groundswell_api::reports::MachineReport;
 use groundswell_explain::health::effects::{self, Effects};
-use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
@@ -77,8 +78,11 @@ fn stays_stopped(agent: &AgentStatus, machine: &Machine, component: &ComponentNa
     if *action != Action::Restart {
         return false;
     }
-    let report = agent.health.report_of(&machine.node).and_then(|report| report.component(component));
-    report.is_some_and(|report| report.state == ComponentState::Stopped)
+    agent.health.report_of(&machine.node).is_some_and(|report| is_stopped(report, component))
+}
+
+fn is_stopped(report: &MachineReport, component: &ComponentName) -> bool {
+    report.component(component).is_some_and(|report| report.state == ComponentState::Stopped)
 }
 
 /// Fails if the component has no rollout, and every one of the machines reports that it lacks it.
@@ -120,11 +124,6 @@ pub(crate) fn choose(
 
     let mut left_out = Vec::new();
     if orders::means_all(texts) {
-        if orders::is_too_large_for_all(&agent.node) {
-            let why = format!("above {JURY_MAX} machines no agent knows all that have it");
-            let todo = "name the machines, or release it again";
-            return Err(CliError::new(Code::Refused, "cannot use --machine all", why, todo));
-        }
         (left_out, machines) = machines.into_iter().partition(|machine| {
             agent.health.is_unanswered(&machine.node) || stays_stopped(agent, machine, component, action)
         });
@@ -163,6 +162,15 @@ pub(super) fn act(
         return Err(CliError::new(Code::Usage, what, why, "add --machine all"));
     }
     request.run_here()
+}
+
+/// Numbers the lines of a command that has more of them than a screen.
+fn describe_position(index: usize, total: usize) -> String {
+    const UNNUMBERED_MAX: usize = 20;
+    if total <= UNNUMBERED_MAX {
+        return String::new();
+    }
+    format!("[{}/{total}] ", index + 1)
 }
 
 struct ActionRequest<'a> {
@@ -210,9 +218,9 @@ impl ActionRequest<'_> {
         let mut outcomes = Vec::new();
         for (index, machine) in machines.iter().enumerate() {
             // Somebody may have stopped it while the earlier machines took their turns.
-            if index > 0 && orders::means_all(&target.machine) {
-                let agent = daemon.fleet_status(context.screen)?;
-                if stays_stopped(&agent, machine, component, action) {
+            if index > 0 && *action == Action::Restart && orders::means_all(&target.machine) {
+                let answer = daemon.ask(machine.node, &request::Report);
+                if answer.is_ok_and(|(report, _)| is_stopped(&report, component)) {
                     prompt::print_note(&format!("{machine}: left out, since it has been stopped meanwhile"));
                     continue;
                 }
@@ -226,7 +234,8 @@ impl ActionRequest<'_> {
                 return Ok(CommandOutput::new(format!("{}\n", outcome.what), &outcome));
             }
             if !context.screen.json {
-                prompt::print_note(&format!("{machine}: {}", outcome.what));
+                let position = describe_position(index, machines.len());
+                prompt::print_note(&format!("{position}{machine}: {}", outcome.what));
             }
             outcomes.push(json!({ "machine": machine, "what": outcome.what }));
         }

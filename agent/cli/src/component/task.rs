@@ -21,7 +21,7 @@ use groundswell_terminal::screen::{CommandOutput, literal};
 use groundswell_units::formatting::truncated_list;
 
 use crate::context::Context;
-use crate::members::{Machine, is_heard};
+use crate::members::{Machine, may_answer};
 use crate::options::{AudienceArgs, ReasonArgs};
 use crate::orders;
 
@@ -51,7 +51,10 @@ pub struct TaskArgs {
 
 pub(super) fn run(args: &TaskArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let daemon = context.daemon()?;
-    let status = daemon.status()?.node;
+    let status = match args.machine {
+        Some(_) => daemon.status()?.node,
+        None => daemon.member_status(context.screen)?.node,
+    };
     let machine = match &args.machine {
         Some(text) => orders::find_member(text, &status, context)?,
         None => args.choose_machine(&status, context)?,
@@ -134,7 +137,7 @@ impl TaskArgs {
             return Err(CliError::new(Code::Usage, what, why, "name one with --ring, or a --machine"));
         }
 
-        members.retain(|member| is_heard(member, status));
+        members.retain(|member| may_answer(member, status));
         let is_done = |rollout| releases.iter().any(|release| release.rollout == rollout);
         let chosen = members.iter().max_by_key(|member| {
             let runs_it = member.installed.iter().any(|slot| is_done(slot.rollout));

@@ -45,7 +45,7 @@ pub(super) fn roll_out(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliErr
     }
 
     let set = bundle_parts(parts)?;
-    let status = session.daemon.status()?;
+    let status = session.daemon.live_status()?;
     let mut publication = publisher.check(set, &session.daemon, &status, UNDEPLOYED)?;
     add_releases(&mut report, &publication, &parts.built);
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::TroubleKind;
 use groundswell_api::silence::{SILENT_AFTER_MS, hears_all, is_silent};
-use groundswell_explain::Wording;
 use groundswell_explain::health::attention;
 use groundswell_explain::health::components::{coverage, installations};
+use groundswell_explain::{Wording, old_agents};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_units::formatting::{count, span, truncated_list, when};
@@ -83,11 +83,13 @@ fn check_quorum(findings: &mut Findings, agent: &AgentStatus, wording: &Wording)
     }
 
     let gone = absent_electors(agent);
-    let present = u64::from(quorum.jurors).saturating_sub(gone.len() as u64);
-    let state = format!(
-        "{present} of {} voting machines answer, and a rollout needs {}",
-        quorum.jurors, quorum.quorum
-    );
+    let electors = status.members.iter().filter(|member| member.enrolment.elector).count() as u64;
+    let present = electors.saturating_sub(gone.len() as u64);
+    // A drawn jury has about the same share of absent machines as all electors have.
+    let needed = (electors * u64::from(quorum.quorum)).div_ceil(u64::from(quorum.jurors).max(1));
+    let about = if electors > u64::from(quorum.jurors) { "about " } else { "" };
+    let state =
+        format!("{present} of {electors} voting machines answer, and a rollout needs {about}{needed}");
     let remedy = if gone.is_empty() {
         "add machines: three can lose one".to_owned()
     } else {
@@ -97,7 +99,7 @@ fn check_quorum(findings: &mut Findings, agent: &AgentStatus, wording: &Wording)
             wording.names.argument(&gone[0])
         )
     };
-    match present.checked_sub(quorum.quorum.into()) {
+    match present.checked_sub(needed) {
         None => {
             findings.add(
                 "quorum",
@@ -144,14 +146,14 @@ fn check_agents(findings: &mut Findings, agent: &AgentStatus, wording: &Wording)
     }
     let newest = by_version.keys().copied().fold(AgentVersion::OWN, AgentVersion::max);
 
+    let remedy = if old_agents::find(agent).is_empty() {
+        "install the newer package there, or release the agent as a component"
+    } else {
+        old_agents::REMEDY
+    };
     for (version, nodes) in by_version.range(..newest) {
         let what = format!("agent {version} is older than {newest}, on {}", wording.machines(nodes));
-        findings.add(
-            "agents",
-            Level::Warning,
-            what,
-            "install the newer package there, or release the agent as a component",
-        );
+        findings.add("agents", Level::Warning, what, remedy);
     }
     if newest > AgentVersion::OWN {
         findings.add(

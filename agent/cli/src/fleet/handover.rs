@@ -1,8 +1,14 @@
 //! Syncs with a running agent around a fleet change: reads its documents before, and submits the result after.
 
+use std::sync::Once;
+
 use groundswell_api::messages::AgentStatus;
+use groundswell_explain::{Wording, old_agents};
+use groundswell_protocol::bounds::DIRECT_FLEET_MAX;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::prompt::print_note;
+use groundswell_terminal::screen::Screen;
 
 use crate::context::{AgentSource, Context, other_fleet};
 use crate::daemon::Daemon;
@@ -10,16 +16,22 @@ use crate::daemon::Daemon;
 /// The agent that a change goes to, if there is one.
 pub(super) struct Handover {
     daemon: Option<Daemon>,
+    screen: Screen,
 }
 
 impl Handover {
     pub(super) fn connect(context: &Context) -> Result<Self, CliError> {
         // Scripts that set $SWELL_SOCKET enrol their first machines before any agent runs.
-        Ok(Self { daemon: context.daemon_if_any(AgentSource::AgentVariable)? })
+        Ok(Self { daemon: context.daemon_if_any(AgentSource::AgentVariable)?, screen: context.screen })
     }
 
     pub(super) fn status(&self) -> Result<Option<AgentStatus>, CliError> {
         self.daemon.as_ref().map(Daemon::status).transpose()
+    }
+
+    /// Returns the status with the version of every agent that answers.
+    pub(super) fn member_status(&self) -> Result<Option<AgentStatus>, CliError> {
+        self.daemon.as_ref().map(|daemon| daemon.member_status(self.screen)).transpose()
     }
 
     /// Returns the newer of `bundle` and the agent's. A change based on an older one would fork the chain.
@@ -59,7 +71,20 @@ pub(super) fn submit(daemon: &Daemon, bundle: &FleetBundle) -> Result<(), CliErr
             failure.todo
         );
         failure
-    })
+    })?;
+    if bundle.census().is_some_and(|census| census.members.len() > DIRECT_FLEET_MAX) {
+        warn_of_old_agents(daemon);
+    }
+    Ok(())
+}
+
+/// Warns once, however many batches of machines a command admits.
+fn warn_of_old_agents(daemon: &Daemon) {
+    static SAID: Once = Once::new();
+    let Ok(agent) = daemon.status() else { return };
+    if let Some(warning) = old_agents::warning(&agent, &Wording::of(&agent.node)) {
+        SAID.call_once(|| print_note(&format!("warning: {warning}")));
+    }
 }
 
 /// Returns the last line of a command that changes the fleet's documents, which says who has them now.

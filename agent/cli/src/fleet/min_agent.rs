@@ -47,7 +47,7 @@ impl MinAgentArgs {
             return Err(refused(why, "omit --needs-agent"));
         }
 
-        let status = handover.status()?;
+        let status = if needs > before { handover.member_status()? } else { handover.status()? };
         if let Some(status) = &status {
             let version = status.version.parse::<AgentVersion>().unwrap_or_default();
             if version < needs {

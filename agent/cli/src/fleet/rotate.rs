@@ -123,7 +123,7 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
 
     let old_policy = bundle.newest_policy().clone();
     let needs_agent = args.needs_agent(&old_policy, &handover, context)?;
-    let status = handover.status()?.map(|status| status.node);
+    let status = handover.member_status()?.map(|status| status.node);
     // A removed key's signatures become void, so the policy records how rollouts had ended.
     let ended_rollouts = PolicyEndings::for_rotation(
         &args.remove,

@@ -74,7 +74,7 @@ pub(crate) fn follow(
     let mut names = None;
     let mut seen_at = Instant::now();
     loop {
-        let answer = daemon.status();
+        let answer = daemon.status_with_votes(|rollout| rollouts.contains(&rollout.rollout));
         if let Ok(AgentStatus { node, .. }) = &answer {
             let parts: Option<Vec<_>> = rollouts.iter().map(|id| tracked_rollout(node, *id)).collect();
             if let Some(parts) = parts {

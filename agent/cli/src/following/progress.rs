@@ -1,9 +1,11 @@
 //! Shows on standard error how a rollout advances, and when it should end.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{Discriminant, discriminant};
 use std::time::{Duration, Instant};
 
+use groundswell_api::jury;
 use groundswell_explain::describe::describe_waiting_after_name;
 use groundswell_explain::devices::machines_reached;
 use groundswell_protocol::facts::{RolloutId, VoteState};
@@ -33,6 +35,8 @@ pub(super) struct Progress {
     bar: Option<ProgressBar>,
     began: Instant,
     votes: BTreeMap<(RolloutId, NodeId), Discriminant<VoteState>>,
+    /// How many failures a larger rollout has had.
+    failures: u32,
     /// Open machines that were said to be silent.
     silent: BTreeSet<NodeId>,
     /// When it was last said that the migration runs.
@@ -55,6 +59,7 @@ impl Progress {
             bar: spinner("rolling out", screen),
             began: Instant::now(),
             votes: BTreeMap::new(),
+            failures: 0,
             silent: BTreeSet::new(),
             migration: None,
             open: BTreeMap::new(),
@@ -118,7 +123,15 @@ impl Progress {
             let what = match state {
                 VoteState::Trying if is_small(part) => "tries it",
                 VoteState::Healthy if is_small(part) => &format!("has passed{time_left}"),
-                VoteState::Failed(_) => "has failed",
+                VoteState::Failed(_) if is_small(part) => "has failed",
+                VoteState::Failed(_) => {
+                    self.failures += 1;
+                    match self.failures.cmp(&MACHINES_NAMED_MAX) {
+                        Ordering::Less => "has failed",
+                        Ordering::Equal => "has failed; `swell rollout show` lists any further ones",
+                        Ordering::Greater => continue,
+                    }
+                }
                 _ => continue,
             };
             self.say(&format!("{prefix}{} {what}", names.name_or_id(&vote.node)));
@@ -127,6 +140,10 @@ impl Progress {
 
     fn note_silent(&mut self, part: &RolloutStatus, status: &Status, names: &Admitted) {
         if !is_small(part) || self.began.elapsed() < Duration::from_millis(SILENT_NOTE_AFTER_MS) {
+            return;
+        }
+        // Beacons go to the jurors alone.
+        if jury::is_outside(status, part) {
             return;
         }
         for member in &status.members {

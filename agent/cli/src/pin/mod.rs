@@ -109,7 +109,7 @@ struct UnpinReport {
 
 /// Returns the agent's status, or fails if the agent is too old to know pins.
 fn status_with_pins(daemon: &Daemon) -> Result<Status, CliError> {
-    let status = daemon.status()?;
+    let status = daemon.live_status()?;
     if is_older_than(&status, AgentVersion::EXTENSIBLE) {
         let why = format!("it has version {}, and pins need 0.2.0", status.version);
         return Err(CliError::new(
@@ -166,7 +166,7 @@ pub(crate) fn pin(args: &PinArgs, context: &Context) -> Result<CommandOutput, Cl
     })?;
     let pin = pin.expect("BUG: a pin was placed");
 
-    let agent = daemon.status()?;
+    let agent = daemon.live_status()?;
     let mut warnings = warnings::of(&pin, &agent.node, &releases, &wording);
     if agent.node.pins.iter().any(|entry| entry.pin == pin && !entry.in_force) {
         let agent_time = wording.date(agent.now_unix_ms / 1000);

@@ -15,7 +15,7 @@ use super::Publisher;
 use crate::agents::describe_members;
 use crate::catalog::{Agent, definition_of};
 use crate::daemon::Daemon;
-use crate::members::is_heard;
+use crate::members::may_answer;
 
 const MACHINES_ASKED_MAX: usize = 48;
 
@@ -25,7 +25,7 @@ pub(crate) fn machines_to_ask(node: &Status, audience: &Select) -> Vec<NodeId> {
     let mut first_of_class = BTreeSet::new();
     let mut others = BTreeSet::new();
     for member in &node.members {
-        if !audience.selects(&member.enrolment) || !is_heard(member, node) {
+        if !audience.selects(&member.enrolment) || !may_answer(member, node) {
             continue;
         }
         if classes.insert(&member.enrolment.class) {

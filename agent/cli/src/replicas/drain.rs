@@ -50,7 +50,7 @@ pub struct DrainArgs {
 
 pub(crate) fn run(args: &DrainArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let daemon = context.daemon()?;
-    let agent = daemon.status()?;
+    let agent = daemon.member_status(context.screen)?;
     let machine = find_member(&args.machine, &agent.node, context)?;
     if args.lift {
         lift(args, &machine, &agent.node, &daemon, context)

@@ -27,7 +27,7 @@ use super::{informed_status, offers_of};
 use crate::agents::describe_members;
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::members::is_heard;
+use crate::members::may_answer;
 
 const WHAT: &str = "its replicas cannot be placed";
 
@@ -237,7 +237,7 @@ impl<'a> Survey<'a> {
     /// Returns the machines to ask for an offer: in a large fleet a sample, and holders only if the release asks more
     /// of them.
     fn machines_to_ask(&self) -> Vec<NodeId> {
-        let silent = self.status.members.iter().filter(|member| !is_heard(member, self.status));
+        let silent = self.status.members.iter().filter(|member| !may_answer(member, self.status));
         let silent: BTreeSet<NodeId> = silent.map(|member| member.enrolment.node).collect();
         let heard = self.eligible.iter().copied().filter(|node| !silent.contains(node));
         let (holders, mut machines): (Vec<_>, Vec<_>) =

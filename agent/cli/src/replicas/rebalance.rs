@@ -7,7 +7,6 @@ use clap::Args;
 use groundswell_api::calls::permit::Order;
 use groundswell_explain::Wording;
 use groundswell_explain::replicas::name;
-use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::fit::{Choice, Merit, Offer};
@@ -23,15 +22,15 @@ use serde::Serialize;
 use super::{groups_of, has_replica_on, informed_status, offers_of, wait_while};
 use crate::context::Context;
 use crate::daemon::Daemon;
-use crate::members::is_heard;
+use crate::members::may_answer;
 use crate::orders;
 
 const WHAT: &str = "the fleet was not rebalanced";
 /// How much higher a machine's score must be for a move. It is more than uptime and files at hand make up together,
 /// and one replica's weight.
 const GAIN_MIN: i64 = 190;
-/// How many machines with replicas are asked in a large fleet, beside a sample of as many others.
-const HOLDERS_ASKED: usize = 4 * JURY_MAX;
+/// How many machines without replicas are asked in a large fleet, unless there are more holders than this.
+const OTHERS_ASKED: usize = 256;
 
 /// Moves replicas to machines that suit them better, as after adding machines
 #[derive(Args, Debug)]
@@ -124,9 +123,9 @@ fn machines_to_ask(status: &Status, groups: &[&GroupStatus]) -> Vec<NodeId> {
     let holders: BTreeSet<NodeId> =
         groups.iter().flat_map(|group| &group.replicas).map(|replica| replica.node).collect();
     let heard =
-        status.members.iter().filter(|member| is_heard(member, status)).map(|member| member.enrolment.node);
-    let others = heard.filter(|node| !holders.contains(node)).take(HOLDERS_ASKED);
-    holders.iter().copied().take(HOLDERS_ASKED).chain(others).collect()
+        status.members.iter().filter(|member| may_answer(member, status)).map(|member| member.enrolment.node);
+    let others = heard.filter(|node| !holders.contains(node)).take(OTHERS_ASKED.max(holders.len()));
+    holders.iter().copied().chain(others).collect()
 }
 
 /// Compares two machines. Preferred labels and then an emptier zone always decide, and the score only by a margin.

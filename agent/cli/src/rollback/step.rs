@@ -86,7 +86,7 @@ impl Step<'_> {
         let Component { name, args, fleet, node, past } = &self.component;
         let mut known_orders: Vec<_> = known_releases(node, name).map(|(order, _)| order).collect();
         known_orders.extend(fleet.context.directory.exported(name)?);
-        let old = OutdatedAgents::of(node, AgentVersion::EXTENSIBLE);
+        let old = OutdatedAgents::for_release(node, AgentVersion::EXTENSIBLE);
         let mut rollback = Rollback {
             placement: None,
             reason: &args.reason,
@@ -103,7 +103,7 @@ impl Step<'_> {
         };
 
         let needs = rollback.needs_agent();
-        let agents = OutdatedAgents::of(node, needs);
+        let agents = OutdatedAgents::for_release(node, needs);
         if !needs.is_first() {
             let todo = "wait until `swell status` shows the members' agents, or ask another agent";
             check_jury(&fleet.bundle, &agents, &[], needs, &fleet.context.names())

@@ -61,7 +61,7 @@ struct ApproveReport {
 
 pub(super) fn run(args: &ApproveArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let daemon = context.daemon()?;
-    let status = daemon.status()?.node;
+    let status = daemon.live_status()?.node;
     let rollout = args.order.which.find_for_command(&status, || past::records(context))?;
     check_live(rollout)?;
     let parts = approval::parts(&status, rollout)?;

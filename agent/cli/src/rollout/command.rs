@@ -138,7 +138,7 @@ pub(crate) fn listen_for_jurors(which: &RolloutSelector, context: &Context) -> R
     let daemon = context.daemon()?;
     let since = Instant::now();
     loop {
-        let status = daemon.status()?.node;
+        let status = daemon.live_status()?.node;
         let rollout = which.find_for_command(&status, || past::records(context))?;
         let absent = promotion::absent_jurors(rollout);
         if absent.is_empty() || since.elapsed() >= LISTEN_TIME {
@@ -264,7 +264,7 @@ fn send_command(
     context: &Context,
 ) -> Result<CommandOutput, CliError> {
     let daemon = context.daemon()?;
-    let status = daemon.status()?.node;
+    let status = daemon.live_status()?.node;
     let claimed = args.which.find_for_command(&status, || past::records(context))?;
     command.check_applies_to(claimed)?;
 

@@ -54,7 +54,7 @@ struct PastExplainReport<'a> {
 }
 
 pub(super) fn run(args: &ExplainArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let agent = context.daemon()?.status()?;
+    let agent = args.which.status_with_votes(&context.daemon()?)?;
     Ok(match args.which.find(&agent.node, || past::records(context))? {
         RolloutMatch::Tracked(rollout) => explain_tracked(rollout, &agent, context),
         RolloutMatch::Past(record) => explain_past(&record, context),

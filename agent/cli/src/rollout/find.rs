@@ -1,6 +1,7 @@
 //! Resolves the `ID` argument (component, version or id prefix) to a rollout.
 
 use clap::Args;
+use groundswell_api::messages::AgentStatus;
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
@@ -8,6 +9,8 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences::{describe, meant_by_component};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::truncated_list;
+
+use crate::daemon::Daemon;
 
 /// How many candidates an error names.
 const CANDIDATES_SHOWN: usize = 6;
@@ -57,6 +60,16 @@ pub(super) fn recency_key(began_unix_ms: Option<u64>, is_live: bool, sequence: u
 }
 
 impl RolloutSelector {
+    /// Returns the agent's status, with the votes of the rollout that is meant.
+    pub(super) fn status_with_votes(&self, daemon: &Daemon) -> Result<AgentStatus, CliError> {
+        let mut agent = daemon.status()?;
+        if let Ok(RolloutMatch::Tracked(meant)) = self.find(&agent.node, || Ok(Vec::new())) {
+            let id = meant.rollout;
+            daemon.add_votes(&mut agent.node, |rollout| rollout.rollout == id);
+        }
+        Ok(agent)
+    }
+
     pub(crate) fn named(id: &str) -> Self {
         Self { id: Some(id.to_owned()) }
     }

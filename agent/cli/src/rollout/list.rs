@@ -64,7 +64,7 @@ struct RolloutRow {
 }
 
 pub(super) fn run(args: &ListArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let status = context.daemon()?.status()?.node;
+    let status = context.daemon()?.status_with_votes(|_| true)?.node;
     let history = past::records(context)?;
     let rows = rows(&status, &history);
     let most = if args.all { usize::MAX } else { SHOWN };

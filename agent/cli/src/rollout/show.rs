@@ -56,7 +56,7 @@ pub(super) fn run(args: &ShowArgs, context: &Context) -> Result<CommandOutput, C
         let why = "--svg - and --json both write to standard output";
         return Err(Problem::usage(NOT_DRAWN, why, "name a file for the picture").into());
     }
-    let status = context.daemon()?.status()?.node;
+    let status = args.which.status_with_votes(&context.daemon()?)?.node;
     let rollout = match args.which.find(&status, || past::records(context))? {
         RolloutMatch::Tracked(rollout) => rollout,
         RolloutMatch::Past(record) => return show_past(args, &record, context),

@@ -41,6 +41,8 @@ fn node_line(status: &Status, wording: &Wording, screen: Screen) -> String {
     // Devices have a line of their own, and hear nobody.
     let heard = if status.check_in.is_some() {
         String::new()
+    } else if counts.alive.is_none() {
+        format!("{}, ", count(counts.always_on as u64, "member"))
     } else {
         format!("{} of {} heard, ", counts.heard, count(counts.always_on as u64, "member"))
     };
@@ -66,6 +68,18 @@ fn agent_lines(agent: &AgentStatus, now: u64) -> String {
         bytes(counters.link_sent_bytes),
         bytes(counters.link_received_bytes)
     );
+    if counters.packets_relayed + counters.frames_dropped + counters.links_refused + counters.links_evicted
+        > 0
+    {
+        let _ = writeln!(
+            text,
+            "        {} passed on, {} dropped; {} refused, {} closed for room",
+            count(counters.packets_relayed, "packet"),
+            count(counters.frames_dropped, "frame"),
+            count(counters.links_refused, "link"),
+            counters.links_evicted
+        );
+    }
     text
 }
 

@@ -7,7 +7,6 @@ use groundswell_api::network::Route;
 use groundswell_protocol::identity::NodeId;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_terminal::failure::CliError;
-use groundswell_terminal::progress::spinner;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
 use serde::Serialize;
 use serde_json::json;
@@ -29,14 +28,13 @@ pub(super) fn run(
     names: &Admitted,
     screen: Screen,
 ) -> Result<CommandOutput, CliError> {
-    let _spinner = spinner("asking the members", screen);
     let status = daemon.status()?.node;
     let reachable = status.members.iter().filter(|member| member.linked || !member.enrolment.is_device());
     let reachable: Vec<NodeId> = reachable.map(|member| member.enrolment.node).collect();
     let (asked, _) = split_shown(&reachable, most);
 
     let mut answers = Vec::new();
-    for (node, answer) in daemon.ask_each(asked, &request::Routes) {
+    for (node, answer) in daemon.survey(asked, &request::Routes, screen) {
         answers.push(match answer {
             Ok(routes) => MemberLinks { node, routes, error: None },
             Err(error) => MemberLinks { node, routes: Vec::new(), error: Some(error.to_string()) },

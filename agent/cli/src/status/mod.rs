@@ -83,6 +83,7 @@ pub fn run(args: &StatusArgs, context: &Context) -> Result<CommandOutput, CliErr
     }
 
     let mut agent = daemon.fleet_status(screen)?;
+    daemon.add_votes(&mut agent.node, |_| true);
     if agent.membership.join.is_some() {
         // The answer to its join request says it better.
         agent.swarm.notices.retain(|notice| notice.kind != NoticeKind::TurnedAway);

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::ops::Range;
 
+use groundswell_api::jury;
 use groundswell_api::timeline::{Change, Step};
 use groundswell_explain::Severity;
-use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
@@ -296,16 +296,15 @@ pub(super) fn over_time(
 }
 
 fn missing_votes_warning(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
-    let ballots = &rollout.ballots;
-    let is_jury_drawn = ballots.len() >= JURY_MAX && rollout.members as usize > ballots.len();
-    let is_juror = ballots.iter().any(|ballot| ballot.juror == view.snapshot.agent.node.node);
-    if !is_jury_drawn || is_juror {
+    if !jury::is_outside(&view.snapshot.agent.node, rollout) {
         return html! {};
     }
 
-    let jurors: Vec<_> = ballots.iter().filter(|ballot| ballot.fresh).map(|ballot| ballot.juror).collect();
+    let mut ballots = rollout.ballots.clone();
+    ballots.sort_by_key(|ballot| !ballot.fresh);
+    let jurors: Vec<_> = ballots.iter().map(|ballot| ballot.juror).collect();
     let text = format!(
-        "In a fleet this large, votes go to the jurors alone. Open this page on one of them: {}.",
+        "In a fleet this large, only jurors know when each vote came. For these charts, open the page on one of them: {}.",
         view.wording.machines(&jurors)
     );
     notice(Severity::Warn, &text)

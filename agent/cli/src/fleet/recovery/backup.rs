@@ -100,7 +100,7 @@ pub(super) fn make(
     screen: Screen,
 ) -> Result<BackupReport, CliError> {
     let bundle = daemon.bundle()?;
-    let status = daemon.status()?.node;
+    let status = daemon.member_status(screen)?.node;
     let mut report = BackupReport::default();
     let backup = Backup {
         daemon,

@@ -45,7 +45,7 @@ pub(super) fn choose(inputs: &Inputs<'_>, requires: &[Requirement]) -> Result<Pa
         ));
     }
 
-    let agents = inputs.node.as_ref().map(|node| OutdatedAgents::of(node, needs_agent));
+    let agents = inputs.node.as_ref().map(|node| OutdatedAgents::for_release(node, needs_agent));
     if let Some(agents) = &agents {
         if !needs_agent.is_first() {
             check_jury(fleet, agents, &left_out, needs_agent, &context.names())?;
