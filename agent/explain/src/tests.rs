@@ -417,10 +417,10 @@ fn an_open_machine_that_is_off_is_named_with_the_way_past_it() {
 
 #[test]
 fn a_member_without_a_jurors_view_says_so() {
-    let mut status = groundswell_release::sample::large_status(100, Vec::new());
-    status.node = groundswell_release::sample::node(99);
-    let mut rollout = groundswell_release::sample::rollout("web", 1);
-    assert!(!crate::explain(&status, &rollout).contains("Only its jurors"));
+    let mut status = sample::large_status(100, Vec::new());
+    status.node = sample::node(99);
+    let mut rollout = sample::rollout("web", 1);
+    assert!(!explain(&status, &rollout).contains("Only its jurors"));
     rollout.tally.hold_at = 0;
-    assert!(crate::explain(&status, &rollout).contains("Only its jurors"));
+    assert!(explain(&status, &rollout).contains("Only its jurors"));
 }
