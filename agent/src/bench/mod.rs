@@ -2,6 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
+mod agents;
 mod caps;
 mod courtesy;
 mod scale;
@@ -24,6 +25,8 @@ pub(crate) enum BenchVerb {
     Scale(scale::ScaleArgs),
     #[command(hide = true)]
     Node(NodeArgs),
+    #[command(hide = true)]
+    Agents(agents::AgentsArgs),
 }
 
 /// Runs one node of a benchmark (internal)
@@ -40,6 +43,7 @@ pub(crate) fn run(verb: BenchVerb, screen: Screen) -> Result<ExitCode, CliError>
         BenchVerb::Courtesy(args) => screen.print(&courtesy::run(&args, screen)?),
         BenchVerb::Scale(args) => screen.print(&scale::run(&args, screen)?),
         BenchVerb::Node(args) => node(&args),
+        BenchVerb::Agents(args) => agents::run(&args),
     }
 }
 
