@@ -64,9 +64,10 @@ def say(text: str) -> None:
 
 
 class Fleet:
-    def __init__(self, program: str, kind: Callable[[int, str], Machine]) -> None:
+    def __init__(self, program: str, kind: Callable[[int, str], Machine], links_max: int | None) -> None:
         self.program = program
         self.kind = kind
+        self.links_max = links_max
         self.machines: dict[int, Machine] = {}
         self.machine_numbers = itertools.count(1)
         self.round = Round(0, [])

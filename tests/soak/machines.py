@@ -64,6 +64,7 @@ class Machine(ABC):
         self.address = f"10.88.0.{number}"
         self.data = Path(self.name, "data").absolute()
         self.socket = f"{self.name}/data/agent.sock"
+        self.config = Path(self.name, "agent.toml")
         self.log = Path(self.name, "log")
         # The first process of the machine, while it is on.
         self.init: int | None = None
@@ -197,10 +198,9 @@ class BareMachine(Machine):
         return ["nsenter", "-t", str(self.init), "--net", "--mount", "--uts", "--pid", "--wd", self.swell, *words]
 
     def join(self, token: str, peers: list[str]) -> None:
-        config = Path(self.name, "agent.toml")
-        words = ["--config", str(config), "--name", self.name, "--component", COMPONENTS, "--no-start", *peers]
+        words = ["--config", str(self.config), "--name", self.name, "--component", COMPONENTS, "--no-start", *peers]
         subprocess.run(self.inside("join", token, *words), check=True, capture_output=True)
-        assert not re.search(r"^dns", config.read_text(), re.MULTILINE), "it would change this host's resolv.conf"
+        assert not re.search(r"^dns", self.config.read_text(), re.MULTILINE), "it would change this host's resolv.conf"
 
     def start_agent(self) -> None:
         with self.log.open("ab") as log:
@@ -233,6 +233,7 @@ class SystemdMachine(Machine):
     def __init__(self, number: int, swell: str) -> None:
         super().__init__(number, swell)
         self.folder = Path(self.name).absolute()
+        self.config = self.folder / "root/etc/groundswell/agent.toml"
         self.exits_read = 0
         self.call("machine_create", "bookworm")
         units = self.folder / "root/etc/systemd/system"

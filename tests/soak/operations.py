@@ -157,6 +157,8 @@ class Operations:
         machine = fleet.kind(next(fleet.machine_numbers), fleet.program)
         machine.boot()
         machine.join(self._token, [word for one in fleet.all() for word in ("--peer", one.address)])
+        if fleet.links_max:
+            machine.config.write_text(f"links_max = {fleet.links_max}\n{machine.config.read_text()}")
         machine.start_agent()
         fleet.round.faults[machine.number].add("new")
         fleet.machines[machine.number] = machine

@@ -32,7 +32,7 @@ from operations import Operations
 class Soak:
     def __init__(self, options: argparse.Namespace) -> None:
         self.dice = Random(options.seed)
-        self.fleet = Fleet(options.swell, SystemdMachine if options.systemd else BareMachine)
+        self.fleet = Fleet(options.swell, SystemdMachine if options.systemd else BareMachine, options.links_max)
         self.operations = Operations(self.fleet, has_whole_waves=self.dice.random() < 0.7)
         self.checks = Checks(self.fleet, options.patience)
         self.watched: set[int] = set()
@@ -90,6 +90,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--play", help="these rounds, separated by semicolons, instead of random ones")
     parser.add_argument("--patience", type=int, default=200, help="seconds to settle in, from a rollout's end")
     parser.add_argument("--systemd", action="store_true", help="machines are Debian containers with systemd")
+    parser.add_argument("--links-max", type=int, help="links of each agent; with 3, some frames must take tunnels")
     parser.add_argument("--folder", help="a new folder for logs and evidence")
     return parser.parse_args()
 

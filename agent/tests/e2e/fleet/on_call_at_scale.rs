@@ -53,7 +53,7 @@ fn measure(fleet: &Fleet, machines: usize) {
     let began = Instant::now();
     let lines = fleet.ok("logs web --on all --grep timeout @a").lines().count();
     println!("{machines} machines: the logs of {lines} in {:.1?}", began.elapsed());
-    assert!(lines == machines || machines > 64 && lines > 5);
+    assert_eq!(lines, machines);
 }
 
 #[test]

@@ -124,7 +124,12 @@ impl Fleet {
 
     /// After `swell fleet init`.
     pub(crate) fn founded() -> Self {
-        let mut fleet = Self::empty(JOINING_AGENTS);
+        Self::founded_for(JOINING_AGENTS)
+    }
+
+    /// Founds a fleet that will have so many agents.
+    pub(crate) fn founded_for(agents: usize) -> Self {
+        let mut fleet = Self::empty(agents);
         fleet.take_token(&format!("fleet init --name shop --peer {}", fleet.peer));
         fleet
     }
