@@ -1,0 +1,140 @@
+#!/usr/bin/env -S python3 -B
+"""Takes many real agents, which join by one token and one peer, through releases and losses.
+
+    tests/large/run.py target/debug/swell --machines 40 --steps first,bad
+    tests/large/run.py target/debug/swell --machines 200 --slow 1..40
+    tests/large/run.py target/debug/swell --machines 1000 --slow 2..200 --one-process
+
+Times are on the fleet's clock, and 1/2/3 is the least, the median and the most for one agent. Everything runs in
+namespaces that end with this program. Needs root and iproute2, and for --slow also cc and a swell that is linked with
+glibc. Exits with 1 on a fault, and then keeps its folder. The bytes and times of releases are measured, not judged.
+"""
+import argparse
+import json
+import os
+import resource
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from fleet import Fleet
+from machines import OWN_PROCESSES, Failure
+from steps import NAMES, SERVICE_ADDRESS, Steps
+
+
+def factors(text: str) -> tuple[float, float]:
+    least, _, most = text.partition("..")
+    if not 1 <= float(least) <= float(most or least):
+        raise ValueError(text)
+    return float(least), float(most or least)
+
+
+def step_names(text: str) -> list[str]:
+    names = text.split(",")
+    if not set(names) <= set(NAMES):
+        raise argparse.ArgumentTypeError(f"the steps are {', '.join(NAMES)}")
+    return names
+
+
+def parse_options() -> argparse.Namespace:
+    steps = "".join(f"\n  {name:10}{getattr(Steps, name).__doc__}" for name in NAMES)
+    parser = argparse.ArgumentParser(
+        description=__doc__, epilog=f"steps:{steps}", formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    add = parser.add_argument
+    add("swell", type=os.path.abspath, help="the program")
+    add("--machines", type=int, default=40, help="default: 40")
+    add("--steps", type=step_names, default=NAMES, help="separated by commas, in any order; default: all")
+    add("--slow", type=factors, default=(1, 1), help="how many times slower the clock is; LEAST..MOST follows the load")
+    add("--one-process", action="store_true", help="all agents in one process, linked in memory; implies --files-only")
+    add("--files-only", action="store_true", help="releases start no service, and the bad one has a hook that fails")
+    add("--electors", type=int, help="only the first so many machines are electors")
+    add("--links-max", type=int, help="links_max of each agent")
+    add("--released", type=os.path.abspath, help="an earlier version of the program")
+    add("--released-machines", type=int, default=0, help="how many machines run that one")
+    add("--settle", type=float, default=90, help="seconds before the rest begins; default: 90")
+    add("--rest", type=float, default=120, help="seconds of rest; default: 120")
+    add("--patience", type=float, default=300, help="seconds for anything, beyond a plan's own waits; default: 300")
+    add("--log", default="info", help="the level of the agents' logs")
+    add("--keep", action="store_true", help="keep the folder in /dev/shm after a success too")
+    add("--hold", action="store_true", help="after a step has failed, keep the fleet until the file `hold` is removed")
+
+    options = parser.parse_args()
+    options.files_only |= options.one_process
+    if options.machines < 5:
+        parser.error("the steps need at least 5 machines")
+    if bool(options.released) != bool(options.released_machines):
+        parser.error("--released and --released-machines need each other")
+    if options.released and options.one_process:
+        parser.error("released agents need processes of their own")
+    return options
+
+
+def enter_namespaces() -> None:
+    """Starts this program again inside them, unless that has happened."""
+    if not os.environ.get("LARGE_HAS_NAMESPACES"):
+        command = ["unshare", "--net", *OWN_PROCESSES, sys.executable, "-B", *sys.argv]
+        os.execvpe("unshare", command, os.environ | {"LARGE_HAS_NAMESPACES": "1"})
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    subprocess.run(["ip", "address", "add", SERVICE_ADDRESS, "dev", "lo"], check=True)
+    # The agents must not find the host's systemd.
+    subprocess.run(["mount", "-t", "tmpfs", "run", "/run"], check=True)
+
+
+def hold(fleet: Fleet) -> None:
+    mark = Path("hold").absolute()
+    mark.touch()
+    fleet.say(f"Try `./swell status --agent {fleet.desk.socket}` in the folder. Remove {mark} to take the next step.")
+    while mark.exists():
+        time.sleep(1)
+
+
+def take_steps(fleet: Fleet, steps: Steps) -> None:
+    for name in ["join", *fleet.options.steps]:
+        try:
+            steps.take(name)
+        except Failure as failure:
+            fleet.say(f"FAULT: {failure}")
+            steps.faults.append(f"{name}: {str(failure).splitlines()[0]}")
+            Path(f"{name}-status.json").write_text(json.dumps(fleet.desk.status()))
+            if not fleet.options.hold:
+                return
+            hold(fleet)
+
+
+def main() -> int:
+    options = parse_options()
+    enter_namespaces()
+    _, descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors, descriptors))
+    folder = tempfile.mkdtemp(prefix="large.", dir="/dev/shm")
+    os.chdir(folder)
+
+    began = time.monotonic()
+    fleet = Fleet(options)
+    steps = Steps(fleet)
+    fleet.say(f"{options.machines} machines in {folder}")
+    try:
+        take_steps(fleet, steps)
+    finally:
+        fleet.host.close()
+    steps.note("most links seen", str(fleet.most_links))
+    steps.note("the whole run", f"{fleet.clock.now():.0f} s, in {time.monotonic() - began:.0f} real s")
+
+    print(f"\n| {options.machines} machines | measured |\n|---|---|")
+    for what, figure in steps.table:
+        print(f"| {what} | {figure} |")
+    for fault in steps.faults:
+        print(f"FAULT: {fault}")
+    if steps.faults or options.keep:
+        print(f"Logs and data are in {folder}, and take memory until you remove it.")
+    else:
+        shutil.rmtree(folder)
+    return 1 if steps.faults else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

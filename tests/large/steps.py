@@ -1,0 +1,334 @@
+"""What the fleet is taken through. Each step leaves all machines running, with the last good version."""
+import itertools
+import json
+from collections import Counter
+from dataclasses import dataclass
+from pathlib import Path
+
+from figures import counted, loopback_bytes, spread
+from fleet import Command, Fleet, for_each
+from machines import Failure, Json, Machine
+
+NAMES = ["rest", "first", "good", "bad", "commands", "tenth", "leader", "restart", "replicas"]
+SHORT_PLAN = 'waves = ["1", "25%", "100%"]\ntrial = "5 s"\nbake = "5 s"\nstage = "60 s"\n'
+SERVICE = 'run = ["sh", "-c", "echo greeting; exec sleep 1000000"]\n'
+# Only an instance with a port beyond loopback is named to other machines. Nothing opens it, since all share a network.
+SERVICE_ADDRESS = "10.88.0.1"
+PORT = f'ports.main = {{ address = "{SERVICE_ADDRESS}:8080", opened_by = "program" }}\n'
+LOSS_SHOWN_SECONDS = 30
+# Services are restarted on one machine after the other.
+RESTART_SECONDS = 5
+KEPT_LINKS_MAX = 32
+MONTH_SECONDS = 30 * 86400
+
+
+@dataclass
+class Release:
+    version: str
+    command: Command
+    # These two are from when the operator's agent first showed it.
+    rollout: Json
+    began: float
+
+    def own_waits(self) -> int:
+        """Counts whole waves. One that is split, to keep enough jurors off trial, waits once more for each part."""
+        plan = self.rollout["plan"]
+        return len(self.rollout["targets"]) * (plan["trial_s"] + plan["bake_s"])
+
+
+class Steps:
+    def __init__(self, fleet: Fleet) -> None:
+        self.fleet = fleet
+        self.table: list[tuple[str, str]] = []
+        # The broken promises after which the run can go on.
+        self.faults: list[str] = []
+        self._versions = (f"{number}.0.0" for number in itertools.count(1))
+        self._installed: str | None = None
+        Path("short.toml").write_text(SHORT_PLAN)
+
+    def take(self, name: str) -> None:
+        if not self._installed and name not in ("join", "rest", "first", "replicas"):
+            self.take("first")
+        self.fleet.say(f"STEP {name}")
+        getattr(self, name)()
+
+    def note(self, what: str, figure: str) -> None:
+        self.fleet.say(f"{what}: {figure}")
+        self.table.append((what, figure))
+
+    def join(self) -> None:
+        fleet = self.fleet
+        count = len(fleet.machines)
+        peer = fleet.machines[0]
+        fleet.swell("fleet init --name large")
+        token = json.loads(fleet.swell(f"fleet token --machines {count} --peer {peer.address} --json"))["token"]
+        for_each(lambda machine: fleet.configure(machine, token), fleet.machines)
+
+        def lack_of_hearing(machine: Machine) -> str | None:
+            status = machine.status()
+            if not status:
+                return "no answer"
+            if machine is peer or status["join"].get("heard_by"):
+                return None
+            return f"not been heard {status['join'].get('problems')}"
+
+        began = fleet.clock.now()
+        fleet.start(fleet.machines)
+        fleet.until_each("all requests to join", lack_of_hearing)
+        admit = f"fleet admit --agent {peer.socket}"
+        fleet.until("a list of all", lambda: len(json.loads(fleet.swell(f"{admit} --json"))["waiting"]) == count)
+        self._note_time("join: all are listed as waiting", began)
+        fleet.swell(f"{admit} --all")
+        self._until_ready()
+        self._note_time("join: all may sign", began)
+
+    def rest(self) -> None:
+        """Nothing happens: counts links and bytes, and allows no write to a disk."""
+        fleet = self.fleet
+        fleet.wait("the fleet to settle", fleet.options.settle)
+        files = for_each(Machine.write_times, fleet.machines)
+        before = fleet.usage()
+        began = fleet.clock.now()
+        loopback = loopback_bytes()
+        fleet.wait("the end of the rest", fleet.options.rest)
+        months = (fleet.clock.now() - began) / MONTH_SECONDS
+        self._note_loopback("rest: MB a month", loopback, 1e6 * months)
+
+        usage = fleet.usage_since(before).values()
+        self.note("rest: MB a month sent", spread(used.sent / used.seconds * MONTH_SECONDS / 1e6 for used in usage))
+        self.note("rest: links", spread(used.links for used in usage))
+        # Beside released agents, all machines link as those do.
+        if not fleet.options.released_machines:
+            self._expect(all(used.links <= KEPT_LINKS_MAX for used in usage), "an idle agent keeps too many links")
+        written = []
+        for machine in fleet.machines:
+            if machine.program == fleet.options.swell:
+                written += [path for path, _ in machine.write_times().items() - files[machine].items()]
+        self.note("rest: files written", counted(written))
+        self._expect(not written, "idle agents write to their disks")
+
+    def first(self) -> None:
+        """A component's first release, by `swell deploy` with its defaults."""
+        self._measure_release("first")
+
+    def good(self) -> None:
+        """An update by `swell deploy` with its defaults, whose waves make this the longest step."""
+        self._measure_release("good")
+
+    def bad(self) -> None:
+        """A release that fails must stop in its first wave, and be taken back."""
+        release = self._deploy(is_good=False)
+        self.fleet.finish(release.command, code=1)
+        self._note_time("bad: stopped", release.began)
+        rollout = self.fleet.until("the stopped rollout", lambda: self.fleet.desk.rollout(release.version))
+        self.note("bad: machines whose turn came", f"{rollout['open']}, of waves {rollout['targets']}")
+        self._expect(rollout["ending"] == "stopped", f"the bad release is {rollout['ending']}")
+        # One failure alone stops nothing, so another machine takes the canary's place.
+        self._expect(rollout["open"] <= rollout["targets"][0] + 1, "the bad release has left its first wave")
+        self._until_installed()
+
+    def commands(self) -> None:
+        """A restart and `swell logs` with `--machine all`. With --files-only, `replicas` has the restart."""
+        if self.fleet.options.files_only:
+            # There is no output, but a machine that does not answer makes it fail.
+            began = self.fleet.clock.now()
+            self._count_starts("web")
+            self._note_time("commands: the empty logs of all", began)
+            return
+        self._restart_services("commands", "web", self.fleet.machines)
+
+    def tenth(self) -> None:
+        """A tenth dies: `swell status` must show that within 30 s, and a release must complete."""
+        fleet = self.fleet
+        # The token's peer is among them.
+        lost = [machine for machine in fleet.machines if machine is not fleet.desk][::10]
+        nodes = {machine.node for machine in lost}
+        began = fleet.clock.now()
+        fleet.kill(lost)
+
+        def look() -> set[str] | None:
+            shown = self._shown_as_lost()
+            fleet.say(f"  the status shows {len(shown & nodes)} of {len(nodes)} lost, and {len(shown - nodes)} others")
+            return shown if shown >= nodes else None
+
+        shown = fleet.until("the loss in `swell status`", look, pause=2)
+        self._note_time("tenth: shown by `swell status`", began)
+        self._expect(fleet.clock.now() - began <= LOSS_SHOWN_SECONDS, "the loss was shown too late")
+        self._expect(shown == nodes, "living machines were shown as lost")
+        self._complete("tenth", self._deploy("--plan short.toml"))
+        self._bring_back("tenth", lost)
+
+    def leader(self) -> None:
+        """The leader dies once the second wave is open, and the rollout must complete."""
+        fleet = self.fleet
+        release = self._deploy("--plan short.toml --detach")
+        fleet.finish(release.command)
+
+        def in_second_wave() -> Json | None:
+            rollout = fleet.desk.rollout(release.version)
+            return rollout if rollout and rollout["open"] > 1 else None
+
+        rollout = fleet.until("the second wave", in_second_wave)
+        self._expect(rollout["open"] < rollout["members"], "the leader was killed too late to matter")
+        leader = fleet.machine_of(rollout["leader"])
+        fleet.kill([leader])
+        fleet.say(f"  killed {leader.name}, with {rollout['open']} open")
+        fleet.desk = fleet.living()[-1]
+        self._complete("leader", release)
+        self._bring_back("leader", [leader])
+
+    def restart(self) -> None:
+        """All are killed and started again, and a release must complete."""
+        self.fleet.kill(self.fleet.machines)
+        self._bring_back("restart", self.fleet.machines)
+        self._complete("restart", self._deploy("--plan short.toml"))
+
+    def replicas(self) -> None:
+        """Replicas are placed on half of the machines, 100 at most, and a lost one is replaced."""
+        fleet = self.fleet
+        count = min(len(fleet.machines) // 2, 100)
+        began = fleet.clock.now()
+        release = self._publish("pool", f"{SERVICE}{PORT}replicas = {count}\n", "--plan short.toml")
+        fleet.finish(release.command, more_seconds=release.own_waits())
+        fleet.rolling = None
+
+        def holders() -> list[Machine] | None:
+            status = fleet.desk.status()
+            groups = status["node"].get("placement", {}).get("groups", []) if status else []
+            replicas = [replica for group in groups for replica in group["replicas"]]
+            ready = [fleet.machine_of(replica["node"]) for replica in replicas if replica["state"] == "ready"]
+            living = [machine for machine in ready if machine.is_on]
+            return living if len(living) == count else None
+
+        placed = fleet.until(f"{count} replicas", holders, pause=2)
+        self._note_time(f"replicas: {count} are ready", began)
+        asker = next(machine for machine in fleet.machines if machine not in placed)
+        fleet.until("instances by their name", lambda: (asker.get("/v1/instances/pool") or {}).get("instances"))
+        if fleet.options.files_only:
+            self._restart_services("replicas", "pool", placed)
+
+        lost = next(machine for machine in placed if machine is not fleet.desk)
+        began = fleet.clock.now()
+        fleet.kill([lost])
+        fleet.until(f"a replacement for the replica on {lost.name}", holders, pause=2)
+        self._note_time("replicas: a lost one is replaced", began)
+        self._bring_back("replicas", [lost])
+
+    def _restart_services(self, step: str, component: str, machines: list[Machine]) -> None:
+        fleet = self.fleet
+        began = fleet.clock.now()
+        before = self._count_starts(component)
+        self._note_time(f"{step}: the logs of {len(before)} machines", began)
+
+        began = fleet.clock.now()
+        restart = fleet.begin(f"component restart {component} --machine all --yes")
+        fleet.finish(restart, more_seconds=RESTART_SECONDS * len(machines))
+        self._note_time(f"{step}: a restart on {len(machines)} machines", began)
+        expected = before + Counter(machine.name for machine in machines)
+        fleet.until("exactly one more start in each log", lambda: self._count_starts(component) == expected, pause=5)
+
+    def _count_starts(self, component: str) -> Counter[str]:
+        logs = self.fleet.swell(f"logs {component} --machine all --grep greeting --lines 10000 --json")
+        return Counter(json.loads(line)["machine"] for line in logs.splitlines())
+
+    def _measure_release(self, step: str) -> None:
+        fleet = self.fleet
+        before = fleet.usage()
+        loopback = loopback_bytes()
+        release = self._deploy()
+        self._complete(step, release)
+        self._note_loopback(f"{step}: kB", loopback, 1e3)
+
+        jury = {ballot["juror"] for ballot in release.rollout["ballots"]}
+        usage = fleet.usage_since(before)
+        groups = {"the operator's agent": [usage.pop(fleet.desk)]}
+        for machine, used in usage.items():
+            groups.setdefault("jurors" if machine.node in jury else "members", []).append(used)
+        for name, group in sorted(groups.items()):
+            sent = spread(used.sent / 1e3 for used in group)
+            received = spread(used.received / 1e3 for used in group)
+            links = spread(used.links for used in group)
+            self.note(f"{step}: {name} ({len(group)})", f"{sent} kB sent, {received} kB received, {links} links")
+
+    def _deploy(self, options: str = "", is_good: bool = True) -> Release:
+        if self.fleet.options.files_only:
+            definition = "" if is_good else 'hooks.after_switch = ["false"]\n'
+        else:
+            definition = SERVICE if is_good else 'run = ["sh", "-c", "exit 1"]\n'
+        return self._publish("web", definition, options)
+
+    def _publish(self, component: str, definition: str, options: str) -> Release:
+        fleet = self.fleet
+        version = next(self._versions)
+        Path(component).mkdir(exist_ok=True)
+        Path(component, "version").write_text(version)
+        Path(component, "component.toml").write_text(f'name = "{component}"\n{definition}')
+        command = fleet.begin(f"deploy {component} --release-version {version} --yes {options}".strip())
+        fleet.rolling = version
+
+        def published() -> Json | None:
+            has_ended = command.has_ended()
+            rollout = fleet.desk.rollout(version)
+            if has_ended and not rollout:
+                raise Failure(f"{version} was not published:\n{command.errors.read_text()}")
+            return rollout
+
+        rollout = fleet.until(f"the publication of {version}", published, pause=0.5)
+        fleet.say(f"  {version} is published: waves {rollout['targets']}, {rollout['plan']}")
+        return Release(version, command, rollout, fleet.clock.now())
+
+    def _complete(self, step: str, release: Release) -> None:
+        fleet = self.fleet
+        waits = release.own_waits()
+        fleet.finish(release.command, more_seconds=waits)
+        ending = fleet.until("its end", lambda: (fleet.desk.rollout(release.version) or {}).get("ending"), waits)
+        if ending != "done":
+            raise Failure(f"the good release {release.version} is {ending}")
+        self.note(f"{step}: release done", f"after {fleet.clock.now() - release.began:.0f} s; its waves wait {waits} s")
+        self._installed = release.version
+        self._until_installed()
+
+    def _bring_back(self, step: str, machines: list[Machine]) -> None:
+        fleet = self.fleet
+        began = fleet.clock.now()
+        fleet.start(machines)
+        self._until_ready()
+        self._until_installed()
+        fleet.until("a status without lost machines", lambda: not self._shown_as_lost(), pause=2)
+        self._note_time(f"{step}: all are back and up to date", began)
+
+    def _until_ready(self) -> None:
+        def lack(machine: Machine) -> str | None:
+            status = machine.status()
+            if not status:
+                return "no answer"
+            signing = status["node"]["signing"]
+            links = status["counters"]["links"]
+            return None if signing == "yes" and links else f"signing {signing}, {links} links"
+
+        self.fleet.until_each("members that may sign", lack)
+
+    def _until_installed(self) -> None:
+        def lack(machine: Machine) -> str | None:
+            version = machine.version()
+            return None if version == self._installed else f"version {version}"
+
+        self.fleet.until_each(f"{self._installed} everywhere", lack)
+        self.fleet.rolling = None
+
+    def _shown_as_lost(self) -> set[str]:
+        items = json.loads(self.fleet.swell("status --json"))["attention"]
+        return {node for item in items if item["kind"] == "unanswered" for node in item["machines"]}
+
+    def _note_time(self, what: str, began: float) -> None:
+        self.note(what, f"after {self.fleet.clock.now() - began:.0f} s")
+
+    def _note_loopback(self, what: str, before: int, unit: float) -> None:
+        if not self.fleet.options.one_process:
+            each = (loopback_bytes() - before) / len(self.fleet.machines)
+            self.note(f"{what} sent with packet headers, mean", f"{each / unit:.0f}")
+
+    def _expect(self, holds: bool, fault: str) -> None:
+        if not holds:
+            self.fleet.say(f"FAULT: {fault}")
+            self.faults.append(fault)
