@@ -9,7 +9,7 @@
 //! - `scenario` describes a run; `fleet` creates its keys and signed documents.
 //! - `machine` wraps one protocol node with a disk, slots and a service.
 //! - `checkers` detects property violations; `report` produces logs and HTML pages.
-//! - `world` holds the event queue, links and gossip overlay.
+//! - `world` holds the event queue, links and gossip layer.
 //! - `swarm` runs many seeds, `determinism` compares two runs, `shrink` minimises a failing scenario.
 //! - `whatif` predicts a plan's effect; `spread` simulates the production transfer; `bench` measures speed.
 //! - `health` measures how well rules judge releases; `devices` plays a rollout to machines that come and go.

@@ -34,7 +34,7 @@ impl Message {
         &self.bytes
     }
 
-    /// A hash of the bytes, used by the overlay and in fingerprints.
+    /// A hash of the bytes, used by the gossip layer and in fingerprints.
     pub fn id(&self) -> u64 {
         self.id
     }

@@ -6,8 +6,8 @@ use groundswell_protocol::node::Work;
 use groundswell_protocol::trust::names::ComponentName;
 
 use super::fetch::PartDelivery;
+use super::gossip::cache::GossipMessage;
 use super::migrations::MigrationEvent;
-use super::overlay::cache::GossipMessage;
 use super::queue::WORLD;
 use crate::machine::fetch::FlowId;
 use crate::machine::message::Payload;
@@ -129,7 +129,7 @@ pub(super) enum SimEvent {
         node: u32,
         boot: u32,
     },
-    /// The overlay repairs its meshes and announces messages.
+    /// The gossip layer repairs its meshes and announces messages.
     Heartbeat,
     /// A step of the scenario is due.
     Step {

@@ -125,7 +125,7 @@ impl World {
         let rollout = work.rollout;
         if self.replicas.has(&work.component) && self.ended_at.contains_key(&rollout) {
             // As the agent does: the members that voted may all be gone.
-            let linked = self.overlay.linked(node).iter().map(|peer| self.fleet.nodes[*peer as usize]);
+            let linked = self.gossip.linked(node).iter().map(|peer| self.fleet.nodes[*peer as usize]);
             holders.extend(linked.filter(|peer| !holders.contains(peer)).collect::<Vec<_>>());
         }
         let machine = &mut self.machines[node as usize];

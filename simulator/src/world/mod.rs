@@ -2,7 +2,7 @@
 //!
 //! [`World::play`] runs a scenario to its end and returns the outcome. Violations are collected by the checkers.
 //!
-//! - [`queue`] orders events; [`links`] and [`overlay`] carry frames; [`fetch`] and [`flows`] carry releases.
+//! - [`queue`] orders events; [`links`] and [`gossip`] carry frames; [`fetch`] and [`flows`] carry releases.
 //! - `perform` and `install` carry out the cores' effects; `power` starts and crashes machines.
 //! - `measure` feeds the cores with measurements, under a plan with rules.
 //! - `script` runs the scenario's steps, `select` picks their machines, `operator` submits signed documents.
@@ -19,6 +19,7 @@ pub mod fetch;
 pub mod fingerprint;
 pub mod flows;
 mod gates;
+pub mod gossip;
 mod identify;
 mod install;
 mod lies;
@@ -27,7 +28,6 @@ mod liveness;
 pub(crate) mod measure;
 mod migrations;
 mod operator;
-pub mod overlay;
 mod perform;
 mod power;
 pub mod queue;
@@ -67,12 +67,12 @@ use event::SimEvent;
 use faults::Faults;
 use fetch::Transfers;
 use fingerprint::{Fingerprint, RunOptions};
+use gossip::{Gossip, HEARTBEAT_MILLISECONDS};
 use identify::IdentifiedPeers;
 use lies::LiarState;
 use links::Links;
 use measure::Meter;
 use operator::Submission;
-use overlay::{HEARTBEAT_MILLISECONDS, Overlay};
 use queue::{Queue, Source, WORLD};
 
 /// Wake-ups at one moment before a core counts as spinning.
@@ -96,7 +96,7 @@ pub struct World {
     links: Links,
     faults: Faults,
     transfers: Transfers,
-    overlay: Overlay,
+    gossip: Gossip,
     checkers: Checkers,
     narrator: Narrator,
     recorder: TraceRecorder,
@@ -274,7 +274,7 @@ impl World {
             links,
             faults: Faults::default(),
             transfers,
-            overlay: Overlay::new(scenario.gossip, nodes, &root)
+            gossip: Gossip::new(scenario.gossip, nodes, &root)
                 .with_validation_delay(scenario.links.judging_micros),
             checkers: Checkers::new(&fleet, &releases, lying, Arc::clone(&reader))
                 .with_gossip(scenario.gossip)
@@ -486,28 +486,28 @@ impl World {
     /// Call after any change in connectivity.
     fn links_changed(&mut self) {
         self.abort_cut_flows();
-        self.invalidate_overlay();
+        self.invalidate_gossip();
     }
 
-    /// Restarts the liveness deadlines and has the overlay repaired at the next heartbeat.
-    fn invalidate_overlay(&mut self) {
+    /// Restarts the liveness deadlines and has the gossip layer repaired at the next heartbeat.
+    fn invalidate_gossip(&mut self) {
         self.calm_since = self.now;
-        self.overlay.mark_all_dirty();
+        self.gossip.mark_all_dirty();
     }
 
     fn heartbeat(&mut self) {
         self.push(self.now.after_milliseconds(HEARTBEAT_MILLISECONDS), WORLD, SimEvent::Heartbeat);
-        self.repair_overlay();
+        self.repair_gossip();
         self.announce();
-        self.overlay.expire(self.now);
+        self.gossip.expire(self.now);
     }
 
-    fn repair_overlay(&mut self) {
-        if self.overlay.is_clean() {
+    fn repair_gossip(&mut self) {
+        if self.gossip.is_clean() {
             return;
         }
         let alive: Vec<bool> = self.machines.iter().map(Machine::is_on).collect();
-        let change = self.overlay.repair(&alive, &self.links);
+        let change = self.gossip.repair(&alive, &self.links);
         let mut by_node: BTreeMap<u32, Vec<(u32, bool)>> = BTreeMap::new();
         for (links, up) in [(change.down, false), (change.up, true)] {
             for (node, peer) in links {

@@ -6,8 +6,8 @@ use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::{Event, Input, InputVerdict, Record, Via};
 
-use super::overlay::cache::GossipMessage;
-use super::overlay::{Announcement, HEARTBEAT_MILLISECONDS, HISTORY_HEARTBEATS, MESSAGE_ID_BYTES};
+use super::gossip::cache::GossipMessage;
+use super::gossip::{Announcement, HEARTBEAT_MILLISECONDS, HISTORY_HEARTBEATS, MESSAGE_ID_BYTES};
 use super::{SimEvent, World};
 use crate::fleet::Release;
 use crate::generator::StableHasher;
@@ -136,13 +136,13 @@ impl World {
 
     /// Publishes a machine's own frame by gossip.
     pub(super) fn broadcast(&mut self, node: u32, frame: &Payload) {
-        if !self.overlay.is_on() {
+        if !self.gossip.is_on() {
             return;
         }
-        let flight = self.overlay.publish(self.now, node, frame);
+        let flight = self.gossip.publish(self.now, node, frame);
         // Flood publishing: the author sends to all its links.
-        for index in 0..self.overlay.linked(node).len() {
-            let to = self.overlay.linked(node)[index];
+        for index in 0..self.gossip.linked(node).len() {
+            let to = self.gossip.linked(node)[index];
             self.forward(node, to, 1, &flight, 0);
         }
     }
@@ -151,16 +151,10 @@ impl World {
         if self.withholds(node) {
             return;
         }
-        for index in 0..self.overlay.mesh(node).len() {
-            let to = self.overlay.mesh(node)[index];
+        for index in 0..self.gossip.mesh(node).len() {
+            let to = self.gossip.mesh(node)[index];
             if to != except {
-                self.forward(
-                    node,
-                    to,
-                    hops.saturating_add(1),
-                    flight,
-                    self.overlay.wait_micros(node, flight),
-                );
+                self.forward(node, to, hops.saturating_add(1), flight, self.gossip.wait_micros(node, flight));
             }
         }
     }
@@ -169,7 +163,7 @@ impl World {
     fn forward(&mut self, node: u32, to: u32, hops: u8, flight: &GossipMessage, wait: u64) {
         // Skip a peer whose IDONTWANT arrives in time or, for a small message, whose own relayed copy does.
         let since = || {
-            let waited = if flight.is_large() { 0 } else { self.overlay.wait_micros(to, flight) };
+            let waited = if flight.is_large() { 0 } else { self.gossip.wait_micros(to, flight) };
             self.links.latency_micros(node, to) + waited
         };
         if flight.received_before(to, self.now.after_micros(wait), since) {
@@ -183,9 +177,9 @@ impl World {
     /// Simulates IHAVE, IWANT and the reply: three one-way trips.
     pub(super) fn announce(&mut self) {
         let machines = &self.machines;
-        let announced = self.overlay.announce(self.now, |node| machines[node as usize].is_on());
+        let announced = self.gossip.announce(self.now, |node| machines[node as usize].is_on());
         let alive = u64::from(self.scenario.nodes);
-        self.count_announcing(self.overlay.announcing_bytes(self.now, alive));
+        self.count_announcing(self.gossip.announcing_bytes(self.now, alive));
         for Announcement { from, to, flight } in announced {
             if self.withholds(from) {
                 continue;
@@ -239,7 +233,7 @@ impl World {
         if !reachable {
             return self.counters.kinds.count(EventKind::Lost);
         }
-        if !self.overlay.mark_received(self.now, to, flight) {
+        if !self.gossip.mark_received(self.now, to, flight) {
             self.counters.duplicates += 1;
             return self.counters.kinds.count(EventKind::Duplicate);
         }

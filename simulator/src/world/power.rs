@@ -41,7 +41,7 @@ impl World {
             }
         }
         self.start_measuring(node);
-        self.overlay.mark_dirty(node);
+        self.gossip.mark_dirty(node);
         self.calm_since = self.now;
     }
 
@@ -58,7 +58,7 @@ impl World {
         }
         self.replicas.on_crash(node);
         self.migrations.on_crash(node);
-        self.overlay.forget(node);
+        self.gossip.forget(node);
         self.drop_backlog(node);
         self.abort_flows_of(node);
         self.checkers.on_crash(self.now, node);
@@ -68,7 +68,7 @@ impl World {
         if let Some(back_after) = back_after {
             self.push(self.now.after_milliseconds(back_after), node, SimEvent::PowerOn { node });
         }
-        self.overlay.mark_dirty(node);
+        self.gossip.mark_dirty(node);
         self.calm_since = self.now;
     }
 }

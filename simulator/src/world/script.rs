@@ -351,7 +351,7 @@ impl World {
             signatures_asked: checks.requested,
             signatures_verified: checks.verified,
             way: self.links.stats(),
-            mesh_neighbours: (0..self.scenario.nodes).map(|node| self.overlay.mesh(node).len() as u64).sum(),
+            mesh_neighbours: (0..self.scenario.nodes).map(|node| self.gossip.mesh(node).len() as u64).sum(),
             crossed_bytes: traffic.cross_zone_bytes(),
             most_sent_bytes: traffic.sent.iter().copied().max().unwrap_or(0),
             most_vote_bytes: self.vote_bytes.iter().copied().max().unwrap_or(0),

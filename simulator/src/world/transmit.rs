@@ -4,7 +4,7 @@ use groundswell_protocol::facts::Fact;
 use groundswell_protocol::node::{Input, InputVerdict, Via};
 use groundswell_protocol::wire::frame::Frame;
 
-use super::overlay::cache::GossipMessage;
+use super::gossip::cache::GossipMessage;
 use super::{SimEvent, World};
 use crate::checkers::Property;
 use crate::machine::message::{Message, Payload};

@@ -113,7 +113,7 @@ impl TraceRecorder {
         }
     }
 
-    /// Counts the gossip overlay's own control traffic.
+    /// Counts the gossip layer's own control traffic.
     #[inline]
     pub fn announced(&mut self, now: Moment, bytes: u64) {
         if let Some(recording) = &mut self.0 {

@@ -16,8 +16,8 @@ pub enum FrameKind {
     Ballot,
     /// Gossip: leader proposals.
     Proposal,
-    /// Gossip: the overlay's own announcements and requests.
-    Overlay,
+    /// Gossip: the gossip layer's own announcements and requests.
+    Announcement,
     /// Gossip: heartbeats.
     Beacon,
     /// Sync: a hash to compare two nodes' facts.
@@ -44,7 +44,7 @@ impl FrameKind {
         Self::Vote,
         Self::Ballot,
         Self::Proposal,
-        Self::Overlay,
+        Self::Announcement,
         Self::Beacon,
         Self::Digest,
         Self::Summary,
@@ -62,7 +62,7 @@ impl FrameKind {
             Self::Vote => "votes",
             Self::Ballot => "ballots",
             Self::Proposal => "proposals",
-            Self::Overlay => "announcements",
+            Self::Announcement => "announcements",
             Self::Beacon => "beacons",
             Self::Digest => "sync: digests",
             Self::Summary => "sync: summaries",
@@ -73,7 +73,7 @@ impl FrameKind {
         }
     }
 
-    /// Whether the gossip overlay carries it.
+    /// Whether the gossip layer carries it.
     pub fn is_gossip(self) -> bool {
         self <= Self::Beacon
     }
@@ -117,7 +117,7 @@ pub(super) fn gossiped_body(frame: &[u8]) -> Option<&[u8]> {
 
 /// Number of traffic streams plotted over time.
 const STREAMS: usize = 3;
-/// Stream: frames of the overlay.
+/// Stream: frames of the gossip layer.
 pub const GOSSIP: usize = 0;
 /// Stream: frames from node to node.
 pub const SYNC: usize = 1;
@@ -139,7 +139,7 @@ impl Amount {
 
 #[derive(Clone, Debug, Default)]
 pub struct TrafficTrace {
-    /// Frames by kind, every copy on the overlay counted.
+    /// Frames by kind, every copy on the gossip layer counted.
     pub frames: [Amount; KINDS],
     /// Bytes of releases from the machine that published them.
     pub from_publisher: Amount,
@@ -158,7 +158,7 @@ impl TrafficTrace {
     }
 
     pub(super) fn announced(&mut self, bucket: u32, bytes: u64) {
-        self.frames[FrameKind::Overlay as usize].add(bytes);
+        self.frames[FrameKind::Announcement as usize].add(bytes);
         self.streams.add(bucket, GOSSIP, bytes);
     }
 

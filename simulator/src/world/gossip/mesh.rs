@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{LINKS_TARGET, Links, MESH, Overlay, reaches};
+use super::{Gossip, LINKS_TARGET, Links, MESH, reaches};
 use crate::generator::mix;
 
 /// The machines whose links need repair.
@@ -37,7 +37,7 @@ fn remove(list: &mut Vec<u32>, one: u32) -> bool {
     list.binary_search(&one).map(|index| list.remove(index)).is_ok()
 }
 
-impl Overlay {
+impl Gossip {
     /// Marks a machine for the next repair.
     pub fn mark_dirty(&mut self, node: u32) {
         if let DirtySet::Some(dirty) = &mut self.dirty {

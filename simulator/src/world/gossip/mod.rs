@@ -1,4 +1,4 @@
-//! The gossip overlay: a model of gossipsub 1.1 and 1.2 as the agent sets it up.
+//! The gossip layer: a model of gossipsub 1.1 and 1.2 as the agent sets it up.
 //!
 //! Each machine links to about [`LINKS_TARGET`] peers, of which [`MESH`] form its mesh. An author sends to all its
 //! links (flood publishing); others relay accepted messages to their mesh. At each heartbeat, meshes are repaired and
@@ -42,7 +42,7 @@ pub const IDONTWANT_BYTES: u64 = 512;
 /// Size of a message id in an announcement, including framing.
 pub const MESSAGE_ID_BYTES: u64 = 34;
 
-pub struct Overlay {
+pub struct Gossip {
     on: bool,
     /// Mean delay before a message is relayed.
     validation_micros: u64,
@@ -65,8 +65,8 @@ pub struct Announcement {
     pub flight: GossipMessage,
 }
 
-impl Overlay {
-    /// An overlay over `nodes` machines without any links yet. When `on` is false it carries nothing.
+impl Gossip {
+    /// Gossip among `nodes` machines without any links yet. When `on` is false it carries nothing.
     pub fn new(on: bool, nodes: usize, root: &Generator) -> Self {
         Self {
             on,

@@ -1,4 +1,4 @@
-//! The overlay's duplicate cache, stored per message instead of per machine.
+//! The gossip layer's duplicate cache, stored per message instead of per machine.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
