@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::trust::plan::Rung;
@@ -58,7 +57,7 @@ impl Checkers {
                 self.is_in(scope, **other) && !budgets.contains_key(other) && now.milliseconds_since(**since) > NOTICED_MILLISECONDS
             };
             // In a larger fleet nobody hears from all machines.
-            let down = if self.electors <= JURY_MAX { self.off.iter().filter(is_down).count() } else { 0 };
+            let down = if self.is_all_to_all() { self.off.iter().filter(is_down).count() } else { 0 };
             (budgets.len() + down > most).then(|| {
                 let trying = budgets.keys().collect::<Vec<_>>();
                 let of = scope.unwrap_or("the fleet");

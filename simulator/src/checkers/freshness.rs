@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use groundswell_protocol::facts::SignedFact;
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::reader::DecodedFrame;
 use groundswell_protocol::wire::frame::Frame;
 
@@ -35,12 +36,41 @@ fn bit(seat: u32) -> u64 {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct JurorContact {
     /// Jurors whose beacons arrived.
-    pub(super) beacons: Seats,
+    beacons: Seats,
+    /// Its latest request for news, if it asks for that in the place of beacons.
+    question: Option<Question>,
     /// Jurors that acknowledged the machine's announcement.
     pub(super) acknowledged: Seats,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Question {
+    nonce: u64,
+    answered: Seats,
+    /// The machine has not yet acted on the answers.
+    is_open: bool,
+}
+
 impl JurorContact {
+    /// A relayed beacon may be of any age, so a machine that asks for news has only the answers to go by.
+    pub(super) fn fresh(&self) -> Seats {
+        self.question.map_or(self.beacons, |question| question.answered)
+    }
+
+    pub(super) fn on_question(&mut self, nonce: u64) {
+        if self.question.is_none_or(|question| question.nonce != nonce) {
+            self.question = Some(Question { nonce, answered: Seats::default(), is_open: true });
+        }
+    }
+
+    pub(super) fn on_stage(&mut self, stage: Stage) {
+        if stage == Stage::Freshening {
+            self.question = None;
+        } else if let Some(question) = &mut self.question {
+            question.is_open = false;
+        }
+    }
+
     /// `seat` maps a node to its seat in the release's jury.
     pub(super) fn on_frame(
         &mut self,
@@ -75,7 +105,14 @@ impl JurorContact {
             Frame::Seen { .. } => self.acknowledged.insert(seat(&from)),
             // Members of a drawn jury exchange beacons in these frames.
             Frame::Facts { facts, .. } => facts.iter().for_each(take),
-            Frame::News(_) => self.beacons.insert(seat(&from)),
+            Frame::News(news) => {
+                if let Some(question) = &mut self.question
+                    && question.is_open
+                    && question.nonce == news.nonce
+                {
+                    question.answered.insert(seat(&from));
+                }
+            }
             Frame::Want { .. }
             | Frame::NewsRequest { .. }
             | Frame::VotesHeld { .. }

@@ -12,6 +12,7 @@
 //! | `slots` | activation, revert and confirmation |
 //! | `freshness` | contact with jurors before an activation |
 //! | `windows`, `rings`, `budgets`, `bundles` | S11 to S14 |
+//! | `spending`, `tunnels` | bounds on links, dials and bytes; S19 |
 //! | `rotation` | key rotation |
 //! | `progress` | liveness deadlines |
 //! | `impossible` | reasons why a scenario cannot finish |
@@ -29,14 +30,16 @@ mod rings;
 mod rotation;
 pub mod shadow;
 mod slots;
+pub mod spending;
 #[cfg(test)]
 mod tests;
+pub mod tunnels;
 mod windows;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use groundswell_protocol::bounds::JURY_MAX;
+use groundswell_protocol::bounds::{DIRECT_FLEET_MAX, JURY_MAX};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{
     BallotValue, Fact, RolloutId, SignedFact, Statement, StopReason, VoteState,
@@ -89,7 +92,7 @@ struct NodeRollout {
     contact: Option<JurorContact>,
     /// It has activated the release before. A restart during the trial needs no new contact with jurors.
     tried: bool,
-    /// The members whose trials it has heard of in this boot, where all electors are jurors.
+    /// The members whose trials it has heard of in this boot, where all count votes.
     known_trials: BTreeSet<NodeId>,
 }
 
@@ -168,6 +171,10 @@ pub struct Checkers {
     /// Deduplicates `record_violation_once`.
     recorded_once: BTreeSet<(Property, Option<u32>)>,
     rotation: KeyRotation,
+    /// By machine.
+    spending: Vec<spending::Window>,
+    /// The letters that were delivered, and are young enough to be taken again.
+    letters: BTreeSet<tunnels::Postmark>,
     violations: Vec<Violation>,
 }
 
@@ -214,6 +221,8 @@ impl Checkers {
             bound: BTreeSet::new(),
             recorded_once: BTreeSet::new(),
             rotation: KeyRotation::default(),
+            spending: vec![spending::Window::default(); fleet.nodes.len()],
+            letters: BTreeSet::new(),
             violations: Vec::new(),
         }
     }
@@ -247,6 +256,11 @@ impl Checkers {
         self.node_rollouts.iter().any(holds)
     }
 
+    /// Whether every machine gets every other's votes and beacons.
+    pub fn is_all_to_all(&self) -> bool {
+        self.electors <= JURY_MAX && self.nodes.len() <= DIRECT_FLEET_MAX
+    }
+
     pub fn violations(&self) -> &[Violation] {
         &self.violations
     }
@@ -273,6 +287,9 @@ impl Checkers {
             *at == now && *by == machine && Arc::ptr_eq(last, frame)
         };
         let again = self.last_sent.as_ref().is_some_and(is_again);
+        if !again {
+            self.note_question(machine, frame);
+        }
         if again || self.liars.contains(&machine) {
             return;
         }
@@ -296,6 +313,18 @@ impl Checkers {
                 let what = format!("sends an undecodable frame: {error}");
                 self.record_violation(now, Property::S7, Some(machine), what);
             }
+        }
+    }
+
+    fn note_question(&mut self, machine: u32, frame: &Payload) {
+        if !self.listening[machine as usize] {
+            return;
+        }
+        let Ok(DecodedFrame::Direct(frame)) = self.reader.peek(self.fleet, frame) else { return };
+        let Frame::NewsRequest { rollout, nonce } = &*frame else { return };
+        let state = self.node_rollouts.get_mut(&(machine, *rollout));
+        if let Some(contact) = state.and_then(|state| state.contact.as_mut()) {
+            contact.on_question(*nonce);
         }
     }
 
@@ -360,7 +389,7 @@ impl Checkers {
 
     /// Called before a frame is delivered.
     pub fn on_receive(&mut self, machine: u32, from: NodeId, frame: &Payload) {
-        if self.electors <= JURY_MAX {
+        if self.is_all_to_all() {
             self.heard.entry(machine).or_default().insert(from);
         }
         if !self.listening[machine as usize] {
@@ -483,7 +512,7 @@ impl Checkers {
                 node,
                 state: VoteState::Trying | VoteState::Healthy | VoteState::Failed(_),
                 ..
-            } if self.releases.get(rollout).is_some_and(|model| model.everybody_judges) => {
+            } if self.releases.get(rollout).is_some_and(|model| !model.only_jury_counts) => {
                 self.node_rollout(now, machine, *rollout).known_trials.insert(*node);
             }
             Event::StopBallot { rollout, reason } => {
@@ -528,6 +557,9 @@ impl Checkers {
                 self.may_have_rested |= hold.is_planned();
             }
             Event::Stage { rollout, to, .. } => {
+                if let Some(contact) = &mut self.node_rollout(now, machine, *rollout).contact {
+                    contact.on_stage(*to);
+                }
                 self.track_trial(machine, *rollout, *to);
                 self.node_rollout(now, machine, *rollout).is_stuck = *to == Stage::Stuck;
                 if *to == Stage::Reverted && !self.node_rollout(now, machine, *rollout).stopped {

@@ -23,6 +23,7 @@ pub enum Property {
     S16,
     S17,
     S18,
+    S19,
     L1,
     L2,
     L3,
@@ -34,7 +35,7 @@ pub enum Property {
 }
 
 impl Property {
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 27] = [
         Self::S1,
         Self::S2,
         Self::S3,
@@ -53,6 +54,7 @@ impl Property {
         Self::S16,
         Self::S17,
         Self::S18,
+        Self::S19,
         Self::L1,
         Self::L2,
         Self::L3,

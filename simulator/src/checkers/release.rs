@@ -36,6 +36,7 @@ struct VoteHistory {
     skipped: bool,
     /// Its clock, which had leapt or ran fast, told it that its bake was over.
     baked_early: bool,
+    says_baked: bool,
 }
 
 pub(super) struct ReleaseModel {
@@ -78,7 +79,11 @@ pub(super) struct ReleaseModel {
     begun: BTreeSet<NodeId>,
     pub(super) by_rank: Vec<NodeId>,
     ranks: BTreeMap<NodeId, u32>,
-    pub(super) everybody_judges: bool,
+    everybody_judges: bool,
+    /// Members do not see each other's votes.
+    pub(super) only_jury_counts: bool,
+    /// A bake counts only once its member has said that it is over.
+    needs_word_of_bake: bool,
     opens: BTreeMap<NodeId, u32>,
     /// Each increase in open ranks, with its time.
     opened: Vec<(u32, Moment)>,
@@ -135,6 +140,8 @@ impl ReleaseModel {
             ranks: (0..).zip(&roster.members).map(|(rank, node)| (*node, rank)).collect(),
             by_rank: roster.members.clone(),
             everybody_judges: roster.everybody_judges,
+            only_jury_counts: roster.only_jury_counts(),
+            needs_word_of_bake: roster.is_large && release.plan.bake_s > 0,
             opens: BTreeMap::new(),
             opened: Vec::new(),
             votes: BTreeMap::new(),
@@ -180,6 +187,7 @@ impl ReleaseModel {
         let state = vote.state;
         let history = self.votes.entry(node).or_default();
         history.skipped |= matches!(vote.effective_state(), VoteState::Skip(_));
+        history.says_baked |= vote.is_baked();
         history.baked_early |= has_skewed_clock && vote.is_baked();
         let mut is_clear = true;
         let limits = self
@@ -306,7 +314,7 @@ impl ReleaseModel {
     ) -> Option<usize> {
         let count = self.members();
         if !self.begun.insert(node)
-            || !self.everybody_judges
+            || self.only_jury_counts
             || self.open() > count
             || !self.ranks.contains_key(&node)
         {
@@ -383,7 +391,8 @@ impl ReleaseModel {
             let late = !begun && since.is_some_and(|since| passed(since, to_begin));
             let gone = |since: Option<Moment>| since.is_some_and(|since| passed(since, silent));
             let has_baked = history.healthy.is_some_and(|at| passed(at, u64::from(self.plan.bake_s)));
-            let good = history.cleared && (has_baked || history.baked_early) || lies(node);
+            let has_word = history.says_baked || !self.needs_word_of_bake;
+            let good = history.cleared && has_word && (has_baked || history.baked_early) || lies(node);
             let closed_at = self.zones.get(rank as usize).and_then(|zone| self.closed_at.get(zone));
             let deferred = match counting {
                 Counting::Replaced => {

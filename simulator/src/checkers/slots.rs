@@ -121,7 +121,7 @@ impl Checkers {
 
     /// The machines that are off, and of whose trial no running machine has heard since its own start.
     fn gone_without_trace(&self, id: RolloutId) -> Vec<NodeId> {
-        if !self.releases.get(&id).is_some_and(|model| model.everybody_judges) {
+        if self.releases.get(&id).is_none_or(|model| model.only_jury_counts) {
             return Vec::new();
         }
         let is_known = |node: &NodeId| {
@@ -180,7 +180,7 @@ impl Checkers {
         let me = self.nodes[machine as usize];
         let contact = state.contact.unwrap_or_default();
         let seat = model.seat(&me);
-        let fresh = contact.beacons.count_except(seat);
+        let fresh = contact.fresh().count_except(seat);
         let acknowledged = contact.acknowledged.count_except(seat);
         let needed = model.confirmers();
         if fresh < needed {

@@ -7,6 +7,7 @@
 
 pub mod coverage;
 pub mod gates;
+pub mod large_fleets;
 mod migrations;
 mod replicas;
 pub mod scenarios;
@@ -75,6 +76,8 @@ pub fn play(mutation: Option<Mutation>, scenario: &Scenario, seed: u64) -> (RunR
 pub fn scenario_for(mutation: Mutation, seed: u64, (fewest, most): (u32, u32)) -> Scenario {
     if gates::MUTATIONS.contains(&mutation) {
         gates::generate(seed, &(fewest..=most))
+    } else if large_fleets::MUTATIONS.contains(&mutation) {
+        large_fleets::scenario(mutation)
     } else if migrations::MUTATIONS.contains(&mutation) {
         migrations::scenario()
     } else if replicas::MUTATIONS.contains(&mutation) {

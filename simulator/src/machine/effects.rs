@@ -23,6 +23,14 @@ pub struct EffectBuffer {
     /// Recently sent frames by id. The payload is cached only when an id repeats, so unique frames are freed on
     /// delivery.
     sent: Vec<(u64, Option<Payload>)>,
+    /// Otherwise links need no addresses, and the following stay empty.
+    has_network: bool,
+    /// The members whose addresses the core has passed on.
+    pub learnt: Vec<NodeId>,
+    /// The position in `censuses` of the members that the core has admitted.
+    pub admitted: Option<usize>,
+    /// Each list of members that any core has admitted. A copy for each machine would not fit into memory.
+    pub censuses: Vec<Vec<NodeId>>,
 }
 
 /// A power of two. A starting or idle fleet sends few distinct frames. When half a fleet opens at once, each juror
@@ -31,13 +39,19 @@ const SENT_CACHE_SIZE: usize = 1024;
 /// Larger frames are not cached.
 const SENT_BYTES_MAX: usize = 1024;
 
-impl Default for EffectBuffer {
-    fn default() -> Self {
-        Self { all: Vec::new(), verdict: None, sent: vec![(0, None); SENT_CACHE_SIZE] }
-    }
-}
-
 impl EffectBuffer {
+    pub fn new(has_network: bool) -> Self {
+        Self {
+            all: Vec::new(),
+            verdict: None,
+            sent: vec![(0, None); SENT_CACHE_SIZE],
+            has_network,
+            learnt: Vec::new(),
+            admitted: None,
+            censuses: Vec::new(),
+        }
+    }
+
     /// Shares identical small frames, so that they are stored and decoded once.
     fn intern(&mut self, frame: Vec<u8>) -> Payload {
         let message = Message::new(frame);
@@ -137,9 +151,24 @@ impl Outbox for EffectBuffer {
         self.all.push(Effect::RunCheck { rollout, component: component.clone(), tree, check: check.clone() });
     }
 
-    // Simulated links need no addresses and admit every machine, so that the core has to cope with adversaries.
-    fn admit(&mut self, _members: &[NodeId]) {}
-    fn learn(&mut self, _node: NodeId, _addresses: &[String]) {}
+    // Simulated links admit every machine, so that the core has to cope with adversaries.
+    fn admit(&mut self, members: &[NodeId]) {
+        if !self.has_network {
+            return;
+        }
+        // Scenarios only ever add members, so their number tells the lists apart.
+        self.admitted = self.censuses.iter().position(|known| known.len() == members.len());
+        if self.admitted.is_none() {
+            self.admitted = Some(self.censuses.len());
+            self.censuses.push(members.to_vec());
+        }
+    }
+
+    fn learn(&mut self, node: NodeId, addresses: &[String]) {
+        if self.has_network && !addresses.is_empty() {
+            self.learnt.push(node);
+        }
+    }
 
     fn report(&mut self, event: Event) {
         self.all.push(Effect::Report(event));

@@ -30,6 +30,7 @@ use groundswell_protocol::small_map::SmallMap;
 use groundswell_protocol::time::Time;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
+use groundswell_protocol::version::AgentVersion;
 
 use crate::generator::Generator;
 use crate::scenario::DiskFault;
@@ -48,6 +49,7 @@ const CLOCK_ORIGIN_MILLISECONDS: u64 = 1_000_000_000;
 pub struct Machine {
     pub index: u32,
     pub id: NodeId,
+    pub version: AgentVersion,
     pub disk: Disk,
     pub clock: SimClock,
     pub slots: SmallMap<ComponentName, SimSlots>,
@@ -86,6 +88,7 @@ impl Machine {
         Self {
             index,
             id: config.key.public(),
+            version: AgentVersion::OWN,
             disk: Disk::default(),
             clock: SimClock::default(),
             slots,
@@ -119,7 +122,8 @@ impl Machine {
         self.clock.restart(self.generator.below(CLOCK_ORIGIN_MILLISECONDS));
         let entropy = groundswell_protocol::node::Entropy(self.generator.bytes32());
         let reader = Arc::clone(&self.reader);
-        self.node = Some(Node::reading(self.config.clone(), self.disk.records(), entropy, reader));
+        let node = Node::reading(self.config.clone(), self.disk.records(), entropy, reader);
+        self.node = Some(node.as_version(self.version));
         self.armed = None;
     }
 
@@ -240,7 +244,8 @@ impl Machine {
         self.slots.get_or_insert_with(component, SimSlots::default)
     }
 
-    fn core_time(&self, now: Moment) -> Time {
+    /// What its monotonic clock shows.
+    pub fn core_time(&self, now: Moment) -> Time {
         Time(self.clock.monotonic_ms(now))
     }
 }

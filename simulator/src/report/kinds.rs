@@ -6,11 +6,13 @@ use groundswell_protocol::wire::frame::{BadFrame, Frame};
 use serde::{Serialize, Serializer};
 
 /// In the order of the variants of [`EventKind`].
-const NAMES: [&str; 25] = [
+const NAMES: [&str; 27] = [
     "power on",
     "wake",
     "wake too early",
     "link",
+    "overlay",
+    "wake of the overlay",
     "commit",
     "fetch",
     "switch",
@@ -42,6 +44,9 @@ pub enum EventKind {
     EarlyWake,
     /// A link went up or down.
     Link,
+    /// A message of the overlay has crossed a link.
+    Overlay,
+    OverlayWake,
     /// A disk commit finished.
     Commit,
     /// Release data was requested or arrived, or a tree was built.

@@ -1,5 +1,6 @@
 //! The outcome of a run: counters, violations, exit code and text summary.
 
+pub mod costs;
 pub mod kinds;
 pub mod narrator;
 pub mod page;
@@ -13,6 +14,7 @@ use serde::Serialize;
 
 use crate::checkers::impossible::Impossible;
 use crate::checkers::{Property, Violation};
+use costs::NetworkCosts;
 use kinds::EventCounts;
 use traffic::{LinkStats, PayloadTraffic};
 
@@ -134,6 +136,9 @@ pub struct Outcome {
     pub kill: Option<KillSpread>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<ReplicaFigures>,
+    /// `None` if the fleet was taken to be fully linked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub network: Option<NetworkCosts>,
     pub releases: Vec<ReleaseOutcome>,
     /// Waits that wall clocks jumped over. No virtual time includes them.
     pub skipped_ms: u64,
@@ -239,6 +244,9 @@ impl Outcome {
             self.counters.commits / nodes,
             self.counters.idle_bytes_per_second
         );
+        if let Some(network) = &self.network {
+            let _ = write!(text, "{network}");
+        }
         if self.skipped_ms > 0 {
             let _ =
                 writeln!(text, "  skipped    {} of waits for windows and soaks", seconds(self.skipped_ms));

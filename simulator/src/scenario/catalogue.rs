@@ -77,6 +77,10 @@ shipped![
     "replicas-lose-a-zone",
     "exclusive",
     "migration",
+    "few-links",
+    "lost-tenth",
+    "lying-relays",
+    "released-agents",
 ];
 
 pub fn names() -> Vec<&'static str> {

@@ -162,7 +162,13 @@ impl Scenario {
             ("reordered", links.late_permille),
             ("damage", links.damage_permille),
             ("bursts", bursts),
+            ("released-agents", links.released_permille),
         ];
+        if links.max.is_some_and(|most| most < 4) {
+            let what =
+                "a machine needs at least 4 links: two for the ring, and room for newcomers".to_owned();
+            return Err(invalid(("links", 0), &"max", what, None));
+        }
         if let Some((word, _)) = shares.iter().find(|(_, permille)| *permille > 1000) {
             return Err(invalid(
                 ("links", 0),

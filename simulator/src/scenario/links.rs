@@ -1,5 +1,6 @@
 //! Link settings and machine classes, as written in scenario files.
 
+use groundswell_protocol::version::AgentVersion;
 use serde::{Deserialize, Serialize};
 
 use super::notation::{Bytes, Maybe, Micros, Permille, Written};
@@ -44,11 +45,30 @@ pub struct LinkSpec {
     /// Download bytes per second, unless the machine's class overrides it.
     #[serde(rename = "down", with = "Written::<Bytes>")]
     pub down_bytes: u64,
+    /// The links that a machine allows. This and the next two make even a small fleet dial its links.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max: Option<u32>,
+    /// The share of machines that run the last agent without an overlay.
+    #[serde(rename = "released-agents", with = "Written::<Permille>", skip_serializing_if = "is_zero")]
+    pub released_permille: u32,
+    /// Machines begin with the address of one peer, the same for all.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub cold_start: bool,
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_zero(micros: &u64) -> bool {
-    *micros == 0
+/// The last agent without an overlay.
+const RELEASED_AGENT: AgentVersion = AgentVersion::new(0, 3, 0);
+
+impl LinkSpec {
+    /// Released agents are spread evenly over the fleet.
+    pub fn agent_of(&self, node: u32) -> AgentVersion {
+        let released_below = |index: u32| u64::from(index) * u64::from(self.released_permille) / 1000;
+        if released_below(node + 1) > released_below(node) { RELEASED_AGENT } else { AgentVersion::OWN }
+    }
+}
+
+fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }
 
 /// One-way latency, in microseconds.
@@ -100,6 +120,9 @@ impl Default for LinkSpec {
             damage_permille: 0,
             up_bytes: 12_500_000,
             down_bytes: 12_500_000,
+            max: None,
+            released_permille: 0,
+            cold_start: false,
         }
     }
 }
@@ -119,8 +142,8 @@ pub struct ClassSpec {
     pub reach: Reach,
 }
 
-/// Which peers can dial a machine. Two machines have a link if either can dial the other. As in the agent, there is no
-/// hole punching or relay.
+/// Which peers can dial a machine. Two machines have a link if either can dial the other. There is no hole
+/// punching, and relays exist only where links are dialled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reach {
@@ -135,8 +158,12 @@ pub enum Reach {
 
 impl Reach {
     pub fn can_link(self, other: Self, same_zone: bool) -> bool {
-        let dialled = |reach| reach == Self::Open || (reach == Self::Zone && same_zone);
-        dialled(self) || dialled(other)
+        self.admits(same_zone) || other.admits(same_zone)
+    }
+
+    /// Whether a peer can dial such a machine.
+    pub fn admits(self, same_zone: bool) -> bool {
+        self == Self::Open || self == Self::Zone && same_zone
     }
 }
 

@@ -283,6 +283,8 @@ pub enum Lie {
     ReportsWorse,
     /// Makes the goal release look good, in the same way.
     ReportsBetter,
+    /// As a relay in the overlay, holds each packet back for up to 45 s.
+    Delays,
 }
 
 /// The required ending. The release it refers to is called the goal release.

@@ -170,7 +170,7 @@ impl World {
         }
         // In a larger fleet only leases count, and they run out.
         let gone = (0..self.scenario.nodes).filter(|node| !self.is_heard(*node));
-        (electors().count() <= JURY_MAX && self.checkers.fills_budget(release.rollout, machine, &gone))
+        (self.checkers.is_all_to_all() && self.checkers.fills_budget(release.rollout, machine, &gone))
             .then_some(Impossible::NoPlace { version })
     }
 

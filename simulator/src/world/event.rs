@@ -8,6 +8,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use super::fetch::PartDelivery;
 use super::gossip::cache::GossipMessage;
 use super::migrations::MigrationEvent;
+use super::network::NetworkEvent;
 use super::queue::WORLD;
 use crate::machine::fetch::FlowId;
 use crate::machine::message::Payload;
@@ -119,6 +120,11 @@ pub(super) enum SimEvent {
         node: u32,
         event: Box<MigrationEvent>,
     },
+    /// Something happens in a machine's network layer.
+    Network {
+        node: u32,
+        event: Box<NetworkEvent>,
+    },
     /// The running service crashes the machine.
     HostDies {
         node: u32,
@@ -179,6 +185,7 @@ impl SimEvent {
             Self::Measure { node, .. } => (23, *node),
             Self::Checked { node, .. } => (24, *node),
             Self::Migration { node, .. } => (25, *node),
+            Self::Network { node, .. } => (26, *node),
         };
         kind << 32 | u64::from(node)
     }
@@ -187,6 +194,11 @@ impl SimEvent {
     pub(super) fn kind(&self) -> Option<EventKind> {
         Some(match self {
             Self::Wake { .. } | Self::Direct { .. } | Self::Gossip { .. } => return None,
+            Self::Network { event, .. } => match **event {
+                NetworkEvent::Frame { .. } => return None,
+                NetworkEvent::Wake(_) => EventKind::OverlayWake,
+                _ => EventKind::Link,
+            },
             Self::PowerOn { .. } => EventKind::PowerOn,
             Self::Damaged { .. } => EventKind::Damaged,
             Self::Link { .. } | Self::Links { .. } => EventKind::Link,

@@ -8,11 +8,13 @@ use groundswell_protocol::lease::duty::{
     self, Attempt, Book, Conclusion, Effect, Holder, JobEnd, Migration, Request, Standing, Stored,
 };
 use groundswell_protocol::node::{DriverError, Input};
+use groundswell_protocol::overlay::message::Channel;
 use groundswell_protocol::time::Time;
 use groundswell_protocol::trust::names::ComponentName;
 
 use super::{SimEvent, World};
 use crate::checkers::Property;
+use crate::machine::message::{Message, Payload};
 use crate::time::Moment;
 
 const CALL_BYTES: u64 = 250;
@@ -66,6 +68,8 @@ impl Job {
 
 #[derive(Default)]
 pub(super) struct Migrations {
+    /// The calls that were handed to a modelled network, by the number in their bytes. `None` once one has arrived.
+    calls: Vec<Option<MigrationEvent>>,
     attempts: BTreeMap<Key, (Migration, Attempt)>,
     jobs: BTreeMap<Key, Job>,
     /// When each attempt is next woken.
@@ -261,8 +265,21 @@ impl World {
     }
 
     fn send_call(&mut self, from: u32, to: u32, event: MigrationEvent) {
+        if self.network.is_modelled() && from != to {
+            let mut bytes = self.migrations.calls.len().to_le_bytes().to_vec();
+            bytes.resize(usize::try_from(CALL_BYTES).expect("BUG: a call is small"), 0);
+            self.migrations.calls.push(Some(event));
+            return self.send_by_network(from, to, Channel::Calls, &Message::new(bytes));
+        }
         if let Some(at) = self.arrival_of_call(from, to) {
             self.push(at, from, SimEvent::Migration { node: to, event: Box::new(event) });
+        }
+    }
+
+    pub(super) fn receive_call(&mut self, node: u32, call: &Payload) {
+        let number = call.bytes().first_chunk().expect("BUG: a call begins with its number");
+        if let Some(event) = self.migrations.calls[usize::from_le_bytes(*number)].take() {
+            self.handle_migration_event(node, event);
         }
     }
 

@@ -3,6 +3,7 @@
 //! [`World::play`] runs a scenario to its end and returns the outcome. Violations are collected by the checkers.
 //!
 //! - [`queue`] orders events; [`links`] and [`gossip`] carry frames; [`fetch`] and [`flows`] carry releases.
+//! - `network` dials links and drives the overlay, where the fleet is no full mesh.
 //! - `perform` and `install` carry out the cores' effects; `power` starts and crashes machines.
 //! - `measure` feeds the cores with measurements, under a plan with rules.
 //! - `script` runs the scenario's steps, `select` picks their machines, `operator` submits signed documents.
@@ -27,6 +28,7 @@ pub mod links;
 mod liveness;
 pub(crate) mod measure;
 mod migrations;
+mod network;
 mod operator;
 mod perform;
 mod power;
@@ -72,6 +74,7 @@ use identify::IdentifiedPeers;
 use lies::LiarState;
 use links::Links;
 use measure::Meter;
+use network::Network;
 use operator::Submission;
 use queue::{Queue, Source, WORLD};
 
@@ -97,6 +100,7 @@ pub struct World {
     faults: Faults,
     transfers: Transfers,
     gossip: Gossip,
+    network: Network,
     checkers: Checkers,
     narrator: Narrator,
     recorder: TraceRecorder,
@@ -257,7 +261,12 @@ impl World {
         let releases = fleet.releases(&scenario);
         let nodes = fleet.nodes.len();
         let reader = CachingReader::new(nodes, options.signature_cache.clone());
-        let machine = |n| Machine::new(n, fleet.config(n), Arc::clone(&reader), &root);
+        let machine = |n| {
+            let mut machine = Machine::new(n, fleet.config(n), Arc::clone(&reader), &root);
+            machine.version = scenario.links.agent_of(n);
+            machine
+        };
+        let network = Network::new(&scenario, &root);
         let machines = (0..scenario.nodes).map(machine).collect();
         let links = Self::links(&scenario, &labels, &root);
         let transfers = Transfers::new((0..scenario.nodes).map(|node| links.rates(node)).collect());
@@ -284,7 +293,7 @@ impl World {
             counters: RunCounters::default(),
             logs_events: options.logs_events,
             fingerprint: Fingerprint::new(options),
-            effects: EffectBuffer::default(),
+            effects: EffectBuffer::new(network.is_modelled()),
             selection_rng,
             liar_state: LiarState::new(&liars, &root),
             liars,
@@ -296,7 +305,7 @@ impl World {
             skips: skip::Skips::default(),
             replicas: replicas::Replicas::of(&releases),
             migrations: migrations::Migrations::default(),
-            identified: IdentifiedPeers::new(needs_later_agents(&scenario)),
+            identified: IdentifiedPeers::new(needs_later_agents(&scenario) && !network.is_modelled()),
             submissions: Vec::new(),
             serial: 0,
             steps_done: vec![false; scenario.steps.len()],
@@ -314,6 +323,7 @@ impl World {
             impossible: None,
             bytes_when_idle: None,
             over: false,
+            network,
             scenario,
             fleet,
             releases,
@@ -359,6 +369,7 @@ impl World {
         for (node, lie) in &self.liars {
             self.recorder.began(self.now, "lies", Some(*node), format_args!("machine {node} lies: {lie:?}"));
         }
+        self.begin_network();
         self.begin_lies();
         self.arm_timed_steps();
     }
@@ -402,6 +413,7 @@ impl World {
             }
             SimEvent::WallClock { node, boot } => self.wall_clock(node, boot),
             SimEvent::Migration { node, event } => self.handle_migration_event(node, *event),
+            SimEvent::Network { node, event } => self.handle_network_event(node, *event),
             SimEvent::Heartbeat => self.heartbeat(),
             SimEvent::Step { step } => self.perform_step(step),
             SimEvent::FaultTurn { step } => self.repeat_fault(step),
@@ -422,7 +434,7 @@ impl World {
         self.counters.inputs += 1;
         self.recorder.input(self.now, node, &input);
         let boot = self.machines[node as usize].boot;
-        self.machines[node as usize].handle(self.now, input, &mut self.effects);
+        self.run_core(node, input);
         let mut effects = std::mem::take(&mut self.effects.all);
         let mut verdict = self.effects.verdict.take();
         self.fingerprint.mix(u64::from(node) << 32 | (effects.len() as u64 + u64::from(verdict.is_some())));
@@ -439,6 +451,16 @@ impl World {
         self.recorder.finish_input(self.now, node);
         self.rearm(node);
         verdict.map(|(verdict, _)| verdict)
+    }
+
+    fn run_core(&mut self, node: u32, input: Input<'_>) {
+        if !self.network.is_modelled() {
+            return self.machines[node as usize].handle(self.now, input, &mut self.effects);
+        }
+        let checked = self.reader.verify_counts().requested;
+        self.machines[node as usize].handle(self.now, input, &mut self.effects);
+        self.charge_signatures(node, self.reader.verify_counts().requested - checked);
+        self.inform_network(node);
     }
 
     fn push(&mut self, at: Moment, source: Source, event: SimEvent) {
@@ -493,10 +515,12 @@ impl World {
     fn invalidate_gossip(&mut self) {
         self.calm_since = self.now;
         self.gossip.mark_all_dirty();
+        self.review_paths();
     }
 
     fn heartbeat(&mut self) {
         self.push(self.now.after_milliseconds(HEARTBEAT_MILLISECONDS), WORLD, SimEvent::Heartbeat);
+        self.maintain_network();
         self.repair_gossip();
         self.announce();
         self.gossip.expire(self.now);
@@ -505,6 +529,9 @@ impl World {
     fn repair_gossip(&mut self) {
         if self.gossip.is_clean() {
             return;
+        }
+        if self.network.is_modelled() {
+            return self.gossip.repair_meshes();
         }
         let alive: Vec<bool> = self.machines.iter().map(Machine::is_on).collect();
         let change = self.gossip.repair(&alive, &self.links);

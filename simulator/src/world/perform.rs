@@ -33,6 +33,7 @@ impl World {
                 if let Some(to) = self.fleet.index_of(to)
                     && !self.suppresses_frame(node, Some(to), &frame)
                 {
+                    self.repeat_news(node, to, &frame);
                     let written = self.translate_version(node, &frame);
                     self.send(node, to, written.as_ref().unwrap_or(&frame));
                 }
@@ -128,7 +129,10 @@ impl World {
     }
 
     fn send(&mut self, from: u32, to: u32, frame: &Payload) {
-        self.count_frame(frame);
+        // A modelled network counts each hop instead.
+        if !self.network.is_modelled() {
+            self.count_frame(frame.bytes());
+        }
         if from != to {
             self.transmit(from, to, frame, None, 0);
         }
@@ -170,7 +174,7 @@ impl World {
             self.counters.not_wanted += 1;
             return;
         }
-        self.count_frame(flight.message());
+        self.count_frame(flight.message().bytes());
         self.transmit(node, to, flight.message(), Some((hops, flight)), wait);
     }
 
@@ -194,7 +198,7 @@ impl World {
             self.counters.asked_for += 1;
             self.count_announcing(2 * MESSAGE_ID_BYTES);
             if arrives && latency < HISTORY_HEARTBEATS * HEARTBEAT_MILLISECONDS * 1000 {
-                self.count_frame(flight.message());
+                self.count_frame(flight.message().bytes());
                 self.transmit(from, to, flight.message(), Some((1, &flight)), latency);
             }
         }
@@ -205,16 +209,21 @@ impl World {
         self.recorder.announced(self.now, bytes);
     }
 
-    fn count_frame(&mut self, frame: &Payload) {
+    pub(super) fn count_frame(&mut self, frame: &[u8]) {
         self.counters.frames += 1;
-        self.counters.frame_bytes += frame.length();
-        self.recorder.frame(self.now, frame.bytes());
+        self.counters.frame_bytes += frame.len() as u64;
+        self.recorder.frame(self.now, frame);
     }
 
     pub(super) fn arrive(&mut self, to: u32, from: u32, frame: &Payload) {
         if !self.links.passes(from, to) || !self.machines[to as usize].is_on() {
             return self.counters.kinds.count(EventKind::Lost);
         }
+        self.receive(to, from, frame);
+    }
+
+    /// Passes a frame that is no gossip to the core, whichever way it took.
+    pub(super) fn receive(&mut self, to: u32, from: u32, frame: &Payload) {
         self.fingerprint.mix(frame.id() ^ u64::from(from));
         let sender = from;
         let from = self.fleet.nodes[from as usize];
@@ -230,7 +239,7 @@ impl World {
 
     pub(super) fn arrive_gossip(&mut self, to: u32, from: u32, hops: u8, flight: &GossipMessage) {
         let reachable = self.links.passes(from, to) && self.machines[to as usize].is_on();
-        if !reachable {
+        if !reachable || !self.listens_to(to, from) {
             return self.counters.kinds.count(EventKind::Lost);
         }
         if !self.gossip.mark_received(self.now, to, flight) {

@@ -22,6 +22,7 @@ impl World {
         self.identified.forget(node);
         self.recorder.power(self.now, node, true);
         self.recorder.ended(self.now, "power", Some(node));
+        self.start_network(node);
         self.deliver(node, Input::Wake);
         if self.scenario.trials_at_once > 1 {
             let count = u16::try_from(self.scenario.trials_at_once).unwrap_or(u16::MAX);
@@ -31,7 +32,7 @@ impl World {
             self.deliver(node, Input::Capacity(machine_capacity()));
         }
         self.read_wall_clock(node);
-        self.deliver(node, Input::Addresses(vec![format!("/sim/{node}")]));
+        self.deliver(node, Input::Addresses(self.addresses_of(node)));
         let at = self.now.after_milliseconds(WALL_CLOCK_MILLISECONDS);
         self.push(at, node, SimEvent::WallClock { node, boot });
         for component in self.fleet.components.clone() {
@@ -59,6 +60,7 @@ impl World {
         self.replicas.on_crash(node);
         self.migrations.on_crash(node);
         self.gossip.forget(node);
+        self.stop_network(node);
         self.drop_backlog(node);
         self.abort_flows_of(node);
         self.checkers.on_crash(self.now, node);

@@ -1,5 +1,6 @@
 //! Runs the scenario's steps, decides when the run is over, and checks the final state (L1, L3, L5).
 
+use groundswell_protocol::bounds::DIRECT_FLEET_MAX;
 use groundswell_protocol::node::record::Ending;
 
 use super::fingerprint::Fingerprint;
@@ -292,7 +293,9 @@ impl World {
         let nodes = u64::from(self.scenario.nodes);
         let idle = (self.counters.frame_bytes - bytes) / seconds / nodes;
         self.counters.idle_bytes_per_second = idle;
-        let budget = IDLE_BYTES_PER_SECOND_OF_12 * nodes.max(12) / 12
+        // Only up to that size does everybody hear from everybody.
+        let heard = if self.machines.len() > DIRECT_FLEET_MAX { 12 } else { nodes.max(12) };
+        let budget = IDLE_BYTES_PER_SECOND_OF_12 * heard / 12
             + if self.replicas.are_used() { IDLE_BYTES_OF_REPLICAS } else { 0 };
         if idle > budget && must_be_idle {
             let what = format!("an idle machine sends {idle} bytes a second; the budget is {budget}");
@@ -376,6 +379,7 @@ impl World {
             settled_ms: self.settled_at.map(Moment::as_milliseconds),
             times: self.times,
             kill: self.kill,
+            network: self.network_costs(),
             replicas: self.replicas.figures(),
             stop_reason: self.narrator.stop_reason(goal.rollout),
             unnoticed: self.unnoticed(),

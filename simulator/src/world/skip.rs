@@ -100,7 +100,7 @@ impl World {
             closed.map(|(schedule, zone)| schedule.next_opening(now, zone).unwrap_or(expired)).min()?;
         let opens = if self.ending().is_none() { opens.min(expired) } else { opens };
         // In a large fleet most machines hear few clocks, and the readings from before the jump must first age.
-        let ageing = if goal.roster.everybody_judges { 0 } else { CLOCKS_COMPARED_WITHIN.0 / 1000 };
+        let ageing = if goal.roster.only_jury_counts() { CLOCKS_COMPARED_WITHIN.0 / 1000 } else { 0 };
         opens.checked_sub(now + margin + ageing)
     }
 }

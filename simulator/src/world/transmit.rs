@@ -2,9 +2,11 @@
 
 use groundswell_protocol::facts::Fact;
 use groundswell_protocol::node::{Input, InputVerdict, Via};
+use groundswell_protocol::overlay::message::Channel;
 use groundswell_protocol::wire::frame::Frame;
 
 use super::gossip::cache::GossipMessage;
+use super::links::Arrival;
 use super::{SimEvent, World};
 use crate::checkers::Property;
 use crate::machine::message::{Message, Payload};
@@ -22,7 +24,14 @@ impl World {
         if !self.passes_eclipse(from, to, frame) {
             return;
         }
-        for arrival in self.links.transmit(self.now, from, to, frame.length()).into_iter().flatten() {
+        let arrivals = if !self.network.is_modelled() {
+            self.links.transmit(self.now, from, to, frame.length())
+        } else if gossip.is_some() {
+            [self.arrival_over_link(from, to, frame.length()).map(|at| Arrival { at, damage: None }), None]
+        } else {
+            return self.send_by_network(from, to, Channel::Core, frame);
+        };
+        for arrival in arrivals.into_iter().flatten() {
             let what = match (arrival.damage, gossip) {
                 (Some((byte, bit)), _) => {
                     let mut bytes = frame.bytes().to_vec();

@@ -30,11 +30,13 @@ pub enum FrameKind {
     Facts,
     /// Sync: an acknowledgement.
     Seen,
+    /// A message of the overlay, on one of its hops.
+    Overlay,
     /// Not a valid frame.
     Unknown,
 }
 
-pub const KINDS: usize = 14;
+pub const KINDS: usize = 15;
 
 impl FrameKind {
     pub const ALL: [Self; KINDS] = [
@@ -51,6 +53,7 @@ impl FrameKind {
         Self::Want,
         Self::Facts,
         Self::Seen,
+        Self::Overlay,
         Self::Unknown,
     ];
 
@@ -69,6 +72,7 @@ impl FrameKind {
             Self::Want => "sync: requests",
             Self::Facts => "sync: facts",
             Self::Seen => "sync: receipts",
+            Self::Overlay => "tunnels and searches",
             Self::Unknown => "unreadable",
         }
     }
@@ -85,6 +89,9 @@ const TAG: std::ops::Range<usize> = 1..5;
 const LENGTH: std::ops::Range<usize> = 5..13;
 
 pub(super) fn kind(frame: &[u8]) -> FrameKind {
+    if groundswell_protocol::overlay::message::is_message(frame) {
+        return FrameKind::Overlay;
+    }
     let Some(tag) = frame.get(TAG).and_then(|bytes| bytes.try_into().ok()).map(u32::from_le_bytes) else {
         return FrameKind::Unknown;
     };

@@ -43,6 +43,7 @@ fn target_machine(event: &SimEvent) -> Option<u32> {
         | SimEvent::Switched { node, .. }
         | SimEvent::Checked { node, .. }
         | SimEvent::Migration { node, .. }
+        | SimEvent::Network { node, .. }
         | SimEvent::Probe { node, .. }
         | SimEvent::Measure { node, .. }
         | SimEvent::HostDies { node, .. }

@@ -269,6 +269,7 @@ impl World {
         self.checkers.on_wall_clock(self.now, node, self.machines[node as usize].clock.wall(self.now));
         if self.machines[node as usize].is_on() {
             self.read_wall_clock(node);
+            self.arm_overlay(node);
         }
     }
 

@@ -57,11 +57,7 @@ impl Gossip {
     /// Updates links and meshes to match the running machines and their connectivity.
     pub fn repair(&mut self, alive: &[bool], links: &Links) -> MeshChange {
         let mut change = MeshChange::default();
-        let all = || (0..u32::try_from(alive.len()).unwrap_or(u32::MAX)).collect();
-        let dirty: BTreeSet<u32> = match std::mem::replace(&mut self.dirty, DirtySet::Some(BTreeSet::new())) {
-            DirtySet::All => all(),
-            DirtySet::Some(dirty) => dirty,
-        };
+        let dirty = self.take_dirty();
         if dirty.is_empty() {
             return change;
         }
@@ -84,6 +80,40 @@ impl Gossip {
         }
         affected.extend(change.up.iter().map(|(node, _)| *node));
         self.graft_new_links(&change.up);
+        self.balance(affected);
+        change
+    }
+
+    fn take_dirty(&mut self) -> BTreeSet<u32> {
+        match std::mem::replace(&mut self.dirty, DirtySet::Some(BTreeSet::new())) {
+            DirtySet::All => (0..u32::try_from(self.linked.len()).unwrap_or(u32::MAX)).collect(),
+            DirtySet::Some(dirty) => dirty,
+        }
+    }
+
+    /// Takes the place of [`Self::repair`] where the network layer makes the links.
+    pub fn repair_meshes(&mut self) {
+        let dirty = self.take_dirty();
+        self.balance(dirty);
+    }
+
+    pub fn link_up(&mut self, node: u32, peer: u32) {
+        add(&mut self.linked[node as usize], peer);
+        add(&mut self.linked[peer as usize], node);
+        self.graft_new_links(&[(node.min(peer), node.max(peer))]);
+        self.mark_dirty(node);
+        self.mark_dirty(peer);
+    }
+
+    /// Only this end knows of it.
+    pub fn link_down(&mut self, node: u32, peer: u32) {
+        remove(&mut self.linked[node as usize], peer);
+        if remove(&mut self.mesh[node as usize], peer) {
+            self.mark_dirty(node);
+        }
+    }
+
+    fn balance(&mut self, affected: BTreeSet<u32>) {
         let mut order: Vec<u32> = affected.into_iter().collect();
         self.generator.shuffle(&mut order);
         for node in order {
@@ -91,7 +121,6 @@ impl Gossip {
             self.prune(node);
             self.ensure_outbound(node);
         }
-        change
     }
 
     fn drop_unreachable(
@@ -171,7 +200,10 @@ impl Gossip {
     /// Adds a link to both meshes. The next heartbeat prunes any excess.
     fn add_to_meshes(&mut self, node: u32, other: u32) {
         add(&mut self.mesh[node as usize], other);
-        add(&mut self.mesh[other as usize], node);
+        // The other end of a lingering link is gone.
+        if self.linked[other as usize].binary_search(&node).is_ok() {
+            add(&mut self.mesh[other as usize], node);
+        }
         for one in [node, other] {
             if self.mesh[one as usize].len() >= MESH.2 {
                 self.mark_dirty(one);

@@ -1,10 +1,11 @@
 //! Byzantine members ("liars").
 //!
 //! A liar runs an honest core. On top of that it signs false statements with its own key (`statements`), replays and
-//! spams (`noise`), or drops outgoing frames (`suppress`). Active lying ends a minute after the first release is
-//! published; suppression and false measurements continue.
+//! spams (`noise`), drops outgoing frames (`suppress`), or mishandles the packets of others (`relays`). Active lying
+//! ends a minute after the first release is published; suppression, mishandling and false measurements continue.
 
 mod noise;
+mod relays;
 mod statements;
 mod suppress;
 #[cfg(test)]
@@ -38,6 +39,10 @@ pub(super) struct LiarState {
     captured: BTreeMap<u32, VecDeque<(bool, Payload)>>,
     /// Liars that suppress frames.
     suppressors: BTreeSet<u32>,
+    /// Liars that mishandle packets.
+    relays: BTreeMap<u32, Lie>,
+    /// The last news that each replaying juror has given.
+    news: BTreeMap<u32, Payload>,
     /// A cache, since liars mostly repeat the same statements.
     signed: BTreeMap<(u32, Body), SignedFact>,
 }
@@ -50,7 +55,10 @@ impl LiarState {
             liars.iter().filter(|(_, lie)| which(lie)).map(|(node, _)| *node).collect::<BTreeSet<u32>>()
         };
         let repeats = of(&|lie| *lie == Lie::Replays);
+        let is_of_relay = |(_, lie): &(u32, Lie)| matches!(lie, Lie::Withholds | Lie::Delays | Lie::Replays);
         Self {
+            relays: liars.iter().copied().filter(is_of_relay).collect(),
+            news: BTreeMap::new(),
             rng: root.split("lies", 0),
             rounds: BTreeMap::new(),
             captured: repeats.into_iter().map(|node| (node, VecDeque::new())).collect(),
@@ -82,7 +90,8 @@ impl World {
             let who = if nodes.len() > 6 { format!("{} machines", nodes.len()) } else { names.join(", ") };
             self.narrator.log(self.now, &format!("liars ({who}): {lie}"));
         }
-        let has_rounds = |(_, lie): &&(u32, Lie)| !matches!(lie, Lie::ReportsWorse | Lie::ReportsBetter);
+        let has_rounds =
+            |(_, lie): &&(u32, Lie)| !matches!(lie, Lie::ReportsWorse | Lie::ReportsBetter | Lie::Delays);
         let liars: BTreeSet<u32> = self.liars.iter().filter(has_rounds).map(|(node, _)| *node).collect();
         for node in liars {
             self.push(super::Moment::seconds(2), node, SimEvent::Lie { node });

@@ -17,6 +17,7 @@ pub(super) fn describe(lie: Lie) -> &'static str {
         Lie::CriesStop => "sign a stop of every release",
         Lie::Floods => "raise their registers ten times a second",
         Lie::Withholds => "receive everything and relay nothing",
+        Lie::Delays => "hold back the packets of others",
         Lie::Forges => "sign in others' names",
         Lie::Equivocates => "send conflicting votes to different peers",
         Lie::Replays => "replay old frames",
@@ -75,7 +76,9 @@ impl World {
             Lie::Equivocates => return self.equivocate(node, rollout),
             Lie::Forges => return self.forge(node, rollout),
             Lie::LeadsEarly | Lie::LeadsTooFar => return self.propose_too_much(node, lie, rollout),
-            Lie::Withholds | Lie::Replays | Lie::Spams | Lie::Eclipses | Lie::LeadsNowhere => return,
+            Lie::Withholds | Lie::Delays | Lie::Replays | Lie::Spams | Lie::Eclipses | Lie::LeadsNowhere => {
+                return;
+            }
             // Their own core signs what `measure` feeds it.
             Lie::ReportsWorse | Lie::ReportsBetter => return,
         };

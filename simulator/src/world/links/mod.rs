@@ -23,6 +23,10 @@ const UPLINK_QUEUE_MICROS: u64 = 5_000_000;
 /// Frames held by a clog arrive within this time of its end.
 const CLOG_SPREAD_MICROS: u64 = 20_000;
 
+/// How often a stream sends a frame before it gives up, and how many of those tries cost a round trip.
+const STREAM_TRIES: u64 = 64;
+const STREAM_DELAYS_MAX: u64 = 3;
+
 pub type FaultId = u64;
 
 /// A machine's network interface.
@@ -177,6 +181,21 @@ impl Links {
         a.can_link(b, self.zone(one) == self.zone(other))
     }
 
+    /// Whether any machine could dial this one.
+    pub fn is_open(&self, node: u32) -> bool {
+        self.interfaces[node as usize].reach == Reach::Open
+    }
+
+    pub fn has_nat(&self) -> bool {
+        !self.all_open
+    }
+
+    /// Whether a handshake that `from` begins gets through.
+    pub fn can_dial(&self, from: u32, to: u32) -> bool {
+        self.interfaces[to as usize].reach.admits(self.zone(from) == self.zone(to))
+            && self.can_transfer(from, to)
+    }
+
     /// Whether release data can flow from one machine to another.
     pub fn can_transfer(&self, from: u32, to: u32) -> bool {
         self.connected(from, to) && self.clogged_until(from, to).is_none()
@@ -247,6 +266,22 @@ impl Links {
             self.stats.cut += 1;
             return [None; 2];
         }
+        self.carry(now, from, to, bytes, draws)
+    }
+
+    /// Sends a frame on a reliable stream, where loss and damage only cost time, and returns how long it takes. Cuts are
+    /// left to the caller.
+    pub fn stream_micros(&mut self, now: Moment, from: u32, to: u32, bytes: u64) -> Option<u64> {
+        for tries in 0..STREAM_TRIES {
+            let draws = self.interfaces[from as usize].rng.reserve(DRAWS_PER_FRAME);
+            if let [Some(Arrival { at, damage: None }), _] = self.carry(now, from, to, bytes, draws) {
+                return Some(at.0 - now.0 + tries.min(STREAM_DELAYS_MAX) * 2 * self.latency_micros(from, to));
+            }
+        }
+        None
+    }
+
+    fn carry(&mut self, now: Moment, from: u32, to: u32, bytes: u64, draws: LazyDraws) -> Arrivals {
         let impairment = self.total_impairment(from, to);
         let fixed = self.fixed_latency_micros(from, to) + impairment.delay_micros;
         let spec = &self.spec;
