@@ -6,7 +6,7 @@ use groundswell_protocol::marks::Mark;
 use groundswell_protocol::mutations::{Mutation, with};
 use groundswell_simulator::exam::coverage::{SEEDS, measure_coverage, unreached};
 use groundswell_simulator::exam::{
-    ExamOptions, Finding, SEEDS_MAX, play, run_exam, scenario_for, scenarios, table,
+    ExamOptions, Finding, SEEDS_MAX, large_fleets, play, run_exam, scenario_for, scenarios, table,
 };
 use groundswell_simulator::swarm::{self, Extras, RunResult, SeedBatch};
 
@@ -117,6 +117,15 @@ fn the_unmodified_core_passes_the_varied_scenarios() {
     for (mutation, seed) in [(Mutation::WrongClockTrusted, 7), (Mutation::LeasesForgotten, 8)] {
         let (end, _) = play(None, &scenario_for(mutation, seed, scenarios::SIZES), seed);
         assert_eq!(end, RunResult::Held, "seed {seed}");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn the_unmodified_core_passes_the_scenarios_for_large_fleets() {
+    for mutation in Mutation::ALL.iter().filter(|mutation| large_fleets::MUTATIONS.contains(*mutation)) {
+        let (end, _) = play(None, &scenario_for(*mutation, 1, scenarios::SIZES), 1);
+        assert_eq!(end, RunResult::Held, "{mutation:?}");
     }
 }
 

@@ -116,6 +116,12 @@ impl JurorContact {
             Frame::Want { .. }
             | Frame::NewsRequest { .. }
             | Frame::VotesHeld { .. }
+            | Frame::Offer { .. }
+            | Frame::DocumentRequest { .. }
+            | Frame::Patch { .. }
+            | Frame::Published { .. }
+            | Frame::PublisherRequest { .. }
+            | Frame::Publishers { .. }
             | Frame::Missed { .. }
             | Frame::Placement(_)
             | Frame::Device(_)

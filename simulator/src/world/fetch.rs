@@ -3,6 +3,8 @@
 //! Machines serve every complete part, so the publisher sends each only a few times. Sources are the holders that the
 //! core names, plus peers with partial downloads. Downloads resume after a cut or crash. The protocol's `Locality` rule
 //! picks one member per site to fetch each part from outside.
+//!
+//! Where the overlay chooses the links, parts come only from named holders and the site, and those must be dialled first.
 
 #[cfg(test)]
 mod tests;
@@ -191,6 +193,7 @@ impl World {
             );
         }
         let parts = parts.clone();
+        self.link_with_holders(node, rollout);
         let wanted = self.rarest_first(node, &work, &parts, &in_flight);
         let mut capacity = FLOWS_MAX.saturating_sub(in_flight.len());
         let mut busy = false;
@@ -201,6 +204,9 @@ impl World {
             match self.choose_source(node, &work, part) {
                 SourceChoice::From(holder, share) => {
                     capacity -= 1;
+                    if self.has_overlay(node) {
+                        self.keep_link(node, holder);
+                    }
                     let slice = parts.remaining_bytes(part).min((share * SLICE_SECONDS).max(PIECE_BYTES));
                     let flow =
                         self.transfers.flows.begin(self.now, holder, node, slice, PartId { rollout, part });
@@ -218,6 +224,25 @@ impl World {
         self.reschedule_flows();
         if capacity == FLOWS_MAX {
             self.back_off(node, rollout, busy);
+        }
+    }
+
+    fn named_holders(&self, node: u32, rollout: RolloutId) -> Vec<u32> {
+        let Some(fetch) = self.machines[node as usize].fetching.get(&rollout) else { return Vec::new() };
+        fetch
+            .holders
+            .iter()
+            .chain(fetch.locality.members())
+            .filter_map(|holder| self.fleet.index_of(*holder))
+            .collect()
+    }
+
+    fn link_with_holders(&mut self, node: u32, rollout: RolloutId) {
+        if !self.has_overlay(node) {
+            return;
+        }
+        for holder in self.named_holders(node, rollout) {
+            self.connect_if_due(node, holder);
         }
     }
 
@@ -273,6 +298,10 @@ impl World {
             let named = (0..CANDIDATES_MAX.min(named.len())).map(|_| named[rng.index(named.len())]);
             candidates.extend(named.filter_map(|holder| self.fleet.index_of(holder)));
         }
+        if self.has_overlay(node) {
+            candidates = self.named_holders(node, work.rollout);
+            rng.shuffle(&mut candidates);
+        }
         let fetch = self.machines[node as usize].fetching.get(&work.rollout);
         let locality = fetch.map(|fetch| &fetch.locality).filter(|locality| !locality.is_alone());
         let mut may_fetch_outside = true;
@@ -311,6 +340,7 @@ impl World {
     fn serves(&self, holder: u32, to: u32, work: &Work, part: u32) -> bool {
         let machine = &self.machines[holder as usize];
         machine.is_on()
+            && (!self.has_overlay(to) || self.listens_to(holder, to))
             && !self.withholds(holder)
             && self.links.can_transfer(holder, to)
             && machine.slots.get(&work.component).is_some_and(|slots| {

@@ -138,7 +138,7 @@ impl AddressBook {
         self.backoffs.remove(&peer);
     }
 
-    fn is_due(&self, now: Moment, peer: u32) -> bool {
+    pub(super) fn is_due(&self, now: Moment, peer: u32) -> bool {
         self.backoffs.get(&peer).is_none_or(|backoff| backoff.due <= now)
     }
 

@@ -58,6 +58,26 @@ impl World {
         self.drive_overlay(node, |overlay, now| overlay.set_members(now, ring));
     }
 
+    /// Whether the overlay chooses the machine's links.
+    pub(in crate::world) fn has_overlay(&self, node: u32) -> bool {
+        self.network.is_modelled() && self.host(node).active_overlay().is_some()
+    }
+
+    /// For a stream, which no tunnel carries.
+    pub(in crate::world) fn connect_if_due(&mut self, node: u32, peer: u32) {
+        if node != peer && self.host(node).book.is_due(self.now, peer) {
+            self.connect(node, peer);
+        }
+    }
+
+    fn connect(&mut self, node: u32, peer: u32) {
+        if self.host(node).book.knows(peer) {
+            self.dial(node, peer, true);
+        } else {
+            self.look_up(node, peer);
+        }
+    }
+
     pub(super) fn look_up(&mut self, node: u32, peer: u32) {
         let name = self.name_in_overlay(peer);
         self.drive_overlay(node, |overlay, now| overlay.look_up(now, name));
@@ -121,10 +141,7 @@ impl World {
                 None => self.drive_overlay(node, |overlay, now| overlay.dial_failed(now, name)),
             },
             Action::DialAny => self.dial_any(node),
-            Action::Connect(name) => match self.find_address(node, name, &[]) {
-                Some(peer) => self.dial(node, peer, true),
-                None => self.look_up(node, self.machine_named(name)),
-            },
+            Action::Connect(name) => self.connect(node, self.machine_named(name)),
             Action::Located { member, beside } => self.dial_located(node, &member, &beside),
             Action::Close(name) => self.close_link(node, self.machine_named(name)),
             Action::Runs { node: name, version } => {

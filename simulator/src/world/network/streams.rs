@@ -87,6 +87,12 @@ impl World {
         }
     }
 
+    /// A stream of pieces keeps its link open at both ends.
+    pub(in crate::world) fn keep_link(&mut self, node: u32, peer: u32) {
+        self.note_use(node, peer);
+        self.note_use(peer, node);
+    }
+
     pub(super) fn note_use(&mut self, node: u32, peer: u32) {
         let name = self.name_in_overlay(peer);
         let time = self.machines[node as usize].core_time(self.now);
