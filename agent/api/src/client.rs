@@ -9,12 +9,14 @@ mod components;
 mod devices;
 mod error;
 mod history;
+mod jury;
 mod lines;
 mod maintenance;
 mod socket;
 mod stored;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -35,6 +37,7 @@ use tokio::time::timeout;
 
 use self::error::error_from_response;
 use self::lines::Lines;
+use crate::jury::JurorViews;
 use crate::messages::{
     ANSWER_MAX, AgentStatus, ERROR_MAX, RELEASE_MAX, ReloadOutcome, Submission, SubmitOutcome,
 };
@@ -60,6 +63,7 @@ const BUFFER_MAX: usize = 400 << 10;
 #[derive(Clone, Debug)]
 pub struct Client {
     endpoint: Endpoint,
+    juror_views: Arc<JurorViews>,
 }
 
 #[derive(Clone, Debug)]
@@ -72,12 +76,12 @@ enum Endpoint {
 impl Client {
     /// Makes a client of the agent that listens on `socket`. Nothing is connected yet.
     pub fn new(socket: impl Into<PathBuf>) -> Self {
-        Self { endpoint: Endpoint::Socket(socket.into()) }
+        Self { endpoint: Endpoint::Socket(socket.into()), juror_views: Arc::default() }
     }
 
     /// Makes a client that hands the far end of each connection to `tunnel`.
     pub fn through(tunnel: mpsc::Sender<DuplexStream>) -> Self {
-        Self { endpoint: Endpoint::Tunnel(tunnel) }
+        Self { endpoint: Endpoint::Tunnel(tunnel), juror_views: Arc::default() }
     }
 
     pub async fn status(&self) -> Result<AgentStatus, ClientError> {

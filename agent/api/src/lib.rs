@@ -12,6 +12,7 @@ pub mod command;
 pub mod components;
 pub mod diff;
 pub mod discovery;
+pub mod jury;
 pub mod logs;
 pub mod maintenance;
 pub mod messages;

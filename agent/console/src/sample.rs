@@ -73,6 +73,7 @@ impl SampleFleet {
         };
         let status = Status {
             check_in: None,
+            watch: None,
             fleet: FleetId(Digest::of(b"acme")),
             fleet_name: "acme".into(),
             node: node(0),

@@ -7,6 +7,7 @@ use std::sync::{Arc, LazyLock};
 
 use groundswell_api::calls::message::{self, refusal};
 use groundswell_api::calls::{Call, CopyStep, Request as _, request};
+use groundswell_api::jury::{JurorView, ViewRequest};
 use groundswell_http::budget::Budget;
 use groundswell_network::link::Link;
 use groundswell_network::transfer::PieceStream;
@@ -190,6 +191,10 @@ impl CallServer {
             Call::Outcome { rollout } => {
                 let facts = self.mailbox.ask(|answer| Request::Outcome(rollout, answer)).await?;
                 message::answer((), &codec::encode(&facts))
+            }
+            Call::JurorView { rollout, known } => {
+                let status = self.mailbox.ask(Request::Status).await?;
+                ViewRequest::answer(&JurorView::of(status.node, &ViewRequest { rollout, known }))
             }
             Call::AddHistory { records } => {
                 let _ = self.mailbox.ask(|done| Request::AddHistory(records, done)).await;

@@ -17,6 +17,10 @@ impl Streams for LinkStreams {
     async fn open(&self, peer: NodeId) -> io::Result<PieceStream> {
         Ok(Box::new(self.0.open_pieces(peer).await?))
     }
+
+    fn is_distant(&self, peer: &NodeId) -> bool {
+        self.0.routes_to(peer)
+    }
 }
 
 /// Forwards incoming piece streams from the link to the transfer.

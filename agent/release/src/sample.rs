@@ -155,6 +155,7 @@ pub fn status(rollouts: Vec<RolloutStatus>) -> Status {
     };
     Status {
         check_in: None,
+        watch: None,
         fleet: FleetId(Digest::of(b"fleet")),
         fleet_name: "shop".to_owned(),
         node: node(5),

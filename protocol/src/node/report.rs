@@ -79,6 +79,7 @@ impl Node {
             behind: self.behind(now),
             placement: self.placement(now),
             check_in: self.check_in_status(now),
+            watch: None,
         }
     }
 

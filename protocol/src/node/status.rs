@@ -77,6 +77,10 @@ pub struct Status {
     /// Exactly on a device.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check_in: Option<CheckInStatus>,
+    /// Set by a driver that has filled in the members' `silent_ms` from their watchers, since a large fleet has no
+    /// beacons to tell it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watch: Option<Watched>,
 }
 
 /// A machine that lacks the newest done release that is for it.
@@ -126,6 +130,15 @@ pub enum Signing {
     NotEnrolled,
     /// No: another machine uses its key.
     Cloned,
+}
+
+/// For how much of a large fleet its watchers speak.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Watched {
+    All,
+    /// Nothing is known of a member without `silent_ms`.
+    Partly,
 }
 
 /// A member as this node sees it.

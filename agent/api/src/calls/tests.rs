@@ -52,6 +52,10 @@ fn requests_have_the_json_that_released_agents_read() {
     );
     assert_json(&request::Blobs { digests: vec![DIGEST] }, r#"{"call":"blobs","digests":["DIGEST"]}"#);
     assert_json(&request::Outcome { rollout }, r#"{"call":"outcome","rollout":"DIGEST"}"#);
+    assert_json(
+        &crate::jury::ViewRequest { rollout, known: vec![DIGEST] },
+        r#"{"call":"juror_view","rollout":"DIGEST","known":["DIGEST"]}"#,
+    );
     assert_json(&request::Copies, r#"{"call":"copies"}"#);
     assert_json(
         &request::MoveCopy { head: signed(), step: CopyStep::Put, bytes: Vec::new() },

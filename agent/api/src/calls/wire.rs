@@ -31,6 +31,7 @@ pub enum Call {
     Permitted { permit: Signed },
     Blobs { digests: Vec<Digest> },
     Outcome { rollout: RolloutId },
+    JurorView { rollout: RolloutId, known: Vec<Digest> },
     Copies,
     Copy { head: Signed, step: CopyStep },
     State,

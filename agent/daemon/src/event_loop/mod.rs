@@ -11,8 +11,10 @@
 //! | `effects` | from the core to the parts |
 //! | `requests` | answers what arrives in the mailbox |
 //! | `reload` | passes a changed configuration to the parts |
+//! | [`hosted`] | runs the loop beside other agents in one process, for tests of large fleets |
 
 mod effects;
+pub mod hosted;
 mod inputs;
 mod reload;
 mod requests;

@@ -186,6 +186,7 @@ impl Agent {
         if self.shared.membership.has_role_changed(&self.config) {
             notices.push(self.role_notice());
         }
+        notices.extend(self.shared.membership.isolation_notice());
         notices.extend(self.links.proxy_notice.clone());
         notices
     }

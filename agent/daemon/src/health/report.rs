@@ -171,6 +171,10 @@ pub(crate) fn correct_beacons(status: &mut AgentStatus) {
             healthy: component.is_ready(),
         };
         member.installed = report.components.iter().map(as_in_beacon).collect();
+        // The core knows only what its neighbours ran when they were last linked.
+        if !member.linked {
+            member.agent = report.agent.parse().ok().or(member.agent);
+        }
     }
 
     for trouble in health.troubles.iter().filter(|trouble| trouble.kind == TroubleKind::Unhealthy) {

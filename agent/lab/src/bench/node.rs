@@ -235,7 +235,9 @@ fn add_peer_addresses(task: &NodeTask, link: &Link) {
 async fn connect_to_peers(task: &NodeTask, link: &Link) {
     add_peer_addresses(task, link);
     let expected = (task.nodes - 1).min(groundswell_network::link::CONNECTIONS_TARGET);
-    while link.connected().len() < expected {
+    // The overlay keeps fewer links, and opens the others on demand.
+    let needed = || if link.has_overlay() { expected.min(4) } else { expected };
+    while link.connected().len() < needed() {
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
 }

@@ -199,6 +199,8 @@ enum LinkCommand {
     },
     /// The node has just answered there.
     PreferAddress(NodeId, Multiaddr),
+    /// Somebody else says that the node listens there.
+    HintAddresses(NodeId, Vec<Multiaddr>),
     /// Dial this node now unless it is linked.
     Connect(NodeId),
     /// Reply at once, as a sign of life.
@@ -359,6 +361,12 @@ impl Link {
     /// Records that the node has just answered at `address`, which is then dialled first.
     pub(crate) fn prefer_address(&self, node: NodeId, address: Multiaddr) {
         self.command(LinkCommand::PreferAddress(node, address));
+    }
+
+    /// Records where somebody else says that a node listens. It never replaces what the node itself has said.
+    pub(crate) fn hint_addresses(&self, node: NodeId, addresses: &[String]) {
+        let addresses = addresses.iter().take(ADDRESSES_MAX).filter_map(|text| text.parse().ok()).collect();
+        self.command(LinkCommand::HintAddresses(node, addresses));
     }
 
     /// Sets a node's addresses from its signed beacon, replacing learned ones. Keeps at most [`ADDRESSES_MAX`] usable

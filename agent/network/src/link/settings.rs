@@ -29,13 +29,13 @@ pub const ADDRESSES_MAX: usize = 4;
 pub const CONFIGURED_ADDRESSES_MAX: usize = 64;
 
 /// Commands waiting for the link's task.
-pub(super) const COMMANDS_MAX: usize = 1024;
+pub(super) const COMMANDS_MAX: usize = 4096;
 /// Queued outgoing bytes over all peers.
 pub(super) const OUTGOING_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Queued outgoing bytes per peer, so that a stalled peer cannot exhaust the total.
 pub(super) const OUTGOING_PEER_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Frames waiting for one peer.
-pub(super) const OUTGOING_PEER_FRAMES_MAX: usize = 256;
+pub(super) const OUTGOING_PEER_FRAMES_MAX: usize = 4096;
 /// Bytes of direct frames being received at one time, over all peers.
 pub(super) const INCOMING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Events in the channel to the driver. Small, because one may hold a direct frame.
@@ -111,7 +111,7 @@ impl LinkSettings {
         }
     }
 
-    /// Whether it has a `/memory/N` address. It then opens no socket, and ignores the memory of the shared process.
+    /// Whether it has a `/memory/N` address. It then uses no mDNS, and ignores the memory of the shared process.
     pub(super) fn is_in_memory(&self) -> bool {
         self.listen.iter().chain(&self.bootstrap).any(is_in_memory)
     }

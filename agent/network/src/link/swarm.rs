@@ -320,6 +320,10 @@ impl SwarmTask {
                     self.upkeep_soon();
                 }
             }
+            LinkCommand::HintAddresses(node, addresses) => {
+                self.book.learn(node, addresses.into_iter(), AddressSource::Hint, Instant::now());
+                self.upkeep_soon();
+            }
             LinkCommand::PreferAddress(node, address) => {
                 self.book.add_cached(node, [address].into_iter(), Instant::now());
             }

@@ -39,11 +39,11 @@ pub(super) fn build(
     screening: Screening,
     registry: &mut Registry,
 ) -> Result<Boxed<Connected>, LinkError> {
-    let direct = if settings.is_in_memory() {
-        secure(InMemory::default(), keypair).map_err(setup_error)?
-    } else {
-        over_sockets(keypair, settings)?
-    };
+    // An agent in memory needs sockets too, for the peer that its token names.
+    let mut direct = over_sockets(keypair, settings)?;
+    if settings.is_in_memory() {
+        direct = either(secure(InMemory::default(), keypair).map_err(setup_error)?, direct);
+    }
     let counted =
         BandwidthTransport::new(direct, registry).map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)));
     // Relayed bytes are counted on the link to the relay.
