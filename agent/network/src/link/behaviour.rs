@@ -89,7 +89,8 @@ impl Behaviour {
         registry: &mut Registry,
     ) -> Result<Self, LinkError> {
         let own = keypair.public().to_peer_id();
-        let is_relay = settings.relay && !settings.is_device;
+        let has_address = !settings.listen.is_empty() || !settings.announce.is_empty();
+        let is_relay = settings.relay && has_address && !settings.is_device;
         let relay = is_relay.then(|| relay_server(own, links_max(settings) as usize));
         let owns_process = !settings.is_in_memory();
         let memory = owns_process
@@ -155,7 +156,10 @@ fn relay_server(own: PeerId, links_max: usize) -> relay::Behaviour {
         circuit_src_rate_limiters: Vec::new(),
         ..relay::Config::default()
     };
-    relay::Behaviour::new(own, config)
+    let mut server = relay::Behaviour::new(own, config);
+    // Otherwise the status follows this node's addresses, and the library panics if it changes while a circuit is open.
+    server.set_status(Some(relay::Status::Enable));
+    server
 }
 
 /// Starts mDNS, or logs why it cannot.

@@ -42,7 +42,7 @@ fn hostile_addresses_are_left_out() {
         "/ip4/0.0.0.0/udp/1/quic-v1".to_owned(),
         "/ip4/10.0.0.1/udp/0/quic-v1".to_owned(),
         "/ip4/224.0.0.1/tcp/1".to_owned(),
-        "/memory/7".to_owned(),
+        "/unix/socket".to_owned(),
         format!("/ip4/10.0.0.1/tcp/1/p2p/{other}"),
         format!("/dns/{}/tcp/1", "a".repeat(400)),
     ];
