@@ -90,6 +90,13 @@ impl Node {
 
     /// Notes a fact that has just been merged.
     pub(super) fn pass_round(&mut self, now: Time, fact: &Fact) {
+        // Peers hand a node its beacon of an earlier start, and not always the last. It must not repeat that (S10).
+        if let Statement::Beacon(beacon) = &fact.statement
+            && beacon.node == self.me
+            && beacon.incarnation != self.signer.incarnation
+        {
+            return;
+        }
         let is_needed = |rollout: &Rollout| self.circle_of(rollout).is_some() && rollout.depends_on(fact);
         if !self.is_full_mesh() && self.rollouts.live(now).any(is_needed) {
             // Only the first sets the time, or a steady stream of facts would put it off for ever.
