@@ -15,6 +15,9 @@ use crate::version::AgentVersion;
 
 /// The time that the ring gets to form before the first greetings.
 const HEAD_START: Span = Span::seconds(2);
+/// Greetings go out a few at a time, since all members may start at once and each greets all others.
+const GREETED_AT_ONCE: usize = 2;
+const GREETING_PAUSE: Span = Span::milliseconds(250);
 
 #[derive(Debug, Default)]
 pub(super) struct Survey {
@@ -25,6 +28,8 @@ pub(super) struct Survey {
     /// The members that were not heard from yet.
     unknown: SmallSet<NodeId>,
     rounds: Backoff,
+    /// How many steps along the ring this round has come.
+    steps: usize,
 }
 
 impl Survey {
@@ -32,6 +37,7 @@ impl Survey {
         self.old.retain(|node| ring.contains(node));
         self.met.retain(|node, _| ring.contains(node));
         self.rounds = Backoff { tries: 0, next_at: now + HEAD_START };
+        self.steps = 0;
         self.unknown.clear();
         if ring.len() > DIRECT_FLEET_MAX {
             return;
@@ -81,11 +87,20 @@ impl Overlay {
             self.survey.rounds.next_at = now + HEAD_START;
             return;
         }
-        self.survey.rounds.note_try(now, &mut self.generator);
         self.survey.unknown.retain(|node| !self.neighbours.contains_key(node));
-        for node in self.survey.unknown.iter().copied().collect::<Vec<_>>() {
-            self.open_tunnel(now, node);
+        let mut greeted = 0;
+        while greeted < GREETED_AT_ONCE {
+            self.survey.steps += 1;
+            let Some(node) = self.ring.step(Side::After, self.survey.steps) else {
+                self.survey.steps = 0;
+                return self.survey.rounds.note_try(now, &mut self.generator);
+            };
+            if self.survey.unknown.contains(&node) {
+                self.open_tunnel(now, node);
+                greeted += 1;
+            }
         }
+        self.survey.rounds.next_at = now + GREETING_PAUSE;
     }
 
     /// Reports the version in a member's first letter since its start.
