@@ -146,7 +146,9 @@ class Checks:
         found: Troubles = {}
         version = done[name]["version"] if name in done else "removed"
         answers = {one.number: get((one.address, PORTS[name]), "/", 5) for one in fleet.all()}
-        serving = {number: body.split() for number, (status, body) in answers.items() if status == 200}
+        # With no version before it, one that refuses everything may pass. Its deployment has judged that.
+        usual = 404 if version.endswith("refuses") else 200
+        serving = {number: body.split() for number, (status, body) in answers.items() if status == usual}
         wanted = {"web": [len(answers)], "api": [fleet.replicas] if fleet.replicas else [2, 3], "cron": [1]}[name]
         if len(serving) not in ([0] if version == "removed" else wanted):
             found[f"wrong number of {name}"] = f"{version} is wanted on {wanted}: {answers}"
