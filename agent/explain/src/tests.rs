@@ -7,7 +7,7 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{LocalError, RequirementStatus, RolloutStatus};
 use groundswell_protocol::rollout::view::Tally;
 use groundswell_protocol::trust::command::Waiver;
-use groundswell_release::sample::{component, node, opened, rollout, status, summary};
+use groundswell_release::sample::{self, component, node, opened, rollout, status, summary};
 
 use crate::explain;
 
@@ -418,8 +418,8 @@ fn an_open_machine_that_is_off_is_named_with_the_way_past_it() {
 #[test]
 fn a_member_without_a_jurors_view_says_so() {
     let mut status = sample::large_status(100, Vec::new());
-    status.node = sample::node(99);
-    let mut rollout = sample::rollout("web", 1);
+    status.node = node(99);
+    let mut rollout = rollout("web", 1);
     assert!(!explain(&status, &rollout).contains("Only its jurors"));
     rollout.tally.hold_at = 0;
     assert!(explain(&status, &rollout).contains("Only its jurors"));
