@@ -304,7 +304,7 @@ pub const SOURCE_FAN_OUT: u32 = 3;
 pub const PUBLISHER_KEEPERS: usize = 4;
 pub const PUBLISHERS_MAX: usize = 3;
 pub const PUBLISHER_ANSWERS_PER_SECOND: u8 = 2;
-/// Without a full mesh, a site that would take more dials than this shrinks to its linked members.
+/// Without a full mesh, a small fetch keeps to the linked members of a site that would take more dials than this.
 pub const SITE_DIALS_MAX: usize = 8;
 /// Lower lanes wait for this long behind a release that gets no news from its jurors.
 pub const LANE_WAIT_MAX: Span = Span::seconds(10);

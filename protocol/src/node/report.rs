@@ -12,7 +12,7 @@ use super::status::{
     BallotStatus, ComponentStatus, EndedStatus, MemberStatus, PlanStatus, RequirementStatus, RolloutProgress,
     RolloutStatus, Status, VoteStatus,
 };
-use crate::bounds::{COPIES_ENOUGH, SITE_DIALS_MAX, SITE_SILENCE};
+use crate::bounds::{COPIES_ENOUGH, SITE_SILENCE};
 use crate::digest::Digest;
 use crate::facts::health::HealthNumbers;
 use crate::facts::{BallotKind, BallotValue, Key, RolloutId, SignedFact, Statement, Vote, VoteState};
@@ -195,8 +195,7 @@ impl Node {
         members.sort_unstable();
         members.dedup();
         // A fetch dials its site. Those heard in a large fleet are its jurors, whom everybody would dial.
-        let unlinked = members.iter().filter(|node| !self.links.contains(node)).count();
-        if self.is_routed() && (self.is_large() || unlinked > SITE_DIALS_MAX) {
+        if self.is_routed() && self.needs_overlay() {
             members.retain(|node| self.links.contains(node));
         }
         members.truncate(SITE_MEMBERS_MAX);

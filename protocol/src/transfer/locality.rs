@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::bounds::SITE_DIALS_MAX;
 use crate::digest::Digest;
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
@@ -28,6 +29,19 @@ const POSITION_MAX: u8 = 4;
 
 /// The timeout as a multiple of the mean gap between pieces.
 const TIMEOUT_GAPS: u64 = 4;
+
+/// From this size on, further copies over a site's uplink cost more than links with its members do.
+const WHOLE_SITE_BYTES_MIN: u64 = 1 << 20;
+
+/// The members of `site` with which a fetch of `bytes` in all shares the work. A distant one takes a new link.
+pub fn site_for_fetch(site: &[NodeId], bytes: u64, is_distant: impl Fn(&NodeId) -> bool) -> Vec<NodeId> {
+    if bytes >= WHOLE_SITE_BYTES_MIN {
+        return site.to_vec();
+    }
+    let linked: Vec<NodeId> = site.iter().copied().filter(|node| !is_distant(node)).collect();
+    let dials = site.len() - linked.len();
+    if dials > SITE_DIALS_MAX { linked } else { site.to_vec() }
+}
 
 /// One node's view of its site, for one blob.
 #[derive(Clone, Debug, Default)]
@@ -183,6 +197,14 @@ mod tests {
 
     fn site(members: u8) -> Vec<NodeId> {
         (1..=members).map(|number| PublicKey([number; 32])).collect()
+    }
+
+    #[test]
+    fn only_a_small_fetch_in_a_large_site_keeps_to_its_links() {
+        let is_distant = |node: &NodeId| node.0[0] > 2;
+        assert_eq!(site_for_fetch(&site(11), WHOLE_SITE_BYTES_MIN - 1, is_distant), site(2));
+        assert_eq!(site_for_fetch(&site(11), WHOLE_SITE_BYTES_MIN, is_distant), site(11));
+        assert_eq!(site_for_fetch(&site(10), 1, is_distant), site(10));
     }
 
     #[test]

@@ -16,7 +16,7 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{DriverError, Input, Recipe, Work};
 use groundswell_protocol::time::Time;
-use groundswell_protocol::transfer::locality::Locality;
+use groundswell_protocol::transfer::locality::{INITIAL_SITE_PEERS_MAX, Locality, site_for_fetch};
 
 use super::flows::{FlowPoll, Flows};
 use super::{SimEvent, World};
@@ -136,7 +136,14 @@ impl World {
             return;
         }
         let parts = BlobParts::new(payload_bytes(&work)).count();
-        let mut locality = Locality::new(machine.id, &machine.site(self.now), rollout.0, parts);
+        let whole_site = machine.site(self.now);
+        let is_distant = |member: &NodeId| {
+            self.has_overlay(node)
+                && self.fleet.index_of(*member).is_some_and(|peer| !self.listens_to(node, peer))
+        };
+        let site = site_for_fetch(&whole_site, payload_bytes(&work), is_distant);
+        let machine = &mut self.machines[node as usize];
+        let mut locality = Locality::new(machine.id, &site, rollout.0, parts);
         locality.record_progress(time(self.now));
         machine.fetching.insert(rollout, Fetch::new(work, holders, locality));
         self.schedule_fetch(self.now, node, rollout);
@@ -229,12 +236,9 @@ impl World {
 
     fn named_holders(&self, node: u32, rollout: RolloutId) -> Vec<u32> {
         let Some(fetch) = self.machines[node as usize].fetching.get(&rollout) else { return Vec::new() };
-        fetch
-            .holders
-            .iter()
-            .chain(fetch.locality.members())
-            .filter_map(|holder| self.fleet.index_of(*holder))
-            .collect()
+        let site_peers =
+            fetch.locality.initial_peers(self.machines[node as usize].id, INITIAL_SITE_PEERS_MAX);
+        fetch.holders.iter().chain(&site_peers).filter_map(|holder| self.fleet.index_of(*holder)).collect()
     }
 
     fn link_with_holders(&mut self, node: u32, rollout: RolloutId) {

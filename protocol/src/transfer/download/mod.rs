@@ -200,12 +200,13 @@ impl Download {
     }
 
     /// Stops asking those of the `unwanted` peers that have failed or lack the blob. Each retry may cost a dial.
+    /// Members of the site stay, since they may only have begun later.
     pub fn drop_useless_peers(&mut self, unwanted: impl Fn(&NodeId) -> bool) {
         self.peers.retain(|id, peer| {
             // In these states it has neither pieces nor requests.
             let has_failed = matches!(peer.state, PeerState::Backoff(_)) && peer.failures > 0;
             let is_useless = has_failed || matches!(peer.state, PeerState::Absent(_));
-            !(is_useless && unwanted(id))
+            self.locality.is_member(id) || !(is_useless && unwanted(id))
         });
     }
 

@@ -43,7 +43,7 @@ impl Download {
     }
 
     /// Whether `id` is in another site or in none.
-    pub(super) fn is_outside(&self, id: &NodeId) -> bool {
+    pub fn is_outside(&self, id: &NodeId) -> bool {
         !self.locality.is_member(id)
     }
 
@@ -194,6 +194,15 @@ mod tests {
         assert_eq!(download.peers.len(), 1);
         download.drop_useless_peers(|_| true);
         assert!(download.peers.is_empty());
+    }
+
+    #[test]
+    fn a_member_of_the_site_is_not_dropped_for_a_failure() {
+        let (mut download, member) = members();
+        found(&mut download, Time(0), member, &PieceSet::none(16));
+        download.handle(Time(1), DownloadEvent::Lost { peer: member }, &mut Vec::new());
+        download.drop_useless_peers(|_| true);
+        assert!(download.peers.contains_key(&member));
     }
 
     /// A download and another member in a site of nine. Neither is a coordinator.

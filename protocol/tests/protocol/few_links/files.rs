@@ -85,7 +85,14 @@ fn a_juror_names_the_publisher_to_few_at_once_and_others_name_none() {
 }
 
 #[test]
-fn a_large_site_is_its_linked_members() {
-    let fleet = started(Fixtures::new(40));
+fn a_site_includes_members_without_a_link() {
+    let mut fleet = started(Fixtures::new(40));
+    fleet.advance(Span::seconds(200));
+    assert_eq!(fleet.machines[0].node.as_ref().unwrap().site(fleet.now).1.len(), 39);
+}
+
+#[test]
+fn a_site_in_a_large_fleet_is_its_linked_members() {
+    let fleet = large_fleet();
     assert_eq!(fleet.machines[0].node.as_ref().unwrap().site(fleet.now).1.len(), 6);
 }

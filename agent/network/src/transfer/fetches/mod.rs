@@ -16,7 +16,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::time::{Span, Time};
 use groundswell_protocol::transfer::download::{Action, Download, DownloadEvent};
-use groundswell_protocol::transfer::locality::INITIAL_SITE_PEERS_MAX;
+use groundswell_protocol::transfer::locality::{INITIAL_SITE_PEERS_MAX, site_for_fetch};
 use groundswell_protocol::transfer::shortage::ShortageWatch;
 use groundswell_protocol::transfer::wire::{Answer, Ask};
 use groundswell_protocol::transfer::{BLOB_BYTES_MAX, PIECE_BYTES, PieceHashesError, PieceSet, piece_count};
@@ -121,6 +121,8 @@ pub(super) struct Fetches {
     /// The other live members of this node's site, sorted.
     site: Vec<NodeId>,
     fetches: BTreeMap<Digest, Fetch>,
+    /// The size of all blobs wanted since there last was none. A large release may come as small chunks, a few at a time.
+    wanted_bytes: u64,
     queue: Queue,
     /// The lane that holds back lower ones, as last published in the statistics.
     leading: Lane,
@@ -142,6 +144,7 @@ impl Fetches {
             shortage_grace: Span(limits.shortage_grace_ms),
             site: Vec::new(),
             fetches: BTreeMap::new(),
+            wanted_bytes: 0,
             queue: Queue::default(),
             leading: Lane::Low,
             active: ActiveBlobs::default(),
@@ -192,6 +195,9 @@ impl Fetches {
         lane: Lane,
         context: &mut EngineContext<S>,
     ) {
+        if self.fetches.is_empty() {
+            self.wanted_bytes = 0;
+        }
         let mut new = Vec::new();
         let mut is_raised = false;
         for want in wants {
@@ -213,6 +219,7 @@ impl Fetches {
                 let fetch =
                     Fetch { number, bytes: want.bytes, lane, holders, shortage, state: FetchState::Waiting };
                 self.fetches.insert(want.blob, fetch);
+                self.wanted_bytes = self.wanted_bytes.saturating_add(want.bytes);
                 new.push(want.blob);
             }
         }
@@ -294,11 +301,13 @@ impl Fetches {
         mut answer: Answer,
         context: &mut EngineContext<S>,
     ) -> bool {
-        if let Answer::Have(have) = &mut answer {
-            // Each neighbour introduces its own neighbours, which have no more to give than ours.
-            have.peers.retain(|other| !context.is_distant(other));
-        }
         let blob = answer.blob();
+        if let Answer::Have(have) = &mut answer
+            && let Some(running) = self.running(&blob)
+        {
+            // Each neighbour introduces its own neighbours. Outside the site they have no more to give than ours.
+            have.peers.retain(|other| !running.download.is_outside(other) || !context.is_distant(other));
+        }
         let payload = answer.payload_bytes();
         if payload > 0 {
             context.stats.count_download(payload, self.is_in_site(&peer));
@@ -388,9 +397,10 @@ impl Fetches {
         };
         let held = prepared.held;
         let hashes = prepared.hashes;
+        let site = site_for_fetch(&self.site, self.wanted_bytes, |member| context.is_distant(member));
         let download = Download::new(self.me, blob, fetch.bytes, held.clone(), hashes, seed)
             .with_requests_max(self.requests_max)
-            .with_site(context.clock.now(), &self.site);
+            .with_site(context.clock.now(), &site);
         let site_peers = download.initial_site_peers(INITIAL_SITE_PEERS_MAX);
         let progress_bytes = download.held_bytes();
         let running = Running {
