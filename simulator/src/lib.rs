@@ -19,6 +19,7 @@
 
 pub mod bench;
 pub mod checkers;
+pub mod costs;
 pub mod determinism;
 pub mod devices;
 #[cfg(feature = "exam")]

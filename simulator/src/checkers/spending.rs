@@ -3,7 +3,7 @@
 use groundswell_protocol::bounds::LINKS_KEPT_MAX;
 
 use super::{Checkers, Property};
-use crate::report::costs::Spending;
+use crate::costs::Spending;
 use crate::time::Moment;
 
 /// Dials and bytes are counted over this time, and a surplus of links may last for it.

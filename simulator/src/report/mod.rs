@@ -1,6 +1,5 @@
 //! The outcome of a run: counters, violations, exit code and text summary.
 
-pub mod costs;
 pub mod kinds;
 pub mod narrator;
 pub mod page;
@@ -14,7 +13,7 @@ use serde::Serialize;
 
 use crate::checkers::impossible::Impossible;
 use crate::checkers::{Property, Violation};
-use costs::NetworkCosts;
+use crate::costs::NetworkCosts;
 use kinds::EventCounts;
 use traffic::{LinkStats, PayloadTraffic};
 

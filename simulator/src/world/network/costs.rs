@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::World;
 use super::dialling::PING_EVERY_MILLISECONDS;
 use crate::checkers::spending::Usage;
-use crate::report::costs::{NetworkCosts, RoleCosts};
+use crate::costs::{NetworkCosts, RoleCosts};
 
 const PACKET_BYTES: u64 = 1_200;
 /// The headers of IP, UDP and QUIC, and a share of an acknowledgement.

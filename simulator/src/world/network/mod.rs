@@ -27,9 +27,9 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::overlay::message::Channel;
 
 use super::{SimEvent, World};
+use crate::costs::Spending;
 use crate::generator::Generator;
 use crate::machine::message::Payload;
-use crate::report::costs::Spending;
 use crate::scenario::Scenario;
 use crate::time::Moment;
 use cipher::PostOffice;

@@ -5,9 +5,9 @@ use groundswell_protocol::bounds::LINKS_KEPT_MAX;
 use super::cipher::PostOffice;
 use super::*;
 use crate::checkers::Property;
+use crate::costs::RoleCosts;
 use crate::fleet::Fleet;
 use crate::report::Outcome;
-use crate::report::costs::RoleCosts;
 use crate::scenario::catalogue;
 use crate::world::fingerprint::RunOptions;
 
