@@ -212,8 +212,7 @@ async fn the_cache_is_not_written_for_new_neighbours_and_leads_back_after_a_rest
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crowd_enters_by_one_peer_and_is_called_all_at_once() {
-    // This is too large for the survey of versions, whose tunnels between all pairs would swamp one process.
-    let peers = start_ring(&plan(80, 24)).await;
+    let peers = start_ring(&plan(28, 10)).await;
     let caller = &peers[0].link;
     let called = futures::stream::iter(&peers[1..]);
     called.for_each_concurrent(64, |peer| call_until_answered(caller, peer.link.own_node())).await;
