@@ -169,11 +169,15 @@ impl Overlay {
 
     /// Sets the members that are always on. They must be sorted.
     pub fn set_members(&mut self, now: Time, members: Arc<[NodeId]>) {
+        let was_active = self.is_active();
         self.ring = Ring::new(members, &self.me);
         for (node, neighbour) in self.neighbours.iter_mut() {
             neighbour.is_member = self.ring.contains(node);
         }
         self.survey.restart(now, &self.ring);
+        if was_active && !self.is_active() {
+            self.survey.forget_meetings();
+        }
         self.restart_linking(now);
     }
 

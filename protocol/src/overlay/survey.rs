@@ -49,6 +49,11 @@ impl Survey {
         }
     }
 
+    /// Call when the fleet has become small. There, a member that was met in a tunnel counts as short of links.
+    pub(super) fn forget_meetings(&mut self) {
+        self.met.clear();
+    }
+
     pub(super) fn note_version(&mut self, node: NodeId, version: AgentVersion) {
         self.unknown.remove(&node);
         if version < AgentVersion::OVERLAY {

@@ -74,6 +74,16 @@ fn the_ring_follows_a_growing_census() {
 }
 
 #[test]
+fn a_fleet_that_becomes_small_returns_to_the_full_mesh() {
+    let mut network = settle(Network::new(40, 14));
+    network.cut_power(30..40);
+    network.set_census(30);
+    network.run(60);
+    assert!(network.machines[..30].iter().all(|machine| machine.links.len() == 29));
+    assert!(network.machines.iter().all(|machine| !network.overlay(0).routes_to(&machine.id)));
+}
+
+#[test]
 fn all_restart_without_the_seed() {
     let mut network = settle(Network::new(SIZE, 4));
     network.cut_power(0..SIZE);
