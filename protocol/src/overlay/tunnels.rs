@@ -9,7 +9,7 @@ use super::message::{Cargo, Channel, Letter, Packet, Position, Stamp};
 use super::replays::{Novelty, Replays};
 use super::ring::position;
 use super::{Action, Overlay};
-use crate::bounds::{LETTER_AGE_MAX, LINKS_ON_DEMAND_MAX, MESSAGE_MAX, TUNNEL_FRAME_MAX};
+use crate::bounds::{DIRECT_FLEET_MAX, LETTER_AGE_MAX, LINKS_ON_DEMAND_MAX, MESSAGE_MAX, TUNNEL_FRAME_MAX};
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
 use crate::version::AgentVersion;
@@ -25,6 +25,8 @@ const GREETING_PAUSE: Span = Span::seconds(1);
 const GREETING_DOUBLINGS: u8 = 3;
 /// After so many greetings a link is tried, in case the ring is broken or the peer does not know it.
 const GREETINGS_BEFORE_LINK: u8 = 2;
+/// How often that is repeated while the peer may be a released agent, which answers no greeting when it returns.
+const LINK_AGAIN_AFTER: Span = Span::seconds(60);
 /// How long a frame waits for its tunnel.
 const WAIT_MAX: Span = Span::seconds(6);
 const WAITING_FRAMES_MAX: usize = 64;
@@ -62,7 +64,7 @@ struct Tunnel {
     /// The frames that were sent since `counted_from`.
     frames: u32,
     counted_from: Time,
-    has_tried_link: bool,
+    tried_link_at: Option<Time>,
 }
 
 impl Tunnel {
@@ -159,6 +161,9 @@ impl Overlay {
 
     fn greet(&mut self, now: Time, peer: NodeId) {
         let tunnel = self.tunnels.entry(now, peer);
+        if self.ring.len() <= DIRECT_FLEET_MAX {
+            tunnel.tried_link_at.take_if(|at| now >= *at + LINK_AGAIN_AFTER);
+        }
         let failures = tunnel.greetings.min(GREETING_DOUBLINGS);
         tunnel.greetings = tunnel.greetings.saturating_add(1);
         let route = std::mem::take(&mut tunnel.route);
@@ -178,7 +183,9 @@ impl Overlay {
         let Some(tunnel) = self.tunnels.all.get_mut(&peer) else { return 0 };
         let is_open = tunnel.is_open(now);
         let is_linked = self.neighbours.contains_key(&peer);
-        tunnel.has_tried_link &= !is_linked;
+        if is_linked {
+            tunnel.tried_link_at = None;
+        }
         let is_expired = |frame: &Waiting| now >= frame.since + WAIT_MAX;
         let can_go = |frame: &Waiting| is_linked || is_open && frame.bytes.len() <= TUNNEL_FRAME_MAX;
         let count = tunnel.waiting.iter().take_while(|frame| is_expired(frame) || can_go(frame)).count();
@@ -240,8 +247,8 @@ impl Overlay {
             && self.spare_links() < LINKS_ON_DEMAND_MAX
             && self.neighbours.len() < self.link_budget();
         let tunnel = self.tunnels.entry(now, peer);
-        if has_room && !tunnel.has_tried_link {
-            tunnel.has_tried_link = true;
+        if has_room && tunnel.tried_link_at.is_none() {
+            tunnel.tried_link_at = Some(now);
             self.tunnels.connects += 1;
             self.actions.push(Action::Connect(peer));
         }

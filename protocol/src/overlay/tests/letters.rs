@@ -215,3 +215,23 @@ fn no_bytes_cause_a_panic() {
         assert!(overlay.deadline().is_none_or(|at| at > pair.now));
     }
 }
+
+#[test]
+fn a_silent_member_is_dialled_again_only_if_it_may_be_a_released_agent() {
+    for (size, expected) in [(50, 3), (100, 1)] {
+        let mut pair = Pair::new();
+        let silent = pair.members[RECEIVER];
+        let sender = &mut pair.ends[SENDER];
+        sender.set_members(pair.now, pair.members[..size].into());
+        // Without a relay there is no survey, which would ask for links too.
+        sender.link_down(pair.now, pair.members[RELAY]);
+        let mut connects = 0;
+        for second in 0..170 {
+            let now = pair.now + Span::seconds(second);
+            sender.send(now, silent, Channel::Core, vec![1]);
+            sender.wake(now);
+            connects += usize::from(sender.take_actions().contains(&Action::Connect(silent)));
+        }
+        assert_eq!(connects, expected);
+    }
+}
