@@ -308,8 +308,11 @@ impl AddressBook {
         }
     }
 
+    /// The one that has been due for longest comes first, so that a dead one does not take every turn.
     pub(super) fn due_bootstrap_peers(&self, now: Instant) -> impl Iterator<Item = NodeId> {
-        self.bootstrap_entries().filter(move |(_, entry)| entry.due <= now).map(|(node, _)| node)
+        let mut due = Vec::from_iter(self.bootstrap_entries().filter(|(_, entry)| entry.due <= now));
+        due.sort_by_key(|(_, entry)| entry.due);
+        due.into_iter().map(|(node, _)| node)
     }
 
     fn bootstrap_entries(&self) -> impl Iterator<Item = (NodeId, &AddressEntry)> {

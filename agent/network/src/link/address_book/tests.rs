@@ -193,3 +193,16 @@ proptest! {
         prop_assert_eq!(book.due(now, limit, random, |_| true).0.len(), limit);
     }
 }
+
+#[test]
+fn bootstrap_peers_take_turns() {
+    let mut now = Instant::now();
+    let mut book = AddressBook::new(node(1));
+    book.add_bootstrap(node(2), quic(2), now);
+    book.add_bootstrap(node(3), quic(3), now);
+    for expected in [node(2), node(3), node(2)] {
+        now += Duration::from_secs(60);
+        assert_eq!(book.due_bootstrap_peers(now).next(), Some(expected));
+        book.record_dial(&expected, now, false, 0);
+    }
+}
