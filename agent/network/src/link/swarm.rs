@@ -533,6 +533,8 @@ impl SwarmTask {
         tracing::debug!(node = %node.short(), ?direction, address = %endpoint.get_remote_address(), "connected");
 
         let connection = Connection { id, kind, direction, since: now, last_pong: now, ip };
+        // A released agent that comes or goes changes this without a new census.
+        self.connections.expect_crossing_dials(self.is_sparse());
         let outcome = self.connections.opened(node, connection);
         if let RouteKind::Relay { via } = kind {
             self.relaying.own_circuits.insert(id, self.usage.begin(via));

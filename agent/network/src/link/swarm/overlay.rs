@@ -69,7 +69,6 @@ impl SwarmTask {
         if !was_active && self.overlay.is_active() {
             self.overlaid.settled_at = Some(Instant::now() + SETTLE_TIME);
         }
-        self.connections.expect_crossing_dials(self.is_sparse());
     }
 
     /// Reports all that is known of a link.
