@@ -8,6 +8,7 @@
 //! - `time` is the virtual clock's unit, and `generator` the source of randomness.
 //! - `scenario` describes a run; `fleet` creates its keys and signed documents.
 //! - `machine` wraps one protocol node with a disk, slots and a service.
+//! - `costs` is what machines spend on links.
 //! - `checkers` detects property violations; `report` produces logs and HTML pages.
 //! - `world` holds the event queue, links and gossip layer.
 //! - `swarm` runs many seeds, `determinism` compares two runs, `shrink` minimises a failing scenario.

@@ -45,6 +45,13 @@ fn one_admission_costs_each_machine_one_patch() {
 #[test]
 fn a_sync_brings_a_patch_when_the_offers_were_lost() {
     let mut fleet = fleet();
+    // The overlay's survey tells each machine the versions of all, and not only of its neighbours.
+    let peers: Vec<_> = fleet.machines.iter().map(|machine| (machine.id, machine.version)).collect();
+    for node in 0..peers.len() {
+        for &(peer, version) in &peers {
+            fleet.input(node, Input::PeerRuns { peer, version });
+        }
+    }
     fleet.network.drops = |frame| matches!(frame, Frame::Offer { .. });
     let census = census_with(&fleet, 1);
     fleet.submit(0, census.signed.clone());
