@@ -85,7 +85,7 @@ impl Daemon {
     ) -> Vec<(NodeId, Reply<R>)> {
         let progress = ProgressDisplay::new(screen);
         self.ask_each_counting(nodes, request, |done| {
-            progress.step("machines asked", done as u64, nodes.len() as u64)
+            progress.step("machines asked", done as u64, nodes.len() as u64);
         })
     }
 

@@ -347,7 +347,7 @@ impl Node {
             }
             Frame::Offer { entries } => self.handle_offer(from, entries),
             Frame::DocumentRequest { entry, sketch } => {
-                self.answer_document_request(from, *entry, sketch, out)
+                self.answer_document_request(from, *entry, sketch, out);
             }
             Frame::Patch { entry, patch } => self.handle_patch(now, from, *entry, patch, out),
             Frame::Published { rollout } => self.handle_published(from, *rollout),

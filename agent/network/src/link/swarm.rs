@@ -304,7 +304,7 @@ impl SwarmTask {
         match command {
             LinkCommand::Send { to, frame } => self.send(to, frame),
             LinkCommand::SendDatagram { to, channel, frame } => {
-                self.send_datagram(to, channel, frame.into_frame())
+                self.send_datagram(to, channel, frame.into_frame());
             }
             LinkCommand::Broadcast(audience, frame) => {
                 let frame = frame.into_frame();

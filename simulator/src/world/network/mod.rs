@@ -216,7 +216,7 @@ impl World {
         let target = self.name_in_overlay(to);
         if self.host(from).overlay.as_ref().is_some_and(|overlay| overlay.routes_to(&target)) {
             self.drive_overlay(from, |overlay, now| {
-                overlay.send(now, target, channel, frame.bytes().to_vec())
+                overlay.send(now, target, channel, frame.bytes().to_vec());
             });
         } else {
             self.dial_for_frame(from, to, channel, frame);

@@ -74,7 +74,7 @@ impl PublishReport {
                 self.stopped_why = Some(describe_failure(&followed));
             }
             _ => {
-                self.warnings.push(format!("they may still go live, though {}", describe_failure(&followed)))
+                self.warnings.push(format!("they may still go live, though {}", describe_failure(&followed)));
             }
         }
     }
