@@ -269,7 +269,9 @@ pub const FRESHEN_EVERY: Span = Span::milliseconds(500);
 pub const FRESHEN_TIMEOUT: Span = Span::seconds(45);
 /// The pause before jurors are asked again without a full mesh. It grows with the time that has passed.
 pub const CANVASS_PAUSE_MIN: Span = Span::seconds(1);
-pub const CANVASS_PAUSE_MAX: Span = Span::seconds(4);
+pub const CANVASS_PAUSE_MAX: Span = Span::seconds(8);
+/// In a large fleet, the shortest period of what every juror must check or may send: votes with numbers, and inquiries.
+pub const LARGE_PERIOD_MIN: Span = Span::seconds(5);
 /// Each time, so many more jurors are asked.
 pub const CANVASS_WIDENS_BY: usize = 6;
 /// Between two frames of votes and beacons to a partner in a circle.

@@ -69,7 +69,8 @@ impl Node {
                 ranks.dedup();
             }
             let missed = seats.count_ones() as usize + ranks.len();
-            rollout.inquiry.schedule_next(now, rollout.manifest.plan.beacon_period(), missed, rank);
+            let period = rollout.roster.bearable(rollout.manifest.plan.beacon_period());
+            rollout.inquiry.schedule_next(now, period, missed, rank);
             if missed > 0
                 && let Some(juror) = self.choose_juror(rollout, seats)
             {
@@ -81,11 +82,11 @@ impl Node {
         rollout.review_at = rollout.review_at.min(rollout.inquiry.next_at);
     }
 
-    /// Bitmask of the seats whose jurors will soon not be fresh. The leader is held to the plan's period.
+    /// Bitmask of the seats whose jurors will soon not be fresh. The leader is held to its own period.
     pub(super) fn jurors_missed(&self, rollout: &Rollout, now: Time) -> u64 {
         let plan = &rollout.manifest.plan;
         let silence = rollout.roster.juror_period(plan).times(MISSED_PERIODS);
-        let leaders_silence = Span(plan.beacon_period().0 * 3 / 2);
+        let leaders_silence = Span(rollout.leader_period().0 * 3 / 2);
         let leader = rollout.roster.leader(rollout.derived.term);
         let mut seats = 0;
         for (seat, juror) in rollout.roster.jury.iter().enumerate().filter(|(_, juror)| **juror != self.me) {

@@ -180,7 +180,7 @@ impl Node {
             let heard = |leader: NodeId| leader == self.me || self.freshness.is_fresh(&leader, now, period);
             now < since + period.times(FRESH_PERIODS) || rollout.roster.leader(term).is_none_or(heard)
         };
-        let silent = !heard_since(plan.beacon_period(), rollout.timers.term_since)
+        let silent = !heard_since(rollout.leader_period(), rollout.timers.term_since)
             || !heard_since(rollout.roster.juror_period(plan), rollout.timers.since);
         let clock = rollout.view.clock();
         let timed_out = rollout

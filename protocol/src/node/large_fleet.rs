@@ -22,7 +22,8 @@ use super::outbox::Outbox;
 use super::rollout::Rollout;
 use super::syncing::send_facts;
 use crate::bounds::{
-    BEACON_COPIES, BEACON_QUIET, COUNT_EVERY, DIRECT_FLEET_MAX, FULL_MESH_MAX, JURY_MAX, VOTE_COPIES,
+    BEACON_COPIES, BEACON_QUIET, COUNT_EVERY, DIRECT_FLEET_MAX, FULL_MESH_MAX, JURY_MAX, LEADER_TIMEOUT,
+    VOTE_COPIES,
 };
 use crate::facts::{Fact, Key, Statement, Vote, VoteState};
 use crate::identity::NodeId;
@@ -92,6 +93,16 @@ impl Rollout {
             vote.readings.as_ref().is_some_and(|all| all.standing(panel.rules()) == Standing::Clear)
         };
         !is_news && self.is_in_sample() && !self.ended() && self.panel.as_deref().is_some_and(is_clear)
+    }
+
+    /// The beacon period that the leader is held to. In a large fleet its beacons pass relays, and an election costs every
+    /// member 64 ballots. So the period doubles with each term that opens nothing, or overload would feed itself.
+    pub(super) fn leader_period(&self) -> Span {
+        let period = self.manifest.plan.beacon_period();
+        if !self.roster.is_large {
+            return period;
+        }
+        self.roster.bearable(period).times(self.timers.leader_timeout.0 / LEADER_TIMEOUT.0)
     }
 
     /// Interval at which votes are counted in batches.

@@ -124,7 +124,7 @@ impl Rollout {
         Self {
             panel: plan
                 .is_measured()
-                .then(|| Box::new(Panel::new(plan.all_rules(), plan.report_period(), now))),
+                .then(|| Box::new(Panel::new(plan.all_rules(), roster.bearable(plan.report_period()), now))),
             my_rank: None,
             is_juror: false,
             is_on_device: false,

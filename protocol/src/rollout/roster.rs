@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use super::quorum::Quorum;
 use crate::bounds::{
-    BAKE_PERIODS, BEACON_QUIET, DIRECT_FLEET_MAX, JURY_BEACONS_PER_SECOND, JURY_MAX, SAMPLE_FIRST,
-    SAMPLE_LAST,
+    BAKE_PERIODS, BEACON_QUIET, DIRECT_FLEET_MAX, JURY_BEACONS_PER_SECOND, JURY_MAX, LARGE_PERIOD_MIN,
+    SAMPLE_FIRST, SAMPLE_LAST,
 };
 use crate::digest::Digest;
 use crate::facts::RolloutId;
@@ -271,6 +271,11 @@ impl Roster {
     /// Beacon period of a juror that neither leads nor is open.
     pub fn juror_period(&self, plan: &Plan) -> Span {
         if self.only_jury_counts() { plan.beacon_period().max(BEACON_QUIET) } else { plan.beacon_period() }
+    }
+
+    /// Lengthens a period of the plan to what the jury of a large fleet can bear.
+    pub(crate) fn bearable(&self, period: Span) -> Span {
+        if self.is_large { period.max(LARGE_PERIOD_MIN) } else { period }
     }
 
     /// `open` when a rollout is done: one more than there are members.

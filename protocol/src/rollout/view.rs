@@ -513,7 +513,7 @@ impl View {
                         MemberClass::Lost
                     }
                     (false, false) => standing
-                        .before_bake(!is_clear && wait_until(rules::patience_ends(context.plan, bake_ends))),
+                        .before_bake(!is_clear && wait_until(rules::patience_ends(context, bake_ends))),
                 }
             }
             Some(VoteState::Failed(Failure::Recovered)) => MemberClass::Bad,

@@ -3,10 +3,9 @@
 //! A member whose stop rule is pending counts as doubtful at once. So another is opened beside it, and the two failures
 //! that a stop needs take the rule's time once, not twice.
 
-use super::{MemberClass, View};
+use super::{MemberClass, View, ViewContext};
 use crate::measure::reading::Standing;
 use crate::time::Span;
-use crate::trust::plan::Plan;
 
 impl View {
     /// Call with each vote of the member.
@@ -19,8 +18,9 @@ impl View {
 }
 
 /// When a member whose rules are still not clear is replaced.
-pub(super) fn patience_ends(plan: &Plan, bake_ends: Span) -> Span {
-    Span(bake_ends.0.saturating_add(plan.trial_time().max(plan.report_period().times(3)).0))
+pub(super) fn patience_ends(context: &ViewContext<'_>, bake_ends: Span) -> Span {
+    let period = context.roster.bearable(context.plan.report_period());
+    Span(bake_ends.0.saturating_add(context.plan.trial_time().max(period.times(3)).0))
 }
 
 impl Standing {
