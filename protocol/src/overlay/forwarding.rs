@@ -65,12 +65,14 @@ pub(super) struct Hop {
     unconfirmed: VecDeque<Unconfirmed>,
     /// The packet whose round trip is being measured, and when it was sent.
     timed: Option<(u64, Time)>,
+    heard_at: Time,
     /// Set while the neighbour is silent.
     ping_at: Option<Time>,
 }
 
 impl Hop {
-    pub(super) fn note_life(&mut self) {
+    pub(super) fn note_life(&mut self, now: Time) {
+        self.heard_at = now;
         self.ping_at = None;
     }
 
@@ -78,8 +80,9 @@ impl Hop {
         self.ping_at.is_some()
     }
 
+    /// A neighbour that is heard is only slow, and a second copy would make everything slower.
     fn overdue_at(&self) -> Option<Time> {
-        self.unconfirmed.front().map(|oldest| oldest.overdue_at)
+        self.unconfirmed.front().map(|oldest| oldest.overdue_at.max(self.heard_at + RECEIPT_TIMEOUT))
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {

@@ -240,7 +240,7 @@ impl Overlay {
         };
         if let Some(neighbour) = self.neighbours.get_mut(&from) {
             neighbour.relays = true;
-            neighbour.hop.note_life();
+            neighbour.hop.note_life(now);
         }
         match message {
             Message::Hello(hello) => self.handle_hello(now, from, hello),

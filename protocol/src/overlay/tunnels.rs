@@ -144,8 +144,15 @@ impl Overlay {
             self.counters.frames_dropped += 1;
             return;
         }
-        self.tunnels.waiting_bytes += bytes.len();
-        self.tunnels.entry(now, to).waiting.push(Waiting { since: now, channel, bytes });
+        let waiting = &mut self.tunnels.entry(now, to).waiting;
+        // Senders repeat what is not answered. One copy is enough once the tunnel opens.
+        if let Some(same) = waiting.last_mut().filter(|last| last.channel == channel && last.bytes == bytes) {
+            same.since = now;
+        } else {
+            let size = bytes.len();
+            waiting.push(Waiting { since: now, channel, bytes });
+            self.tunnels.waiting_bytes += size;
+        }
         self.open_tunnel(now, to);
         self.flush_tunnel(now, to);
     }
@@ -186,7 +193,8 @@ impl Overlay {
         if is_linked {
             tunnel.tried_link_at = None;
         }
-        let is_expired = |frame: &Waiting| now >= frame.since + WAIT_MAX;
+        let lag = self.lag.of_route();
+        let is_expired = |frame: &Waiting| now >= frame.since + WAIT_MAX + lag;
         let can_go = |frame: &Waiting| is_linked || is_open && frame.bytes.len() <= TUNNEL_FRAME_MAX;
         let count = tunnel.waiting.iter().take_while(|frame| is_expired(frame) || can_go(frame)).count();
         let rest = tunnel.waiting.split_off(count);
@@ -292,6 +300,10 @@ impl Overlay {
             tunnel.route = way_back;
         }
         self.tunnels.await_answer(from, None);
+        let answers_greeting = has_greeted && letter.body.is_none();
+        if answers_greeting && let Some(echo) = letter.echo {
+            self.lag.note_greeting(now.since(echo.at));
+        }
         self.note_met(now, from, &letter);
         let sent = self.flush_tunnel(now, from);
         // The peer could not trust the greeting, and has yet to learn who is there.
