@@ -38,6 +38,9 @@ pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/groundswell/fr
 const PART_TIMEOUT: Duration = Duration::from_secs(20);
 /// Frames are read and written in parts, so that memory use follows the bytes actually received.
 const PART_BYTES: usize = 64 * 1024;
+/// Frames that wait for the swarm task. It takes them all at once, so those that it passes on leave in batches too.
+pub(super) const INBOUND_MAX: usize = 256;
+const QUEUED_FRAME_BYTES_MAX: usize = 20 * 1024;
 
 /// A message from a reader to the swarm task.
 #[derive(Debug)]
@@ -101,9 +104,13 @@ async fn read_frames(
             let mut record = format.read(&mut stream, &budget).await?;
             while let Some(bytes) = record.next_frame()? {
                 counters.frames_received.add_one();
-                if inbound.send(Inbound::Frame { from: node, bytes }).await.is_err() {
+                // A large frame waits until the queue is empty, which bounds its memory.
+                let places = if bytes.len() > QUEUED_FRAME_BYTES_MAX { inbound.max_capacity() } else { 1 };
+                let Some(place) = inbound.reserve_many(places).await.ok().and_then(|mut all| all.next())
+                else {
                     return Ok::<(), ReadError>(());
-                }
+                };
+                place.send(Inbound::Frame { from: node, bytes });
             }
         }
     };

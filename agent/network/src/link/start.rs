@@ -79,7 +79,7 @@ pub(super) async fn start(
     let (addresses_sender, addresses) = watch::channel(Arc::default());
     let (notices_sender, notices) = watch::channel(Arc::default());
     let (discovered_sender, discovered) = watch::channel(Vec::new());
-    let (inbound, from_readers) = mpsc::channel(1);
+    let (inbound, from_readers) = mpsc::channel(frames::INBOUND_MAX);
     let (exchange_sender, exchange_events) = mpsc::channel(1);
     let (pieces_sender, incoming_pieces) = mpsc::channel(INCOMING_PIECES_MAX);
     let (calls_sender, calls) = mpsc::channel(DATAGRAMS_MAX);

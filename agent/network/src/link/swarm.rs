@@ -268,7 +268,7 @@ impl SwarmTask {
                     None => return,
                     Some(command) => self.on_command(command),
                 },
-                Some(inbound) = self.channels.inbound.recv(), if self.reads_frames() => self.on_inbound(inbound),
+                Some(inbound) = self.channels.inbound.recv(), if self.reads_frames() => self.take_inbound(inbound),
                 Some(event) = self.channels.exchange_events.recv() => self.on_peer_exchange(event),
                 Ok(()) = self.channels.admitted.changed() => self.on_admitted(),
                 Ok(()) = self.channels.device_links.changed() => self.on_device_links(),
@@ -366,6 +366,18 @@ impl SwarmTask {
         if let Some(queue) = self.outgoing.unpark(&to) {
             let control = self.swarm.behaviour().streams.new_control();
             self.spawn_helper(frames::write_frames(to, control, queue, Arc::clone(&self.counters)));
+        }
+    }
+
+    /// Handles a reader's message, and those that wait behind it.
+    fn take_inbound(&mut self, first: Inbound) {
+        self.on_inbound(first);
+        for _ in 0..self.channels.inbound.len() {
+            if !self.reads_frames() {
+                return;
+            }
+            let Ok(next) = self.channels.inbound.try_recv() else { return };
+            self.on_inbound(next);
         }
     }
 
