@@ -198,11 +198,20 @@ impl Evidence {
         {
             return gravest;
         }
-        if self.watched.needs_success && self.total.successes == 0 && self.total.errors > 0 {
-            return Verdict::NoSuccess(self.total.errors.into());
+        let failed = u64::from(self.total.errors) + self.given_up(past);
+        if self.watched.needs_success && self.total.successes == 0 && failed > 0 {
+            return Verdict::NoSuccess(failed);
         }
         let recovered_at = self.courses.iter().filter_map(|course| course.recovered_at).max();
         if recovered_at.is_some_and(|at| now < at + RECOVERY) { Verdict::Recovering } else { Verdict::Sound }
+    }
+
+    /// The requests whose clients have waited for seconds and then left. Where that was usual, they are long polls.
+    fn given_up(&self, past: &History) -> u64 {
+        if !self.watched.latency || past.has_unanswered() {
+            return 0;
+        }
+        self.total.times.unanswered().min(self.total.abandoned.into())
     }
 
     /// Of the old version, after the machine has gone back: whether it is free of the new one's fault. `None` while

@@ -132,6 +132,10 @@ impl History {
         self.latest.errors > 0 && self.latest.errors >= self.latest.successes
     }
 
+    pub(super) fn has_unanswered(&self) -> bool {
+        self.total.times.unanswered() > 0
+    }
+
     fn of_route(&self, route: RouteId) -> Outcomes {
         if route != RouteId::RARE {
             return self.routes.get(&route).copied().unwrap_or_default();

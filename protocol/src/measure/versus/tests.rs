@@ -264,3 +264,16 @@ fn a_new_path_may_take_long_once_it_has_answered() {
     let hanging = Site::after(|_| beside_shop(&[])).convicts(120, |_| beside_shop(&[(3, waiting)]));
     assert_eq!(hanging, Some(Symptom::Unanswered));
 }
+
+#[test]
+fn a_first_version_that_lets_its_few_clients_wait_in_vain_does_not_pass() {
+    let left_at_once = Outcomes { abandoned: 1, ..Outcomes::default() };
+    let mut waited = left_at_once;
+    waited.times.add_unanswered(1);
+    let first = || Site::after(|_| Traffic { routes: Vec::new() });
+
+    assert_eq!(first().run(1, |_| of_shop(waited)), Verdict::NoSuccess(1));
+    assert_eq!(first().run(1, |_| of_shop(left_at_once)), Verdict::Sound);
+    let mut long_polls = Site::after(|_| of_shop(timed(1, 30_000, Outcomes::default())));
+    assert_ne!(long_polls.run(1, |_| of_shop(waited)), Verdict::NoSuccess(1));
+}
