@@ -114,12 +114,12 @@ fn free_space_and_fail(component: Component, error: StageError) -> StagingError 
     error.into()
 }
 
-/// Lets the transfer find chunks in installed versions.
+/// Lets the transfer find the chunks and indexes of installed versions.
 struct SlotContent(Arc<Slots>);
 
 impl ContentLocator for SlotContent {
     fn locate(&self, digest: &Digest) -> Option<ContentLocation> {
-        let location = self.0.locate_chunk(digest)?;
+        let location = self.0.locate_blob(digest)?;
         Some(ContentLocation {
             path: location.path,
             offset: location.offset,

@@ -213,6 +213,16 @@ impl Component {
             .map_err(SlotError::disk("read", &path))
     }
 
+    /// Finds the file with a tree's encoding, if a complete slot holds that tree.
+    pub(super) fn locate_index(&self, tree: &Digest) -> Option<ChunkLocation> {
+        if !self.has(tree) {
+            return None;
+        }
+        let path = self.0.layout.index(&short_name(tree));
+        let bytes = u32::try_from(path.metadata().ok()?.len()).ok()?;
+        Some(ChunkLocation { path, offset: 0, bytes })
+    }
+
     /// Finds a chunk in any complete slot.
     #[must_use]
     pub fn locate_chunk(&self, digest: &Digest) -> Option<ChunkLocation> {

@@ -106,6 +106,13 @@ impl Slots {
         self.opened().iter().find_map(|component| component.locate_chunk(digest))
     }
 
+    /// Finds a chunk or a tree's index: all that another machine needs to build a version that is here.
+    #[must_use]
+    pub fn locate_blob(&self, digest: &Digest) -> Option<ChunkLocation> {
+        let index = || self.opened().iter().find_map(|component| component.locate_index(digest));
+        self.locate_chunk(digest).or_else(index)
+    }
+
     /// A chunk's bytes from any slot of any component opened so far, verified.
     #[must_use]
     pub fn read_chunk(&self, digest: &Digest) -> Option<Vec<u8>> {

@@ -198,3 +198,18 @@ fn private_modes_are_staged_and_restored() {
     let slot = next.stage_by_delta(&component, &version.digest, &next.delta_from(&version)).unwrap().path;
     assert_eq!(fs::metadata(slot.join("keys/server")).unwrap().permissions().mode() & 0o7777, 0o600);
 }
+
+/// The store drops the index of a release that was replaced. A rollback to other machines must still find it.
+#[test]
+fn a_slot_offers_its_index_beside_its_chunks() {
+    let dir = tempdir().unwrap();
+    let slots = Slots::open(&dir.path().join("components")).unwrap();
+    let version = Version::numbered(1);
+    version.stage_by_chunks(&slots.component("web").unwrap()).unwrap();
+
+    let index = slots.locate_blob(&version.digest).unwrap();
+    assert_eq!(fs::read(index.path).unwrap(), version.index);
+    assert_eq!(index.bytes as usize, version.index.len());
+    assert!(version.chunks.keys().all(|chunk| slots.locate_blob(chunk).is_some()));
+    assert!(slots.locate_blob(&Version::numbered(2).digest).is_none());
+}
