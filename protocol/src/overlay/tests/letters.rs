@@ -164,8 +164,14 @@ fn a_letter_that_is_forgotten_for_lack_of_room_stays_refused() {
 fn waiting_frames_and_lookups_are_bounded_and_expire() {
     let Pair { members, ends: [mut overlay, _], now, mut dice, .. } = Pair::new();
     let room = 2 * MESSAGE_MAX / TUNNEL_FRAME_MAX;
-    for to in members[RELAY + 1..].iter().cycle().take(room + 10) {
-        overlay.send(now, *to, Channel::Core, vec![0; TUNNEL_FRAME_MAX]);
+    for (number, to) in members[RELAY + 1..].iter().cycle().take(room + 10).enumerate() {
+        let mut frame = number.to_le_bytes().to_vec();
+        frame.resize(TUNNEL_FRAME_MAX, 0);
+        if number == 0 {
+            // A repeat takes no room.
+            overlay.send(now, *to, Channel::Core, frame.clone());
+        }
+        overlay.send(now, *to, Channel::Core, frame);
     }
     assert_eq!(overlay.counters().frames_dropped, 10);
     overlay.take_actions();
