@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::Node;
 use super::outbox::Outbox;
 use super::record::Record;
+use super::rollout::Rollout;
 use super::writes::AfterWrite;
 use crate::bounds::{BEACON_IDLE, DOWN_AFTER_MIN, FRESH_PERIODS, PENDING_MAX};
 use crate::committee::Committee;
@@ -109,6 +110,15 @@ impl Node {
         }
     }
 
+    /// A crash may have lost the vote that ended a trial. Once that is overdue, the member's beacon decides.
+    fn members_on_trial<'a>(&'a self, rollout: &'a Rollout) -> impl Iterator<Item = &'a NodeId> {
+        rollout.view.trying().filter_map(|rank| {
+            let member = rollout.roster.members.get(rank)?;
+            let is_over = rollout.view.has_outlasted_trial(rank) && self.is_well_without(member, rollout);
+            if is_over { None } else { Some(member) }
+        })
+    }
+
     /// Empty in a large fleet, where a grantor hears only from some.
     pub(super) fn absent_members(&self, now: Time) -> Vec<Absent> {
         let Some((_, census)) = self.trust.newest_census().filter(|_| !self.is_large()) else {
@@ -119,11 +129,8 @@ impl Node {
             for_all.map(|rollout| rollout.manifest.plan.beacon_period()).min().unwrap_or(BEACON_IDLE);
         let silence = period.times(FRESH_PERIODS).max(DOWN_AFTER_MIN);
         // Also under a budget: a machine that was off for long resumes its trial after its lease has run out.
-        let on_trial: BTreeSet<&NodeId> = self
-            .rollouts
-            .unfinished()
-            .flat_map(|rollout| rollout.view.trying().filter_map(|rank| rollout.roster.members.get(rank)))
-            .collect();
+        let on_trial: BTreeSet<&NodeId> =
+            self.rollouts.unfinished().flat_map(|rollout| self.members_on_trial(rollout)).collect();
         let absent = census.always_on().filter_map(|member| {
             let is_silent = member.node != self.me
                 && self.freshness.last(&member.node).is_none_or(|at| now >= at + silence);

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::Node;
+use super::rollout::Rollout;
 use crate::bounds::{BEACON_ACTIVE_MAX, COMPONENTS_MAX};
-use crate::facts::{Beacon, BeaconInstalled, RolloutId};
+use crate::facts::{Beacon, BeaconInstalled, RolloutId, Statement};
 use crate::identity::NodeId;
 use crate::trust::names::ComponentName;
 
@@ -49,6 +50,16 @@ impl Node {
     /// Everything that the beacon's author is known to run.
     pub(super) fn installed_at(&self, beacon: &Beacon) -> Vec<BeaconInstalled> {
         self.installed_elsewhere.0.get(&beacon.node).map_or(&beacon.installed, |(_, all)| all).clone()
+    }
+
+    /// Whether the member's newest beacon shows another release of the rollout's component, and that is healthy.
+    pub(super) fn is_well_without(&self, member: &NodeId, rollout: &Rollout) -> bool {
+        let newest = self.newest_beacon(member, |_| true).map(|fact| &fact.statement);
+        let Some(Statement::Beacon(beacon)) = newest else { return false };
+        self.installed_at(beacon).iter().any(|installed| {
+            let is_of_component = self.component_of(installed.rollout) == Some(&rollout.manifest.component);
+            is_of_component && installed.rollout != rollout.id && installed.healthy
+        })
     }
 
     fn component_of(&self, rollout: RolloutId) -> Option<&ComponentName> {

@@ -325,6 +325,11 @@ impl View {
             .map(|(rank, _)| rank)
     }
 
+    /// Whether a member that says so has said it for longer than any trial takes.
+    pub fn has_outlasted_trial(&self, rank: usize) -> bool {
+        self.members.get(rank).copied().flatten().is_some_and(|seen| seen.counted == MemberClass::Doubt)
+    }
+
     /// How many of the silent ranks may be silent because their zone is out, and when the clock alone will change that.
     fn doubted(&mut self, context: &ViewContext<'_>) -> (u32, Option<Span>) {
         let mut silent = BTreeMap::new();
