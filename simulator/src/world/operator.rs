@@ -95,7 +95,11 @@ impl World {
 
     /// Submits a fact to the first running machine from `first` on, or queues it until there is one.
     pub(super) fn submit(&mut self, first: u32, fact: SignedFact, bytes_of: Option<RolloutId>) {
-        let Some(node) = self.machine_for_command(first, &fact).or_else(|| self.first_running(first)) else {
+        let mut chosen = self.machine_for_command(first, &fact);
+        if chosen.is_none() && !self.must_wait_to_resume(&fact) {
+            chosen = self.first_running(first);
+        }
+        let Some(node) = chosen else {
             self.submissions.push(Submission { at: self.now, node: first, boot: None, fact, bytes_of });
             return;
         };
@@ -125,6 +129,13 @@ impl World {
                 self.submissions.push(submission);
             }
         }
+    }
+
+    /// An operator whose resume is refused tries again, since a machine that is off may know of the pause.
+    fn must_wait_to_resume(&self, fact: &SignedFact) -> bool {
+        let Ok((_, Statement::Command(command))) = Fact::read_body(&fact.body, None) else { return false };
+        matches!(command.instruction, Instruction::Flow { pause: false, .. })
+            && self.machines.iter().any(|machine| !machine.is_on())
     }
 
     /// Finds a machine that knows the command's rollout; any other would reject it.
