@@ -62,7 +62,9 @@ impl Node {
             let context = rollout.view_context(self.me, now);
             let (mut ranks, rank) =
                 rollout.view.missed(&context, rollout.inquiry.rank, INQUIRY_RANKS_SCANNED);
-            if let Some(panel) = rollout.panel.as_ref().filter(|_| rollout.only_jury_counts()) {
+            if rollout.only_jury_counts()
+                && let Some(panel) = &rollout.panel
+            {
                 let space = INQUIRY_RANKS_MAX.saturating_sub(ranks.len());
                 ranks.extend(panel.overdue(&rollout.roster, now).take(space));
                 ranks.sort_unstable();
@@ -141,13 +143,15 @@ impl Node {
         let ranks = ranks.iter().filter_map(|rank| usize::try_from(*rank).ok());
         let members: Vec<(usize, NodeId)> =
             ranks.filter_map(|rank| Some((rank, *tracked.roster.members.get(rank)?))).collect();
-        let votes =
-            members.iter().map(|(_, node)| Key::Vote(rollout, *node)).filter(|_| tracked.only_jury_counts());
+        let mut facts = Vec::new();
+        if tracked.only_jury_counts() {
+            let votes = members.iter().filter_map(|(_, node)| self.registers.get(&Key::Vote(rollout, *node)));
+            facts.extend(votes.cloned());
+        }
         let alive = recently_heard(tracked, now, seats, &members);
-        let votes = votes.filter_map(|key| self.registers.get(&key));
         let others = alive.into_iter().filter(|node| *node != self.me);
         let beacons = others.filter_map(|node| self.newest_beacon(&node, |needs| needs <= tracked.needs));
-        let facts: Vec<_> = votes.chain(beacons).cloned().collect();
+        facts.extend(beacons.cloned());
         send_facts(from, &facts, false, false, out);
     }
 }

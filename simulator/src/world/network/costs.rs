@@ -60,7 +60,7 @@ impl World {
             spent.links = links as u64;
             spent.close_second(is_rolling);
             total += spent.bytes;
-            let overlay = host.active_overlay().filter(|_| !self.faults.is_frozen(node));
+            let overlay = if self.faults.is_frozen(node) { None } else { host.active_overlay() };
             let usage = Usage {
                 spent,
                 kept_links: overlay.map(|overlay| overlay.kept_links().count()),
