@@ -33,8 +33,8 @@ pub(crate) const CALLS_AT_ONCE: usize = 24;
 /// How long after its start an agent may still be linking to the members.
 const LINKING_TIME: Duration = Duration::from_secs(10);
 const REPORTS_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// By then a call to a dead machine has failed.
-const REPORTS_STALLED_AFTER: Duration = Duration::from_secs(9);
+/// By then both calls to a dead machine have failed.
+const REPORTS_STALLED_AFTER: Duration = Duration::from_secs(12);
 
 /// A running agent.
 pub struct Daemon {
