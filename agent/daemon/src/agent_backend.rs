@@ -22,7 +22,7 @@ use groundswell_config::{ComponentConfig, Config};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::node::InputVerdict;
+use groundswell_protocol::node::{InputVerdict, Status};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_running::service::RunAs;
 use tokio::io::AsyncRead;
@@ -36,7 +36,7 @@ use crate::imports::Imports;
 use crate::mailbox::{Mailbox, Request};
 use crate::maintenance::{self, RunResult};
 use crate::orders::{self, Orders};
-use crate::peers::Peers;
+use crate::peers::{Peers, SMALL_FLEET_MAX};
 use crate::replicas::complete_placement;
 use crate::reporting::Outputs;
 use crate::staging::was_built;
@@ -199,6 +199,20 @@ impl Backend for AgentBackend {
     }
 }
 
+/// Returns what is kept of the first status for the agent's whole life.
+pub(crate) fn fallback_from(mut status: AgentStatus) -> AgentStatus {
+    drop_long_lists(&mut status.node);
+    status
+}
+
+/// Leaves the status of a large fleet without members and rollouts, like that of an agent which has yet to be admitted.
+fn drop_long_lists(status: &mut Status) {
+    if status.members.len() > SMALL_FLEET_MAX {
+        status.members = Vec::new();
+        status.rollouts = Vec::new();
+    }
+}
+
 /// Reads the configuration again, and refuses it if a component, a job or a receiver could not work on this machine.
 fn read_checked_config(path: &Path) -> Result<Box<Config>, String> {
     let config = Config::read(path).map_err(|error| error.to_string())?;
@@ -239,4 +253,21 @@ async fn check_users_exist(config: &Config) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_release::sample;
+
+    use super::*;
+
+    #[test]
+    fn the_fallback_status_does_not_grow_with_a_large_fleet() {
+        for (members, kept) in [(SMALL_FLEET_MAX, SMALL_FLEET_MAX), (1_000, 0)] {
+            let mut status = sample::status(Vec::new());
+            status.members = vec![status.members[0].clone(); members];
+            drop_long_lists(&mut status);
+            assert_eq!(status.members.capacity(), kept);
+        }
+    }
 }

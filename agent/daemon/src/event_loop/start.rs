@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::{Agent, BackgroundTasks, Inboxes, SharedParts};
-use crate::agent_backend::AgentBackend;
+use crate::agent_backend::{AgentBackend, fallback_from};
 use crate::blobs::Blobs;
 use crate::busy::Busy;
 use crate::calls::CallServer;
@@ -218,7 +218,7 @@ fn backend(agent: &Agent, config_path: &Path, mailbox: Mailbox) -> AgentBackend 
         storage: Storage { data: config.data.clone(), slots: Arc::clone(&staging.content.slots) },
         config_path: config_path.to_owned(),
         is_device: shared.membership.is_device,
-        fallback_status: agent.status(),
+        fallback_status: fallback_from(agent.status()),
         mailbox,
     }
 }
