@@ -180,10 +180,12 @@ pub(crate) fn command<A>(
     what: &str,
     context: &Context,
 ) -> Result<Obey<A>, CliError> {
+    check_agent(machine, &daemon.status()?.node, what)?;
     explained_command(daemon, machine, order, "", what, &context.keys(RoleName::Operator)?)
 }
 
-/// Signs like [`command`], and adds a reason for the history unless that is empty.
+/// Signs like [`command`], and adds a reason for the history unless that is empty. The caller must have called
+/// [`check_agent`], since a status for each of many machines would be costly.
 pub(crate) fn explained_command<A>(
     daemon: &Daemon,
     machine: &Machine,
@@ -192,7 +194,6 @@ pub(crate) fn explained_command<A>(
     what: &str,
     keys: &[AnySigner],
 ) -> Result<Obey<A>, CliError> {
-    check_agent(machine, &daemon.status()?.node, what)?;
     let signers = choose_signers(daemon.bundle()?.newest_policy(), RoleName::Operator, keys, what)?;
     let permit = Permit { node: machine.node, challenge: challenge(daemon, machine, what)?, order };
     let signed = if reason.is_empty() {

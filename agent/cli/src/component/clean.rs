@@ -75,8 +75,10 @@ fn clean_member(
 ) -> Result<CleanReport, CliError> {
     let daemon = context.daemon()?;
     let keys = context.keys(RoleName::Operator)?;
-    let machine = orders::find_member(machine, &daemon.status()?.node, context)?;
+    let status = daemon.status()?.node;
+    let machine = orders::find_member(machine, &status, context)?;
     let what = format!("cannot clean {machine}");
+    orders::check_agent(&machine, &status, &what)?;
     let request =
         orders::explained_command(&daemon, &machine, Order::Clean { request }, reason, &what, &keys)?;
 

@@ -62,6 +62,7 @@ pub(super) fn run(args: &TaskArgs, context: &Context) -> Result<CommandOutput, C
     let what = format!("cannot run the task {} on {machine}", args.task);
     let order = Order::Task { component: args.component.clone(), name: args.task.clone() };
     let keys = context.keys(RoleName::Operator)?;
+    orders::check_agent(&machine, &status, &what)?;
     let request = orders::explained_command(&daemon, &machine, order, &args.reason.reason, &what, &keys)?;
     let effects = of_task(&args.component, &args.task, &machine.node, &context.wording(&status));
     orders::announce(&effects, context);
