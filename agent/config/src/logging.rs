@@ -9,6 +9,10 @@ use groundswell_release::nearest::nearest;
 use serde::Deserialize;
 use tracing_subscriber::EnvFilter;
 
+/// Gossipsub warns of each fact that is gossiped a second time, which the core does on purpose. Quinn warns of a peer's
+/// old address token, and then connects without it.
+const QUIET_LIBRARIES: &str = "libp2p_gossipsub=error,libp2p_mdns=warn,quinn_proto::bloom_token_log=error";
+
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 
 /// How a log line is written.
@@ -68,9 +72,7 @@ pub fn filter(level: &str) -> Result<EnvFilter, LogSetupError> {
         return Err(bad("it is empty".to_owned()));
     }
     let directives = with_current_module_names(&normalise_filter(level).map_err(bad)?);
-    // The overlay warns of each fact that is gossiped a second time, which the core does on purpose.
-    EnvFilter::try_new(format!("libp2p_gossipsub=error,libp2p_mdns=warn,{directives}"))
-        .map_err(|error| bad(error.to_string()))
+    EnvFilter::try_new(format!("{QUIET_LIBRARIES},{directives}")).map_err(|error| bad(error.to_string()))
 }
 
 /// Up to version 0.2 the agent was this one crate.
@@ -241,6 +243,13 @@ mod tests {
         let error = filter("info,=?").unwrap_err().to_string();
         assert!(error.contains("groundswell=debug"), "{error}");
         assert!(filter("").is_err());
+    }
+
+    #[test]
+    fn warnings_of_old_quic_tokens_are_left_out_unless_asked_for() {
+        let asked = "quinn_proto::bloom_token_log=warn";
+        assert!(filter("info").unwrap().to_string().contains("quinn_proto::bloom_token_log=error"));
+        assert!(filter(asked).unwrap().to_string().contains(asked));
     }
 
     #[test]
