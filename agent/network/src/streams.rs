@@ -15,7 +15,7 @@ pub struct LinkStreams(pub Link);
 
 impl Streams for LinkStreams {
     async fn open(&self, peer: NodeId) -> io::Result<PieceStream> {
-        Ok(Box::new(self.0.open_pieces(peer).await?))
+        Ok(Box::new(self.0.open_pieces(peer).await?.resumable()))
     }
 
     fn is_distant(&self, peer: &NodeId) -> bool {
@@ -28,7 +28,7 @@ pub fn opened_by_peers(mut incoming: IncomingPieces) -> mpsc::Receiver<(NodeId, 
     let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(async move {
         while let Some((peer, stream)) = incoming.recv().await {
-            let stream: PieceStream = Box::new(stream);
+            let stream: PieceStream = Box::new(stream.resumable());
             if sender.send((peer, stream)).await.is_err() {
                 return;
             }

@@ -5,7 +5,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use futures::StreamExt as _;
 use groundswell_config::addresses::node_of;
@@ -28,12 +28,18 @@ pub type IncomingPieces = mpsc::Receiver<(NodeId, PieceStream)>;
 /// A stream of piece traffic with one peer. Closing it or dropping it ends only this stream.
 pub struct PieceStream {
     stream: Compat<Stream>,
-    _in_use: InUse,
+    in_use: InUse,
 }
 
 impl PieceStream {
     pub(super) fn new(stream: Stream, in_use: InUse) -> Self {
-        Self { stream: stream.compat(), _in_use: in_use }
+        Self { stream: stream.compat(), in_use }
+    }
+
+    /// Lets a full node close this stream's link while no bytes flow. Its user must be able to go on over a new stream.
+    pub(crate) fn resumable(mut self) -> Self {
+        self.in_use.mark_resumable();
+        self
     }
 }
 
@@ -49,13 +55,17 @@ impl AsyncRead for PieceStream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(cx, buf)
+        let outcome = ready!(Pin::new(&mut self.stream).poll_read(cx, buf));
+        self.in_use.note_bytes();
+        Poll::Ready(outcome)
     }
 }
 
 impl AsyncWrite for PieceStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, buf)
+        let outcome = ready!(Pin::new(&mut self.stream).poll_write(cx, buf));
+        self.in_use.note_bytes();
+        Poll::Ready(outcome)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

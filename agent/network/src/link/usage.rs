@@ -8,7 +8,11 @@ use groundswell_protocol::identity::NodeId;
 
 struct Streams {
     open: usize,
+    /// Those of the open streams whose work goes on over another if they are cut.
+    resumable: usize,
     last_change: Instant,
+    /// When a resumable stream last carried bytes.
+    last_bytes: Instant,
 }
 
 /// Counts the open streams with each node. Clones share the counts.
@@ -19,6 +23,7 @@ pub(super) struct Usage(Arc<Mutex<BTreeMap<NodeId, Streams>>>);
 pub(super) struct InUse {
     usage: Usage,
     node: NodeId,
+    is_resumable: bool,
 }
 
 impl Usage {
@@ -29,14 +34,23 @@ impl Usage {
     /// Counts one more stream with `node`, until the guard is dropped.
     pub(super) fn begin(&self, node: NodeId) -> InUse {
         let mut by_node = self.by_node();
-        let streams = by_node.entry(node).or_insert(Streams { open: 0, last_change: Instant::now() });
+        let now = Instant::now();
+        let unused = Streams { open: 0, resumable: 0, last_change: now, last_bytes: now };
+        let streams = by_node.entry(node).or_insert(unused);
         streams.open += 1;
-        InUse { usage: self.clone(), node }
+        InUse { usage: self.clone(), node, is_resumable: false }
     }
 
     /// Whether a stream with the node is open, or has ended `within` that time.
     pub(super) fn was_used_within(&self, node: &NodeId, within: Duration, now: Instant) -> bool {
         self.by_node().get(node).is_some_and(|streams| streams.open > 0 || now < streams.last_change + within)
+    }
+
+    /// Whether closing the link would cut a call, a circuit, or a transfer that has carried bytes `within` that time.
+    pub(super) fn is_busy(&self, node: &NodeId, within: Duration, now: Instant) -> bool {
+        let by_node = self.by_node();
+        let Some(streams) = by_node.get(node) else { return false };
+        streams.open > streams.resumable || now < streams.last_bytes.max(streams.last_change) + within
     }
 
     /// Returns the nodes, sorted, with a stream that is open or has ended `within` that time, and forgets the others.
@@ -47,10 +61,56 @@ impl Usage {
     }
 }
 
+impl InUse {
+    pub(super) fn mark_resumable(&mut self) {
+        if self.is_resumable {
+            return;
+        }
+        self.is_resumable = true;
+        if let Some(streams) = self.usage.by_node().get_mut(&self.node) {
+            streams.resumable += 1;
+            streams.last_bytes = Instant::now();
+        }
+    }
+
+    pub(super) fn note_bytes(&self) {
+        if self.is_resumable
+            && let Some(streams) = self.usage.by_node().get_mut(&self.node)
+        {
+            streams.last_bytes = Instant::now();
+        }
+    }
+}
+
 impl Drop for InUse {
     fn drop(&mut self) {
         if let Some(streams) = self.usage.by_node().get_mut(&self.node) {
-            *streams = Streams { open: streams.open - 1, last_change: Instant::now() };
+            streams.open -= 1;
+            streams.resumable -= usize::from(self.is_resumable);
+            streams.last_change = Instant::now();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::identity::PublicKey;
+
+    use super::*;
+
+    #[test]
+    fn a_silent_call_keeps_its_link_busy_and_a_silent_transfer_does_not() {
+        let node = PublicKey([1; 32]);
+        let within = Duration::from_secs(2);
+        let usage = Usage::default();
+        let mut transfer = usage.begin(node);
+        transfer.mark_resumable();
+        let later = Instant::now() + within;
+        assert!(!usage.is_busy(&node, within, later));
+
+        let call = usage.begin(node);
+        assert!(usage.is_busy(&node, within, later));
+        drop(call);
+        assert!(!usage.is_busy(&node, within, Instant::now() + within));
     }
 }

@@ -27,6 +27,7 @@ impl SwarmTask {
         let surplus = |node: &NodeId| {
             (
                 !self.usage.was_used_within(node, GRACE, now),
+                !self.usage.is_busy(node, GRACE, now),
                 self.is_guest(node),
                 self.frames_idle_for(node, now),
             )
@@ -44,22 +45,44 @@ impl SwarmTask {
             self.close_idle_spare(now);
         }
         // The rest is for links that others open.
-        self.mesh_links() + expected < links_max - links_max / 16
+        let limit = links_max - links_max / 16;
+        if self.mesh_links() >= limit {
+            self.close_waiting_spare(now);
+        }
+        self.mesh_links() + expected < limit
+    }
+
+    /// The links that neither end needs, apart from their streams.
+    fn spare_links(&self) -> Vec<NodeId> {
+        let linked = self.connections.nodes();
+        if !self.overlay.is_active() {
+            return linked.filter(|node| self.on_demand.contains(node)).collect();
+        }
+        let kept = self.overlay.kept_links();
+        linked.filter(|node| self.is_meshed(node) && !kept.contains(node)).collect()
+    }
+
+    /// Closes a spare link on which transfers only wait. A fetch holds its streams until it ends, also those with peers
+    /// that have nothing, and so could keep itself from ever dialling the peer that has the files.
+    fn close_waiting_spare(&mut self, now: Instant) {
+        let only_waits = |node: &NodeId| {
+            !self.usage.is_busy(node, GRACE, now) && self.connections.all_older_than(node, GRACE, now)
+        };
+        let waiting = self.spare_links().into_iter().filter(only_waits);
+        let Some(node) = waiting.max_by_key(|node| self.frames_idle_for(node, now)) else { return };
+        self.counters.links_evicted.add_one();
+        self.drop_link(node);
     }
 
     /// Closes a link that neither end needs and no stream uses. Returns whether there was one.
     fn close_idle_spare(&mut self, now: Instant) -> bool {
-        let kept = self.overlay.kept_links();
-        let is_active = self.overlay.is_active();
-        let is_idle_spare = |node: &NodeId| {
-            let is_own = self.on_demand.contains(node);
-            let is_spare = if is_active { self.is_meshed(node) && !kept.contains(node) } else { is_own };
+        let is_idle = |node: &NodeId| {
             if self.usage.was_used_within(node, GRACE, now) {
-                return is_spare && is_own && !self.usage.was_used_within(node, CALL_LINGER, now);
+                return self.on_demand.contains(node) && !self.usage.was_used_within(node, CALL_LINGER, now);
             }
-            is_spare && self.connections.all_older_than(node, GRACE, now)
+            self.connections.all_older_than(node, GRACE, now)
         };
-        let idle = self.connections.nodes().filter(is_idle_spare);
+        let idle = self.spare_links().into_iter().filter(is_idle);
         let Some(node) = idle.max_by_key(|node| self.frames_idle_for(node, now)) else { return false };
         self.drop_link(node);
         true

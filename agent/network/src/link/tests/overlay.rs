@@ -1,10 +1,13 @@
 //! Fleets that are too large for a full mesh, over the memory transport.
 
 use futures::StreamExt as _;
+use groundswell_protocol::bounds::TUNNEL_FRAME_MAX;
 use groundswell_protocol::overlay::message::{Cargo, Message, Packet};
 use libp2p::multiaddr::Protocol;
 
 use super::*;
+use crate::streams::{LinkStreams, opened_by_peers};
+use crate::transfer::{self, Streams as _};
 
 fn seed_of(number: usize) -> [u8; 32] {
     *blake3::hash(&number.to_le_bytes()).as_bytes()
@@ -217,4 +220,65 @@ async fn a_crowd_enters_by_one_peer_and_is_called_all_at_once() {
     let called = futures::stream::iter(&peers[1..]);
     called.for_each_concurrent(64, |peer| call_until_answered(caller, peer.link.own_node())).await;
     assert!(peers.iter().all(|peer| peer.link.notices().is_empty()));
+}
+
+/// Opens a stream as a fetch does, which tries again after a failure.
+async fn open_for_fetch(from: &TestPeer, to: &TestPeer) -> transfer::PieceStream {
+    let streams = LinkStreams(from.link.clone());
+    let opened = async {
+        loop {
+            match streams.open(to.link.own_node()).await {
+                Ok(stream) => return stream,
+                Err(error) => println!("no stream: {error}"),
+            }
+        }
+    };
+    timeout(SOON, opened).await.expect("the stream opens")
+}
+
+/// Starts a ring of six with three links each. Silent transfers take the last link of the first and the fourth machine.
+async fn ring_with_two_full_members() -> (Vec<TestPeer>, [transfer::PieceStream; 2]) {
+    let mut peers = start_ring(&plan(6, 3)).await;
+    for peer in &mut peers {
+        let mut incoming = opened_by_peers(std::mem::replace(&mut peer.pieces, mpsc::channel(1).1));
+        tokio::spawn(async move {
+            while let Some((_, mut stream)) = incoming.recv().await {
+                tokio::spawn(async move { tokio::io::copy(&mut stream, &mut tokio::io::sink()).await });
+            }
+        });
+    }
+    let is_bare_ring = || peers.iter().all(|peer| peer.link.connected().len() == 2).then_some(());
+    wait_for("the end of spare links", is_bare_ring).await;
+    let outgoing = open_for_fetch(&peers[0], &peers[2]).await;
+    let incoming = open_for_fetch(&peers[5], &peers[3]).await;
+    (peers, [outgoing, incoming])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiting_transfer_gives_its_link_up_for_pieces() {
+    let (peers, _waiting) = ring_with_two_full_members().await;
+    let _stream = open_for_fetch(&peers[0], &peers[3]).await;
+    assert!(peers.iter().all(|peer| peer.link.connected().len() <= 3));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiting_transfer_gives_its_link_up_for_a_call() {
+    let (peers, _waiting) = ring_with_two_full_members().await;
+    call_until_answered(&peers[3].link, peers[0].link.own_node()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiting_transfer_gives_its_link_up_for_a_large_frame() {
+    let (mut peers, _waiting) = ring_with_two_full_members().await;
+    let frame = vec![1; TUNNEL_FRAME_MAX + 1];
+    let arrives = async {
+        loop {
+            peers[0].link.send(peers[3].link.own_node(), frame.clone());
+            if let Ok((_, bytes)) = timeout(Duration::from_secs(1), peers[3].direct()).await {
+                return bytes;
+            }
+        }
+    };
+    let arrived = timeout(SOON, arrives).await.expect("the frame arrives");
+    assert_eq!(arrived, frame);
 }
