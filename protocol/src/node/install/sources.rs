@@ -10,13 +10,18 @@
 //! - at last any machine.
 
 use super::{Installer, Node};
-use crate::bounds::{HOLDERS_MAX, SOURCE_FAN_OUT, SOURCE_PAUSE_MAX, SOURCE_PAUSE_MIN, SOURCE_STALL};
+use crate::bounds::{
+    HOLDERS_MAX, NO_HOLDER_TIMEOUT, SOURCE_FAN_OUT, SOURCE_PAUSE_MAX, SOURCE_PAUSE_MIN, SOURCE_STALL,
+};
 use crate::facts::RolloutId;
 use crate::identity::NodeId;
 use crate::node::event::Stage;
 use crate::node::outbox::{Outbox, Work};
 use crate::time::{Span, Time};
 use crate::wire::frame::Frame;
+
+/// Unlinked members of a small fleet that are named at a time. They may have to share one free link.
+const UNLINKED_PER_TURN: usize = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct SourceSearch {
@@ -126,6 +131,21 @@ impl<O: Outbox> Installer<'_, O> {
 impl Node {
     pub(super) fn searches_sources(&self) -> bool {
         self.is_routed() && !self.is_device()
+    }
+
+    /// A few unlinked members of a small fleet, and others after each [`NO_HOLDER_TIMEOUT`]. Its mesh has gaps where
+    /// machines allow themselves few links, and no juror is told of the publisher.
+    pub(super) fn unlinked_in_turn(&self, now: Time) -> Vec<NodeId> {
+        let members = self.members.always_on();
+        if members.is_empty() || !self.is_full_mesh() || self.is_device() {
+            return Vec::new();
+        }
+        let turn = usize::try_from(now.0 / NO_HOLDER_TIMEOUT.0).unwrap_or(0) % members.len();
+        let in_turn = members.iter().copied().cycle().skip(turn * UNLINKED_PER_TURN).take(members.len());
+        in_turn
+            .filter(|node| *node != self.me && !self.links.contains(node))
+            .take(UNLINKED_PER_TURN)
+            .collect()
     }
 
     pub(in crate::node) fn handle_publishers(&mut self, from: NodeId, rollout: RolloutId, nodes: &[NodeId]) {

@@ -91,7 +91,8 @@ impl<O: Outbox> Installer<'_, O> {
         } else {
             let holders = self.node.holders(rollout);
             self.out.fetch(&work, &holders);
-            self.enter(Stage::Fetching, holders.is_empty().then(|| self.now + NO_HOLDER_TIMEOUT), "");
+            let deadline = self.may_lack_source(&holders).then(|| self.now + NO_HOLDER_TIMEOUT);
+            self.enter(Stage::Fetching, deadline, "");
         }
         self.state_mut().work = Some(work);
         self.state_mut().holders_grew = false;
@@ -155,7 +156,7 @@ impl<O: Outbox> Installer<'_, O> {
         };
     }
 
-    /// Passes new holders to the fetch. If none turns up in time it tries the linked peers: the release may have been
+    /// Passes new holders to the fetch. If none turns up in time it tries the other members: the release may have been
     /// published to a node that takes no part in it.
     pub(super) fn update_holders(&mut self) {
         if self.stand_aside() {
@@ -172,15 +173,32 @@ impl<O: Outbox> Installer<'_, O> {
             return;
         }
         let mut holders = self.node.holders(self.rollout());
-        if holders.is_empty() && timed_out {
-            let linked = self.node.links.iter().filter(|peer| !self.node.members.is_device(peer));
-            holders = linked.take(HOLDERS_MAX).copied().collect();
+        if timed_out && self.may_lack_source(&holders) {
+            if holders.is_empty() {
+                let linked = self.node.links.iter().filter(|peer| !self.node.members.is_device(peer));
+                holders = linked.take(HOLDERS_MAX).copied().collect();
+            }
+            for member in self.node.unlinked_in_turn(self.now) {
+                if !holders.contains(&member) {
+                    holders.push(member);
+                }
+            }
+            holders.truncate(HOLDERS_MAX);
             self.state_mut().deadline = Some(self.now + NO_HOLDER_TIMEOUT);
         }
         if let Some(work) = self.state().work.clone().filter(|_| grew || !holders.is_empty()) {
             mark!(HoldersGrew);
             self.out.fetch(&work, &holders);
         }
+    }
+
+    /// Whether the files may be with none of `holders`. A vote does not say which build its author has.
+    fn may_lack_source(&self, holders: &[NodeId]) -> bool {
+        if holders.is_empty() {
+            return true;
+        }
+        let has_other_builds = !self.rollout().manifest.other_builds().is_empty();
+        has_other_builds && !self.node.unlinked_in_turn(self.now).is_empty()
     }
 
     pub(in crate::node) fn handle_stored(&mut self, outcome: Result<(), DriverError>) {

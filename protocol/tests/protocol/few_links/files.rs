@@ -96,3 +96,15 @@ fn a_site_in_a_large_fleet_is_its_linked_members() {
     let fleet = large_fleet();
     assert_eq!(fleet.machines[0].node.as_ref().unwrap().site(fleet.now).1.len(), 6);
 }
+
+#[test]
+fn a_small_fleet_with_few_links_asks_every_member_while_no_holder_is_known() {
+    let mut fleet = Fleet::of(Fixtures::with_electors(8, 4));
+    fleet.network.link_distances = Some(&[1]);
+    fleet.install_first();
+    fleet.start_all();
+    fleet.fetch_ms.extend((0..8).map(|node| (node, 3_600_000)));
+    fleet.publish(0, 1, "1.0");
+    let has_asked_all = |fleet: &Fleet| (1..8).all(|source| has_asked(fleet, 0, source));
+    assert!(fleet.run_until(Span::seconds(30), has_asked_all));
+}
