@@ -36,6 +36,9 @@ const OPEN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 /// An unused outgoing stream is closed after this.
 const IDLE_TIMEOUT: Span = Span::seconds(30);
 
+/// The same while nothing is being fetched. A stream keeps its link open, even one that nothing else needs.
+const IDLE_TIMEOUT_AT_REST: Span = Span::seconds(4);
+
 /// At the stream limit, an outgoing stream that was unused for this long is closed in favour of a new one.
 const EVICTABLE_AFTER: Span = Span::seconds(1);
 
@@ -309,9 +312,10 @@ impl<S: Streams> EngineContext<S> {
         self.close_asking(peer, id)
     }
 
-    /// Closes the outgoing streams that were unused for [`IDLE_TIMEOUT`].
-    pub(super) fn close_idle(&mut self, now: Time) {
-        let idle = self.asking.iter().filter(|(_, session)| now.since(session.last_used) >= IDLE_TIMEOUT);
+    /// Closes the outgoing streams that were unused for too long.
+    pub(super) fn close_idle(&mut self, now: Time, is_fetching: bool) {
+        let timeout = if is_fetching { IDLE_TIMEOUT } else { IDLE_TIMEOUT_AT_REST };
+        let idle = self.asking.iter().filter(|(_, session)| now.since(session.last_used) >= timeout);
         let idle: Vec<(NodeId, SessionId)> = idle.map(|(peer, session)| (*peer, session.id)).collect();
         for (peer, id) in idle {
             self.close_asking(peer, id);

@@ -115,7 +115,7 @@ impl<S: Streams> Engine<S> {
         let now = self.context.clock.now();
         if now >= self.housekeeping_at {
             self.housekeeping_at = now + HOUSEKEEPING_INTERVAL;
-            self.context.close_idle(now);
+            self.context.close_idle(now, self.fetches.is_active());
             self.fetches.check_shortages(&mut self.context);
         }
     }

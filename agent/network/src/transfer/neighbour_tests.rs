@@ -49,3 +49,40 @@ async fn a_blob_flows_through_neighbours_that_were_asked_before_they_had_it() {
     line.last_mut().unwrap().stored(&[want(&blob)]).await;
     assert!(dialled.lock().unwrap().is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_small_fetch_asks_its_neighbour_again_before_it_dials_and_then_ends_its_streams() {
+    let fleet = TestFleet::new();
+    let dialled = Arc::default();
+    let bytes = content(2_000, 1);
+    let distant = node_in_line(&fleet, 9, &dialled);
+    distant.store.insert(&bytes).unwrap();
+    let mut neighbour = fleet.net.join(id(1));
+    let mut receiver = node_in_line(&fleet, 2, &dialled);
+    receiver.transfer.fetch(want(&bytes), vec![id(1)]).unwrap();
+
+    let (_, mut stream) = neighbour.recv().await.unwrap();
+    let mut requests_before_dial = 0;
+    let refer_until_closed = async {
+        while let Ok(Some(ask)) = read_message::<Ask>(&mut stream, || {}).await {
+            let answer = match ask {
+                Ask::Subscribe { blob } => {
+                    Answer::Have(Have::new(blob, 2_000, &PieceSet::all(1), Vec::new()))
+                }
+                Ask::Request { blob, piece, .. } => {
+                    if dialled.lock().unwrap().is_empty() {
+                        requests_before_dial += 1;
+                    }
+                    Answer::Refer { blob, piece, peers: vec![distant.id] }
+                }
+                _ => continue,
+            };
+            write_message(&mut stream, &answer.encode()).await.unwrap();
+            flush(&mut stream).await.unwrap();
+        }
+    };
+    // This is less than a stream may be idle during a fetch.
+    timeout(Duration::from_secs(25), refer_until_closed).await.expect("the stream ends");
+    assert!(requests_before_dial > 1);
+    receiver.stored(&[want(&bytes)]).await;
+}

@@ -18,6 +18,7 @@ use groundswell_protocol::time::{Span, Time};
 use groundswell_protocol::transfer::download::{Action, Download, DownloadEvent};
 use groundswell_protocol::transfer::locality::{INITIAL_SITE_PEERS_MAX, site_for_fetch};
 use groundswell_protocol::transfer::shortage::ShortageWatch;
+use groundswell_protocol::transfer::upload::SMALL_BYTES_MAX;
 use groundswell_protocol::transfer::wire::{Answer, Ask};
 use groundswell_protocol::transfer::{BLOB_BYTES_MAX, PIECE_BYTES, PieceHashesError, PieceSet, piece_count};
 use groundswell_protocol::trust::lane::Lane;
@@ -39,6 +40,9 @@ const CAPPED_WINDOW: Duration = Duration::from_secs(5);
 
 /// How many blobs are remembered as fetched in this run.
 const FETCHED_MAX: usize = 4096;
+
+/// How long a small fetch waits for its neighbours before it follows a referral that takes a new link.
+const NEIGHBOURS_FIRST: Span = Span::seconds(3);
 
 /// Who named a possible holder of a blob.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -302,12 +306,7 @@ impl Fetches {
         context: &mut EngineContext<S>,
     ) -> bool {
         let blob = answer.blob();
-        if let Answer::Have(have) = &mut answer
-            && let Some(running) = self.running(&blob)
-        {
-            // Each neighbour introduces its own neighbours. Outside the site they have no more to give than ours.
-            have.peers.retain(|other| !running.download.is_outside(other) || !context.is_distant(other));
-        }
+        self.omit_distant_peers(&mut answer, context);
         let payload = answer.payload_bytes();
         if payload > 0 {
             context.stats.count_download(payload, self.is_in_site(&peer));
@@ -325,6 +324,29 @@ impl Fetches {
             context.stats.count_wasted(payload);
         }
         payload > 0
+    }
+
+    /// Removes the peers from an answer that are not worth a new link.
+    fn omit_distant_peers<S: Streams>(&self, answer: &mut Answer, context: &EngineContext<S>) {
+        let blob = answer.blob();
+        let Some(running) = self.running(&blob) else { return };
+        let is_near = |peer: &NodeId| !running.download.is_outside(peer) || !context.is_distant(peer);
+        match answer {
+            // Each neighbour introduces its own neighbours. Outside the site they have no more to give than ours.
+            Answer::Have(have) => have.peers.retain(is_near),
+            // A handshake costs more than a small release does, and a busy holder soon has room again.
+            Answer::Refer { piece, peers, .. } if self.wanted_bytes <= SMALL_BYTES_MAX => {
+                if context.clock.now() >= running.progress_at + NEIGHBOURS_FIRST {
+                    return;
+                }
+                let piece = *piece;
+                peers.retain(is_near);
+                if peers.is_empty() {
+                    *answer = Answer::Busy { blob, piece };
+                }
+            }
+            _ => {}
+        }
     }
 
     /// Passes the download a message about who may fetch a piece from outside the site.
