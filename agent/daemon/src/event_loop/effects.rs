@@ -128,6 +128,10 @@ impl Agent {
             Ok(holders) => holders,
             Err(refusal) => return Some(self.staging.fetcher.fail(work.rollout, refusal.into())),
         };
+        if self.staging.fetcher.is_idle() {
+            // A large fleet's site is its linked members. The fetch would dial those whose links have just closed.
+            self.uplink.update_site(&self.node);
+        }
         let ended = self.staging.fetcher.fetch(work, self.node.lane_of(work.rollout), &holders);
         self.keep_device_links();
         ended
