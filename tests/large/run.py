@@ -4,6 +4,7 @@
     tests/large/run.py target/debug/swell --machines 40 --steps first,bad
     tests/large/run.py target/debug/swell --machines 200 --slow 1..40
     tests/large/run.py target/debug/swell --machines 1000 --slow 2..200 --one-process
+    tests/large/run.py target/dist/swell --machines 100 --steps rest,first,tenth --nomad ~/nomad/bin/nomad
 
 Times are on the fleet's clock, and 1/2/3 is the least, the median and the most for one agent. Everything runs in
 namespaces that end with this program. Needs root and iproute2, and for --slow also cc and a swell that is linked with
@@ -22,6 +23,7 @@ from pathlib import Path
 
 from fleet import Fleet
 from machines import OWN_PROCESSES, Failure
+from nomad import Nomad
 from steps import NAMES, SERVICE_ADDRESS, Steps
 
 
@@ -55,6 +57,7 @@ def parse_options() -> argparse.Namespace:
     add("--links-max", type=int, help="links_max of each agent")
     add("--released", type=os.path.abspath, help="an earlier version of the program")
     add("--released-machines", type=int, default=0, help="how many machines run that one")
+    add("--nomad", type=os.path.abspath, metavar="PROGRAM", help="then measure Nomad too, in rest, first and tenth")
     add("--settle", type=float, default=90, help="seconds before the rest begins; default: 90")
     add("--rest", type=float, default=120, help="seconds of rest; default: 120")
     add("--patience", type=float, default=300, help="seconds for anything, beyond a plan's own waits; default: 300")
@@ -70,6 +73,8 @@ def parse_options() -> argparse.Namespace:
         parser.error("--released and --released-machines need each other")
     if options.released and options.one_process:
         parser.error("released agents need processes of their own")
+    if options.nomad and not shutil.which(options.nomad):
+        parser.error(f"--nomad: {options.nomad} is not a program")
     return options
 
 
@@ -105,6 +110,15 @@ def take_steps(fleet: Fleet, steps: Steps) -> None:
             hold(fleet)
 
 
+def measure_nomad(fleet: Fleet, steps: Steps) -> None:
+    fleet.say("STEP Nomad")
+    try:
+        Nomad(fleet.options, steps.note).measure()
+    except Failure as failure:
+        fleet.say(f"FAULT: {failure}")
+        steps.faults.append(f"Nomad: {str(failure).splitlines()[0]}")
+
+
 def main() -> int:
     options = parse_options()
     enter_namespaces()
@@ -123,6 +137,8 @@ def main() -> int:
         fleet.host.close()
     steps.note("most links seen", str(fleet.most_links))
     steps.note("the whole run", f"{fleet.clock.now():.0f} s, in {time.monotonic() - began:.0f} real s")
+    if options.nomad:
+        measure_nomad(fleet, steps)
 
     print(f"\n| {options.machines} machines | measured |\n|---|---|")
     for what, figure in steps.table:
