@@ -27,6 +27,9 @@ const ENTRIES_PER_MACHINE: usize = 64;
 const ENTRIES_MIN: usize = 1 << 10;
 const FACTS_MAX: usize = 1 << 16;
 const SIGNATURES_MAX: usize = 1 << 18;
+/// Those two bounds are for every so many machines. A vote that is evicted on its way round the jury is decoded again,
+/// and jurors then keep several copies.
+const MACHINES_PER_BOUND: usize = 1 << 14;
 /// Larger direct frames do not keep their decoded form while in flight.
 const DECODED_BYTES_MAX: u64 = 1 << 10;
 /// Sampling rate for verifying signatures that the run's own nodes made.
@@ -83,7 +86,8 @@ impl CachingReader {
     /// Sizes the caches for `machines` machines.
     pub fn new(machines: usize, signature_cache: Option<Arc<SignatureCache>>) -> Arc<Self> {
         let size = machines.saturating_mul(ENTRIES_PER_MACHINE).next_power_of_two();
-        let size = |most: usize| size.clamp(ENTRIES_MIN, most);
+        let factor = machines.div_ceil(MACHINES_PER_BOUND).next_power_of_two();
+        let size = |most: usize| size.clamp(ENTRIES_MIN, most * factor);
         let caches = Caches {
             current_frame: None,
             facts: (0..size(FACTS_MAX)).map(|_| None).collect(),
@@ -242,6 +246,7 @@ impl Reader for CachingReader {
         let mut caches = self.caches();
         let index = slot(&caches.facts, first);
         caches.facts[index] = Some(Arc::clone(fact));
+        let index = slot(&caches.checked, first);
         caches.checked[index] = Some(Verification { body: fact.id, signature: *one, is_valid: true });
     }
 
@@ -273,7 +278,8 @@ mod tests {
     #[test]
     fn matches_the_production_reader_and_verifies_each_signature_once() {
         let fleet = Fleet::new(4, &Generator::new(1));
-        let reader = CachingReader::new(4, None);
+        // With so many machines, the two caches differ in size.
+        let reader = CachingReader::new(2_000, None);
         let ballot = |open| {
             let ballot = Ballot {
                 rollout: RolloutId(Digest([7; 32])),
