@@ -31,10 +31,10 @@ impl Checkers {
     /// How many machines a release allows to be unavailable there.
     fn budget(&self, rollout: RolloutId, scope: Scope<'_>) -> Option<usize> {
         let Unavailable { zone, fleet } = self.releases.get(&rollout)?.plan.unavailable;
-        let all = self.labels.iter().filter(|labels| scope.is_none_or(|zone| labels.zone == zone)).count();
+        let all = || self.labels.iter().filter(|labels| scope.is_none_or(|zone| labels.zone == zone)).count();
         Some(match if scope.is_some() { zone } else { fleet }? {
             Rung::Nodes(nodes) => nodes as usize,
-            Rung::Permille(permille) => (all * usize::from(permille) / 1000).max(1),
+            Rung::Permille(permille) => (all() * usize::from(permille) / 1000).max(1),
         })
     }
 

@@ -92,7 +92,8 @@ impl World {
         };
         self.checkers.check_progress(&view);
         let count = self.scenario.nodes;
-        let turn = u32::try_from(self.now.as_milliseconds() / 1000 % u64::from(count.max(1))).unwrap_or(0);
+        let measured = self.now.as_milliseconds() / 1000 * u64::from(MEASURED_AT_ONCE);
+        let turn = u32::try_from(measured % u64::from(count.max(1))).unwrap_or(0);
         for step in 0..count.min(MEASURED_AT_ONCE) {
             let machine = &self.machines[((turn + step) % count) as usize];
             if machine.is_on() {
