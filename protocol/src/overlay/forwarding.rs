@@ -5,10 +5,10 @@
 
 use std::collections::VecDeque;
 
-use super::Overlay;
 use super::message::{Cargo, Message, Packet, Position};
 use super::neighbours::Neighbour;
 use super::ring::{distance, position};
+use super::{Action, Overlay};
 use crate::bounds::HOPS_MAX;
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
@@ -89,6 +89,18 @@ impl Hop {
         [self.receipt_at, self.overdue_at(), self.ping_at].into_iter().flatten().min()
     }
 
+    /// Keeps the packet that was sent last.
+    fn await_receipt(&mut self, packet: Packet, overdue_at: Time) {
+        if self.is_silent() || self.unconfirmed.len() >= UNCONFIRMED_MAX {
+            return;
+        }
+        if self.unconfirmed.is_empty() {
+            // Often there is only one, and entries are large.
+            self.unconfirmed.reserve_exact(1);
+        }
+        self.unconfirmed.push_back(Unconfirmed { number: self.sent, overdue_at, packet });
+    }
+
     pub(super) fn take_unconfirmed(&mut self) -> Vec<Packet> {
         std::mem::take(&mut self.unconfirmed).into_iter().map(|unconfirmed| unconfirmed.packet).collect()
     }
@@ -115,14 +127,25 @@ impl Overlay {
         hop.sent += 1;
         hop.timed.get_or_insert((hop.sent, now));
         hop.receipt_at = None;
-        if !hop.is_silent() && hop.unconfirmed.len() < UNCONFIRMED_MAX {
-            let overdue_at = now + RECEIPT_TIMEOUT + self.lag.of_link().times(2);
-            hop.unconfirmed.push_back(Unconfirmed { number: hop.sent, overdue_at, packet: packet.clone() });
-        }
+        packet.trail.reserve_exact(1);
         packet.trail.push(position(&self.me));
         let message = Message::Packet { number: hop.sent, received: hop.received, packet };
+        self.actions.push(Action::Transmit { to: next, bytes: message.encode() });
+        // Taking the packet back spares each hop a copy.
+        if let Message::Packet { mut packet, .. } = message {
+            packet.trail.pop();
+            hop.await_receipt(packet, now + RECEIPT_TIMEOUT + self.lag.of_link().times(2));
+        }
         self.counters.relayed += u64::from(!is_own);
-        self.transmit(next, &message);
+        self.schedule_hop(&next);
+    }
+
+    /// Call after anything that may have brought a hop's deadline forward.
+    pub(super) fn schedule_hop(&mut self, node: &NodeId) {
+        let Some(at) = self.neighbours.get(node).and_then(|neighbour| neighbour.hop.deadline()) else {
+            return;
+        };
+        self.check_hops_at = Some(self.check_hops_at.map_or(at, |planned| planned.min(at)));
     }
 
     fn ends_here(&self, packet: &Packet) -> bool {
@@ -169,6 +192,9 @@ impl Overlay {
             packet.route.clear();
             return Some(*node);
         }
+        if packet.route.is_empty() {
+            return None;
+        }
         let place_on_route = |node: &NodeId| packet.route.iter().position(|stop| *stop == position(node));
         let heard = self.unvisited(packet).filter(|(_, neighbour)| !neighbour.hop.is_silent());
         let (place, node) = heard.filter_map(|(node, _)| Some((place_on_route(node)?, *node))).max()?;
@@ -182,18 +208,15 @@ impl Overlay {
         let rank = |(node, neighbour): (&NodeId, &Neighbour)| {
             (neighbour.hop.is_silent(), !neighbour.is_reachable(), distance(position(node), packet.to), *node)
         };
-        let mut ranked: Vec<_> = self.unvisited(packet).map(rank).collect();
-        ranked.sort_unstable();
-        let sound =
-            ranked.iter().filter(|(is_silent, is_unreachable, ..)| !is_silent && !is_unreachable).count();
-        let choice = if !packet.detours {
-            0
-        } else if packet.trail.is_empty() {
-            self.draw(sound)
+        let (_, _, remaining, node) = if packet.detours {
+            let mut ranked: Vec<_> = self.unvisited(packet).map(rank).collect();
+            ranked.sort_unstable();
+            let sound =
+                ranked.iter().filter(|(is_silent, is_unreachable, ..)| !is_silent && !is_unreachable).count();
+            *ranked.get(self.draw_detour(packet, sound))?
         } else {
-            usize::from(sound > 1 && packet.cargo != Cargo::Search && self.draw(DETOUR_ODDS) == 0)
+            self.unvisited(packet).map(rank).min()?
         };
-        let (_, _, remaining, node) = *ranked.get(choice)?;
         // The sender does not count, since a detour leads away from it on purpose.
         if let Some(relays) = packet.trail.get(1..) {
             let own = position(&self.me);
@@ -201,6 +224,14 @@ impl Overlay {
             packet.strays = packet.strays.checked_sub(was_nearer.into())?;
         }
         Some(node)
+    }
+
+    /// Returns a place among the neighbours, of which the best `sound` are heard and reachable.
+    fn draw_detour(&mut self, packet: &Packet, sound: usize) -> usize {
+        if packet.trail.is_empty() {
+            return self.draw(sound);
+        }
+        usize::from(sound > 1 && packet.cargo != Cargo::Search && self.draw(DETOUR_ODDS) == 0)
     }
 
     pub(super) fn owe_receipt(&mut self, now: Time, to: &NodeId, number: Option<u64>) {
@@ -224,6 +255,9 @@ impl Overlay {
 
     /// Sends the receipts that are due, and gives up on the neighbours whose own are overdue.
     pub(super) fn check_hops(&mut self, now: Time) {
+        if self.check_hops_at.is_none_or(|at| now < at) {
+            return;
+        }
         let mut messages = Vec::new();
         let mut lost = Vec::new();
         for (node, Neighbour { hop, .. }) in self.neighbours.iter_mut() {
@@ -236,6 +270,7 @@ impl Overlay {
                 messages.push((*node, Message::Ping));
             }
         }
+        self.check_hops_at = self.neighbours.values().filter_map(|neighbour| neighbour.hop.deadline()).min();
         for (node, message) in messages {
             self.transmit(node, &message);
         }

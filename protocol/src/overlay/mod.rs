@@ -135,6 +135,8 @@ pub struct Overlay {
     lag: Lag,
     ring: Ring,
     neighbours: SmallMap<NodeId, Neighbour>,
+    /// No hop's deadline is earlier. It spares each packet a look at all neighbours.
+    check_hops_at: Option<Time>,
     linking: Linking,
     lookups: Lookups,
     tunnels: Tunnels,
@@ -156,6 +158,7 @@ impl Overlay {
             lag: Lag::default(),
             ring: Ring::default(),
             neighbours: SmallMap::default(),
+            check_hops_at: None,
             linking: Linking::default(),
             lookups: Lookups::default(),
             tunnels: Tunnels::new(Generator::new(entropy, "overlay run").draw()),
@@ -257,6 +260,7 @@ impl Overlay {
                 self.actions.push(Action::Deliver { from, channel, bytes });
             }
         }
+        self.schedule_hop(&from);
     }
 
     /// Does what is due. It may be called at any time.
@@ -270,14 +274,14 @@ impl Overlay {
 
     /// When to call [`Self::wake`]. Every other call may change it.
     pub fn deadline(&self) -> Option<Time> {
-        let hops = self.neighbours.values().filter_map(|neighbour| neighbour.hop.deadline());
-        let others = [
+        let all = [
+            self.check_hops_at,
             self.linking.deadline(),
             self.lookups.deadline(),
             self.survey.deadline(),
             self.tunnels.deadline(),
         ];
-        hops.chain(others.into_iter().flatten()).min()
+        all.into_iter().flatten().min()
     }
 
     pub fn take_actions(&mut self) -> Vec<Action> {
