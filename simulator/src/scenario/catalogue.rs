@@ -79,6 +79,7 @@ shipped![
     "migration",
     "few-links",
     "lost-tenth",
+    "ordeal",
     "lying-relays",
     "released-agents",
 ];
@@ -129,5 +130,6 @@ pub fn release(version: &str, sequence: u64) -> ReleaseSpec {
         checks: std::collections::BTreeMap::new(),
         replicas: None,
         expect: None,
+        exposed_max: None,
     }
 }

@@ -78,6 +78,9 @@ pub struct ReleaseSpec {
     /// How it must end, as the goal's release must.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect: Option<Expect>,
+    /// At most so many machines may ever run it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exposed_max: Option<u32>,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]

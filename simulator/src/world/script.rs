@@ -222,6 +222,7 @@ impl World {
     fn end(&mut self) {
         self.over = true;
         self.check_ending();
+        self.check_exposure();
         if self.settled_at.is_some() {
             self.check_idle();
         } else if !self.has_safety_violation() {
@@ -273,6 +274,18 @@ impl World {
         self.impossible = unclear;
         for (property, what) in violations {
             self.checkers.record_violation(self.now, property, None, what);
+        }
+    }
+
+    fn check_exposure(&mut self) {
+        for release in &self.releases {
+            let Some(most) = release.spec.exposed_max else { continue };
+            let exposed = self.ran.get(&release.tree).map_or(0, std::collections::BTreeSet::len);
+            if exposed > most as usize {
+                let what =
+                    format!("{exposed} machines ran {}; the scenario allows {most}", release.spec.version);
+                self.checkers.record_violation(self.now, Property::L3, None, what);
+            }
         }
     }
 

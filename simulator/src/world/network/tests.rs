@@ -1,6 +1,7 @@
 //! Tests of dialled links, through whole runs.
 
 use groundswell_protocol::bounds::LINKS_KEPT_MAX;
+use groundswell_protocol::trust::plan::Rung;
 
 use super::cipher::PostOffice;
 use super::*;
@@ -70,6 +71,24 @@ fn a_fleet_with_few_links_forms_around_one_peer() {
 }
 
 #[test]
+fn a_fleet_with_few_links_survives_the_ordeal() {
+    let mut scenario = shipped("ordeal", 12);
+    scenario.links.max = Some(8);
+    let outcome = play_checked(scenario);
+    let endings: Vec<_> = outcome.releases.iter().map(|release| release.ending.as_deref()).collect();
+    assert_eq!(endings, [Some("stopped"), Some("done")]);
+}
+
+#[test]
+fn the_ordeal_fails_if_the_bad_release_reaches_more_machines() {
+    let mut scenario = shipped("ordeal", 12);
+    scenario.plan.ladder = vec![Rung::Permille(1000)];
+    let outcome = World::play(scenario, 1, Box::new(|_| {}));
+    let violated: Vec<_> = outcome.violations.iter().map(|violation| violation.property).collect();
+    assert_eq!(violated, [Property::L3], "{}", outcome.summary());
+}
+
+#[test]
 #[ignore = "long"]
 fn released_agents_manage_64_machines_also_beside_new_ones() {
     for (nodes, permille) in [(32, 1000), (32, 500), (64, 1000), (64, 500), (64, 20)] {
@@ -91,7 +110,7 @@ fn released_agents_stall_at_100_machines_as_real_ones_do() {
 #[test]
 #[ignore = "long"]
 fn a_large_fleet_survives_losses_and_liars_on_few_links() {
-    for name in ["calm-day", "lost-tenth", "leader-killed", "flash-crowd", "lying-relays"] {
+    for name in ["calm-day", "lost-tenth", "leader-killed", "flash-crowd", "lying-relays", "ordeal"] {
         let outcome = play_checked(shipped(name, 100));
         assert!(jurors_of(&outcome).links.most <= LINKS_KEPT_MAX as u64, "{}", outcome.summary());
     }
