@@ -64,12 +64,6 @@ impl ViewContext<'_> {
         )
     }
 
-    /// In a large fleet a member says nothing of staging, and the plans allow minutes for it. A beacon from before its
-    /// turn, perhaps as a juror of an earlier release, must not earn a dead machine that time.
-    fn is_unheard(&self, heard: Option<Time>, opened_at: Time) -> bool {
-        heard.is_none_or(|at| self.roster.is_large && at < opened_at)
-    }
-
     fn time_to_begin(&self, is_unheard: bool) -> Span {
         let stage = Span::seconds(self.plan.stage_s.into());
         let silence = UNHEARD_MAX.max(self.quiet_period().times(2 * FRESH_PERIODS));
@@ -459,7 +453,8 @@ impl View {
         let counted = match vote.map(|(_, state)| state) {
             None | Some(VoteState::Staged) => {
                 freshness_matters = true;
-                let is_unheard = vote.is_none() && !is_me && context.is_unheard(heard, seen.began_at);
+                // Plans allow minutes for staging. A beacon from before its turn must not earn a dead machine that time.
+                let is_unheard = vote.is_none() && !is_me && heard.is_none_or(|at| at < seen.began_at);
                 let stage = context.time_to_begin(is_unheard);
                 let hold = seconds(context.plan.hold_s);
                 let mut for_longer_than = |limit: Span| wait_until(Span(since.0.saturating_add(limit.0)));

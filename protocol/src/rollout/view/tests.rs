@@ -191,10 +191,9 @@ fn a_late_juror_does_not_count_a_silent_baked_member_as_bad() {
 }
 
 #[test]
-fn a_large_fleet_gives_time_to_stage_only_to_a_member_that_is_heard_in_its_turn() {
+fn only_a_member_that_is_heard_in_its_turn_gets_time_to_stage() {
     let members: Vec<_> = (0_u32..8).map(|n| PublicKey(Digest::of(&n.to_be_bytes()).0)).collect();
-    let mut roster = Roster::of(members.clone(), members.clone());
-    roster.is_large = true;
+    let roster = Roster::of(members.clone(), members.clone());
     let plan = Plan { stage_s: 600, ..Plan::default() };
     let lost_at = |view: &mut View, second: u64| {
         let now = Time(second * 1_000);
@@ -206,8 +205,8 @@ fn a_large_fleet_gives_time_to_stage_only_to_a_member_that_is_heard_in_its_turn(
     view.record_beacon(1, Time(9_000));
     assert_eq!(lost_at(&mut view, 10), 0);
     view.record_beacon(1, Time(11_000));
-    assert_eq!(lost_at(&mut view, 69), 0);
-    assert_eq!(lost_at(&mut view, 70), 1);
+    assert_eq!(lost_at(&mut view, 39), 0);
+    assert_eq!(lost_at(&mut view, 40), 1);
 
     view.record_beacon(0, Time(80_000));
     assert_eq!(lost_at(&mut view, 80), 0, "it is back");
