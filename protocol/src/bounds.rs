@@ -102,6 +102,7 @@ pub const WITNESS_REQUESTS_MAX: u64 = 100;
 /// Samples of one metric that are kept.
 pub const SAMPLES_MAX: usize = 64;
 /// The sample of a rollout, whose votes carry numbers, is this many of its first ranks and `SAMPLE_LAST` of its last.
+/// In a large fleet each ring has its own; see `rollout::sampling`.
 pub const SAMPLE_FIRST: u32 = 64;
 pub const SAMPLE_LAST: u32 = 32;
 /// Requests before a rule with a limit says anything.

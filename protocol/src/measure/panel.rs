@@ -1,7 +1,11 @@
 //! A juror's collection of the numbers in votes. Once a report period it sums them up, and looks at each comparison.
 //!
 //! Both groups are summed over the same time, which begins anew whenever the canaries have grown by a quarter. Like the
-//! view, a panel is lost in a restart: that costs time, never safety.
+//! view, a panel is lost in a restart: that costs time, never safety. When the sample moves to another ring, all
+//! comparisons begin anew.
+
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
@@ -16,11 +20,12 @@ use super::sample::{Missing, saturate};
 use super::statistics::{Log, log2, median, trimmed_of};
 use super::words;
 use crate::bounds::{
-    COMPARED_REQUESTS_MIN, MEASURE_EVERY_MAX, MEASURE_EVERY_MIN, REPORTS_MISSED_MAX, TRAIL_MAX,
+    COMPARED_REQUESTS_MIN, MEASURE_EVERY_MAX, MEASURE_EVERY_MIN, REPORTS_MISSED_MAX, SAMPLE_LAST, TRAIL_MAX,
 };
 use crate::facts::VoteState;
 use crate::rollout::gate::jurors_on_trial_max;
 use crate::rollout::roster::Roster;
+use crate::rollout::sampling::SampledRanks;
 use crate::time::{Span, Time};
 
 /// Rounds for which a difference that may well be chance still holds the rollout, to collect more data.
@@ -31,6 +36,8 @@ const ODDS_TO_HOLD: u128 = 500;
 const ODDS_TO_HOLD_LARGE: u128 = 10;
 /// With fewer degrees of freedom no difference can be proved, so any beyond the tolerance holds the rollout.
 const DEGREES_TO_PROVE: i128 = 3;
+/// With so many controls of its own, a ring is not compared with later ones, whose load may differ.
+const OWN_CONTROLS_MIN: u32 = SAMPLE_LAST / 2;
 
 /// A rollout's rules and numbers, for screens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -148,8 +155,15 @@ struct Track {
 pub struct Panel {
     rules: Vec<Rule>,
     period: Span,
-    /// By rank; only those of the sample.
+    /// By rank; those of any ring's sample, since a machine that skips the release says so only once.
     machines: BTreeMap<u32, Machine>,
+    /// The open ranks and their sample, as of the latest look.
+    open: u32,
+    sample: Option<SampledRanks>,
+    /// When the sample last moved to another ring.
+    moved_at: Time,
+    /// Ranks from here on are in neither group.
+    groups_end: u32,
     tracks: Vec<Track>,
     began: Time,
     next_round: Time,
@@ -166,8 +180,10 @@ fn count(number: usize) -> u32 {
 }
 
 /// How many machines try the release before any has passed. The gate may let fewer begin than the plan says.
-fn first_wave(roster: &Roster) -> u32 {
-    let planned = roster.targets.first().copied().unwrap_or(u32::MAX);
+fn first_wave(roster: &Roster, open: u32) -> u32 {
+    let start = roster.sampled_ranks(open).own.start;
+    let planned =
+        roster.targets.iter().find(|target| **target > start).map_or(u32::MAX, |target| target - start);
     jurors_on_trial_max(roster).map_or(planned, |most| planned.min(most))
 }
 
@@ -184,6 +200,10 @@ impl Panel {
             rules,
             period,
             machines: BTreeMap::new(),
+            open: 0,
+            sample: None,
+            moved_at: Time(0),
+            groups_end: u32::MAX,
             began: now,
             next_round: now,
             canaries_then: 0,
@@ -211,7 +231,7 @@ impl Panel {
         Span(self.period.0 / 2).clamp(MEASURE_EVERY_MIN, MEASURE_EVERY_MAX)
     }
 
-    /// Takes a new vote of a machine of the sample.
+    /// Takes a new vote of a machine of any ring's sample.
     pub fn record(&mut self, rank: u32, state: VoteState, readings: Option<&Readings>, now: Time) {
         let latest = readings.cloned().unwrap_or_default();
         let role = match state {
@@ -238,8 +258,14 @@ impl Panel {
         now < machine.heard + self.period.max(Span::seconds(2)).times(REPORTS_MISSED_MAX)
     }
 
-    fn group(&self, role: Role, now: Time) -> impl Iterator<Item = (u32, &Machine)> {
+    /// The machines of the current sample that have voted.
+    fn sampled(&self) -> impl Iterator<Item = (u32, &Machine)> {
         let all = self.machines.iter().map(|(rank, machine)| (*rank, machine));
+        all.filter(move |(rank, _)| self.sample.as_ref().is_none_or(|sample| sample.contains(*rank)))
+    }
+
+    fn group(&self, role: Role, now: Time) -> impl Iterator<Item = (u32, &Machine)> {
+        let all = self.sampled().filter(move |(rank, _)| *rank < self.groups_end);
         all.filter(move |(_, machine)| machine.role == role && self.is_fresh(machine, now))
     }
 
@@ -248,18 +274,22 @@ impl Panel {
         let is_overdue = move |rank: &u32| match self.machines.get(rank) {
             Some(Machine { role: Role::Empty | Role::Out, .. }) => false,
             machine => {
-                now >= machine.map_or(self.began, |machine| machine.heard) + Span(self.period.0 * 3 / 2)
+                let heard = machine.map_or(self.began, |machine| machine.heard);
+                now >= heard.max(self.moved_at) + Span(self.period.0 * 3 / 2)
             }
         };
-        roster.sample().filter(is_overdue)
+        roster.sample(self.open).filter(is_overdue)
     }
 
-    /// Plays a round if one is due. Returns the comparisons whose verdict changed.
+    /// Plays a round if one is due. Returns the comparisons whose verdict changed. `good` leaves out the members
+    /// of rings that had a sample of their own.
     pub fn look(&mut self, roster: &Roster, open: u32, good: u32, now: Time) -> Vec<(Rule, Comparison)> {
+        self.follow_sample(roster, open, now);
         if now < self.next_round {
             return Vec::new();
         }
         self.next_round = now + self.period;
+        self.choose_controls(roster, now);
         let reports = |machine: &Machine| machine.latest.rules.iter().any(|reading| reading.count > 0);
         let canaries = self.group(Role::Canary, now).filter(|(_, machine)| reports(machine)).count();
         if canaries > self.canaries_then && 4 * canaries >= 5 * self.canaries_then {
@@ -284,6 +314,38 @@ impl Panel {
             }
         }
         changed
+    }
+
+    /// Forgets what was found in one ring once the next opens, since that is no evidence there. A stop stays, and so does
+    /// the number of looks, which share one error probability.
+    fn follow_sample(&mut self, roster: &Roster, open: u32, now: Time) {
+        self.open = open;
+        let before = self.sample.replace(roster.sampled_ranks(open));
+        if before.is_none() || before == self.sample {
+            return;
+        }
+        self.moved_at = now;
+        self.next_round = now;
+        self.canaries_then = 0;
+        self.rounds = 0;
+        for machine in self.machines.values_mut() {
+            machine.sums.fill(Sum::default());
+        }
+        for (rule, track) in self.rules.iter().zip(&mut self.tracks) {
+            let is_final = track.comparison.verdict == Verdict::Worse && rule.then == Action::Stop;
+            if !is_final {
+                let trail = std::mem::take(&mut track.trail);
+                *track = Track { looks: track.looks, trail, ..Track::default() };
+            }
+        }
+    }
+
+    /// Takes controls from later rings only if the current one has too few.
+    fn choose_controls(&mut self, roster: &Roster, now: Time) {
+        self.groups_end = roster.sampled_ranks(self.open).own.end;
+        if count(self.group(Role::Control, now).count()) < OWN_CONTROLS_MIN {
+            self.groups_end = u32::MAX;
+        }
     }
 
     /// Controls start with their latest reading, so that their time covers all of the canaries'.
@@ -351,13 +413,16 @@ impl Panel {
     /// Whether there is nothing to compare with, and waiting will not change that.
     fn has_no_controls(&self, roster: &Roster, good: u32, now: Time) -> bool {
         let role = |rank| self.machines.get(&rank).map(|machine: &Machine| machine.role);
-        let may_come =
-            roster.sample().filter(|rank| role(*rank).is_none_or(|role| role == Role::Control)).count();
+        let may_come = roster
+            .sample(self.open)
+            .filter(|rank| role(*rank).is_none_or(|role| role == Role::Control))
+            .count();
         let heard = self.group(Role::Control, now).count();
-        let is_first_release = heard == 0 && roster.sample().any(|rank| role(rank) == Some(Role::Empty));
+        let is_first_release =
+            heard == 0 && roster.sample(self.open).any(|rank| role(rank) == Some(Role::Empty));
         // Machines that are switched off must not hold a release whose earlier waves were compared.
-        let is_past_first_wave = good > first_wave(roster);
-        let has_listened = now >= self.began + self.period.times(REPORTS_MISSED_MAX);
+        let is_past_first_wave = good > first_wave(roster, self.open);
+        let has_listened = now >= self.began.max(self.moved_at) + self.period.times(REPORTS_MISSED_MAX);
         may_come < 2 || heard < 2 && has_listened && (is_first_release || is_past_first_wave)
     }
 
@@ -467,8 +532,10 @@ impl Panel {
         let served =
             |machine: &Machine| machine.latest.served.filter(|served| served.over_s == objective.over_s);
         let has_answered = |machine: &&Machine| machine.role != Role::Control || served(machine).is_some();
-        if is_late || 2 * self.machines.values().filter(has_answered).count() > roster.sample().count() {
-            let all: Vec<_> = self.machines.values().filter_map(served).collect();
+        let machines: Vec<&Machine> = self.sampled().map(|(_, machine)| machine).collect();
+        let answers = machines.iter().copied().filter(has_answered).count();
+        if is_late || 2 * answers > roster.sample(self.open).count() {
+            let all: Vec<_> = machines.into_iter().filter_map(served).collect();
             let liars = if roster.quorum.faulty == 0 { 0 } else { (all.len() / 20).max(1) };
             self.budget = Some(Budget::of(objective, &all, liars));
         }

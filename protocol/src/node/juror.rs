@@ -377,7 +377,8 @@ impl Rollout {
     fn weigh_numbers(&mut self, now: Time, out: &mut impl Outbox) -> Option<Hold> {
         let manifest = &self.manifest;
         let panel = self.panel.as_mut()?;
-        for (rule, comparison) in panel.look(&self.roster, self.derived.open, self.tally.good, now) {
+        let good = self.roster.compared_good(&self.tally);
+        for (rule, comparison) in panel.look(&self.roster, self.derived.open, good, now) {
             let verdict = comparison.verdict;
             let what = words::comparison(&rule, &comparison);
             out.report(Event::Compared { rollout: self.id, verdict, what });

@@ -230,7 +230,7 @@ impl Node {
             let may_measure = |metric: &&Metric| match metric {
                 Metric::Command { .. } => has_run,
                 // A whole fleet's queries would be a load test of the server.
-                Metric::Query { .. } => has_run || rollout.is_in_sample(),
+                Metric::Query { .. } => has_run || rollout.is_ever_in_sample(),
                 _ => true,
             };
             wanted.metrics.extend(panel.rules().iter().map(|rule| &rule.metric).filter(may_measure).cloned());
@@ -300,6 +300,11 @@ impl Rollout {
     }
 
     pub(super) fn is_in_sample(&self) -> bool {
-        self.my_rank.is_some_and(|rank| self.roster.is_in_sample(rank))
+        self.my_rank.is_some_and(|rank| self.roster.is_in_sample(rank, self.derived.open))
+    }
+
+    /// A ring's first canaries switch as soon as it opens, so they must have measured the old version by then.
+    pub(super) fn is_ever_in_sample(&self) -> bool {
+        self.my_rank.is_some_and(|rank| self.roster.is_ever_in_sample(rank))
     }
 }

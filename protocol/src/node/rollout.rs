@@ -300,7 +300,8 @@ impl Rollout {
     pub(super) fn record_readings(&mut self, vote: &Vote, now: Time) {
         if self.counts_votes()
             && let Some(panel) = &mut self.panel
-            && let Some(rank) = self.roster.rank(&vote.node).filter(|rank| self.roster.is_in_sample(*rank))
+            && let Some(rank) =
+                self.roster.rank(&vote.node).filter(|rank| self.roster.is_ever_in_sample(*rank))
         {
             panel.record(rank, vote.effective_state(), vote.readings.as_deref(), now);
         }

@@ -9,4 +9,5 @@ pub mod gate;
 mod outage;
 pub mod quorum;
 pub mod roster;
+pub(crate) mod sampling;
 pub mod view;

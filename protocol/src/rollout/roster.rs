@@ -6,7 +6,6 @@ use std::ops::Range;
 use super::quorum::Quorum;
 use crate::bounds::{
     BAKE_PERIODS, BEACON_QUIET, DIRECT_FLEET_MAX, JURY_BEACONS_PER_SECOND, JURY_MAX, LARGE_PERIOD_MIN,
-    SAMPLE_FIRST, SAMPLE_LAST,
 };
 use crate::digest::Digest;
 use crate::facts::RolloutId;
@@ -162,6 +161,20 @@ impl Roster {
         }
     }
 
+    /// A large fleet with these rings, in each of which the first wave has eight machines.
+    #[cfg(test)]
+    pub(crate) fn large(ring_ends: &[u32], device_starts: &[u32]) -> Self {
+        let node = |rank: u32| crate::identity::PublicKey(Digest::of(&rank.to_be_bytes()).0);
+        let members = (0..ring_ends[ring_ends.len() - 1]).map(node).collect();
+        let mut roster = Self::of(members, (0..64).map(node).collect());
+        roster.is_large = true;
+        roster.ring_ends = ring_ends.to_vec();
+        roster.device_starts = device_starts.to_vec();
+        let rings = [0].iter().chain(ring_ends).zip(ring_ends);
+        roster.targets = rings.flat_map(|(first, end)| [u32::min(first + 8, *end), *end]).collect();
+        roster
+    }
+
     /// Whether votes and beacons go to the jurors alone, since all to all would be too many.
     pub fn only_jury_counts(&self) -> bool {
         self.is_large || !self.everybody_judges
@@ -179,6 +192,10 @@ impl Roster {
     /// The ring of the last open rank, or the first with members.
     pub fn current_ring(&self, open: u32) -> usize {
         self.ring_at(open.min(self.count()).saturating_sub(1))
+    }
+
+    pub(super) fn ring_count(&self) -> usize {
+        self.ring_ends.len()
     }
 
     pub fn ring_ranks(&self, ring: usize) -> Range<u32> {
@@ -215,24 +232,6 @@ impl Roster {
 
     pub(crate) fn zone(&self, rank: u32) -> Option<u16> {
         self.zones.get(usize::try_from(rank).ok()?).copied()
-    }
-
-    /// The ranks whose votes carry numbers: the first become canaries, and the last stay controls until the last wave.
-    pub fn sample(&self) -> impl Iterator<Item = u32> {
-        let end = self.sample_end();
-        let first = self.sample_end().min(SAMPLE_FIRST);
-        (0..first)
-            .chain(end.saturating_sub(SAMPLE_LAST).max(first)..end)
-            .filter(|rank| !self.is_device(*rank))
-    }
-
-    pub fn is_in_sample(&self, rank: u32) -> bool {
-        (rank < SAMPLE_FIRST || rank >= self.sample_end().saturating_sub(SAMPLE_LAST))
-            && !self.is_device(rank)
-    }
-
-    fn sample_end(&self) -> u32 {
-        self.device_starts.last().copied().unwrap_or(0)
     }
 
     pub fn is_juror(&self, node: &NodeId) -> bool {

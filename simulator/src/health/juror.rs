@@ -119,7 +119,8 @@ fn reporters(scenario: &Scenario, fleet: &Fleet, release: &Release, root: &Gener
         let before = vec![None; release.plan.all_rules().len()];
         Some(Reporter { rank, zone, load, lie: lie(node), switched: None, before })
     };
-    release.roster.sample().filter_map(reporter).collect()
+    // This fleet has no rings, so its sample never moves.
+    release.roster.sample(0).filter_map(reporter).collect()
 }
 
 /// Plays the scenario's second release. Once the panel has ended it, waves open by the clock alone, so that the

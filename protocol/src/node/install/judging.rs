@@ -238,7 +238,7 @@ impl<O: Outbox> Installer<'_, O> {
         let index = self.rules().iter().position(|rule| rule.metric == Metric::ErrorRatio);
         let (Some(index), Some(_)) = (index, fault) else { return };
         let rollout = self.rollout();
-        for rank in rollout.roster.sample() {
+        for rank in rollout.roster.sample(rollout.derived.open) {
             let node = rollout.roster.members.get(rank as usize);
             let vote = node.and_then(|node| rollout.vote_of(&self.node.registers, *node));
             let waiting = vote.filter(|vote| vote.effective_state() == VoteState::Staged);

@@ -426,7 +426,7 @@ impl<O: Outbox> Installer<'_, O> {
         // Where only the jury counts, `Staged` is like no vote. So only a control's is worth a signature, and that of a
         // machine that must not be replaced while it waits for a lease.
         let is_needed =
-            rollout.panel.is_some() && rollout.is_in_sample() || rollout.install.lease_refused.is_some();
+            rollout.panel.is_some() && rollout.is_ever_in_sample() || rollout.install.lease_refused.is_some();
         let is_unheard = rollout.only_jury_counts() && !is_needed || rollout.is_on_device;
         let is_cut_off =
             rollout.needs_no_jury() && !(self.node.may_sign() && self.node.has_recovered_for(rollout));

@@ -118,11 +118,11 @@ impl<O: Outbox> Installer<'_, O> {
     /// such as a database that restarts, and the rule takes its time. A liar gains no more than that.
     fn do_others_fail(&self, rule: usize, least: Value) -> bool {
         let rollout = self.rollout();
-        let sample =
-            (0..).zip(&rollout.roster.members).filter(|(rank, _)| rollout.roster.is_in_sample(*rank));
+        let roster = &rollout.roster;
+        let sample = roster.sample(rollout.derived.open).filter_map(|rank| roster.members.get(rank as usize));
         let mut failing = 0;
         let mut heard = 0;
-        for vote in sample.filter_map(|(_, node)| rollout.vote_of(&self.node.registers, *node)) {
+        for vote in sample.filter_map(|node| rollout.vote_of(&self.node.registers, *node)) {
             let is_witness = match vote.effective_state() {
                 VoteState::Staged => true,
                 // It would share the release's faults. Plans that were signed before count it.
