@@ -16,6 +16,8 @@
 //! - **Time.** A call ends after its [`Request::TIME_LIMIT`], which includes connecting.
 //! - **Retries.** A request is sent once, since a lost answer does not show whether it took effect. One that is safe
 //!   to repeat may name a [`Request::RETRY_AFTER`], and is then sent once more if it fails.
+//! - **Lost relays.** Within one attempt, a tunnel repeats any request for up to [`REACH_WITHIN`], and the member
+//!   executes it once. So no caller needs a second try for that.
 //! - **Old agents.** Nobody checks a version before a call. An agent that has no calls, does not know this one, or
 //!   cannot read its permit gives [`CallErrorKind::TooOld`].
 //!
@@ -36,5 +38,5 @@ mod wire;
 
 pub use self::caller::{AnswerStream, Answers, Caller, Reply, Transport};
 pub use self::error::{CallError, CallErrorKind, Incompatibility};
-pub use self::request::Request;
+pub use self::request::{REACH_WITHIN, Request};
 pub use self::wire::{BATCH_BYTES, BATCH_ITEMS, Call, CopyStep, CopyView, Platform};

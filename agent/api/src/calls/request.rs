@@ -26,10 +26,19 @@ const JOIN_TIME_LIMIT: Duration = Duration::from_secs(2);
 const SHORT_TIME_LIMIT: Duration = Duration::from_secs(3);
 const NOTIFICATION_TIME_LIMIT: Duration = Duration::from_secs(4);
 const HEALTH_TIME_LIMIT: Duration = Duration::from_secs(8);
+/// A member whose report takes longer is shown as lost.
+const REPORT_TIME_LIMIT: Duration = Duration::from_secs(10);
 const USUAL_TIME_LIMIT: Duration = Duration::from_secs(20);
 const BULK_TIME_LIMIT: Duration = Duration::from_secs(600);
 /// An order may move state that is as large as a disk. A lost link ends the call sooner.
 const ORDER_TIME_LIMIT: Duration = Duration::from_secs(7 * 86_400);
+
+/// How long an agent looks for a way to a member without a link. Each relay that has just died costs two seconds, and
+/// the overlay takes about ten to give up a route that has worked.
+pub const REACH_WITHIN: Duration = Duration::from_secs(15);
+
+const _: () =
+    assert!(REACH_WITHIN.as_secs() < USUAL_TIME_LIMIT.as_secs(), "a usual call outlasts the search");
 
 /// Something that a [`Caller`](super::Caller) can ask of a member.
 pub trait Request: Sync {
@@ -314,7 +323,7 @@ pub struct Report;
 
 impl Request for Report {
     type Answer = (MachineReport, reports::Troubles);
-    const TIME_LIMIT: Duration = HEALTH_TIME_LIMIT;
+    const TIME_LIMIT: Duration = REPORT_TIME_LIMIT;
     const ANSWER_BYTES_MAX: u64 = 2 << 20;
 
     fn to_call(&self) -> Call {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use groundswell_api::calls::REACH_WITHIN;
 use groundswell_network::transfer::PieceStream;
 use groundswell_protocol::bounds::LETTER_AGE_MAX;
 use groundswell_protocol::identity::NodeId;
@@ -14,7 +15,8 @@ use super::datagram::{Kind, PART_MAX};
 use super::{LOST_AFTER, Line};
 
 /// No copy of a request comes later than this: it is repeated, waits for its tunnel, and is held back by relays.
-const REMEMBERED_FOR: Duration = Duration::from_millis(LETTER_AGE_MAX.0 + 15_000);
+const REMEMBERED_FOR: Duration =
+    REACH_WITHIN.saturating_add(Duration::from_millis(LETTER_AGE_MAX.0 + 10_000));
 
 struct Part {
     kind: Kind,

@@ -10,24 +10,33 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::datagram::{Datagram, Kind, PART_MAX};
+use super::patience::Patience;
 use super::{LOST_AFTER, Line};
 
-/// How long each copy of the request waits for a sign of the callee.
-const OPEN_PAUSES: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(2)];
+/// How long the first copy of the request waits for a sign of the callee, and each later one.
+const FIRST_OPEN_PAUSE: Duration = Duration::from_secs(1);
+const OPEN_PAUSE: Duration = Duration::from_secs(2);
 /// When a part is asked for again. Discovery's answers follow each other sooner, and so need one question each.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(2_500);
 /// The pause grows to this while the callee has nothing to say.
 const IDLE_PAUSE: Duration = Duration::from_secs(8);
 
-pub(super) async fn open(mut line: Line, request: &[u8]) -> io::Result<Answers> {
-    for pause in OPEN_PAUSES {
+/// All copies have the call's id, which makes any request safe to repeat, even an order.
+pub(super) async fn open(mut line: Line, request: &[u8], patience: &Patience) -> io::Result<Answers> {
+    let began = Instant::now();
+    let mut pause = FIRST_OPEN_PAUSE;
+    loop {
         line.send(Kind::Open, 0, request);
-        let Ok(Some(first)) = timeout(pause, line.incoming.recv()).await else { continue };
-        let (answers, pipe) = tokio::io::duplex(PART_MAX);
-        tokio::spawn(fetch_parts(line, first, pipe));
-        return Ok(Box::new(answers));
+        if let Ok(Some(first)) = timeout(pause, line.incoming.recv()).await {
+            let (answers, pipe) = tokio::io::duplex(PART_MAX);
+            tokio::spawn(fetch_parts(line, first, pipe));
+            return Ok(Box::new(answers));
+        }
+        if patience.runs_out(line.peer, began) {
+            return Err(no_answer(line.peer, request));
+        }
+        pause = OPEN_PAUSE;
     }
-    Err(no_answer(line.peer, request))
 }
 
 fn no_answer(node: NodeId, request: &[u8]) -> io::Error {

@@ -8,10 +8,12 @@
 //! |---|---|
 //! | `datagram` | the bytes |
 //! | `caller`, `callee` | the two ends of one call |
+//! | `patience` | how long a request is repeated |
 
 mod callee;
 mod caller;
 mod datagram;
+mod patience;
 #[cfg(test)]
 mod tests;
 
@@ -26,6 +28,7 @@ use groundswell_protocol::identity::NodeId;
 use tokio::sync::mpsc;
 
 use self::datagram::{Datagram, Kind, PART_MAX};
+use self::patience::Patience;
 use crate::datagrams::{Datagrams, Inbox};
 
 /// How many calls are open or remembered, in each direction.
@@ -42,11 +45,12 @@ pub(crate) struct Tunnels {
     datagrams: Arc<dyn Datagrams>,
     made: Calls,
     taken: Calls,
+    patience: Patience,
 }
 
 impl Tunnels {
     pub(crate) fn new(datagrams: Arc<dyn Datagrams>) -> Self {
-        Self { datagrams, made: Calls::default(), taken: Calls::default() }
+        Self { datagrams, made: Calls::default(), taken: Calls::default(), patience: Patience::default() }
     }
 
     pub(crate) fn lead_to(&self, node: &NodeId) -> bool {
@@ -67,7 +71,7 @@ impl Tunnels {
         let Some(line) = self.add_line(&self.made, node, id) else {
             return Err(io::Error::other("too many calls are open; try again later"));
         };
-        caller::open(line, &request).await
+        caller::open(line, &request, &self.patience).await
     }
 
     /// Passes each datagram to its call. The new calls of members go to `accepted`.
@@ -82,6 +86,7 @@ impl Tunnels {
             if !is_member(&from) {
                 continue;
             }
+            self.patience.renew(&from);
             let calls = if datagram.kind.is_from_caller() { &self.taken } else { &self.made };
             let known = calls.lock().get(&(from, datagram.call)).cloned();
             match known {

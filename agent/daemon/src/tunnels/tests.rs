@@ -1,11 +1,14 @@
 //! Calls between two members, over a channel that loses datagrams.
 
+use groundswell_api::calls::{Caller as _, REACH_WITHIN, request};
 use groundswell_protocol::identity::PublicKey;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, sleep};
 
+use super::patience::{PATIENCE_MIN, SILENCE_KEPT};
 use super::*;
 use crate::datagrams::memory::MemoryChannel;
+use crate::testing::TestMembers;
 
 const CALLER: NodeId = PublicKey([1; 32]);
 const CALLEE: NodeId = PublicKey([2; 32]);
@@ -65,14 +68,64 @@ async fn a_call_is_served_once_whichever_datagram_is_lost_and_however_slow_its_e
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stranger_gets_no_answer_and_gives_up_soon() {
+async fn a_call_outlasts_the_search_for_another_way() {
+    let channel = MemoryChannel::default();
+    channel.wires().cut_off.insert(CALLEE);
+    let mending = async {
+        sleep(Duration::from_secs(12)).await;
+        channel.wires().cut_off.clear();
+    };
+    tokio::join!(assert_answered(&channel, b"yes", Duration::ZERO), mending);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_is_served_once_if_all_its_copies_arrive() {
+    let channel = MemoryChannel::default();
+    channel.wires().delays.insert(CALLEE, Duration::from_secs(14));
+    assert_answered(&channel, b"yes", Duration::ZERO).await;
+}
+
+async fn assert_fails_after(caller: &Tunnels, time: Duration) {
+    let began = Instant::now();
+    let error = caller.call(CALLEE, vec![7]).await.err().unwrap();
+    assert_eq!(error.kind(), io::ErrorKind::NotConnected);
+    assert_eq!(began.elapsed().as_secs(), time.as_secs());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_member_is_waited_for_once_until_it_is_heard_or_forgotten() {
+    let channel = MemoryChannel::default();
+    let (caller, _) = start(&channel, CALLER);
+    assert_fails_after(&caller, REACH_WITHIN).await;
+    assert_fails_after(&caller, PATIENCE_MIN).await;
+    sleep(SILENCE_KEPT).await;
+    assert_fails_after(&caller, REACH_WITHIN).await;
+
+    let (_, _calls) = start(&channel, CALLEE);
+    assert!(caller.call(CALLEE, vec![7]).await.is_ok());
+    channel.wires().cut_off.insert(CALLEE);
+    assert_fails_after(&caller, REACH_WITHIN).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_report_is_given_up_after_ten_seconds_and_spares_the_next_call_that_time() {
+    let (caller, _) = start(&MemoryChannel::default(), CALLER);
+    let members = TestMembers::new(3);
+    let mut peers = members.peers(0);
+    peers.use_tunnels(caller.clone());
+    let began = Instant::now();
+    assert!(peers.ask(CALLEE, &request::Report).await.is_err());
+    assert_eq!(began.elapsed().as_secs(), 10);
+    assert_fails_after(&caller, PATIENCE_MIN).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stranger_gets_no_answer() {
     let channel = MemoryChannel::default();
     let (stranger, _) = start(&channel, STRANGER);
     let (_, calls) = start(&channel, CALLEE);
-    let began = Instant::now();
-    let error = stranger.call(CALLEE, vec![7]).await.err().unwrap();
-    assert_eq!(error.kind(), io::ErrorKind::NotConnected);
-    assert!(began.elapsed() < Duration::from_secs(6) && calls.is_empty());
+    assert_fails_after(&stranger, REACH_WITHIN).await;
+    assert!(calls.is_empty());
 }
 
 #[tokio::test(start_paused = true)]

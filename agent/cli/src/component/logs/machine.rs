@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use groundswell_api::Client;
 use groundswell_api::calls::permit::{Order, Permit};
-use groundswell_api::calls::{AnswerStream, CallError, Caller, Incompatibility, request};
+use groundswell_api::calls::{AnswerStream, CallError, Caller, Incompatibility, REACH_WITHIN, request};
 use groundswell_api::logs::{LogLine, LogRequest, pattern};
 use groundswell_api::messages::AgentStatus;
+use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::keys::AnySigner;
@@ -20,11 +21,10 @@ use tokio::time::{sleep, timeout};
 use super::{LINES_SINCE, note_old_agent};
 use crate::orders::LogOrder;
 
-const CHALLENGE_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long to wait for a batch of past lines. A machine may search for 20 s.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(40);
 /// A turn reaches this far back into the one before, since its request takes a while to arrive.
-const TURN_OVERLAP: Duration = Duration::from_secs(CHALLENGE_TIMEOUT.as_secs() + 2);
+const TURN_OVERLAP: Duration = Duration::from_secs(REACH_WITHIN.as_secs() + 2);
 
 pub(super) enum Event {
     Lines(NodeId, Vec<LogLine>),
@@ -71,9 +71,14 @@ impl MachineReader<'_> {
         let result = match self.pause {
             _ if !self.request.follow => self.read_past(self.request.clone(), Instant::now()).await.map(drop),
             Some(pause) => self.follow_in_turns(pause).await,
-            None => self.read(&self.request).await,
+            None => self.follow().await,
         };
         let _ = self.events.send(Event::Ended(self.node, result)).await;
+    }
+
+    async fn follow(&self) -> Result<(), ReadError> {
+        let challenge = self.challenge().await?;
+        self.read(&self.request, challenge).await
     }
 
     async fn follow_in_turns(&self, pause: Duration) -> Result<(), ReadError> {
@@ -93,17 +98,19 @@ impl MachineReader<'_> {
     /// Waits for a turn, and reads. The request's `since_s` counts back from `origin`. Returns when the turn began.
     async fn read_past(&self, mut request: LogRequest, origin: Instant) -> Result<Instant, ReadError> {
         let _turn = self.turns.acquire().await;
+        // The challenge comes first, so that the overlap need not cover its time too.
+        let challenge = self.challenge().await?;
         let began = Instant::now();
         if let Some(since_s) = &mut request.since_s {
             *since_s = since_s.saturating_add(seconds(origin.elapsed()));
         }
-        self.read(&request).await?;
+        self.read(&request, challenge).await?;
         Ok(began)
     }
 
-    async fn read(&self, request: &LogRequest) -> Result<(), ReadError> {
+    async fn read(&self, request: &LogRequest, challenge: Digest) -> Result<(), ReadError> {
         let search = Order::SearchLogs { component: self.component.clone(), request: request.clone() };
-        let mut answers = self.send(search).await?;
+        let mut answers = self.send(search, challenge).await?;
         let mut batch = next_batch(&mut answers, SEARCH_TIMEOUT).await;
 
         // An agent before 0.3.0 does not search, and does not say where the past ends.
@@ -114,7 +121,8 @@ impl MachineReader<'_> {
                 lines: request.lines,
                 follow: request.follow,
             };
-            answers = self.send(order).await?;
+            let challenge = self.challenge().await?;
+            answers = self.send(order, challenge).await?;
             batch = Ok(Some(Vec::new()));
             local_grep = pattern(&request.grep).ok();
             note_old_agent(request);
@@ -136,11 +144,13 @@ impl MachineReader<'_> {
         Ok(())
     }
 
+    async fn challenge(&self) -> Result<Digest, CallError> {
+        self.client.ask(self.node, &request::Challenge).await
+    }
+
     /// Signs and sends an order.
-    async fn send(&self, order: Order) -> Result<AnswerStream<Batch>, ReadError> {
+    async fn send(&self, order: Order, challenge: Digest) -> Result<AnswerStream<Batch>, ReadError> {
         let node = self.node;
-        let call = self.client.ask(node, &request::Challenge);
-        let challenge = timeout(CHALLENGE_TIMEOUT, call).await.map_err(|_| no_answer())??;
         let permit =
             Signed::new(&Permit { node, challenge, order }, &[self.key]).map_err(ReadError::Signing)?;
         Ok(self.client.subscribe(node, &LogOrder::permitted(permit)).await?)

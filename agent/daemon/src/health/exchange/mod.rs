@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use groundswell_api::calls::{CallErrorKind, Caller as _, Reply, request};
+use groundswell_api::calls::{CallErrorKind, Caller as _, request};
 use groundswell_api::reports::{Collected, Findings, FleetHealth, Trouble, Troubles};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
@@ -42,7 +42,6 @@ const COLLECTED_FRESH_FOR: Duration = Duration::from_millis(1_500);
 /// How many members are asked at once. One that is slow to answer loses its turn, so that the dead hold nobody up.
 const ASKED_AT_ONCE: usize = 128;
 const TURN_TIME: Duration = Duration::from_secs(1);
-const SECOND_TRY_AFTER: Duration = Duration::from_millis(250);
 
 /// What this machine knows of the fleet's health. Clones share it.
 #[derive(Clone)]
@@ -193,7 +192,7 @@ impl Exchange {
         tokio::spawn(async move {
             let turn = turns.acquire().await;
             let before = unix_ms();
-            let mut call = Box::pin(fetch_report(&peers, node));
+            let mut call = peers.ask(node, &request::Report);
             let prompt = timeout(TURN_TIME, &mut call).await;
             drop(turn);
             let reply = match prompt {
@@ -314,16 +313,4 @@ impl Exchange {
             }
         }
     }
-}
-
-/// In a large fleet, a member that is out of reach is tried twice. The first call may have spent its time on finding out
-/// which relays have just died.
-async fn fetch_report(peers: &Peers, node: NodeId) -> Reply<request::Report> {
-    let reply = peers.ask(node, &request::Report).await;
-    let is_unreachable = reply.as_ref().is_err_and(|error| error.kind() == CallErrorKind::Unreachable);
-    if !is_unreachable || matches!(Audience::of(peers), Audience::Everybody(_)) {
-        return reply;
-    }
-    sleep(SECOND_TRY_AFTER).await;
-    peers.ask(node, &request::Report).await
 }

@@ -270,18 +270,3 @@ async fn a_reader_who_stays_reuses_reports_until_a_rollout_ends() {
     fleet.at(30).expect_changes();
     assert_eq!(fleet.read_at(30).await.reports.len(), 199);
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_member_of_a_large_fleet_is_not_lost_because_one_call_finds_no_way() {
-    let mut fleet = Fleet::of(80);
-    let reader = fleet.at(30).clone();
-    fleet.kill(60);
-    fleet.kill(70);
-    let mending = async {
-        sleep(SECOND_TRY_AFTER / 2).await;
-        fleet.restart(60);
-    };
-    let (health, ()) = tokio::join!(reader.ask_all(), mending);
-    assert_eq!(health.reports.len(), 79);
-    assert!(health.is_unanswered(&fleet.members.node(70)));
-}
