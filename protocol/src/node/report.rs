@@ -172,7 +172,8 @@ impl Node {
     }
 
     /// This node's site, as the newest census names it, and its other members that were heard within
-    /// [`SITE_SILENCE`] or are linked; none where it is enrolled in no zone.
+    /// [`SITE_SILENCE`] or are linked; none where it is enrolled in no zone. In a large fleet only the linked count,
+    /// and a large release goes by [`Node::site_tree`].
     pub fn site(&self, now: Time) -> (String, Vec<NodeId>) {
         let none = || (String::new(), Vec::new());
         let Some((_, census)) = self.trust.newest_census() else { return none() };
@@ -195,7 +196,7 @@ impl Node {
         members.sort_unstable();
         members.dedup();
         // A fetch dials its site. Those heard in a large fleet are its jurors, whom everybody would dial.
-        if self.is_routed() && self.needs_overlay() {
+        if self.is_routed() && self.is_large() {
             members.retain(|node| self.links.contains(node));
         }
         members.truncate(SITE_MEMBERS_MAX);

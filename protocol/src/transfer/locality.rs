@@ -9,7 +9,9 @@
 //! The caller defines sites by a census label. Disagreement on membership costs extra copies but never loses a piece.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use super::site_tree::SiteTree;
 use crate::bounds::SITE_DIALS_MAX;
 use crate::digest::Digest;
 use crate::identity::NodeId;
@@ -31,7 +33,7 @@ const POSITION_MAX: u8 = 4;
 const TIMEOUT_GAPS: u64 = 4;
 
 /// From this size on, further copies over a site's uplink cost more than links with its members do.
-const WHOLE_SITE_BYTES_MIN: u64 = 1 << 20;
+pub const WHOLE_SITE_BYTES_MIN: u64 = 1 << 20;
 
 /// The members of `site` with which a fetch of `bytes` in all shares the work. A distant one takes a new link.
 pub fn site_for_fetch(site: &[NodeId], bytes: u64, is_distant: impl Fn(&NodeId) -> bool) -> Vec<NodeId> {
@@ -48,6 +50,8 @@ pub fn site_for_fetch(site: &[NodeId], bytes: u64, is_distant: impl Fn(&NodeId) 
 pub struct Locality {
     /// The other live members.
     near: BTreeSet<NodeId>,
+    /// Knows the rest of the site, if `near` holds only this node's partners.
+    tree: Option<Arc<SiteTree>>,
     /// Hash salts of the other members, except those known not to fetch.
     salts: BTreeMap<NodeId, u64>,
     own_salt: u64,
@@ -71,9 +75,14 @@ impl Locality {
         let salts = members.iter().map(|node| (*node, salt(blob, *node))).collect();
         let positions = vec![0; pieces as usize];
         let mut locality =
-            Self { near: members, salts, own_salt: salt(blob, me), positions, progress_at: None, pause_8: 0 };
+            Self { near: members, salts, own_salt: salt(blob, me), positions, ..Self::default() };
         locality.compute_positions();
         locality
+    }
+
+    /// Counts the tree's whole site as inside, without ranking it.
+    pub(super) fn include(&mut self, tree: Arc<SiteTree>) {
+        self.tree = Some(tree);
     }
 
     fn compute_positions(&mut self) {
@@ -102,7 +111,7 @@ impl Locality {
     }
 
     pub fn is_member(&self, peer: &NodeId) -> bool {
-        self.near.contains(peer)
+        self.near.contains(peer) || self.tree.as_ref().is_some_and(|tree| tree.contains(peer))
     }
 
     /// Records that this node fetches `piece` from outside. Members ranked before it that are not known to take part

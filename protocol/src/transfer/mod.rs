@@ -5,7 +5,8 @@
 //! - [`serving::Serving`] answers peers. Its [`upload::Upload`] serves or refers each request, within the budgets of
 //!   [`egress::Egress`].
 //! - [`wire`] defines the messages, and [`news::News`] batches announcements of new pieces.
-//! - [`locality::Locality`] and `leases` let a site fetch each piece only once.
+//! - [`locality::Locality`] and `leases` let a site fetch each piece only once. In a large fleet, a
+//!   [`site_tree::SiteTree`] lets it do so over a few links.
 //! - [`TokenBucket`] and [`Pace`] limit rates, and [`shortage::ShortageWatch`] reports unavailable pieces.
 //!
 //! There is no I/O here. The driver moves the bytes and supplies time and entropy.
@@ -25,6 +26,7 @@ mod receive_window;
 mod round_trip;
 pub mod serving;
 pub mod shortage;
+pub mod site_tree;
 mod token_bucket;
 pub mod upload;
 pub mod wire;

@@ -41,7 +41,8 @@ impl ShortageWatch {
     /// Call every few seconds. Returns a shortage once it has lasted for the grace period.
     pub fn check(&mut self, now: Time, download: &Download) -> Option<Shortage> {
         let mut unavailable = download.unavailable_pieces().peekable();
-        if unavailable.peek().is_none() {
+        // Whoever relies on feeders has not looked outside its site.
+        if unavailable.peek().is_none() || download.relies_on_feeders(now) {
             self.since = None;
             return None;
         }

@@ -8,6 +8,10 @@
 //! - later any member of the release or spare of its replicas. Those follow from signed documents, so they are still
 //!   known after a restart of all;
 //! - at last any machine.
+//!
+//! In a large fleet, the driver also gets the machine's place in its [`SiteTree`].
+
+use std::collections::BTreeSet;
 
 use super::{Installer, Node};
 use crate::bounds::{
@@ -16,8 +20,10 @@ use crate::bounds::{
 use crate::facts::RolloutId;
 use crate::identity::NodeId;
 use crate::node::event::Stage;
-use crate::node::outbox::{Outbox, Work};
+use crate::node::outbox::{Outbox, Recipe, Work};
 use crate::time::{Span, Time};
+use crate::transfer::locality::WHOLE_SITE_BYTES_MIN;
+use crate::transfer::site_tree::{FRONT, SiteTree};
 use crate::wire::frame::Frame;
 
 /// Unlinked members of a small fleet that are named at a time. They may have to share one free link.
@@ -41,7 +47,7 @@ impl<O: Outbox> Installer<'_, O> {
     pub(super) fn begin_search(&mut self, work: &Work) {
         let mut search =
             SourceSearch { next_at: self.now, pause: SOURCE_PAUSE_MIN, ..SourceSearch::default() };
-        if !self.is_for_few() {
+        if !self.is_for_few() && !self.goes_first_for_sites(work) {
             search.next_at = self.now + SOURCE_STALL;
             search.pause = SOURCE_STALL;
         }
@@ -57,6 +63,18 @@ impl<O: Outbox> Installer<'_, O> {
             return false;
         }
         rollout.roster.members.len() * 2 < self.node.members.always_on().len()
+    }
+
+    /// Only a site's front fetches a large release from outside, and the publisher may have no such neighbour. So the
+    /// first ranks, who are in their sites' fronts, look for it at once.
+    fn goes_first_for_sites(&self, work: &Work) -> bool {
+        let bytes = match &work.recipe {
+            Recipe::Present => 0,
+            Recipe::Deltas { steps, .. } => steps.iter().map(|step| step.bytes).fold(0, u64::saturating_add),
+            Recipe::Chunks => work.bytes,
+        };
+        let is_first = self.rollout().my_rank.is_some_and(|rank| FRONT > rank as usize);
+        is_first && bytes >= WHOLE_SITE_BYTES_MIN && self.node.site_tree(work.rollout).is_some()
     }
 
     /// Runs a round if one is due, and tells the driver if the sources have changed.
@@ -129,6 +147,33 @@ impl<O: Outbox> Installer<'_, O> {
 }
 
 impl Node {
+    /// This machine's place among those of its zone that take a release. `None` in a small fleet, whose machines know
+    /// who is alive, and where there is no uplink to share. It scans the census.
+    pub fn site_tree(&self, rollout: RolloutId) -> Option<SiteTree> {
+        if !self.searches_sources() || !self.is_large() {
+            return None;
+        }
+        let rollout = self.rollouts.get(rollout)?;
+        let census = self.trust.newest_census()?.1;
+        let me = census.member(&self.me)?;
+        let has_zone = census.zones.get(usize::from(me.zone)).is_some_and(|zone| !zone.is_empty());
+        if !has_zone || census.always_on().all(|member| member.zone == me.zone) {
+            return None;
+        }
+        let site = census.always_on().filter(|member| member.zone == me.zone);
+        let members: BTreeSet<NodeId> = site.clone().map(|member| member.node).collect();
+        let mut order: Vec<NodeId> =
+            rollout.roster.members.iter().copied().filter(|node| members.contains(node)).collect();
+        if rollout.my_rank.is_none() {
+            // No roster lists those who take it later, such as a new site. Machines like this one probably do.
+            let is_for_all = rollout.manifest.select.is_everybody();
+            let alike =
+                site.filter(|member| is_for_all || member.class == me.class && member.ring == me.ring);
+            order.extend(alike.map(|member| member.node).filter(|node| rollout.roster.rank(node).is_none()));
+        }
+        SiteTree::new(self.me, &order, members)
+    }
+
     pub(super) fn searches_sources(&self) -> bool {
         self.is_routed() && !self.is_device()
     }

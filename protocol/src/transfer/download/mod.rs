@@ -9,6 +9,7 @@
 
 mod arrival;
 mod events;
+mod feeders;
 mod hash_pages;
 #[cfg(test)]
 mod jitter;
@@ -40,6 +41,7 @@ use crate::identity::NodeId;
 use crate::time::{Span, Time};
 use arrival::ReceivedGroup;
 pub use events::{Action, DownloadEvent};
+use feeders::Feeding;
 use hash_pages::HashFetch;
 use peer::{Peer, PeerState};
 use selection::AffectedPeers;
@@ -100,6 +102,7 @@ pub struct Download {
     /// Requests in flight to peers outside the site. Membership is fixed for the whole download.
     in_flight_outside: usize,
     leases: Leases,
+    feeding: Option<Feeding>,
     /// How many peers of the site have each piece.
     site_availability: Vec<u16>,
     /// Cached wake-up time. It may be early but is never late.
@@ -143,6 +146,7 @@ impl Download {
             window: ReceiveWindow::default(),
             in_flight_outside: 0,
             leases: Leases::default(),
+            feeding: None,
             site_availability: Vec::new(),
             deadline: None,
             complete: false,
@@ -420,8 +424,9 @@ impl Download {
     fn mark_absent(&mut self, now: Time, id: NodeId) {
         self.leases.suspend_coordinator(&id);
         self.reset_peer(now, id);
+        let pause = self.absent_pause(now, &id);
         if let Some(peer) = self.peers.get_mut(&id) {
-            peer.state = PeerState::Absent(now + ABSENT_PAUSE);
+            peer.state = PeerState::Absent(now + pause);
         }
     }
 

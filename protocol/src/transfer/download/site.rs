@@ -62,8 +62,11 @@ impl Download {
         out.extend(messages.map(|(peer, ask)| Action::Send { peer, ask }));
     }
 
-    /// Whether downloading from `id` requires a lease. A starved node is exempt.
+    /// Whether downloading from `id` requires a lease. A starved node is exempt, unless it relies on feeders.
     pub(super) fn needs_lease(&self, now: Time, id: &NodeId) -> bool {
+        if self.relies_on_feeders(now) {
+            return self.is_outside(id);
+        }
         let free_after =
             if self.received.is_empty() { INITIAL_LEASE_BYPASS_TIMEOUTS } else { LEASE_BYPASS_TIMEOUTS };
         !self.locality.is_alone() && self.is_outside(id) && !self.locality.is_starved(now, free_after)
@@ -85,7 +88,7 @@ impl Download {
 
     /// Requests a lease for a piece that the outside peer `id` has. Returns whether there was such a piece.
     pub(super) fn request_lease(&mut self, now: Time, id: NodeId, out: &mut Vec<Action>) -> bool {
-        if !self.needs_lease(now, &id) {
+        if !self.needs_lease(now, &id) || self.relies_on_feeders(now) {
             return false;
         }
         let Some(piece) = self.choose_piece(now, id, true) else { return false };

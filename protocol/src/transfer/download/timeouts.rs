@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::events::Action;
 use super::peer::{Peer, PeerState, Referral};
-use super::{BUSY_PAUSE, Download};
+use super::{BUSY_PAUSE, Download, TICK};
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
 use crate::transfer::wire::{Ask, PIECES_NAMED_MAX};
@@ -49,8 +49,13 @@ impl Download {
             .map(|(id, _)| *id)
             .collect();
         for id in due {
+            let is_put_off = self.relies_on_feeders(now) && self.is_outside(&id);
             let Some(peer) = self.peers.get_mut(&id) else { continue };
             match peer.state {
+                // Its hashes and news would cross the uplink once for each machine of the site.
+                PeerState::Absent(_) | PeerState::Backoff(_) if is_put_off => {
+                    peer.state = PeerState::Backoff(now + TICK);
+                }
                 PeerState::Absent(_) | PeerState::Backoff(_) => {
                     peer.state = PeerState::Asked;
                     peer.asked_at = now;

@@ -97,6 +97,62 @@ fn a_site_in_a_large_fleet_is_its_linked_members() {
     assert_eq!(fleet.machines[0].node.as_ref().unwrap().site(fleet.now).1.len(), 6);
 }
 
+/// Each ten machines are a shop, and every other machine is a till.
+fn shops(machines: usize) -> Fleet {
+    let mut fixtures = Fixtures::with_electors(machines, 4);
+    let Statement::Census(census) = &fixtures.census.statement else { unreachable!() };
+    let mut members = census.enrolments();
+    for member in &mut members {
+        let number = fixtures.nodes.iter().position(|key| key.public() == member.node).unwrap();
+        member.zone = format!("shop-{}", number / 10);
+        member.class = ["till", "screen"][number % 2].into();
+    }
+    let census = Census::new(1, 1, census.previous, &members);
+    fixtures.census = Fact::sign(fixtures.fleet, Statement::Census(Arc::new(census)), &[&fixtures.enrol]);
+    let mut fleet = started(fixtures);
+    fleet.fetch_ms.extend((0..machines).map(|node| (node, 3_600_000)));
+    fleet
+}
+
+#[test]
+fn a_site_tree_is_the_audience_in_the_zone_and_others_follow_it() {
+    let mut fleet = shops(80);
+    let rollout = publish(&mut fleet, PUBLISHER, |manifest| manifest.select.classes = vec!["till".into()]);
+    fleet.advance(Span::seconds(2));
+    let tree_of = |node: usize| fleet.machines[node].node.as_ref().unwrap().site_tree(rollout).unwrap();
+    let tills = [30, 32, 34, 36, 38];
+    for till in tills {
+        let partners = tree_of(till).partners();
+        assert_eq!(partners.len(), 4);
+        assert!(tills.iter().all(|other| *other == till || partners.contains(&fleet.machines[*other].id)));
+    }
+    assert_eq!(tills.iter().filter(|till| tree_of(**till).is_in_front()).count(), 4);
+    assert!(!tree_of(31).is_in_front());
+}
+
+#[test]
+fn a_small_fleet_and_a_single_zone_have_no_site_tree() {
+    for mut fleet in [shops(40), large_fleet()] {
+        let rollout = publish(&mut fleet, PUBLISHER, |_| {});
+        assert!(fleet.machines[PUBLISHER].node.as_ref().unwrap().site_tree(rollout).is_none());
+    }
+}
+
+#[test]
+fn the_first_ranks_look_for_the_publisher_at_once_if_the_release_is_large() {
+    for (bytes, looks) in [(1_000, false), (2 << 20, true)] {
+        let mut fleet = shops(80);
+        publish(&mut fleet, PUBLISHER, |manifest| {
+            manifest.bytes = bytes;
+            manifest.deltas.clear();
+        });
+        fleet.advance(Span::seconds(3));
+        let beyond_links = fleet.sources.len() - 80 * 6;
+        assert_eq!(beyond_links > 0, looks);
+        assert!(beyond_links <= 4 * 2);
+    }
+}
+
 #[test]
 fn a_small_fleet_with_few_links_asks_every_member_while_no_holder_is_known() {
     let mut fleet = Fleet::of(Fixtures::with_electors(8, 4));
