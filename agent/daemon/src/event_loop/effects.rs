@@ -132,7 +132,8 @@ impl Agent {
             // A large fleet's site is its linked members. The fetch would dial those whose links have just closed.
             self.uplink.update_site(&self.node);
         }
-        let ended = self.staging.fetcher.fetch(work, self.node.lane_of(work.rollout), &holders);
+        let site = || self.node.site_tree(work.rollout);
+        let ended = self.staging.fetcher.fetch(work, self.node.lane_of(work.rollout), &holders, site);
         self.keep_device_links();
         ended
     }

@@ -4,6 +4,7 @@
 //! nor the store. A job ends with a result for the core, or is cancelled.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use groundswell_api::messages::{MissingView, SHORTAGES_SHOWN, TransferView};
@@ -12,6 +13,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{DriverError, Recipe, Work};
+use groundswell_protocol::transfer::site_tree::SiteTree;
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_storage::store::blobs::BlobStore;
 
@@ -43,7 +45,14 @@ impl Fetcher {
     }
 
     /// Starts a job, or updates the holders of a running one. Returns the result if the job ends at once.
-    pub(crate) fn fetch(&mut self, work: &Work, lane: Lane, holders: &[NodeId]) -> Option<FetchResult> {
+    /// Only a new job calls `site`, which scans the census.
+    pub(crate) fn fetch(
+        &mut self,
+        work: &Work,
+        lane: Lane,
+        holders: &[NodeId],
+        site: impl FnOnce() -> Option<SiteTree>,
+    ) -> Option<FetchResult> {
         if let Some(job) = self.jobs.get_mut(&work.rollout)
             && job.work == *work
         {
@@ -51,7 +60,7 @@ impl Fetcher {
                 job.began = Instant::now();
             }
             holders.clone_into(&mut job.holders);
-            request_blobs(&self.content.transfer, job.missing.requested(), holders, lane);
+            job.request(&self.content.transfer, job.missing.requested(), lane);
             return None;
         }
 
@@ -62,7 +71,7 @@ impl Fetcher {
         }
 
         self.cancel(work.rollout);
-        let mut job = Job::new(work.clone(), lane, holders.to_vec());
+        let mut job = Job::new(work.clone(), lane, holders.to_vec(), site().map(Arc::new));
         if !job.is_in_slot(&self.content) {
             job.start_round(first_round(work), &self.content.store);
         }
@@ -132,7 +141,8 @@ impl Fetcher {
         let job = self.jobs.get_mut(&rollout)?;
         let outcome = job.prepare_round(&self.content);
         if outcome.is_ok() && !job.missing.is_empty() {
-            request_blobs(&self.content.transfer, job.missing.refill(), &job.holders, job.lane);
+            let wants = job.missing.refill();
+            job.request(&self.content.transfer, wants, job.lane);
             return None;
         }
 
@@ -206,6 +216,7 @@ struct Job {
     work: Work,
     lane: Lane,
     holders: Vec<NodeId>,
+    site: Option<Arc<SiteTree>>,
     /// When the job first had a holder to ask.
     began: Instant,
     missing: WantedBlobs,
@@ -225,11 +236,12 @@ struct Job {
 }
 
 impl Job {
-    fn new(work: Work, lane: Lane, holders: Vec<NodeId>) -> Self {
+    fn new(work: Work, lane: Lane, holders: Vec<NodeId>, site: Option<Arc<SiteTree>>) -> Self {
         Self {
             work,
             lane,
             holders,
+            site,
             began: Instant::now(),
             missing: WantedBlobs::default(),
             bytes: 0,
@@ -242,8 +254,20 @@ impl Job {
         }
     }
 
+    fn request(&self, transfer: &Transfer, wants: Vec<Want>, lane: Lane) {
+        if wants.is_empty() {
+            return;
+        }
+        if transfer.fetch_with_site(wants, self.holders.clone(), lane, self.site.clone()).is_err() {
+            tracing::debug!("Transfer queue full; will retry.");
+        }
+    }
+
     fn start_round(&mut self, blobs: Vec<(Digest, u64)>, store: &BlobStore) {
         self.missing = WantedBlobs::new(blobs.into_iter().filter(|(blob, _)| !store.is_complete(blob)));
+        if self.site.is_some() {
+            self.missing.request_in_order();
+        }
         self.bytes = self.bytes.saturating_add(self.missing.bytes());
         self.space_checked = false;
     }
@@ -274,7 +298,7 @@ impl Job {
             self.last_progress_at = now;
         } else {
             // The last request may have met a full queue.
-            request_blobs(transfer, self.missing.requested(), &self.holders, self.lane);
+            self.request(transfer, self.missing.requested(), self.lane);
         }
     }
 
@@ -313,11 +337,5 @@ fn first_round(work: &Work) -> Vec<(Digest, u64)> {
         Recipe::Present => Vec::new(),
         Recipe::Deltas { steps, .. } => steps.iter().map(|step| (step.blob, step.bytes)).collect(),
         Recipe::Chunks => vec![(work.tree, work.index_bytes)],
-    }
-}
-
-fn request_blobs(transfer: &Transfer, wants: Vec<Want>, holders: &[NodeId], lane: Lane) {
-    if !wants.is_empty() && transfer.fetch_in_lane(wants, holders.to_vec(), lane).is_err() {
-        tracing::debug!("Transfer queue full; will retry.");
     }
 }

@@ -30,6 +30,11 @@ impl WantedBlobs {
         Self { sizes, bytes, requested: BTreeSet::new(), unrequested: unasked }
     }
 
+    /// Undoes the shuffle, so that a machine wants the same window as those that feed it in its site.
+    pub(super) fn request_in_order(&mut self) {
+        self.unrequested.sort_unstable_by_key(|blob| std::cmp::Reverse(*blob));
+    }
+
     /// Returns whether the blob was still missing.
     pub(super) fn remove(&mut self, blob: &Digest) -> bool {
         let Some(bytes) = self.sizes.remove(blob) else { return false };
@@ -104,5 +109,14 @@ mod tests {
             in_flight.extend(wanted.refill());
         }
         assert_eq!((arrived, wanted.bytes(), wanted.is_empty()), (10 * WINDOW - 1, 0, true));
+    }
+
+    #[test]
+    fn in_order_the_first_window_has_the_lowest_digests() {
+        let blobs: BTreeSet<Digest> =
+            (0..2 * WINDOW).map(|number| Digest::of(&number.to_le_bytes())).collect();
+        let mut wanted = WantedBlobs::new(blobs.iter().map(|blob| (*blob, 1)));
+        wanted.request_in_order();
+        assert!(wanted.refill().iter().map(|want| want.blob).eq(blobs.into_iter().take(WINDOW)));
     }
 }

@@ -129,8 +129,8 @@ impl<S: Streams> Engine<S> {
 
     fn on_command(&mut self, command: TransferCommand) {
         match command {
-            TransferCommand::Fetch { wants, holders, lane } => {
-                self.fetches.want(wants, &holders, lane, &mut self.context);
+            TransferCommand::Fetch { wants, holders, lane, site } => {
+                self.fetches.want(wants, &holders, lane, site.as_ref(), &mut self.context);
             }
             TransferCommand::AddHolders { blob, holders } => {
                 self.fetches.add_holders(blob, &holders, HolderSource::Caller, &mut self.context);

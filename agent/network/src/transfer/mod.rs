@@ -32,6 +32,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::transfer::egress::{BudgetError, EgressRecord, EgressReport};
 use groundswell_protocol::transfer::shortage::{SHORTAGE_GRACE, Shortage};
+use groundswell_protocol::transfer::site_tree::SiteTree;
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_storage::store::ContentLocator;
 use groundswell_storage::store::blobs::{BlobStore, StoreError};
@@ -113,7 +114,7 @@ pub struct TransferUnavailable;
 
 /// A request to the engine. The methods of [`Transfer`] say what each does.
 pub(super) enum TransferCommand {
-    Fetch { wants: Vec<Want>, holders: Vec<NodeId>, lane: Lane },
+    Fetch { wants: Vec<Want>, holders: Vec<NodeId>, lane: Lane, site: Option<Arc<SiteTree>> },
     AddHolders { blob: Digest, holders: Vec<NodeId> },
     Cancel { blobs: Vec<Digest> },
     Announce { blobs: Vec<Digest> },
@@ -183,7 +184,18 @@ impl Transfer {
         holders: Vec<NodeId>,
         lane: Lane,
     ) -> Result<(), TransferUnavailable> {
-        self.call(TransferCommand::Fetch { wants, holders, lane })
+        self.fetch_with_site(wants, holders, lane, None)
+    }
+
+    /// Like [`Self::fetch_in_lane`]. If the fetch is large, it goes by `site` and not by [`Self::set_site`].
+    pub fn fetch_with_site(
+        &self,
+        wants: Vec<Want>,
+        holders: Vec<NodeId>,
+        lane: Lane,
+        site: Option<Arc<SiteTree>>,
+    ) -> Result<(), TransferUnavailable> {
+        self.call(TransferCommand::Fetch { wants, holders, lane, site })
     }
 
     /// Whether fetches in this lane wait for a higher one.

@@ -22,6 +22,8 @@ mod lanes;
 mod neighbours;
 #[path = "passing_tests.rs"]
 mod passing;
+#[path = "site_tree_tests.rs"]
+mod site_trees;
 #[path = "small_tests.rs"]
 mod small;
 

@@ -16,8 +16,11 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::time::{Span, Time};
 use groundswell_protocol::transfer::download::{Action, Download, DownloadEvent};
-use groundswell_protocol::transfer::locality::{INITIAL_SITE_PEERS_MAX, site_for_fetch};
+use groundswell_protocol::transfer::locality::{
+    INITIAL_SITE_PEERS_MAX, WHOLE_SITE_BYTES_MIN, site_for_fetch,
+};
 use groundswell_protocol::transfer::shortage::ShortageWatch;
+use groundswell_protocol::transfer::site_tree::SiteTree;
 use groundswell_protocol::transfer::upload::SMALL_BYTES_MAX;
 use groundswell_protocol::transfer::wire::{Answer, Ask};
 use groundswell_protocol::transfer::{BLOB_BYTES_MAX, PIECE_BYTES, PieceHashesError, PieceSet, piece_count};
@@ -41,7 +44,7 @@ const CAPPED_WINDOW: Duration = Duration::from_secs(5);
 /// How many blobs are remembered as fetched in this run.
 const FETCHED_MAX: usize = 4096;
 
-/// How long a small fetch waits for its neighbours before it follows a referral that takes a new link.
+/// How long a small fetch, or one with feeders, waits before it follows a referral that takes a new link.
 const NEIGHBOURS_FIRST: Span = Span::seconds(3);
 
 /// Who named a possible holder of a blob.
@@ -59,6 +62,9 @@ struct Fetch {
     lane: Lane,
     /// The peers to start with, each with the core's `hinted` flag: whether the caller named it.
     holders: Vec<(NodeId, bool)>,
+    /// Set for the blobs of a large release in a large fleet.
+    tree: Option<Arc<SiteTree>>,
+    wanted_at: Time,
     /// Watches for pieces that no peer has. It survives requeueing.
     shortage: ShortageWatch,
     state: FetchState,
@@ -124,6 +130,11 @@ pub(super) struct Fetches {
     shortage_grace: Span,
     /// The other live members of this node's site, sorted.
     site: Vec<NodeId>,
+    /// The latest tree, which also knows the members without a link.
+    tree: Option<Arc<SiteTree>>,
+    /// When a piece last arrived. It stands still once the patience with feeders has run out, or each piece from
+    /// outside would begin the wait anew.
+    fed_at: Time,
     fetches: BTreeMap<Digest, Fetch>,
     /// The size of all blobs wanted since there last was none. A large release may come as small chunks, a few at a time.
     wanted_bytes: u64,
@@ -147,6 +158,8 @@ impl Fetches {
             requests_max: usize::MAX,
             shortage_grace: Span(limits.shortage_grace_ms),
             site: Vec::new(),
+            tree: None,
+            fed_at: Time(0),
             fetches: BTreeMap::new(),
             wanted_bytes: 0,
             queue: Queue::default(),
@@ -197,10 +210,12 @@ impl Fetches {
         wants: Vec<Want>,
         holders: &[NodeId],
         lane: Lane,
+        site: Option<&Arc<SiteTree>>,
         context: &mut EngineContext<S>,
     ) {
         if self.fetches.is_empty() {
             self.wanted_bytes = 0;
+            self.fed_at = context.clock.now();
         }
         let mut new = Vec::new();
         let mut is_raised = false;
@@ -220,8 +235,16 @@ impl Fetches {
                 let holders = holders.iter().take(HOLDERS_MAX).map(|holder| (*holder, true)).collect();
                 let number = self.next_number();
                 let shortage = ShortageWatch::new(self.shortage_grace);
-                let fetch =
-                    Fetch { number, bytes: want.bytes, lane, holders, shortage, state: FetchState::Waiting };
+                let fetch = Fetch {
+                    number,
+                    bytes: want.bytes,
+                    lane,
+                    holders,
+                    tree: None,
+                    wanted_at: context.clock.now(),
+                    shortage,
+                    state: FetchState::Waiting,
+                };
                 self.fetches.insert(want.blob, fetch);
                 self.wanted_bytes = self.wanted_bytes.saturating_add(want.bytes);
                 new.push(want.blob);
@@ -230,9 +253,32 @@ impl Fetches {
         if (is_raised || !new.is_empty()) && !holders.is_empty() {
             self.queue.extend_lead(lane, context.clock.now() + FIRST_BYTES_WAIT);
         }
-        self.shuffle(&mut new);
+        match site {
+            Some(tree) if self.wanted_bytes >= WHOLE_SITE_BYTES_MIN => {
+                self.fetch_along(tree, &mut new, context.clock.now())
+            }
+            _ => self.shuffle(&mut new),
+        }
         self.queue.waiting_in(lane).extend(new);
         self.start_queued(context);
+    }
+
+    /// Lets new blobs go by `tree`, in the same order on all machines. A machine then waits for the blobs that its
+    /// feeders are fetching.
+    fn fetch_along(&mut self, tree: &Arc<SiteTree>, blobs: &mut [Digest], now: Time) {
+        if blobs.is_empty() {
+            return;
+        }
+        if self.tree.as_ref().is_none_or(|latest| !Arc::ptr_eq(latest, tree)) {
+            self.tree = Some(Arc::clone(tree));
+            self.fed_at = now;
+        }
+        blobs.sort_unstable();
+        for blob in &*blobs {
+            if let Some(fetch) = self.fetches.get_mut(blob) {
+                fetch.tree = Some(Arc::clone(tree));
+            }
+        }
     }
 
     /// Neighbours change, and the caller tries one source after another. Those that it names no more are not dialled again.
@@ -330,12 +376,17 @@ impl Fetches {
     fn omit_distant_peers<S: Streams>(&self, answer: &mut Answer, context: &EngineContext<S>) {
         let blob = answer.blob();
         let Some(running) = self.running(&blob) else { return };
-        let is_near = |peer: &NodeId| !running.download.is_outside(peer) || !context.is_distant(peer);
+        // A tree has named the members that are worth a link.
+        let has_tree = self.fetches.get(&blob).is_some_and(|fetch| fetch.tree.is_some());
+        let is_near =
+            |peer: &NodeId| !has_tree && !running.download.is_outside(peer) || !context.is_distant(peer);
+        let keeps_to_links =
+            self.wanted_bytes <= SMALL_BYTES_MAX || running.download.relies_on_feeders(context.clock.now());
         match answer {
             // Each neighbour introduces its own neighbours. Outside the site they have no more to give than ours.
             Answer::Have(have) => have.peers.retain(is_near),
             // A handshake costs more than a small release does, and a busy holder soon has room again.
-            Answer::Refer { piece, peers, .. } if self.wanted_bytes <= SMALL_BYTES_MAX => {
+            Answer::Refer { piece, peers, .. } if keeps_to_links => {
                 if context.clock.now() >= running.progress_at + NEIGHBOURS_FIRST {
                     return;
                 }
@@ -375,7 +426,7 @@ impl Fetches {
     }
 
     fn is_in_site(&self, peer: &NodeId) -> bool {
-        self.site.binary_search(peer).is_ok()
+        self.site.binary_search(peer).is_ok() || self.tree.as_ref().is_some_and(|tree| tree.contains(peer))
     }
 
     /// Tells all downloads that part of an answer arrived from the peer.
@@ -419,11 +470,22 @@ impl Fetches {
         };
         let held = prepared.held;
         let hashes = prepared.hashes;
-        let site = site_for_fetch(&self.site, self.wanted_bytes, |member| context.is_distant(member));
-        let download = Download::new(self.me, blob, fetch.bytes, held.clone(), hashes, seed)
-            .with_requests_max(self.requests_max)
-            .with_site(context.clock.now(), &site);
-        let site_peers = download.initial_site_peers(INITIAL_SITE_PEERS_MAX);
+        let mut download = Download::new(self.me, blob, fetch.bytes, held.clone(), hashes, seed)
+            .with_requests_max(self.requests_max);
+        let mut peers = Vec::new();
+        if let Some(tree) = &fetch.tree {
+            download = download.with_site_tree(context.clock.now(), fetch.wanted_at, tree);
+            // Partners come first, so that many holders cannot crowd them out.
+            peers.extend(tree.partners().into_iter().map(|peer| (peer, true)));
+            peers.extend(std::mem::take(&mut fetch.holders));
+        } else {
+            let site = site_for_fetch(&self.site, self.wanted_bytes, |member| context.is_distant(member));
+            download = download.with_site(context.clock.now(), &site);
+            peers.extend(std::mem::take(&mut fetch.holders));
+            peers.extend(
+                download.initial_site_peers(INITIAL_SITE_PEERS_MAX).into_iter().map(|peer| (peer, true)),
+            );
+        }
         let progress_bytes = download.held_bytes();
         let running = Running {
             download,
@@ -435,8 +497,7 @@ impl Fetches {
             progress_at: context.clock.now(),
         };
         fetch.state = FetchState::Running(Box::new(running));
-        let holders = std::mem::take(&mut fetch.holders);
-        for (peer, hinted) in holders.into_iter().chain(site_peers.into_iter().map(|peer| (peer, true))) {
+        for (peer, hinted) in peers {
             self.handle(blob, DownloadEvent::PeerFound { peer, hinted }, context);
         }
         self.handle(blob, DownloadEvent::Wake, context);
@@ -497,6 +558,7 @@ impl Fetches {
         };
         let mut actions = Vec::new();
         let held_before = running.download.held().held();
+        running.download.set_fed_at(self.fed_at);
         running.download.handle(context.clock.now(), event, &mut actions);
         let number = *number;
         let mut store_error = None;
@@ -512,6 +574,11 @@ impl Fetches {
                 Action::StorePiece { piece, data, .. } => {
                     // Only verified bytes count, so no peer can hold lower lanes back with others.
                     self.queue.extend_lead(*lane, context.clock.now() + NEXT_BYTES_WAIT);
+                    if let Some(tree) = &self.tree
+                        && context.clock.now() < self.fed_at + tree.patience()
+                    {
+                        self.fed_at = context.clock.now();
+                    }
                     running.write_piece(blob, number, piece, data, &mut context.disk);
                 }
                 Action::AdvertisePartial(partial_piece) => context.new_partials.push((blob, partial_piece)),

@@ -127,6 +127,7 @@ impl Fetches {
             }
             // A peer that advertises a blob but cannot serve it must not keep the download active for ever.
             let is_stalled = now.since(running.progress_at) >= STALL_TIMEOUT
+                && !running.download.relies_on_feeders(now)
                 && running.download.unavailable_pieces().next().is_some();
             let should_yield = is_short || is_stalled;
             let waiting = self.queue.waiting_in(fetch.lane);
