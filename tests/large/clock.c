@@ -12,11 +12,14 @@
 #include <stdlib.h>
 #include <sys/epoll.h>
 #include <sys/mman.h>
+#include <sys/prctl.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
 
 enum { MILLISECOND = 1000000, SECOND = 1000000000 };
+// These are PR_FUTEX_HASH and PR_FUTEX_HASH_SET_SLOTS, which older headers lack.
+enum { FUTEX_TABLE = 78, SET_SLOTS = 1 };
 
 // From the real monotonic nanosecond `real` on, at which it shows `shown`, the clock is `percent` / 100 times slower.
 struct stretch {
@@ -45,6 +48,8 @@ __attribute__((constructor)) static void load(void) {
         _exit(127);
     }
     close(file);
+    // Since Linux 6.17 a process has a table of futexes that fits its processors, and not thousands of threads.
+    prctl(FUTEX_TABLE, SET_SLOTS, 4096, 0, 0);
 }
 
 static int64_t to_nanoseconds(struct timespec time) {

@@ -1,5 +1,6 @@
 """The fleet's clock. Slowing it gives the agents more processor time in each of their seconds."""
 import mmap
+import os
 import subprocess
 import threading
 import time
@@ -9,6 +10,9 @@ from typing import NamedTuple
 # There is room for four days of changes.
 TABLE_BYTES = 32 << 20
 REVIEW_SECONDS = 0.25
+SAMPLES_PER_REVIEW = 5
+# With fewer threads that could run, the clock gets faster.
+QUEUE_PER_PROCESSOR = 4
 # A change is published this long before it applies, so that all programs agree on the time.
 NOTICE_NANOSECONDS = 50_000_000
 
@@ -33,12 +37,22 @@ class Load:
         return [int(word) for word in Path("/proc/stat").read_text().split()[1:9]]
 
     def take(self) -> float:
-        """Returns how busy the host was since the last call. Work at a low priority gives way, and counts as none."""
+        """Returns how busy the host was since the last call."""
         before = self._ticks
         self._ticks = self._read()
         spent = [new - old for new, old in zip(self._ticks, before)]
-        _user, nice, _system, idle, waiting, *_others = spent
-        return 1 - (nice + idle + waiting) / max(1, sum(spent))
+        _user, _nice, _system, idle, waiting, *_others = spent
+        return 1 - (idle + waiting) / max(1, sum(spent))
+
+
+def measure_queue() -> float:
+    """Returns how many threads of the host can run, as a mean over the time of one review."""
+    total = 0
+    for _ in range(SAMPLES_PER_REVIEW):
+        time.sleep(REVIEW_SECONDS / SAMPLES_PER_REVIEW)
+        runnable, _existing = Path("/proc/loadavg").read_text().split()[3].split("/")
+        total += int(runnable)
+    return total / SAMPLES_PER_REVIEW
 
 
 class Clock:
@@ -82,11 +96,12 @@ class Clock:
         self._table[0] += 1
 
     def _follow_load(self, least: float, most: float) -> None:
-        load = Load()
+        """Goes by the queue for the processors. That they are busy says little, since a compiler alone keeps them so."""
         while True:
-            time.sleep(REVIEW_SECONDS)
-            busy = load.take()
-            if busy > 0.95:
+            waiting = measure_queue() / (os.cpu_count() or 1)
+            if waiting > 8 * QUEUE_PER_PROCESSOR:
+                self._set_factor(min(most, self.factor * 2))
+            elif waiting > 2 * QUEUE_PER_PROCESSOR:
                 self._set_factor(min(most, self.factor * 1.25))
-            elif busy < 0.8:
-                self._set_factor(max(least, self.factor * 0.85))
+            elif waiting < QUEUE_PER_PROCESSOR:
+                self._set_factor(max(least, self.factor * 0.8))

@@ -23,6 +23,7 @@ class Failure(Exception):
 class Machine:
     number: int
     program: str
+    zone: str | None = None
     is_on: bool = False
     # It is known from the first status on.
     node: str = ""
@@ -58,10 +59,10 @@ class Machine:
         status = self.status()
         return find_rollout(status, version) if status else None
 
-    def version(self) -> str | None:
-        """Reads the active version of `web` from the disk, which costs the agent nothing."""
+    def version(self, component: str = "web") -> str | None:
+        """Reads the active version from the disk, which costs the agent nothing."""
         try:
-            return (self.data / "components/web/active/version").read_text()
+            return (self.data / "components" / component / "active/version").read_text()
         except FileNotFoundError:
             return None
 
@@ -122,6 +123,8 @@ class OneProcess:
 
     def __init__(self, environment: dict[str, str], program: str, level: str) -> None:
         command = [program, "bench", "agents", "--log", level]
+        # A thousand agents take turns with gigabytes of memory, which is faster in huge pages.
+        environment = environment | {"GLIBC_TUNABLES": "glibc.malloc.hugetlb=1"}
         with open("log", "ab") as log:
             self._process = subprocess.Popen(
                 command, env=environment, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log
