@@ -49,6 +49,9 @@ class Fleet:
         self.machines = [Machine(number, options.swell) for number in range(1, options.machines + 1)]
         for machine in self.machines[1:1 + options.released_machines]:
             machine.program = options.released
+        if options.sites:
+            for index, machine in enumerate(self.machines):
+                machine.zone = f"site-{index * options.sites // options.machines}"
         # Commands go to a member that is not the token's peer, and with few electors is no elector.
         self.desk = self.machines[-1]
         # The version whose rollout is under way.
@@ -81,7 +84,9 @@ class Fleet:
     def configure(self, machine: Machine, token: str) -> None:
         options = self.options
         command = [machine.program, "join", token, "--config", str(machine.config), "--name", machine.name]
-        command += ["--listen", machine.address, "--component", "web,pool", "--no-start"]
+        command += ["--listen", machine.address, "--component", "web,pool,assets,local", "--no-start"]
+        if machine.zone:
+            command += ["--labels", f"zone={machine.zone}"]
         if options.electors and machine.number > options.electors:
             command.append("--no-elector")
         joined = subprocess.run(command, env=self._environment, capture_output=True, text=True, check=False)

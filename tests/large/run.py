@@ -1,10 +1,12 @@
 #!/usr/bin/env -S python3 -B
 """Takes many real agents, which join by one token and one peer, through releases and losses.
 
-    tests/large/run.py target/debug/swell --machines 40 --steps first,bad
-    tests/large/run.py target/debug/swell --machines 200 --slow 1..40
-    tests/large/run.py target/debug/swell --machines 1000 --slow 2..200 --one-process
+    tests/large/run.py target/quick/swell --machines 40 --steps first,bad
+    tests/large/run.py target/quick/swell --machines 200 --slow 1..15
+    tests/large/run.py target/quick/swell --machines 1000 --slow 1..60 --one-process
     tests/large/run.py target/dist/swell --machines 100 --steps rest,first,tenth --nomad ~/nomad/bin/nomad
+
+`cargo build --profile quick` makes that program. A debug build needs a far slower clock.
 
 Times are on the fleet's clock, and 1/2/3 is the least, the median and the most for one agent. Everything runs in
 namespaces that end with this program. Needs root and iproute2, and for --slow also cc and a swell that is linked with
@@ -24,7 +26,7 @@ from pathlib import Path
 from fleet import Fleet
 from machines import OWN_PROCESSES, Failure
 from nomad import Nomad
-from steps import NAMES, SERVICE_ADDRESS, Steps
+from steps import NAMES, NEED_SITES, SERVICE_ADDRESS, Steps
 
 
 def factors(text: str) -> tuple[float, float]:
@@ -49,11 +51,12 @@ def parse_options() -> argparse.Namespace:
     add = parser.add_argument
     add("swell", type=os.path.abspath, help="the program")
     add("--machines", type=int, default=40, help="default: 40")
-    add("--steps", type=step_names, default=NAMES, help="separated by commas, in any order; default: all")
+    add("--steps", type=step_names, help="separated by commas, in any order; default: all that can run")
     add("--slow", type=factors, default=(1, 1), help="how many times slower the clock is; LEAST..MOST follows the load")
     add("--one-process", action="store_true", help="all agents in one process, linked in memory; implies --files-only")
     add("--files-only", action="store_true", help="releases start no service, and the bad one has a hook that fails")
     add("--electors", type=int, help="only the first so many machines are electors")
+    add("--sites", type=int, help="divide the machines into so many zones")
     add("--links-max", type=int, help="links_max of each agent")
     add("--released", type=os.path.abspath, help="an earlier version of the program")
     add("--released-machines", type=int, default=0, help="how many machines run that one")
@@ -67,6 +70,10 @@ def parse_options() -> argparse.Namespace:
 
     options = parser.parse_args()
     options.files_only |= options.one_process
+    possible = [name for name in NAMES if (options.sites or 0) >= 2 or name not in NEED_SITES]
+    options.steps = options.steps or possible
+    if not set(options.steps) <= set(possible):
+        parser.error(f"{' and '.join(NEED_SITES)} need --sites 2 or more")
     if options.machines < 5:
         parser.error("the steps need at least 5 machines")
     if bool(options.released) != bool(options.released_machines):

@@ -1,6 +1,7 @@
 """What the fleet is taken through. Each step leaves all machines running, with the last good version."""
 import itertools
 import json
+import os
 from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
@@ -9,8 +10,11 @@ from figures import counted, loopback_bytes, spread
 from fleet import Command, Fleet, for_each
 from machines import Failure, Json, Machine
 
-NAMES = ["rest", "first", "good", "bad", "commands", "tenth", "leader", "restart", "replicas"]
-SHORT_PLAN = 'waves = ["1", "25%", "100%"]\ntrial = "5 s"\nbake = "5 s"\nstage = "60 s"\n'
+NEED_SITES = ["sites", "audiences"]
+NAMES = ["rest", "first", "good", "bad", "back", "commands", "tenth", "leader", "restart", "replicas", *NEED_SITES]
+# The default trials would take hours on a slowed clock.
+GOOD_PLAN = 'trial = "10 s"\nbake = "10 s"\n'
+SHORT_PLAN = 'waves = ["1", "25%", "100%"]\ntrial = "5 s"\nbake = "5 s"\nstage = "20 s"\n'
 SERVICE = 'run = ["sh", "-c", "echo greeting; exec sleep 1000000"]\n'
 # Only an instance with a port beyond loopback is named to other machines. Nothing opens it, since all share a network.
 SERVICE_ADDRESS = "10.88.0.1"
@@ -19,6 +23,7 @@ LOSS_SHOWN_SECONDS = 30
 # Services are restarted on one machine after the other.
 RESTART_SECONDS = 5
 KEPT_LINKS_MAX = 32
+ASSET_BYTES = 3_000_000
 MONTH_SECONDS = 30 * 86400
 
 
@@ -44,10 +49,12 @@ class Steps:
         self.faults: list[str] = []
         self._versions = (f"{number}.0.0" for number in itertools.count(1))
         self._installed: str | None = None
+        self._previous: str | None = None
         Path("short.toml").write_text(SHORT_PLAN)
+        Path("good.toml").write_text(GOOD_PLAN)
 
     def take(self, name: str) -> None:
-        if not self._installed and name not in ("join", "rest", "first", "replicas"):
+        if not self._installed and name not in ("join", "rest", "first", "replicas", *NEED_SITES):
             self.take("first")
         self.fleet.say(f"STEP {name}")
         getattr(self, name)()
@@ -112,8 +119,8 @@ class Steps:
         self._measure_release("first")
 
     def good(self) -> None:
-        """An update by `swell deploy` with its defaults, whose waves make this the longest step."""
-        self._measure_release("good")
+        """An update in the default waves, with short trials."""
+        self._measure_release("good", "--plan good.toml")
 
     def bad(self) -> None:
         """A release that fails must stop in its first wave, and be taken back."""
@@ -126,6 +133,19 @@ class Steps:
         # One failure alone stops nothing, so another machine takes the canary's place.
         self._expect(rollout["open"] <= rollout["targets"][0] + 1, "the bad release has left its first wave")
         self._until_installed()
+
+    def back(self) -> None:
+        """`swell rollback` must bring the version before back everywhere."""
+        if not self._previous:
+            self.take("good")
+        fleet = self.fleet
+        began = fleet.clock.now()
+        fleet.swell("rollback web --yes")
+        self._installed = self._previous
+        self._previous = None
+        self._until_installed()
+        self._note_time("back: all run the version before", began)
+        fleet.swell("rollout wait web")
 
     def commands(self) -> None:
         """A restart and `swell logs` with `--machine all`. With --files-only, `replicas` has the restart."""
@@ -214,6 +234,43 @@ class Steps:
         self._note_time("replicas: a lost one is replaced", began)
         self._bring_back("replicas", [lost])
 
+    def sites(self) -> None:
+        """A release of 3 MB must enter the median site less than twice."""
+        Path("assets").mkdir(exist_ok=True)
+        Path("assets/large").write_bytes(os.urandom(ASSET_BYTES))
+        before = self._bytes_into_sites()
+        release = self._publish("assets", "", "")
+        self.fleet.finish(release.command, more_seconds=release.own_waits())
+        self.fleet.rolling = None
+        self._note_time("sites: release done", release.began)
+        shares = sorted(100 * count / ASSET_BYTES for count in (self._bytes_into_sites() - before).values())
+        self.note("sites: % of the release that entered each", spread(shares))
+        self._expect(shares[len(shares) // 2] < 200, "sites fetch several copies")
+
+    def audiences(self) -> None:
+        """Two sites get different versions at once, and no other machine gets either."""
+        fleet = self.fleet
+        releases = {zone: self._publish("local", "", f"--zone {zone}") for zone in ("site-0", "site-1")}
+        for release in releases.values():
+            fleet.finish(release.command, more_seconds=release.own_waits())
+        fleet.rolling = None
+
+        def lack(machine: Machine) -> str | None:
+            expected = releases[machine.zone].version if machine.zone in releases else None
+            version = machine.version("local")
+            return None if version == expected else f"version {version} in {machine.zone}"
+
+        fleet.until_each("each site's own version", lack)
+        self._note_time("audiences: both are done", releases["site-0"].began)
+
+    def _bytes_into_sites(self) -> Counter[str | None]:
+        entered: Counter[str | None] = Counter()
+        for machine, status in for_each(Machine.status, self.fleet.machines).items():
+            if not status:
+                raise Failure(f"the agent of {machine.name} does not answer")
+            entered[machine.zone] += status["counters"]["downloaded_bytes"] - status["counters"]["site_bytes"]
+        return entered
+
     def _restart_services(self, step: str, component: str, machines: list[Machine]) -> None:
         fleet = self.fleet
         began = fleet.clock.now()
@@ -231,11 +288,11 @@ class Steps:
         logs = self.fleet.swell(f"logs {component} --machine all --grep greeting --lines 10000 --json")
         return Counter(json.loads(line)["machine"] for line in logs.splitlines())
 
-    def _measure_release(self, step: str) -> None:
+    def _measure_release(self, step: str, options: str = "") -> None:
         fleet = self.fleet
         before = fleet.usage()
         loopback = loopback_bytes()
-        release = self._deploy()
+        release = self._deploy(options)
         self._complete(step, release)
         self._note_loopback(f"{step}: kB", loopback, 1e3)
 
@@ -285,6 +342,7 @@ class Steps:
         if ending != "done":
             raise Failure(f"the good release {release.version} is {ending}")
         self.note(f"{step}: release done", f"after {fleet.clock.now() - release.began:.0f} s; its waves wait {waits} s")
+        self._previous = self._installed
         self._installed = release.version
         self._until_installed()
 
