@@ -2,8 +2,8 @@
 """Takes many real agents, which join by one token and one peer, through releases and losses.
 
     tests/large/run.py target/quick/swell --machines 40 --steps first,bad
-    tests/large/run.py target/quick/swell --machines 200 --slow 1..15
-    tests/large/run.py target/quick/swell --machines 1000 --slow 1..60 --one-process
+    tests/large/run.py target/quick/swell --machines 200 --slow 1..30
+    tests/large/run.py target/quick/swell --machines 1000 --slow 1..120 --one-process
     tests/large/run.py target/dist/swell --machines 100 --steps rest,first,tenth --nomad ~/nomad/bin/nomad
 
 `cargo build --profile quick` makes that program. A debug build needs a far slower clock.

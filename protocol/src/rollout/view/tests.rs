@@ -193,7 +193,8 @@ fn a_late_juror_does_not_count_a_silent_baked_member_as_bad() {
 #[test]
 fn only_a_member_that_is_heard_in_its_turn_gets_time_to_stage() {
     let members: Vec<_> = (0_u32..8).map(|n| PublicKey(Digest::of(&n.to_be_bytes()).0)).collect();
-    let roster = Roster::of(members.clone(), members.clone());
+    let mut roster = Roster::of(members.clone(), members.clone());
+    roster.everybody_judges = true;
     let plan = Plan { stage_s: 600, ..Plan::default() };
     let lost_at = |view: &mut View, second: u64| {
         let now = Time(second * 1_000);
