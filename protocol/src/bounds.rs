@@ -370,6 +370,24 @@ pub const LEASE_REMIND_EVERY: Span = Span::seconds(5);
 pub const LEASE_ROUND_KEPT: Span = Span::seconds(60);
 /// The least silence after which a member uses up a place of a budget.
 pub const DOWN_AFTER_MIN: Span = Span::seconds(10);
+/// Questions that a grantor sends at once, over all its roll calls. The answers stay below `JURY_BEACONS_PER_SECOND`.
+pub const ROLL_BATCH: usize = 20;
+pub const ROLL_BATCH_EVERY: Span = Span::milliseconds(100);
+/// A member that lets so many questions pass is silent. That takes about `DOWN_AFTER_MIN`.
+pub const ROLL_QUESTIONS: u8 = 3;
+pub const ROLL_ANSWER_TIMEOUT: Span = Span::seconds(3);
+/// The least pause before a member that was silent or on trial is asked again.
+pub const ROLL_ASK_AGAIN_AFTER: Span = Span::seconds(10);
+/// How long the answers to a roll call count, beyond the time that its questions may take.
+pub const ROLL_REUSED_FOR: Span = Span::seconds(30);
+/// How long after that the absent are remembered. It is more than the longest pause between a machine's claims.
+pub const ROLL_KEPT: Span = Span::seconds(60);
+/// The least pause of a machine whose claim waits for a roll call.
+pub const LEASE_PENDING_PAUSE_MIN: Span = Span::milliseconds(500);
+/// How long a machine that gets no place stays with the grantor that calls the roll. It doubles with each.
+pub const FIRST_GRANTOR_PATIENCE: Span = Span::seconds(60);
+/// After so many answers of others, a first grantor that was silent is asked again.
+pub const STAND_IN_ANSWERS: u8 = 16;
 
 pub const REPLICAS_MAX: u16 = 10_000;
 /// A directive names all their machines.

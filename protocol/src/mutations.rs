@@ -184,6 +184,8 @@ mutations! {
     NewsWithoutNonce: ["S5"];
     /// A member of a large fleet counts as baked without having said so.
     BakeWithoutWord: ["S4"];
+    /// A budget in a large fleet ignores the machines that are down.
+    RollNotCalled: ["S13"];
     /// A machine closes no link to make room for others.
     FullNodeKeepsLinks: ["S7", "L1", "L2"];
 }

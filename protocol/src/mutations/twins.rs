@@ -112,6 +112,7 @@ twins! {
     is_recent() -> bool { LetterOfAnyAge => true }
     is_answered_by() -> bool { NewsWithoutNonce => true }
     needs_word_of_bake() -> bool { BakeWithoutWord => false }
+    uses_roll_calls() -> bool { RollNotCalled => false }
     close_surplus() -> () { FullNodeKeepsLinks => () }
 
     // Durability

@@ -59,10 +59,22 @@ impl Node {
         }
         if held.is_some() && entry.claim.is_none() {
             Self::forget_leases(&[from], out);
+            self.roll.note_release(now, from);
         }
         self.book.entries.grant(now, from, entry);
         let Some(answer) = answer else { return };
-        self.send_answer(now, from, round, answer, out);
+        self.answer_claim(now, from, round, answer, out);
+    }
+
+    pub(super) fn answer_claim(
+        &mut self,
+        now: Time,
+        to: NodeId,
+        round: u64,
+        answer: Answer,
+        out: &mut impl Outbox,
+    ) {
+        self.send_answer(now, to, round, answer, out);
         if answer != Answer::Granted {
             // A release may have been lost. A machine that is told of a lease that it does not need gives it back.
             for (holder, round) in self.book.take_reminders(now) {
@@ -93,7 +105,7 @@ impl Node {
         }
     }
 
-    fn forget_leases(nodes: &[NodeId], out: &mut impl Outbox) {
+    pub(super) fn forget_leases(nodes: &[NodeId], out: &mut impl Outbox) {
         nodes.iter().for_each(|node| out.forget(Record::lease_key(node)));
     }
 
@@ -105,6 +117,8 @@ impl Node {
     }
 
     pub(super) fn update_leases_for_census(&mut self, out: &mut impl Outbox) {
+        // The zones may have other numbers now, and members that nobody has asked.
+        self.roll.clear();
         if let Some((_, census)) = self.trust.newest_census() {
             Self::forget_leases(&self.book.follow(census), out);
         }
@@ -119,7 +133,7 @@ impl Node {
         })
     }
 
-    /// Empty in a large fleet, where a grantor hears only from some.
+    /// Empty in a large fleet, where a grantor hears only from some. The first [calls the roll](super::roll_call) there.
     pub(super) fn absent_members(&self, now: Time) -> Vec<Absent> {
         let Some((_, census)) = self.trust.newest_census().filter(|_| !self.is_large()) else {
             return Vec::new();

@@ -1,18 +1,20 @@
 //! A machine's side of [leases](crate::lease): gets one before a trial, renews it, and gives it back.
 //!
 //! It asks one grantor first, and all only if that one agrees. So waiting costs little, and machines that ask at the
-//! same moment do not split the grantors between them.
+//! same moment do not split the grantors between them. In a large fleet that one also
+//! [calls the roll](super::roll_call).
 
 use super::Node;
 use super::event::Stage;
 use super::outbox::Outbox;
 use super::rollout::Rollout;
 use crate::bounds::{
-    LEASE_ANSWER_TIMEOUT, LEASE_BEGIN_WITHIN, LEASE_RENEW_EVERY, LEASE_RETRY, LEASE_RETRY_LARGE,
-    TRIAL_BOOTS_MAX, TRIAL_EXTRA,
+    LEASE_ANSWER_TIMEOUT, LEASE_BEGIN_WITHIN, LEASE_PENDING_PAUSE_MIN, LEASE_RENEW_EVERY, LEASE_RETRY,
+    LEASE_RETRY_LARGE, TRIAL_BOOTS_MAX, TRIAL_EXTRA,
 };
 use crate::facts::RolloutId;
 use crate::identity::NodeId;
+use crate::lease::budget::patience::Patience;
 use crate::lease::{Answer, Claim, Place};
 use crate::mutations::swappable;
 use crate::small_map::SmallSet;
@@ -33,6 +35,8 @@ pub(super) struct Leasing {
     count: u32,
     /// Picks the grantor to ask first: a quarter of it, so that all who wait mostly ask the same.
     turn: usize,
+    /// Picks it instead where it calls the roll.
+    patience: Patience,
     /// Free places of zone and fleet, as a grantor named them.
     hint: Option<(u32, u32)>,
     /// The next step: to ask again, give up, or renew.
@@ -138,7 +142,7 @@ impl Node {
             |of: Option<u32>, number: u32| of.map(|of| Place { number: number % of.max(1), of: of.max(1) });
         let claim = Claim { zone: place(sizes.0, numbers.0), fleet: place(sizes.1, numbers.1), lasts_s };
 
-        let offset = if self.is_large() { usize::from(zone) } else { 0 };
+        let offset = self.first_grantor_offset(zone, claim, now);
         let (Some(only), Some(boot)) = (self.first_grantor(offset, now), self.signer.boot()) else { return };
         self.leasing.count = self.leasing.count.saturating_add(1);
         self.leasing.request = Some(Box::new(Request {
@@ -156,10 +160,20 @@ impl Node {
         self.send_claim(now, out);
     }
 
+    fn first_grantor_offset(&mut self, zone: u16, claim: Claim, now: Time) -> usize {
+        let of_zone = if self.is_large() { usize::from(zone) } else { 0 };
+        if !self.uses_roll_calls() {
+            return of_zone + self.leasing.turn / 4;
+        }
+        let passed_over = self.leasing.patience.ask(now);
+        // One call of the whole fleet serves all zones.
+        if claim.fleet.is_some() { passed_over } else { of_zone.saturating_add(passed_over) }
+    }
+
     /// Passes over those that are silent, if it hears from any.
     fn first_grantor(&self, offset: usize, now: Time) -> Option<NodeId> {
         let all = self.grantors();
-        let first = (offset + self.leasing.turn / 4).checked_rem(all.len())?;
+        let first = offset.checked_rem(all.len())?;
         let is_heard = |node: &&NodeId| {
             self.is_large() || **node == self.me || self.freshness.is_fresh(node, now, LEASE_RETRY_LARGE)
         };
@@ -172,6 +186,9 @@ impl Node {
         let is_refused = !request.refused.is_empty();
         let is_first = request.only.is_some();
         self.leasing.turn = self.leasing.turn.wrapping_add(if is_first && !is_refused { 4 } else { 1 });
+        if is_first && !is_refused && self.uses_roll_calls() {
+            self.leasing.patience.note_silence();
+        }
         let has_hint = self.leasing.hint.is_some() && is_first;
         let Some(rollout) = self.rollouts.get_mut(id) else { return };
         rollout.install.lease_refused = Some(is_refused && !has_hint);
@@ -205,6 +222,17 @@ impl Node {
         request.refused.clear();
         let round = request.round;
         let claim = request.claim;
+        if let Some(first) = request.only
+            && self.uses_roll_calls()
+            && self.knows_roll_calls(&first)
+        {
+            if first == self.me {
+                self.handle_first_lease_request(now, first, round, claim, out);
+            } else {
+                out.send(first, Frame::FirstLeaseRequest { round, claim }.encode());
+            }
+            return;
+        }
         for grantor in self.leasing.request.as_ref().map(|request| self.asked(request)).unwrap_or_default() {
             self.send_lease_request(now, grantor, round, Some(claim), out);
         }
@@ -223,6 +251,20 @@ impl Node {
         } else if self.versions.of(&to) != Some(AgentVersion::FIRST) {
             out.send(to, Frame::LeaseRequest { round, claim }.encode());
         }
+    }
+
+    /// The first grantor is still calling the roll. That is no refusal, so the machine soon asks it again.
+    pub(super) fn handle_lease_pending(&mut self, now: Time, from: NodeId, round: u64, wait_ms: u32) {
+        let is_meant = |request: &Request| {
+            request.round == round && request.only == Some(from) && request.granted.is_empty()
+        };
+        let Some(request) = self.leasing.request.take_if(|request| is_meant(request)) else { return };
+        if let Some(rollout) = self.rollouts.get_mut(request.rollout) {
+            rollout.install.lease_refused.get_or_insert(false);
+        }
+        let pause = Span(wait_ms.into()).clamp(LEASE_PENDING_PAUSE_MIN, LEASE_RETRY_LARGE);
+        self.leasing.deadline = Some(now + pause + Span(self.generator.below(pause.0)));
+        self.schedule.mark_changed();
     }
 
     pub(super) fn handle_lease_answer(
@@ -246,6 +288,9 @@ impl Node {
             return;
         }
         self.schedule.mark_changed();
+        if request.only == Some(from) {
+            self.leasing.patience.note_answer();
+        }
         if answer != Answer::Granted {
             request.refused.insert(from);
             self.leasing.hint =
@@ -254,6 +299,7 @@ impl Node {
         }
         request.granted.insert(from);
         if request.granted.len() >= needed {
+            self.leasing.patience.end_wait();
             request.is_held = true;
             request.only = None;
             self.leasing.deadline = Some(now + LEASE_RENEW_EVERY);

@@ -12,7 +12,7 @@
 //! | `juror`, `inquiry` | open, propose, elect, stop; ask other jurors for missing facts |
 //! | `rings`, `bundles` | what stands before the next ring; the parts of a bundle |
 //! | `deferring`, `clocks` | windows and pins; the time that they go by |
-//! | `leasing`, `granting` | leases: asking for them, and giving them |
+//! | `leasing`, `granting`, `roll_call` | leases: asking for them, giving them, and finding who is down in a large fleet |
 //! | `placing`, `replicas` | seats and their messages; this machine's replicas |
 //! | `install` | stage, activate, try, confirm and revert on this machine |
 //! | `measured` | measurements on this machine, and the state of its rules |
@@ -66,6 +66,7 @@ mod resting;
 mod restore;
 mod retention;
 mod rings;
+mod roll_call;
 mod rollout;
 mod rollouts;
 mod schedule;
@@ -109,6 +110,7 @@ use crate::bounds::FRAME_MAX;
 use crate::facts::{BadFact, Fact, Registers, RolloutId, SignedFact, valid_addresses};
 use crate::identity::{KeyPair, NodeId, Signature};
 use crate::lease::budget::book::Book;
+use crate::lease::budget::roll::Roll;
 use crate::marks::mark;
 use crate::rollout::freshness::Freshness;
 use crate::small_map::{SmallMap, SmallSet};
@@ -173,6 +175,7 @@ pub struct Node {
     pin_signers: BTreeMap<u16, OnceCell<Vec<SignedBy>>>,
     leasing: Leasing,
     book: Book,
+    roll: Roll,
     placing: Placing,
     /// When a register other than a beacon last rose.
     last_change: Time,

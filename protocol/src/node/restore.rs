@@ -24,6 +24,7 @@ use super::versions::Versions;
 use super::writes::Writes;
 use crate::facts::{BadFact, Fact, Registers, RolloutId, SignedFact, Statement};
 use crate::lease::budget::book::Book;
+use crate::lease::budget::roll::Roll;
 use crate::rollout::freshness::Freshness;
 use crate::small_map::SmallSet;
 use crate::time::{Span, Time};
@@ -73,6 +74,7 @@ pub(super) fn node(
         pin_signers: BTreeMap::new(),
         leasing: Leasing::default(),
         book: Book::default(),
+        roll: Roll::default(),
         placing: Placing::default(),
         last_change: Time(0),
         census_since: Time(0),

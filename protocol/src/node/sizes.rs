@@ -68,6 +68,7 @@ impl Node {
             size("directives", self.placing.directives.len(), DIRECTIVES_MAX.into()),
             size("holders of seats", grantor.map_or(0, Grantor::machines), MEMBERS_MAX),
             size("leases", self.book.entries.len(), members),
+            size("members missing in roll calls", self.roll.len(), members),
             size("links", self.links.len(), MEMBERS_MAX),
             size("nodes seen beyond a rollout's members", seen.unwrap_or(0), 0),
         ]

@@ -356,6 +356,12 @@ impl Node {
             Frame::Seen { entries } => self.handle_acknowledgement(from, entries),
             Frame::LeaseRequest { round, claim } => self.handle_lease_request(now, from, *round, *claim, out),
             Frame::LeaseAnswer { round, answer } => self.handle_lease_answer(now, from, *round, *answer, out),
+            Frame::FirstLeaseRequest { round, claim } => {
+                self.handle_first_lease_request(now, from, *round, *claim, out);
+            }
+            Frame::LeasePending { round, wait_ms } => self.handle_lease_pending(now, from, *round, *wait_ms),
+            Frame::RollCall => self.answer_roll_call(from, out),
+            Frame::Present { is_on_trial } => self.handle_present(now, from, *is_on_trial),
             Frame::CheckRequest { rollout } => {
                 if let Some(rollout) =
                     self.rollouts.get_mut(*rollout).filter(|one| one.roster.is_juror(&from))

@@ -12,6 +12,7 @@
 //! | offer | `OFFER_TIMEOUT` | The next peer that has offered a document is asked for it. |
 //! | restart | `START_RETRY` | A component that did not start is activated again. |
 //! | lease | `LEASE_*` | A lease is asked for again, given up on, or renewed. |
+//! | roll call | `ROLL_*` | A grantor asks the next members whether they are there, or forgets a call. |
 //! | placement | `HEARTBEAT_*` and others | Seats are renewed, expire and are filled; an exclusive replica stops. |
 //! | check-in | the line's interval, or sooner | A device checks in. |
 //! | news, sightings | `NEWS_PAUSE`, `SHARE_SIGHTINGS_EVERY` | A hub tells linked devices, and other members. |
@@ -59,6 +60,7 @@ impl Node {
         at(self.circle.deadline());
         at(self.offers.deadline());
         at(self.leasing.deadline);
+        at(self.roll.deadline());
         at(self.devices_deadline());
         at(self.placing.active.as_ref().and_then(|active| active.deadline));
         for component in self.components.values() {
@@ -93,6 +95,7 @@ impl Node {
             self.installer(position, now, out).advance();
         }
         self.lease_if_due(now, out);
+        self.call_roll_if_due(now, out);
         self.heartbeat_if_due(now, out);
         self.vote_to_stop_parts(out);
         self.beacon_if_due(now, out);

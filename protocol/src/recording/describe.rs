@@ -156,6 +156,11 @@ fn describe_frame(bytes: &[u8]) -> String {
             format!("a request for the publisher of {}", rollout.0.short())
         }
         Ok(Frame::Publishers { rollout, .. }) => format!("the publishers of {}", rollout.0.short()),
+        Ok(Frame::FirstLeaseRequest { round, .. }) => format!("the first request for lease {round}"),
+        Ok(Frame::LeasePending { round, .. }) => format!("word that lease {round} waits for a roll call"),
+        Ok(Frame::RollCall) => "a roll call".to_owned(),
+        Ok(Frame::Present { is_on_trial: true }) => "word of being on trial".to_owned(),
+        Ok(Frame::Present { is_on_trial: false }) => "word of being present".to_owned(),
         Ok(Frame::CheckRequest { rollout }) => format!("a request to check {}", rollout.0.short()),
         Ok(Frame::Placement(_)) => "a message about replicas".to_owned(),
         Ok(Frame::Device(message)) => message.name().to_owned(),

@@ -150,6 +150,23 @@ pub enum Frame {
         rollout: RolloutId,
         nodes: Vec<NodeId>,
     },
+    /// In a large fleet, the `LeaseRequest` to the grantor that is asked first. That one counts who is down.
+    FirstLeaseRequest {
+        round: u64,
+        claim: Claim,
+    },
+    /// Answers a `FirstLeaseRequest` that depends on a roll call under way. Nothing is granted or refused.
+    LeasePending {
+        round: u64,
+        /// How long the grantor needs for its open questions.
+        wait_ms: u32,
+    },
+    /// A grantor asks whether a member is there.
+    RollCall,
+    /// Answers a `RollCall`. The link or tunnel vouches for its sender and its age.
+    Present {
+        is_on_trial: bool,
+    },
 }
 
 /// What a juror knew when it was asked. The link or tunnel vouches for its sender.
@@ -218,6 +235,8 @@ impl Frame {
         match self {
             Self::Gossip(_) | Self::Digest { .. } => true,
             Self::LeaseRequest { .. } | Self::LeaseAnswer { .. } | Self::CheckRequest { .. } => true,
+            Self::FirstLeaseRequest { .. } | Self::LeasePending { .. } => true,
+            Self::RollCall | Self::Present { .. } => true,
             Self::NewsRequest { .. } | Self::News(_) => true,
             Self::VotesHeld { marks, .. } => marks.len() <= VOTE_MARKS_MAX as usize,
             Self::Offer { entries } => entries.len() <= OFFER_ENTRIES_MAX,

@@ -128,6 +128,10 @@ impl JurorContact {
             | Frame::ForAgents { .. }
             | Frame::LeaseRequest { .. }
             | Frame::LeaseAnswer { .. }
+            | Frame::FirstLeaseRequest { .. }
+            | Frame::LeasePending { .. }
+            | Frame::RollCall
+            | Frame::Present { .. }
             | Frame::CheckRequest { .. } => {}
         }
     }

@@ -31,6 +31,13 @@ pub(crate) struct Absent {
     pub(crate) is_silent: bool,
 }
 
+/// The places that absent members use up.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AbsentTake {
+    Highest,
+    HighestFree,
+}
+
 /// At most one entry for each member.
 #[derive(Debug, Default)]
 pub(crate) struct Book {
@@ -58,6 +65,23 @@ impl Book {
 
     /// Whether `node` may have the places that it claims.
     pub(crate) fn judge(&self, node: NodeId, zone: u16, claim: Claim, absent: &[Absent]) -> Answer {
+        self.find_places(node, zone, claim, absent, AbsentTake::Highest)
+    }
+
+    /// For the only grantor that counts the absent. It offers no more numbers than there is room for, and the same as
+    /// another would. So claims that pass different first grantors collide at the quorum.
+    pub(crate) fn judge_first(&self, node: NodeId, zone: u16, claim: Claim, absent: &[Absent]) -> Answer {
+        self.find_places(node, zone, claim, absent, AbsentTake::HighestFree)
+    }
+
+    fn find_places(
+        &self,
+        node: NodeId,
+        zone: u16,
+        claim: Claim,
+        absent: &[Absent],
+        rule: AbsentTake,
+    ) -> Answer {
         swappable!(judge());
         let free = |place: Option<Place>, zone: Option<u16>, of: fn(Claim) -> Option<Place>| {
             let Some(place) = place else { return Some(0) };
@@ -65,12 +89,19 @@ impl Book {
                 |other: &NodeId, its_zone| *other != node && zone.is_none_or(|zone| zone == its_zone);
             let others = || self.holders().filter(|(other, entry)| counts(other, entry.zone));
             let down = absent.iter().filter(|one| counts(&one.node, one.zone) && !self.holds(&one.node));
-            let usable = place.of.checked_sub(u32::try_from(down.count()).ok()?)?;
+            let mut usable = place.of.checked_sub(u32::try_from(down.count()).ok()?)?;
             if others().count() as u64 >= u64::from(usable) {
                 return None;
             }
             let taken: BTreeSet<u32> =
                 others().filter_map(|(_, entry)| Some(of(entry.claim?)?.number)).collect();
+            if rule == AbsentTake::HighestFree {
+                for number in taken.range(..place.of).rev() {
+                    if *number >= usable {
+                        usable = usable.checked_sub(1)?;
+                    }
+                }
+            }
             let first = place.number.min(usable);
             (first..usable).chain(0..first).find(|number| !taken.contains(number))
         };

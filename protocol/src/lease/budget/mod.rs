@@ -8,8 +8,11 @@
 //! would not do, since the budget covers all rollouts.
 //!
 //! `book.rs` is a grantor's side. `node/leasing.rs` is the machine's, and `node/granting.rs` connects the book.
+//! In a large fleet, `roll.rs` finds who is down, and `patience.rs` picks the grantor that does so.
 
 pub(crate) mod book;
+pub(crate) mod patience;
+pub(crate) mod roll;
 
 use wincode::{SchemaRead, SchemaWrite};
 

@@ -133,7 +133,8 @@ impl Node {
         let census =
             self.trust.newest_census().filter(|_| !budget.is_empty() && matters && self.is_grantor(&self.me));
         let Some((_, census)) = census else { return Vec::new() };
-        let mut all = self.absent_members(now);
+        let mut all =
+            if self.uses_roll_calls() { self.roll.found_absent() } else { self.absent_members(now) };
         let listed: BTreeSet<NodeId> = all.iter().map(|one| one.node).collect();
         let holders = self.book.holders().filter(|(node, _)| !listed.contains(node));
         all.extend(holders.map(|(node, entry)| Absent { node: *node, zone: entry.zone, is_silent: false }));

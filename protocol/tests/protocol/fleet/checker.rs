@@ -62,6 +62,10 @@ fn facts_of(frame: Frame) -> Vec<SignedFact> {
         | Frame::Missed { .. }
         | Frame::LeaseRequest { .. }
         | Frame::LeaseAnswer { .. }
+        | Frame::FirstLeaseRequest { .. }
+        | Frame::LeasePending { .. }
+        | Frame::RollCall
+        | Frame::Present { .. }
         | Frame::NewsRequest { .. }
         | Frame::VotesHeld { .. }
         | Frame::Offer { .. }

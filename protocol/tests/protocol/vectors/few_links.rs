@@ -2,6 +2,7 @@
 
 use groundswell_protocol::bounds::{OFFER_ENTRIES_MAX, PUBLISHERS_MAX, VOTE_MARKS_MAX};
 use groundswell_protocol::device::patch::Table;
+use groundswell_protocol::lease::{Claim, Place};
 use groundswell_protocol::wire::frame::{BadFrame, News};
 
 use super::*;
@@ -26,6 +27,7 @@ pub(super) fn frames(fixtures: &Fixtures) -> Vec<(&'static str, Frame)> {
         clock: Some(4),
         your_vote: None,
     };
+    let claim = Claim { zone: Some(Place { number: 1, of: 2 }), fleet: None, lasts_s: 600 };
     vec![
         ("news-request", Frame::NewsRequest { rollout, nonce: 9 }),
         ("news", Frame::News(news)),
@@ -36,6 +38,10 @@ pub(super) fn frames(fixtures: &Fixtures) -> Vec<(&'static str, Frame)> {
         ("published", Frame::Published { rollout }),
         ("publisher-request", Frame::PublisherRequest { rollout }),
         ("publishers", Frame::Publishers { rollout, nodes: vec![fixtures.nodes[0].public()] }),
+        ("first-lease-request", Frame::FirstLeaseRequest { round: 4, claim }),
+        ("lease-pending", Frame::LeasePending { round: 4, wait_ms: 500 }),
+        ("roll-call", Frame::RollCall),
+        ("present", Frame::Present { is_on_trial: true }),
     ]
 }
 
