@@ -12,6 +12,8 @@ use crate::time::Moment;
 
 /// By then every elector must have noticed that a machine is off.
 const NOTICED_MILLISECONDS: u64 = 300_000;
+/// A roll call is reused for this much longer with each member.
+const ROLL_MILLISECONDS_PER_MEMBER: u64 = 20;
 
 /// A zone, or with `None` the fleet.
 type Scope<'a> = Option<&'a str>;
@@ -22,6 +24,22 @@ impl Checkers {
         if !matches!(stage, Stage::Activating | Stage::Trial | Stage::Reverting) {
             self.on_trial.remove(&(machine, rollout));
         }
+    }
+
+    #[must_use]
+    pub fn beside_released_agents(mut self, has_released_agents: bool) -> Self {
+        self.has_released_agents = has_released_agents;
+        self
+    }
+
+    /// A large fleet needs roll calls for that, which released agents neither ask for nor hold.
+    fn counts_machines_down(&self) -> bool {
+        self.is_all_to_all() || !self.has_released_agents
+    }
+
+    fn noticed_milliseconds(&self) -> u64 {
+        let called = if self.is_all_to_all() { 0 } else { self.nodes.len() as u64 };
+        NOTICED_MILLISECONDS + called * ROLL_MILLISECONDS_PER_MEMBER
     }
 
     fn is_in(&self, scope: Scope<'_>, machine: u32) -> bool {
@@ -54,10 +72,9 @@ impl Checkers {
             }
             let most = budgets.values().copied().max()?;
             let is_down = |(other, since): &(&u32, &Moment)| {
-                self.is_in(scope, **other) && !budgets.contains_key(other) && now.milliseconds_since(**since) > NOTICED_MILLISECONDS
+                self.is_in(scope, **other) && !budgets.contains_key(other) && now.milliseconds_since(**since) > self.noticed_milliseconds()
             };
-            // In a larger fleet nobody hears from all machines.
-            let down = if self.is_all_to_all() { self.off.iter().filter(is_down).count() } else { 0 };
+            let down = if self.counts_machines_down() { self.off.iter().filter(is_down).count() } else { 0 };
             (budgets.len() + down > most).then(|| {
                 let trying = budgets.keys().collect::<Vec<_>>();
                 let of = scope.unwrap_or("the fleet");

@@ -122,6 +122,7 @@ pub struct Checkers {
     nodes: Vec<NodeId>,
     labels: Vec<Group>,
     electors: usize,
+    has_released_agents: bool,
     clocks: windows::WallClocks,
     /// The pins that each machine knows, by register.
     pins: BTreeMap<(u32, u16), Pin>,
@@ -191,6 +192,7 @@ impl Checkers {
             nodes: fleet.nodes.clone(),
             labels: fleet.labels.clone(),
             electors: fleet.labels.iter().filter(|labels| labels.elector).count(),
+            has_released_agents: false,
             clocks: windows::WallClocks::default(),
             pins: BTreeMap::new(),
             on_trial: BTreeSet::new(),

@@ -15,6 +15,7 @@ pub(super) fn scenario(mutation: Mutation) -> Scenario {
         Mutation::LetterOfAnyAge => with_liar(few_links(), Lie::Delays),
         Mutation::NewsWithoutNonce => with_liar(with_four_electors(33), Lie::Replays),
         Mutation::BakeWithoutWord => canary_dies_in_bake(),
+        Mutation::RollNotCalled => catalogue::named("roll-call", 73).expect("BUG: it is shipped"),
         _ => few_links(),
     }
 }

@@ -81,6 +81,7 @@ shipped![
     "lost-tenth",
     "ordeal",
     "lying-relays",
+    "roll-call",
     "released-agents",
 ];
 

@@ -168,10 +168,8 @@ impl World {
         if !self.scenario.gossip && self.ending_of(release) == Some(Ending::Done) {
             return Some(Impossible::NoPlace { version });
         }
-        // In a larger fleet only leases count, and they run out.
         let gone = (0..self.scenario.nodes).filter(|node| !self.is_heard(*node));
-        (self.checkers.is_all_to_all() && self.checkers.fills_budget(release.rollout, machine, &gone))
-            .then_some(Impossible::NoPlace { version })
+        self.checkers.fills_budget(release.rollout, machine, &gone).then_some(Impossible::NoPlace { version })
     }
 
     fn stays_closed(&self, release: &Release, node: u32) -> bool {

@@ -287,6 +287,7 @@ impl World {
                 .with_validation_delay(scenario.links.judging_micros),
             checkers: Checkers::new(&fleet, &releases, lying, Arc::clone(&reader))
                 .with_gossip(scenario.gossip)
+                .beside_released_agents(scenario.links.released_permille > 0)
                 .with_wall_start(scenario.calendar.begins),
             narrator: Narrator::new(on_line, &releases),
             recorder: TraceRecorder::default(),
