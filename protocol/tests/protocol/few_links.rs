@@ -212,11 +212,12 @@ fn a_waiver_that_leaves_a_quorum_keeps_the_budget_for_members_that_hear_no_juror
     let mut fleet = large_fleet();
     fleet.crash(3);
     let rollout = publish(&mut fleet, 20, |manifest| {
-        manifest.plan.unavailable.fleet = Some(Rung::Nodes(1));
+        // The dead machine takes one of the two places.
+        manifest.plan.unavailable.fleet = Some(Rung::Nodes(2));
     });
     let seat = fleet.checker.published[&rollout].roster.seat(&fleet.machines[3].id).unwrap();
     fleet.command(20, rollout, Instruction::Waive(Waiver { open: 8, absent: 1 << seat }));
     fleet.command(20, rollout, Instruction::Promote(8));
-    fleet.advance(Span::seconds(20));
+    fleet.advance(MINUTE);
     assert_eq!(fleet.most_on_trial(|_| true), 1);
 }
