@@ -7,12 +7,13 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
-# There is room for four days of changes.
+# There is room for two days of changes.
 TABLE_BYTES = 32 << 20
-REVIEW_SECONDS = 0.25
-SAMPLES_PER_REVIEW = 5
+FACTOR_STEP = 1.25
+REVIEW_SECONDS = 0.15
+SAMPLES_PER_REVIEW = 3
 # With fewer threads that could run, the clock gets faster.
-QUEUE_PER_PROCESSOR = 4
+QUEUE_PER_PROCESSOR = 6
 # A change is published this long before it applies, so that all programs agree on the time.
 NOTICE_NANOSECONDS = 50_000_000
 
@@ -45,14 +46,14 @@ class Load:
         return 1 - (idle + waiting) / max(1, sum(spent))
 
 
-def measure_queue() -> float:
-    """Returns how many threads of the host can run, as a mean over the time of one review."""
-    total = 0
+def has_lasting_queue() -> bool:
+    """Watches the host's threads for the time of one review. The short burst of timers that fire together is none."""
+    queues = []
     for _ in range(SAMPLES_PER_REVIEW):
         time.sleep(REVIEW_SECONDS / SAMPLES_PER_REVIEW)
         runnable, _existing = Path("/proc/loadavg").read_text().split()[3].split("/")
-        total += int(runnable)
-    return total / SAMPLES_PER_REVIEW
+        queues.append(int(runnable))
+    return min(queues) > QUEUE_PER_PROCESSOR * (os.cpu_count() or 1)
 
 
 class Clock:
@@ -97,11 +98,10 @@ class Clock:
 
     def _follow_load(self, least: float, most: float) -> None:
         """Goes by the queue for the processors. That they are busy says little, since a compiler alone keeps them so."""
+        # This thread must not stand in the queue that it watches.
+        os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), -15)
         while True:
-            waiting = measure_queue() / (os.cpu_count() or 1)
-            if waiting > 8 * QUEUE_PER_PROCESSOR:
-                self._set_factor(min(most, self.factor * 2))
-            elif waiting > 2 * QUEUE_PER_PROCESSOR:
-                self._set_factor(min(most, self.factor * 1.25))
-            elif waiting < QUEUE_PER_PROCESSOR:
-                self._set_factor(max(least, self.factor * 0.8))
+            if has_lasting_queue():
+                self._set_factor(min(most, self.factor * FACTOR_STEP))
+            else:
+                self._set_factor(max(least, self.factor / FACTOR_STEP))
