@@ -140,7 +140,7 @@ class Steps:
             self.take("good")
         fleet = self.fleet
         began = fleet.clock.now()
-        fleet.swell("rollback web --yes")
+        fleet.swell(f"rollback web {self._previous} --yes")
         self._installed = self._previous
         self._previous = None
         self._until_installed()
