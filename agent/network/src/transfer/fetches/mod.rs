@@ -255,7 +255,7 @@ impl Fetches {
         }
         match site {
             Some(tree) if self.wanted_bytes >= WHOLE_SITE_BYTES_MIN => {
-                self.fetch_along(tree, &mut new, context.clock.now())
+                self.fetch_along(tree, &mut new, context.clock.now());
             }
             _ => self.shuffle(&mut new),
         }
