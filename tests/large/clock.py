@@ -97,7 +97,7 @@ class Clock:
         self._table[0] += 1
 
     def _follow_load(self, least: float, most: float) -> None:
-        """Goes by the queue for the processors. That they are busy says little, since a compiler alone keeps them so."""
+        """Goes by the queue for the processors. That they are busy says little: a compiler alone keeps them so."""
         # This thread must not stand in the queue that it watches.
         os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), -15)
         while True:
