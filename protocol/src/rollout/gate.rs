@@ -268,8 +268,8 @@ pub fn allowed(roster: &Roster, derived: &Derived, tally: &Tally, blockers: &Gat
         return Allowed { open, hold: reason_to_wait(roster, derived, tally, blockers) };
     }
     // Until a machine is good, more are opened only to replace others, and a comparison cannot do without them.
-    match blockers.numbers.filter(|_| open <= count && (roster.compared_good(tally) > 0 || derived.open == 0))
-    {
+    let only_replaces = roster.compared_good(tally) == 0 && derived.open > 0;
+    match blockers.numbers.filter(|_| open <= count && !only_replaces) {
         Some(hold) => closed(hold),
         None => Allowed { open, hold: Hold::None },
     }
