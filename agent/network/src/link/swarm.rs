@@ -121,6 +121,8 @@ pub(super) struct SwarmTask {
     reaching: Reaching,
     /// Links that the overlay has given up, and that stay for their streams.
     draining: BTreeSet<NodeId>,
+    /// When each node lost its link to make room for another, if that was lately.
+    evicted: BTreeMap<NodeId, Instant>,
     /// The nodes that mDNS has found, whether members or not.
     discovered: BTreeSet<(NodeId, Multiaddr)>,
     /// Nodes that this node dialled for one exchange, not to be meshed with.
@@ -216,6 +218,7 @@ impl SwarmTask {
             overlaid: OverlayState::default(),
             reaching: Reaching::default(),
             draining: BTreeSet::new(),
+            evicted: BTreeMap::new(),
             refusals: Sustained::default(),
             overflows: Sustained::default(),
             discovered: BTreeSet::new(),
@@ -551,7 +554,7 @@ impl SwarmTask {
         if let RouteKind::Relay { via } = kind {
             self.relaying.own_circuits.insert(id, self.usage.begin(via));
         }
-        if outcome == OpenOutcome::NewLink && !self.make_room_for_new_link(now) {
+        if outcome == OpenOutcome::NewLink && !self.make_room_for_new_link(node, now) {
             return self.refuse(node, id);
         }
         self.tell_overlay_of_link(node);

@@ -8,21 +8,28 @@ use super::SwarmTask;
 
 /// A new link stays this long, so that its peer can learn of other members.
 const GRACE: Duration = Duration::from_secs(2);
+/// For this long, a node that was evicted has had its turn.
+const EVICTION_REMEMBERED: Duration = Duration::from_secs(60);
 /// The time that the last bytes of this node's own call get.
 const CALL_LINGER: Duration = Duration::from_millis(100);
 
 impl SwarmTask {
     /// Closes a link for the sake of one that has just come up. Returns false if the new one must go instead.
-    pub(super) fn make_room_for_new_link(&mut self, now: Instant) -> bool {
+    pub(super) fn make_room_for_new_link(&mut self, new: NodeId, now: Instant) -> bool {
         if self.mesh_links() <= self.links_max as usize || self.close_idle_spare(now) {
             return true;
         }
         // An active overlay makes room by itself within seconds, and knows better what the ring can spare.
         let protected = if self.overlay.is_active() { self.overlay.kept_links() } else { Vec::new() };
+        // An evicted node dials again at once, while one that was refused backs off. If the former got a new grace each
+        // time, they would hand the places to each other, and a newcomer would hardly ever find one.
+        self.evicted.retain(|_, at| now.duration_since(*at) < EVICTION_REMEMBERED);
+        let is_newcomer = !self.evicted.contains_key(&new);
         let may_go = |node: &NodeId| {
+            let gives_way = is_newcomer && self.evicted.contains_key(node);
             self.is_meshed(node)
                 && !protected.contains(node)
-                && self.connections.all_older_than(node, GRACE, now)
+                && (gives_way || self.connections.all_older_than(node, GRACE, now))
         };
         let surplus = |node: &NodeId| {
             (
@@ -34,6 +41,7 @@ impl SwarmTask {
         };
         let Some(evicted) = self.connections.nodes().filter(may_go).max_by_key(surplus) else { return false };
         self.counters.links_evicted.add_one();
+        self.evicted.insert(evicted, now);
         self.drop_link(evicted);
         true
     }
