@@ -136,8 +136,9 @@ impl BlobStore {
         if bytes > READ_BYTES_MAX {
             return Err(StoreError::TooLargeToRead { digest: *digest, bytes });
         }
+        let Some(file) = self.open_file(digest, bytes)? else { return Ok(None) };
         let mut content = Vec::with_capacity(usize::try_from(bytes + 1).unwrap_or(0));
-        let read = self.open_file(digest, bytes)?.take(bytes + 1).read_to_end(&mut content);
+        let read = file.take(bytes + 1).read_to_end(&mut content);
         if read.is_err() || Digest::of(&content) != *digest {
             return Err(self.discard_damaged(digest, bytes));
         }
@@ -148,7 +149,7 @@ impl BlobStore {
     /// Opens a blob's file, verifying it on first use in this run; `None` if absent.
     pub fn open_blob(&self, digest: &Digest) -> Result<Option<File>, StoreError> {
         let Some(bytes) = self.bytes(digest) else { return Ok(None) };
-        let file = self.open_file(digest, bytes)?;
+        let Some(file) = self.open_file(digest, bytes)? else { return Ok(None) };
         if !self.inner.index().is_checked(digest) {
             self.verify_file(&file, digest, bytes)?;
         }
@@ -160,7 +161,8 @@ impl BlobStore {
         let Some(hashes) = self.piece_hashes(digest)? else { return Ok(None) };
         let Some((offset, length)) = piece_range(hashes.bytes(), piece) else { return Ok(None) };
         let mut data = vec![0; length as usize];
-        let read = self.open_file(digest, hashes.bytes())?.read_exact_at(&mut data, offset);
+        let Some(file) = self.open_file(digest, hashes.bytes())? else { return Ok(None) };
+        let read = file.read_exact_at(&mut data, offset);
         if read.is_err() || !hashes.verify(piece, &data) {
             return Err(self.discard_damaged(digest, hashes.bytes()));
         }
@@ -180,7 +182,7 @@ impl BlobStore {
         let hashes = match self.inner.folder.load_piece_hashes(digest, bytes) {
             Some(hashes) => Arc::new(hashes),
             None => {
-                let file = self.open_file(digest, bytes)?;
+                let Some(file) = self.open_file(digest, bytes)? else { return Ok(None) };
                 self.verify_file(&file, digest, bytes)?
             }
         };
@@ -245,11 +247,13 @@ impl BlobStore {
     }
 
     /// Opens a complete blob's file. One that cannot be opened counts as damaged, unless resources ran out.
-    fn open_file(&self, digest: &Digest, bytes: u64) -> Result<File, StoreError> {
+    /// Returns `None` if the blob was removed since it was looked up.
+    fn open_file(&self, digest: &Digest, bytes: u64) -> Result<Option<File>, StoreError> {
         let path = self.inner.folder.complete_path(digest, bytes);
         match File::open(&path) {
+            Err(_) if !self.is_complete(digest) => Ok(None),
             Err(error) if !super::is_out_of_resources(&error) => Err(self.discard_damaged(digest, bytes)),
-            opened => opened.during("open", &path),
+            opened => opened.map(Some).during("open", &path),
         }
     }
 

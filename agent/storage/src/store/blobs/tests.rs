@@ -363,3 +363,13 @@ fn acknowledged_writes_survive_sigkill() {
         assert!(!store.query(&Digest::of(&large)));
     }
 }
+
+#[test]
+fn a_blob_that_is_removed_after_its_lookup_is_absent_and_not_damaged() {
+    let folder = TempDir::new().unwrap();
+    let store = store(&folder);
+    let digest = store.insert(&content(10, 1)).unwrap();
+    let bytes = store.bytes(&digest).unwrap();
+    store.retain(&BTreeSet::new()).unwrap();
+    assert!(store.open_file(&digest, bytes).unwrap().is_none());
+}
