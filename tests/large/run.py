@@ -24,7 +24,7 @@ import time
 from pathlib import Path
 
 from fleet import Fleet
-from machines import OWN_PROCESSES, Failure
+from machines import OWN_PROCESSES, Failure, Machine
 from nomad import Nomad
 from steps import NAMES, NEED_SITES, SERVICE_ADDRESS, Steps
 
@@ -57,6 +57,7 @@ def parse_options() -> argparse.Namespace:
     add("--files-only", action="store_true", help="releases start no service, and the bad one has a hook that fails")
     add("--electors", type=int, help="only the first so many machines are electors")
     add("--sites", type=int, help="divide the machines into so many zones")
+    add("--behind-nat", type=int, default=0, help="so many machines can only call out; needs nftables")
     add("--links-max", type=int, help="links_max of each agent")
     add("--released", type=os.path.abspath, help="an earlier version of the program")
     add("--released-machines", type=int, default=0, help="how many machines run that one")
@@ -73,13 +74,15 @@ def parse_options() -> argparse.Namespace:
     possible = [name for name in NAMES if (options.sites or 0) >= 2 or name not in NEED_SITES]
     options.steps = options.steps or possible
     if not set(options.steps) <= set(possible):
-        parser.error(f"{' and '.join(NEED_SITES)} need --sites 2 or more")
+        parser.error(f"{', '.join(NEED_SITES)} need --sites 2 or more")
     if options.machines < 5:
         parser.error("the steps need at least 5 machines")
     if bool(options.released) != bool(options.released_machines):
         parser.error("--released and --released-machines need each other")
     if options.released and options.one_process:
         parser.error("released agents need processes of their own")
+    if options.behind_nat and (options.one_process or options.behind_nat >= options.machines):
+        parser.error("--behind-nat needs processes, and a machine that is not behind NAT")
     if options.nomad and not shutil.which(options.nomad):
         parser.error(f"--nomad: {options.nomad} is not a program")
     return options
@@ -94,6 +97,14 @@ def enter_namespaces() -> None:
     subprocess.run(["ip", "address", "add", SERVICE_ADDRESS, "dev", "lo"], check=True)
     # The agents must not find the host's systemd.
     subprocess.run(["mount", "-t", "tmpfs", "run", "/run"], check=True)
+
+
+def drop_calls_to(machines: list[Machine]) -> None:
+    """Lets only answers reach them, as a NAT does. Addresses are not translated."""
+    addresses = ", ".join(machine.address for machine in machines)
+    rule = f"ip daddr {{ {addresses} }} ct state new drop"
+    rules = f"table ip nat_like {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}"
+    subprocess.run(["nft", "--file", "-"], input=rules, text=True, check=True)
 
 
 def hold(fleet: Fleet) -> None:
@@ -136,6 +147,8 @@ def main() -> int:
 
     began = time.monotonic()
     fleet = Fleet(options)
+    if options.behind_nat:
+        drop_calls_to(fleet.machines[-options.behind_nat:])
     steps = Steps(fleet)
     fleet.say(f"{options.machines} machines in {folder}")
     try:

@@ -10,8 +10,9 @@ from figures import counted, loopback_bytes, spread
 from fleet import Command, Fleet, for_each
 from machines import Failure, Json, Machine
 
-NEED_SITES = ["sites", "audiences"]
-NAMES = ["rest", "first", "good", "bad", "back", "commands", "tenth", "leader", "restart", "replicas", *NEED_SITES]
+NEED_SITES = ["sites", "audiences", "budget"]
+NAMES = ["rest", "first", "good", "bad", "back", "commands", "tenth", "leader", "restart", "replicas", "guest"]
+NAMES += NEED_SITES
 # The default trials would take hours on a slowed clock.
 GOOD_PLAN = 'trial = "10 s"\nbake = "10 s"\n'
 SHORT_PLAN = 'waves = ["1", "25%", "100%"]\ntrial = "5 s"\nbake = "5 s"\nstage = "20 s"\n'
@@ -23,6 +24,7 @@ LOSS_SHOWN_SECONDS = 30
 # Services are restarted on one machine after the other.
 RESTART_SECONDS = 5
 KEPT_LINKS_MAX = 32
+BUDGET_HOLDS_SECONDS = 40
 ASSET_BYTES = 3_000_000
 MONTH_SECONDS = 30 * 86400
 
@@ -234,6 +236,18 @@ class Steps:
         self._note_time("replicas: a lost one is replaced", began)
         self._bring_back("replicas", [lost])
 
+    def guest(self) -> None:
+        """A guest joins by one peer, and must get the version that the members run."""
+        fleet = self.fleet
+        token = json.loads(fleet.swell(f"fleet token --guest --peer {fleet.machines[0].address} --json"))["token"]
+        guest = Machine(len(fleet.machines) + 1, fleet.options.swell)
+        fleet.configure(guest, token)
+        began = fleet.clock.now()
+        fleet.start([guest])
+        fleet.until("the guest's version", lambda: guest.version() == self._installed)
+        self._note_time("guest: it runs the members' version", began)
+        fleet.kill([guest])
+
     def sites(self) -> None:
         """A release of 3 MB must enter the median site less than twice."""
         Path("assets").mkdir(exist_ok=True)
@@ -262,6 +276,31 @@ class Steps:
 
         fleet.until_each("each site's own version", lack)
         self._note_time("audiences: both are done", releases["site-0"].began)
+
+    def budget(self) -> None:
+        """Dead machines must fill a site's budget until they are back, and the release must migrate once."""
+        fleet = self.fleet
+        site = [machine for machine in fleet.machines if machine.zone == "site-0"]
+        lost = site[::4]
+        Path("budget.toml").write_text(f'{SHORT_PLAN}unavailable.zone = "{len(lost)}"\n')
+        migrations = Path("migrations").absolute()
+        definition = f'hooks.migrate = ["sh", "-c", "echo >> {migrations}"]\n'
+        fleet.kill(lost)
+        fleet.until("the loss in `swell status`", lambda: len(self._shown_as_lost()) == len(lost), pause=2)
+        release = self._publish("local", definition, "--zone site-0 --plan budget.toml --detach")
+        fleet.finish(release.command)
+
+        def updated() -> int:
+            return sum(machine.version("local") == release.version for machine in site)
+
+        fleet.wait("the budget to hold", BUDGET_HOLDS_SECONDS)
+        self._expect(updated() == 0, "a machine has switched although the budget is used up")
+        began = fleet.clock.now()
+        fleet.start(lost)
+        fleet.until("the version in the whole site", lambda: updated() == len(site))
+        fleet.rolling = None
+        self._note_time("budget: all have switched, since the return", began)
+        self._expect(migrations.read_text() == "\n", "the migration has run more than once")
 
     def _bytes_into_sites(self) -> Counter[str | None]:
         entered: Counter[str | None] = Counter()
