@@ -149,6 +149,7 @@ pub(crate) async fn open(
     let journal = Journal::open(&config.data.join("journal"))?;
     let (node, head) = restore(config, fleet, documents, &key, &journal)?;
 
+    groundswell_secrets::mask::restore(&config.data, &key);
     groundswell_secrets::mask::follow_files(config.secret_files());
     let membership = Arc::new(Membership::new(config, key, join, node.trust_facts()));
     Ok((Restored { node, head, membership, journal }, listeners))

@@ -1,8 +1,10 @@
 //! Secrets on this machine: the [`keyring`] opens them, [`memory`] is where they lie, and [`mask`] keeps them out of
 //! all text that the agent passes on.
 //!
-//! [`mask`] knows the secrets that this process has opened. [`redact`] also removes what only looks like a secret.
+//! [`mask`] knows the secrets that this machine has opened, from `archive` also those before a restart.
+//! [`redact`] also removes what only looks like a secret.
 
+mod archive;
 mod finder;
 #[cfg(target_os = "linux")]
 pub mod keyring;

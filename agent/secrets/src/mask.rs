@@ -4,13 +4,17 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex, PoisonError, RwLock};
 use std::time::SystemTime;
 
+use groundswell_protocol::identity::KeyPair;
 use groundswell_release::disk::read_bounded;
 
+use crate::archive::Archive;
 use crate::finder::Finder;
+#[cfg(target_os = "linux")]
+use crate::memory::is_in_memory;
 
 const MASK: &str = "[secret]";
 /// The limits on the number and the size of known secrets. Beyond either, the half that was opened longest ago is
@@ -23,15 +27,35 @@ static KNOWN: LazyLock<RwLock<Known>> = LazyLock::new(RwLock::default);
 /// The files of `secrets` in agent.toml, and when each was written as it was last read.
 static FILES: Mutex<BTreeMap<PathBuf, Option<SystemTime>>> = Mutex::new(BTreeMap::new());
 
-/// The secrets that this process has opened.
+/// The secrets that this machine has opened.
 #[derive(Default)]
 struct Known {
     /// Their values, the oldest first.
     secrets: VecDeque<Vec<u8>>,
     finder: Finder,
+    archive: Option<Archive>,
 }
 
 impl Known {
+    fn restore(&mut self, archive: Archive) {
+        let secrets = archive.read();
+        self.archive = Some(archive);
+        for secret in secrets {
+            self.learn(&secret);
+        }
+    }
+
+    fn add_to_archive(&self, secret: &[u8]) -> std::io::Result<()> {
+        let Some(archive) = &self.archive else { return Ok(()) };
+        archive.add(secret)
+    }
+
+    fn remove_from_archive(&self, secret: &[u8]) {
+        if let Some(archive) = &self.archive {
+            archive.remove(secret);
+        }
+    }
+
     fn learn(&mut self, secret: &[u8]) {
         match self.secrets.iter().position(|known| known == secret) {
             Some(index) => {
@@ -43,7 +67,10 @@ impl Known {
 
         let bytes: usize = self.secrets.iter().map(Vec::len).sum();
         if self.secrets.len() > KNOWN_MAX || bytes > KNOWN_BYTES_MAX {
-            self.secrets.drain(..self.secrets.len() / 2);
+            let forgotten: Vec<_> = self.secrets.drain(..self.secrets.len() / 2).collect();
+            for secret in &forgotten {
+                self.remove_from_archive(secret);
+            }
             self.finder = Finder::default();
             for secret in &self.secrets {
                 self.finder.add(secret);
@@ -73,8 +100,32 @@ impl Known {
     }
 }
 
-/// Makes this process mask `secret` from now on.
+/// Masks what earlier agents in the data folder have learned, and keeps there what this one learns.
+pub fn restore(data: &Path, identity: &KeyPair) {
+    let mut known = KNOWN.write().unwrap_or_else(PoisonError::into_inner);
+    known.restore(Archive::new(data, identity));
+    // A core dump would hold them.
+    #[cfg(target_os = "linux")]
+    if !known.secrets.is_empty() {
+        let _ = rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable);
+    }
+}
+
+/// Masks `secret` from now on.
 pub fn learn(secret: &[u8]) {
+    learn_until_restart(secret);
+    let added = KNOWN.read().unwrap_or_else(PoisonError::into_inner).add_to_archive(secret);
+    if let Err(error) = added {
+        tracing::warn!("A secret cannot be recorded, so old logs may show it after a restart: {error}.");
+    }
+}
+
+/// Lets `value` show again after the next restart, if it was once a masked secret.
+pub fn forget_at_restart(value: &[u8]) {
+    KNOWN.read().unwrap_or_else(PoisonError::into_inner).remove_from_archive(value);
+}
+
+fn learn_until_restart(secret: &[u8]) {
     KNOWN.write().unwrap_or_else(PoisonError::into_inner).learn(secret);
 }
 
@@ -90,10 +141,20 @@ fn read_changed_files() {
         if now != *written
             && let Ok(secret) = read_bounded(path, SECRET_BYTES_MAX)
         {
-            learn(&secret);
+            // What its owner keeps off the disk stays off it.
+            if is_in_memory(path) {
+                learn_until_restart(&secret);
+            } else {
+                learn(&secret);
+            }
             *written = now;
         }
     }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn is_in_memory(_: &Path) -> bool {
+    false
 }
 
 /// Replaces each known secret in `text` by `[secret]`.
@@ -121,6 +182,52 @@ mod tests {
         let mut known = Known::default();
         secrets.iter().for_each(|secret| known.learn(secret.as_bytes()));
         known
+    }
+
+    #[test]
+    fn a_secret_is_masked_with_terminal_codes_in_it() {
+        let known = knowing(&["Kq72-xw91", "Zr5\x1b[1m5mt"]);
+        for code in [
+            "\x1b[0m",
+            "\x1b[01;31m\x1b[K",
+            "\x1b[38:5:9m",
+            "\x1b(B\x1b[m\x0f",
+            "\u{9b}1m",
+            "\x1b]8;;a\x07",
+            "\x1b]8;;\x1b\\",
+            r"\u001b[1m",
+            r"\033[1m",
+            r"\e[1m",
+        ] {
+            assert_eq!(
+                known.mask(&format!("{code}<Kq7{code}2-x{code}w91>"), false),
+                format!("{code}<[secret]>")
+            );
+        }
+        assert_eq!(known.mask("Zr55mt Zr5\x1b[1m5mt \x1b[", false), "[secret] [secret] \x1b[");
+    }
+
+    #[test]
+    fn a_secret_outlasts_a_restart_for_its_own_machine_only() {
+        let data = tempfile::tempdir().unwrap();
+        let start = |seed: u8| {
+            let mut known = Known::default();
+            known.restore(Archive::new(data.path(), &KeyPair::from_seed(&[seed; 32])));
+            known
+        };
+        for secret in ["first-Kq72", "second-Zr55", "first-Kq72", "production"] {
+            start(1).add_to_archive(secret.as_bytes()).unwrap();
+        }
+        start(1).remove_from_archive(b"production");
+        std::fs::write(data.path().join("keys/damaged.masked"), "x").unwrap();
+
+        let log = "first-Kq72 second-Zr55 production";
+        assert_eq!(start(1).mask(log, false), "[secret] [secret] production");
+        assert_eq!(start(2).mask(log, false), log);
+        for entry in std::fs::read_dir(data.path().join("keys")).unwrap() {
+            let stored = std::fs::read(entry.unwrap().path()).unwrap();
+            assert!(!String::from_utf8_lossy(&stored).contains("first-Kq72"));
+        }
     }
 
     #[test]

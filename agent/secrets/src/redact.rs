@@ -21,7 +21,7 @@ fn compile(pattern: &str) -> Regex {
     Regex::new(pattern).expect("BUG: a valid pattern")
 }
 
-static COLOURS: LazyLock<Regex> = LazyLock::new(|| compile(r"\x1b\[[0-9;]*[A-Za-z]"));
+static COLOURS: LazyLock<Regex> = LazyLock::new(|| compile(r"\x1b\[[0-?]*[ -/]*[@-~]|\x1b\(B"));
 static WORDS: LazyLock<Regex> = LazyLock::new(|| compile("[A-Z]?[a-z]+|[A-Z]+"));
 /// Matches a full line of Base64, as PEM files have them.
 static BASE64_LINE: LazyLock<Regex> =
@@ -75,7 +75,7 @@ static FORMS: LazyLock<Vec<Regex>> = LazyLock::new(|| {
 });
 
 /// Whether a name suggests that its value is secret. It goes by whole words, so `bypass` and `token_count` do not.
-fn is_secret_name(name: &str) -> bool {
+pub fn is_secret_name(name: &str) -> bool {
     const ENDINGS: [&str; 9] = [
         "password",
         "passwd",
@@ -224,6 +224,8 @@ impl Redactor {
 
     /// Learns a value as it is, and as it is escaped in JSON and in a URL.
     fn add_value(&mut self, value: &str) {
+        // Lines are searched without their colour codes.
+        let value = &*COLOURS.replace_all(value, "");
         if value.len() >= KNOWN_MIN {
             let json = serde_json::Value::from(value).to_string();
             let encoded = utf8_percent_encode(value, RESERVED).to_string();

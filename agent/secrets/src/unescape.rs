@@ -2,8 +2,10 @@
 
 use std::ops::Range;
 
-/// How many layers of escapes are undone. JSON in JSON in a URL has three.
-pub(crate) const LAYERS_MAX: usize = 3;
+/// How many layers of escapes are undone. JSON in JSON in a URL has three, and colour codes are one more.
+pub(crate) const LAYERS_MAX: usize = 4;
+const ESCAPE: u8 = 0x1b;
+const BELL: u8 = 0x07;
 const HEX: u32 = 16;
 const DECIMAL: u32 = 10;
 const OCTAL: u32 = 8;
@@ -28,7 +30,8 @@ impl Plain {
         for (at, byte) in text.iter().enumerate() {
             first.push(*byte, at..at + 1);
         }
-        std::iter::successors(Some(first), Self::unescaped).take(1 + LAYERS_MAX)
+        let next = |plain: &Self| plain.without_terminal_codes().or_else(|| plain.unescaped());
+        std::iter::successors(Some(first), next).take(1 + LAYERS_MAX)
     }
 
     /// Returns where `part`, which must not be empty, stood in the first text.
@@ -41,6 +44,21 @@ impl Plain {
             self.bytes.push(if byte == b'+' { b' ' } else { byte });
             self.origins.push(origin);
         }
+    }
+
+    /// Removes what a terminal does not show, and so may stand in the middle of a secret. Returns `None` if there is none.
+    fn without_terminal_codes(&self) -> Option<Self> {
+        let mut at = (0..self.bytes.len()).find(|at| terminal_code(&self.bytes[*at..]).is_some())?;
+        let mut next = Self { bytes: self.bytes[..at].to_vec(), origins: self.origins[..at].to_vec() };
+        while at < self.bytes.len() {
+            if let Some(length) = terminal_code(&self.bytes[at..]) {
+                at += length;
+                continue;
+            }
+            next.push(self.bytes[at], self.origins[at].clone());
+            at += 1;
+        }
+        Some(next)
     }
 
     /// Undoes one layer of escapes. Returns `None` if there was none.
@@ -64,6 +82,28 @@ impl Plain {
     }
 }
 
+/// Returns the length of the code of ECMA-48 that begins `text`, such as a colour or a link.
+fn terminal_code(text: &[u8]) -> Option<usize> {
+    match text {
+        [ESCAPE, b'[', rest @ ..] | [0xc2, 0x9b, rest @ ..] => {
+            let end = rest.iter().position(|byte| !(b' '..=b'?').contains(byte))?;
+            Some(2 + end + 1)
+        }
+        [ESCAPE, b']' | b'P', rest @ ..] => {
+            // What ends it is a code of its own.
+            let end = rest.iter().position(|byte| [BELL, ESCAPE].contains(byte));
+            Some(2 + end.unwrap_or(0))
+        }
+        [ESCAPE, rest @ ..] => {
+            let end = rest.iter().position(|byte| !(b' '..=b'/').contains(byte))?;
+            Some(1 + end + 1)
+        }
+        // For some terminals, the code that resets colours ends with a shift of the character set.
+        [BELL | 0x0e | 0x0f, ..] => Some(1),
+        _ => None,
+    }
+}
+
 /// What an escape stands for.
 enum Meaning {
     Byte(u8),
@@ -83,6 +123,7 @@ fn escape(text: &[u8]) -> Option<(Meaning, usize)> {
         [b'\\', b'u', b'{', ..] => terminated_escape(text, 3, b'}', HEX),
         [b'\\', b'u', ..] => utf16_escape(text),
         [b'\\', b'n' | b'r', ..] => Some((Meaning::Byte(b'\n'), 2)),
+        [b'\\', b'e', b'[', ..] => Some((Meaning::Byte(ESCAPE), 2)),
         [b'\\', b't', ..] => Some((Meaning::Byte(b'\t'), 2)),
         [b'\\', sign, ..] if sign.is_ascii_punctuation() || *sign == b' ' => Some((Meaning::Byte(*sign), 2)),
         [b'\'', b'\\', b'\'', b'\'', ..] => Some((Meaning::Byte(b'\''), 4)),

@@ -9,6 +9,7 @@ pub mod sealing;
 pub mod source;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use groundswell_protocol::identity::KeyPair;
 
 use crate::keys::fill_with_randomness;
 use crate::problem::Problem;
@@ -24,6 +25,18 @@ impl DataKey {
         let mut key = [0; 32];
         fill_with_randomness(&mut key)?;
         Ok(Self(key))
+    }
+
+    /// Derives the key with which the holder of `identity` keeps data for itself. Each `purpose` has its own.
+    pub fn derive(identity: &KeyPair, purpose: &str) -> Self {
+        Self(blake3::derive_key(purpose, &identity.seed()))
+    }
+
+    /// Returns a name that only these bytes have, and that tells nothing of them without this key.
+    pub fn name_of(&self, bytes: &[u8]) -> String {
+        // Hashes under the key itself are the keys of pieces.
+        let key = blake3::derive_key("groundswell names of data 1", &self.0);
+        blake3::keyed_hash(&key, bytes).to_hex().to_string()
     }
 
     /// Encrypts one piece of data. `name` selects a key of its own, so the nonce is fixed. The caller must never give

@@ -199,7 +199,9 @@ async fn open_secrets(keyring: &Keyring, folder: &Folder, machine: &Machine) -> 
         let value = secrets::open(&envelope, &key).ok_or_else(damaged)?;
         let about = secrets::about(file).map_err(|_| damaged())?;
 
-        if !about.is_unmasked {
+        if about.is_unmasked {
+            mask::forget_at_restart(&value);
+        } else {
             mask::learn(&value);
         }
         opened.values.insert(name.to_owned(), value);
