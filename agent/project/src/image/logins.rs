@@ -11,20 +11,20 @@ use crate::files::readable_entries;
 
 /// Docker Hub's name in `config.json` and for credential helpers.
 const HUB: &str = "https://index.docker.io/v1/";
+const HUB_HOSTS: [&str; 3] = ["docker.io", "index.docker.io", "registry-1.docker.io"];
 /// Azure's registries take an identity token as this user's password.
 const TOKEN_USER: &str = "00000000-0000-0000-0000-000000000000";
 
 /// How to log in to a registry.
 pub(super) struct Login {
     pub(super) auth: RegistryAuth,
-    /// Why it is anonymous, if there may be a login that could not be read.
+    /// Why it is anonymous, if there may be a login that could not be read or sent.
     pub(super) problem: Option<String>,
 }
 
 /// Returns Docker's login for a registry, or else podman's.
 pub(super) fn login_for(registry: &str) -> Login {
-    let server = if registry.ends_with("docker.io") { HUB } else { registry };
-    let credential = docker_credential::get_credential(server)
+    let credential = docker_credential::get_credential(server_name(registry))
         .or_else(|error| docker_credential::get_podman_credential(registry).map_err(|_| error));
     let auth = match credential {
         Ok(DockerCredential::UsernamePassword(user, password)) => RegistryAuth::Basic(user, password),
@@ -32,6 +32,11 @@ pub(super) fn login_for(registry: &str) -> Login {
         Err(error) => return Login { auth: RegistryAuth::Anonymous, problem: describe_problem(error) },
     };
     Login { auth, problem: None }
+}
+
+/// Returns the name under which Docker keeps a registry's login.
+fn server_name(registry: &str) -> &str {
+    if HUB_HOSTS.contains(&registry) { HUB } else { registry }
 }
 
 /// Returns `None` if the error only means that there is no login.
@@ -100,4 +105,23 @@ fn lists_as_insecure(daemon_json: &Path, registry: &str) -> bool {
         .iter()
         .filter_map(serde_json::Value::as_str)
         .any(|entry| entry.rsplit("//").next() == Some(registry))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_docker_hub_gets_its_login() {
+        let config = serde_json::json!({ "auths": { HUB: { "auth": "bWU6cmlnaHQ=" } } }).to_string();
+        let has_login = |registry: &str| {
+            docker_credential::get_credential_from_reader(config.as_bytes(), server_name(registry)).is_ok()
+        };
+        for registry in HUB_HOSTS {
+            assert!(has_login(registry), "{registry}");
+        }
+        for registry in ["made-up-docker.io", "made-up.docker.io", "index.docker.io.test", "docker.io:5000"] {
+            assert!(!has_login(registry), "{registry}");
+        }
+    }
 }

@@ -6,10 +6,12 @@
 //! |---|---|
 //! | [`cache`] | keeps layers between deployments |
 //! | `registry`, `logins` | pulls an image; finds the login and certificates for that |
+//! | `challenge` | checks where a registry would have its login sent |
 //! | `engine` | runs Docker or podman |
 //! | `defaults` | writes an image's ports, volumes and health check into its definition |
 
 pub mod cache;
+mod challenge;
 pub(crate) mod defaults;
 mod engine;
 mod logins;

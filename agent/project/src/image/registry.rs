@@ -27,6 +27,7 @@ use serde::Deserialize;
 use tempfile::NamedTempFile;
 
 use super::cache::Cache;
+use super::challenge;
 use super::logins::{self, Login};
 use super::{CachedImage, Choice, ImageBuild, WantedPlatforms, without_digest};
 use crate::UNBUILT;
@@ -175,7 +176,10 @@ pub(super) fn pull(
     groundswell_terminal::runtime::single_threaded("pull an image")?.block_on(async {
         let progress = ProgressDisplay::new(screen);
         progress.set_bytes(&format!("asking for {name}"), 0, None);
-        let pull = Pull { name, reference, client: client_for(reference).await?, login, cache };
+        let protocol = protocol_for(reference).await?;
+        let client = new_client(reference.resolve_registry(), protocol.clone())?;
+        let mut pull = Pull { name, reference, client, login, cache };
+        pull.withhold_unsafe_login(protocol).await?;
 
         let (document, digest) = pull.fetch_document(reference).await?;
         let resolved = match &document.manifests {
@@ -194,20 +198,20 @@ pub(super) fn pull(
     })
 }
 
-/// Returns a client that uses HTTPS, or HTTP if the registry may be insecure and HTTPS fails.
-async fn client_for(reference: &Reference) -> Result<Client, CliError> {
+/// Returns HTTPS, or HTTP if the registry may be insecure and HTTPS fails.
+async fn protocol_for(reference: &Reference) -> Result<ClientProtocol, CliError> {
     let registry = reference.resolve_registry();
-    let secure = new_client(registry, ClientProtocol::Https)?;
     if logins::is_insecure(registry) {
+        let secure = new_client(registry, ClientProtocol::Https)?;
         let answer = secure.auth(reference, &RegistryAuth::Anonymous, RegistryOperation::Pull).await;
         if matches!(answer, Err(Error::RequestError(_))) {
-            return new_client(registry, ClientProtocol::Http);
+            return Ok(ClientProtocol::Http);
         }
     }
-    Ok(secure)
+    Ok(ClientProtocol::Https)
 }
 
-fn new_client(registry: &str, protocol: ClientProtocol) -> Result<Client, CliError> {
+fn client_config(registry: &str, protocol: ClientProtocol) -> ClientConfig {
     let mut config = ClientConfig {
         protocol,
         accept_invalid_certificates: logins::is_insecure(registry),
@@ -224,7 +228,11 @@ fn new_client(registry: &str, protocol: ClientProtocol) -> Result<Client, CliErr
         config.https_proxy = Some(unused_proxy.to_owned());
         config.no_proxy = Some("localhost,127.0.0.0/8".to_owned());
     }
-    Client::try_from(config).map_err(|error| {
+    config
+}
+
+fn new_client(registry: &str, protocol: ClientProtocol) -> Result<Client, CliError> {
+    Client::try_from(client_config(registry, protocol)).map_err(|error| {
         CliError::new(
             Code::Local,
             UNBUILT,
@@ -284,6 +292,26 @@ impl RequestError {
 }
 
 impl Pull<'_> {
+    /// Goes on without the login if it would reach others than its registry. A public image needs none.
+    async fn withhold_unsafe_login(&mut self, protocol: ClientProtocol) -> Result<(), Failure> {
+        if self.login.auth == RegistryAuth::Anonymous {
+            return Ok(());
+        }
+        let registry = self.reference.resolve_registry();
+        let config = client_config(registry, protocol);
+        let mut backoff = Backoff::default();
+        let problem = loop {
+            match challenge::objection(registry, &config).await {
+                Ok(problem) => break problem,
+                Err(error) => backoff.wait(error.into()).await.map_err(|error| self.failure(error))?,
+            }
+        };
+        if problem.is_some() {
+            self.login = Login { auth: RegistryAuth::Anonymous, problem };
+        }
+        Ok(())
+    }
+
     /// Puts an error into words for the user.
     fn failure(&self, error: RequestError) -> Failure {
         let name = self.name;

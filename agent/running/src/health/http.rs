@@ -5,6 +5,7 @@ use super::note::{non_blank_lines, shorten};
 use groundswell_api::output::WithOutput;
 use groundswell_http::Body;
 use groundswell_http::client::{self, Answer};
+use groundswell_secrets::redact::is_secret_name;
 use hyper::Request;
 use hyper::header::{CONNECTION, HOST, HeaderName, HeaderValue, LOCATION, USER_AGENT};
 use std::io;
@@ -62,11 +63,13 @@ pub(super) async fn get(
     let start = format!("http://{}{path}", host.unwrap_or(&address));
     let mut url = Url::parse(&start).map_err(|error| format!("GET {path} cannot be asked: {error}"))?;
 
+    let first_port = peer.port();
+    let mut headers = headers.to_vec();
     let mut target = path.to_owned();
     let mut redirects = 0;
     loop {
         let current = if redirects == 0 { endpoint } else { ProbeEndpoint::Address(peer) };
-        let answer = send_request(stream, current, &url, &target, headers).await;
+        let answer = send_request(stream, current, &url, &target, &headers).await;
         let redirected = |failure: WithOutput| match redirects {
             0 => failure,
             _ => WithOutput { why: format!("GET {path} was redirected: {}", failure.why), ..failure },
@@ -98,6 +101,10 @@ pub(super) async fn get(
         // The port of a name in `Host` is a public one.
         if next.port_or_known_default() != url.port_or_known_default() {
             peer.set_port(port);
+        }
+        // Another program may listen there.
+        if peer.port() != first_port {
+            headers.retain(|(name, _)| !is_secret_name(name));
         }
         url = next;
         stream = connect(ProbeEndpoint::Address(peer))
@@ -155,4 +162,41 @@ async fn first_line(mut answer: Answer) -> Option<String> {
         start.extend_from_slice(&data[..data.len().min(BODY_MAX - start.len())]);
     }
     non_blank_lines(&start, start.len() == BODY_MAX).into_iter().next()
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Answers one request, and returns it.
+    async fn answer_with(listener: &TcpListener, status: &str) -> String {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let mut request = String::new();
+        while !request.ends_with("\r\n\r\n") {
+            request.push(char::from(stream.read_u8().await.unwrap()));
+        }
+        let answer = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n");
+        stream.write_all(answer.as_bytes()).await.unwrap();
+        request
+    }
+
+    #[tokio::test]
+    async fn credentials_follow_a_redirect_only_on_their_own_port() {
+        let own = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let other = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let headers = [("Authorization", "sesame"), ("X-Api-Key", "sesame"), ("Accept", "text/plain")];
+        let headers = headers.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let serving = async {
+            answer_with(&own, "302 Found\r\nLocation: /next").await;
+            let away = format!("302 Found\r\nLocation: http://{}/", other.local_addr().unwrap());
+            assert!(answer_with(&own, &away).await.contains("sesame"));
+            let request = answer_with(&other, "200 OK").await;
+            assert!(request.contains("text/plain") && !request.contains("sesame"), "{request}");
+        };
+        let endpoint = ProbeEndpoint::Address(own.local_addr().unwrap());
+        assert_eq!(tokio::join!(get(endpoint, "/", &headers), serving).0, Ok(None));
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
+use std::sync::mpsc;
 
 use groundswell_release::image::sha256;
 use groundswell_release::platforms;
@@ -112,5 +113,57 @@ fn what_passes_is_waited_out_and_what_lasts_is_named() {
             "{name}, {login}: {}: {said}",
             output.status
         );
+    }
+}
+
+/// Answers each path with the status and headers that `respond` gives for it and for the server's address. Returns that
+/// address, and the heads of the requests.
+fn serve(respond: impl Fn(&str, &str) -> String + Send + 'static) -> (String, mpsc::Receiver<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let own = address.clone();
+    let (heard, heads) = mpsc::channel();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let mut reader = BufReader::new(&stream);
+            if !reader.fill_buf().is_ok_and(|start| start.starts_with(b"GET")) {
+                continue;
+            }
+            let head: Vec<String> =
+                reader.lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+            let status = respond(head[0].split(' ').nth(1).unwrap(), &own);
+            let _ = heard.send(head.join("\n"));
+            let _ = write!(stream, "HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
+        }
+    });
+    (address, heads)
+}
+
+#[test]
+fn a_login_follows_no_redirect_to_another_server() {
+    let fleet = begin(1);
+    for (redirected, last_path) in [("/v2/web/", "/again"), ("/v2/", "/token")] {
+        let (other, heads) = serve(|path, own| match path {
+            "/first" => "307 Moved\r\nLocation: /again".to_owned(),
+            _ => format!("401 No\r\nWWW-Authenticate: Bearer realm=\"http://{own}/token\""),
+        });
+        let (registry, _) = serve(move |path, _| {
+            if path.starts_with(redirected) {
+                return format!("307 Moved\r\nLocation: http://{other}/first");
+            }
+            "401 No\r\nWWW-Authenticate: Basic realm=\"test\"".to_owned()
+        });
+        fleet.write("docker/config.json", json!({ "auths": { &registry: { "auth": LOGIN } } }).to_string());
+        fleet.write("web/component.toml", format!("name = 'web'\nimage = '{registry}/web:1'"));
+
+        let mut command = fleet.command("deploy web --dry-run --force");
+        command
+            .env("DOCKER_CONFIG", fleet.path("docker"))
+            .env("XDG_CACHE_HOME", fleet.path("cache"))
+            .env("PATH", fleet.path("bin"));
+        let output = command.output().unwrap();
+        let heard: String = heads.try_iter().collect();
+        assert!(heard.contains(last_path), "{heard}\n{output:?}");
+        assert!(!heard.contains(LOGIN), "{heard}");
     }
 }
