@@ -12,6 +12,7 @@
 
 use std::fmt;
 
+use crate::calls::CopyView;
 use crate::messages::AgentStatus;
 
 const MARKER: &str = "; its last output: ";
@@ -65,11 +66,27 @@ pub fn pointing_to_logs(note: &str) -> String {
     note.replace(OUTPUT_ELSEWHERE, "; see its logs")
 }
 
+impl CopyView {
+    /// Takes out the output of a backup hook that has failed.
+    pub fn remove_output(&mut self) {
+        self.problem = self.problem.as_deref().map(without_output);
+    }
+}
+
 impl AgentStatus {
     /// Takes all programs' output out of the status, for readers who may not read logs.
     pub fn remove_output(&mut self) {
         for note in self.components.iter_mut().filter_map(|component| component.note.as_mut()) {
             *note = without_output(note);
+        }
+        for sentence in self.components.iter_mut().flat_map(|component| &mut component.measuring) {
+            *sentence = without_output(sentence);
+        }
+        for run in self.maintenance.jobs.iter_mut().flat_map(|job| &mut job.runs) {
+            run.what = without_output(&run.what);
+        }
+        for copy in &mut self.membership.copies {
+            copy.remove_output();
         }
         for why in self.services.iter_mut().filter_map(|service| service.waits.as_mut()) {
             *why = without_output(why);

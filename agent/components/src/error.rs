@@ -1,5 +1,6 @@
 //! The error of all work on a component, and a way to run disk work that fails with it.
 
+use groundswell_api::output::without_output;
 use groundswell_protocol::node::DriverError;
 use groundswell_running::service::ServiceError;
 use groundswell_storage::slots::SlotError;
@@ -51,7 +52,7 @@ impl WorkError {
         match self {
             Self::Service(error) => DriverError::Local(error.redacted_message()),
             Self::Slots(error) => error.to_driver_error(),
-            Self::Blocked(why) | Self::Failed(why) => DriverError::Local(why.clone()),
+            Self::Blocked(why) | Self::Failed(why) => DriverError::Local(without_output(why)),
         }
     }
 }

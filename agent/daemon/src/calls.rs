@@ -211,7 +211,15 @@ impl CallServer {
                 let bytes = self.copies.serve(caller, request::MoveCopy { head, step, bytes }).await?;
                 message::answer((), &bytes)
             }
-            Call::State => request::State::answer(&self.copies.views()),
+            Call::State => {
+                let mut views = self.copies.views();
+                if !is_local {
+                    for view in &mut views {
+                        view.remove_output();
+                    }
+                }
+                request::State::answer(&views)
+            }
             Call::HasState { component } => {
                 request::HasState::answer(&self.copies.has_state(&component).await?)
             }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use groundswell_api::output::WithOutput;
 use groundswell_protocol::measure::{Missing, ONE, Sample, Value};
 use groundswell_running::health::{ProbeTarget, note, read_output};
 use groundswell_running::service::{OWN_BINARY, expand};
@@ -61,7 +62,8 @@ pub fn read_number(output: &[u8]) -> Result<Value, Failure> {
         Err(_) => "its command must print one number, and nothing else",
     };
     let shown: String = mask_cut(text, output.len() > OUTPUT_MAX).chars().take(SHOWN_MAX).collect();
-    Err(failure(Missing::NotANumber, format!("{why}; it printed {shown:?}")))
+    let described = WithOutput { why: why.to_owned(), output: Some(format!("{shown:?}")) };
+    Err(failure(Missing::NotANumber, described.to_string()))
 }
 
 /// Asks this machine's Prometheus server for the value of a query.
@@ -118,7 +120,7 @@ mod tests {
             ("-inf", "finite"),
             ("1e13", "larger unit"),
             ("\n", "printed nothing"),
-            ("12 jobs\u{1b}[2J", "it printed \"12 jobs\\u{1b}[2J\""),
+            ("12 jobs\u{1b}[2J", "its last output: \"12 jobs\\u{1b}[2J\""),
             ("1\n2\n", "one number"),
             (&flood, "one number"),
         ] {

@@ -18,6 +18,7 @@ use groundswell_api::calls::message::{self, refusal};
 use groundswell_api::calls::permit::{Challenges, Order};
 use groundswell_api::components::{Action, ActionError};
 use groundswell_api::logs::LogRequest;
+use groundswell_api::output::without_output;
 use groundswell_components::status::Statuses;
 use groundswell_config::LogReader;
 use groundswell_http::budget::Budget;
@@ -39,6 +40,14 @@ use crate::membership::Membership;
 const CHECK_PERMIT_EVERY: Duration = Duration::from_millis(500);
 /// A larger message that passes through is not searched for a permit.
 const PERMIT_BYTES_MAX: usize = 16 << 10;
+
+/// Who gets the answer to an order.
+#[derive(Clone, Copy)]
+enum Recipient<'a> {
+    /// A user of this machine's socket, who may read all output.
+    Local,
+    Remote(&'a Signers),
+}
 
 pub(crate) struct Orders {
     challenges: Challenges,
@@ -81,16 +90,18 @@ impl Orders {
             let who = notes::name_signers(&signers, bundle.newest_policy().role(RoleName::Operator));
             self.record(&order, &who, &explained.reason).await?;
         }
+        let recipient =
+            if caller == self.own_node() { Recipient::Local } else { Recipient::Remote(&signers) };
         tokio::select! {
             withdrawn = self.until_withdrawn(caller, &order, &signers) => Err(withdrawn),
-            last_answer = self.obey(order.clone(), stream) => last_answer,
+            last_answer = self.obey(order.clone(), recipient, stream) => last_answer,
         }
     }
 
     /// Carries out an order from this machine's own socket, which needs no permit.
     pub(crate) async fn obey_local(&self, order: Order, stream: &mut PieceStream) -> io::Result<Vec<u8>> {
         self.record(&order, "a user of this machine's socket", "").await?;
-        self.obey(order, stream).await
+        self.obey(order, Recipient::Local, stream).await
     }
 
     /// Records a call to another machine if it is an order, since people read the history of the agent that they talk
@@ -139,12 +150,7 @@ impl Orders {
             | Order::SearchLogs { .. }
             | Order::RedactedLogs { .. }
             | Order::LastLines { .. } => {
-                let config = self.mailbox.ask(Request::Config).await?;
-                let has_signed = |reader: &LogReader| match reader {
-                    LogReader::Operator => operators.keys.iter().any(|key| signers.include(key)),
-                    LogReader::Key(key) => signers.include(key),
-                };
-                if config.log_readers.iter().any(has_signed) {
+                if self.is_log_reader(signers).await? {
                     return Ok(());
                 }
                 Err(refusal("`log_readers` in its agent.toml does not allow this key"))
@@ -162,6 +168,24 @@ impl Orders {
         }
     }
 
+    async fn is_log_reader(&self, signers: &Signers) -> io::Result<bool> {
+        let config = self.mailbox.ask(Request::Config).await?;
+        let Some(bundle) = self.membership.bundle() else { return Ok(false) };
+        let operators = bundle.newest_policy().role(RoleName::Operator);
+        let has_signed = |reader: &LogReader| match reader {
+            LogReader::Operator => operators.keys.iter().any(|key| signers.include(key)),
+            LogReader::Key(key) => signers.include(key),
+        };
+        Ok(config.log_readers.iter().any(has_signed))
+    }
+
+    async fn may_read_output(&self, recipient: Recipient<'_>) -> bool {
+        match recipient {
+            Recipient::Local => true,
+            Recipient::Remote(signers) => self.is_log_reader(signers).await.unwrap_or(false),
+        }
+    }
+
     /// Returns once the order is no longer allowed. It may last for days, and the policy, the census and agent.toml may
     /// change meanwhile.
     async fn until_withdrawn(&self, caller: NodeId, order: &Order, signers: &Signers) -> io::Error {
@@ -173,7 +197,12 @@ impl Orders {
         }
     }
 
-    async fn obey(&self, order: Order, stream: &mut PieceStream) -> io::Result<Vec<u8>> {
+    async fn obey(
+        &self,
+        order: Order,
+        recipient: Recipient<'_>,
+        stream: &mut PieceStream,
+    ) -> io::Result<Vec<u8>> {
         match order {
             Order::Logs { component, lines, follow } => {
                 self.send_logs(&component, &LogRequest::last(lines, follow), None, stream).await
@@ -190,9 +219,10 @@ impl Orders {
                 let lines = status.borrow().last_lines.clone();
                 message::answer(lines, &[])
             }
-            Order::Act { component, action } => self.act(component, action).await,
+            Order::Act { component, action } => self.act(component, action, recipient).await,
             Order::Task { component, name } => {
-                output::run_task(&self.mailbox, component, name, stream).await?;
+                let may_read = || self.may_read_output(recipient);
+                output::run_task(&self.mailbox, component, name, may_read, stream).await?;
                 message::answer((), &[])
             }
             Order::Vacate { component } => {
@@ -213,8 +243,22 @@ impl Orders {
         }
     }
 
-    async fn act(&self, component: ComponentName, action: Action) -> io::Result<Vec<u8>> {
-        match self.mailbox.ask(|answer| Request::Act(component, action, answer)).await? {
+    async fn act(
+        &self,
+        component: ComponentName,
+        action: Action,
+        recipient: Recipient<'_>,
+    ) -> io::Result<Vec<u8>> {
+        let mut result = self.mailbox.ask(|answer| Request::Act(component, action, answer)).await?;
+        if !self.may_read_output(recipient).await {
+            // A success may quote output too, if it tells of a failure that is tried again.
+            let text = match &mut result {
+                Ok(outcome) => &mut outcome.what,
+                Err(ActionError::NotFound(why) | ActionError::Refused(why) | ActionError::Failed(why)) => why,
+            };
+            *text = without_output(text);
+        }
+        match result {
             Ok(outcome) => message::answer(outcome, &[]),
             Err(ActionError::NotFound(why)) => Err(io::Error::new(io::ErrorKind::NotFound, why)),
             Err(ActionError::Refused(why)) => Err(refusal(why)),

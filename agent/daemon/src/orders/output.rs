@@ -25,6 +25,9 @@ use crate::peers::write_message;
 const LINES_PER_MESSAGE: usize = 256;
 /// How many lines of a task may wait to be sent.
 const LINES_QUEUED: usize = 256;
+/// Stands in the place of a task's lines.
+pub(super) const WITHHELD: &str =
+    "(its output is not shown: `log_readers` in the machine's agent.toml does not allow this key)";
 
 /// Finds where a component's logs are. Returns `None` if this machine does not have it.
 pub(crate) async fn log_sources(
@@ -91,18 +94,26 @@ pub(super) async fn redactor(mailbox: &Mailbox, component: &ComponentName) -> io
     .await
 }
 
-/// Runs one of a component's tasks, and sends each line that it prints. The task goes on if they cannot be sent.
-pub(super) async fn run_task(
+/// Runs one of a component's tasks, and sends each line that it prints for as long as the caller `may_read` them. The task
+/// goes on if they cannot be sent.
+pub(super) async fn run_task<Allowed: Future<Output = bool>>(
     mailbox: &Mailbox,
     component: ComponentName,
     name: String,
+    mut may_read: impl FnMut() -> Allowed,
     stream: &mut PieceStream,
 ) -> io::Result<()> {
     let (output, mut lines) = mpsc::channel(LINES_QUEUED);
     let running = mailbox.ask(|answer| Request::Run(component, OneOff::Task { name, output }, answer));
     let sending = async move {
-        while let Some(line) = lines.recv().await {
-            write_message(stream, &message::answer(line, &[])?).await?;
+        let mut batch = Vec::new();
+        while lines.recv_many(&mut batch, LINES_QUEUED).await > 0 {
+            if !may_read().await {
+                return write_message(stream, &message::answer(WITHHELD, &[])?).await;
+            }
+            for line in batch.drain(..) {
+                write_message(stream, &message::answer(line, &[])?).await?;
+            }
         }
         io::Result::Ok(())
     };

@@ -183,3 +183,15 @@ fn released_agents_need_attention_only_in_a_large_fleet() {
     agent.node.members.truncate(72);
     assert!(crate::old_agents::find(&agent).is_empty());
 }
+
+#[test]
+fn a_status_for_readers_has_no_output_of_jobs_or_backup_hooks() {
+    let failure = "it failed; its last output: customer-4711";
+    let run = serde_json::json!({ "began": 1, "took_ms": 1, "started_by": "agent", "outcome": "failed", "what": failure });
+    let copy = serde_json::json!({ "component": "web", "holders": [], "problem": failure });
+    let mut status = fleet();
+    status.maintenance.jobs.push(serde_json::from_value(serde_json::json!({ "runs": [run] })).unwrap());
+    status.membership.copies.push(serde_json::from_value(copy).unwrap());
+    status.remove_output();
+    assert!(!format!("{status:?}").contains("customer-4711"));
+}
