@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use groundswell_release::build::PlatformTree;
+use groundswell_release::contents::credentials::is_env_file;
 use groundswell_release::definition::{Completes, Container, ImageSource, Source, is_dockerfile};
 use groundswell_release::image::Defaults;
 use groundswell_release::problem::Problem;
@@ -11,7 +12,7 @@ use groundswell_terminal::failure::{CliError, Code};
 use toml_edit::DocumentMut;
 
 use super::image::{CachedImage, ImageBuild, Images, WantedPlatforms, defaults};
-use super::{ANY_PLATFORM, BuildOutput, NewTree, Project, UNBUILT, files};
+use super::{ANY_PLATFORM, BuildOutput, NewTree, Project, UNBUILT, credentials, files};
 
 /// Fetches or builds the image of the component `name`, and writes a tree for each platform.
 pub(super) fn make(
@@ -47,6 +48,9 @@ pub(super) fn make(
         copy_mounted: &copy_mounted,
     };
     let trees = write_trees(contents, images, new_tree)?;
+    if let Some(first) = trees.first() {
+        warnings.extend(describe_left_out(folder, &mounted, &first.path));
+    }
     // What a build reads is up to .dockerignore, and the keys are no change of the project.
     Ok(BuildOutput { set_aside: vec!["fleet".into()], warnings, trees, image: Some(image) })
 }
@@ -118,7 +122,7 @@ fn mounted_files(container: &Container, folder: &Path) -> Result<Vec<PathBuf>, C
                 todo,
             )
         };
-        if files::is_env_file(path) {
+        if is_env_file(path) {
             return Err(refusal(
                 "which every machine could read",
                 "hand it over with `swell secret set`, and mount it like \"secret:NAME:/app/.env\"",
@@ -130,6 +134,23 @@ fn mounted_files(container: &Container, folder: &Path) -> Result<Vec<PathBuf>, C
         mounted.push(path.clone());
     }
     Ok(mounted)
+}
+
+/// Returns a warning for each file of credentials that a mounted folder has in the project, and lacks in the tree.
+fn describe_left_out(project: &Path, mounted: &[PathBuf], tree: &Path) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for folder in mounted {
+        for file in credentials::below(&project.join(folder)) {
+            let path = folder.join(file);
+            if !tree.join(&path).exists() {
+                warnings.push(format!(
+                    "{} stays here, since every machine could read it: use `swell secret set`",
+                    path.display()
+                ));
+            }
+        }
+    }
+    warnings
 }
 
 /// What goes into the trees of a container's release.

@@ -26,6 +26,7 @@
 
 pub mod compose;
 pub mod container;
+mod credentials;
 mod files;
 pub mod git;
 pub mod image;

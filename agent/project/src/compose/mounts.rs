@@ -12,10 +12,12 @@ use super::keys::Keys;
 use super::sealing::Sealed;
 use super::translation::Translation;
 use super::{Compose, Translated};
-use crate::{files, git};
+use crate::{credentials, files, git};
 
 /// The folder of a release that holds the project's files. Those from N folders above the project are in `files-N`.
 pub(super) const FILES: &str = "files";
+/// The files of credentials that frameworks read from a program's folder.
+const READ_BY_PROGRAMS: [&str; 4] = [".env", ".flaskenv", ".streamlit/secrets.toml", "config/master.key"];
 
 /// Where a mounted path lies, seen from the project.
 struct Location<'a> {
@@ -97,7 +99,7 @@ impl Compose {
         let mut secrets = self.model["secrets"].as_object().into_iter().flatten();
         let is_secret = secrets.any(|(_, secret)| secret["file"].as_str().map(Path::new) == Some(path));
         is_secret
-            || files::is_env_file(path)
+            || credentials::stays_here(path)
             || path.extension().is_some_and(|ending| ending == "env")
             || self.source_files.env_files.contains(path)
     }
@@ -173,7 +175,9 @@ impl Translation<'_> {
             self.volumes.push(Volume { relabels, ..Volume::new(source, &mount.target, mount.is_read_only) });
         }
         for (folder, target) in copied {
-            self.mount_env_file(keys, &folder, &target);
+            for file in credentials::below(&folder) {
+                self.mount_credentials(keys, &folder, &target, &file);
+            }
         }
     }
 
@@ -211,12 +215,22 @@ impl Translation<'_> {
         self.options.push(option.trim_end_matches(':').to_owned());
     }
 
-    /// Mounts a folder's `.env` as a secret: it is left out of the folder's copy, and the program may read it.
-    fn mount_env_file(&mut self, keys: &Keys<'_>, folder: &Path, folder_target: &str) {
-        let file = folder.join(".env");
-        let target = format!("{}/.env", folder_target.trim_end_matches('/'));
+    /// Mounts a file that is left out of its folder's copy as a secret, if the program may read it. Warns of any other.
+    fn mount_credentials(&mut self, keys: &Keys<'_>, folder: &Path, folder_target: &str, name: &str) {
+        let file = folder.join(name);
+        let target = format!("{}/{name}", folder_target.trim_end_matches('/'));
         let is_mounted = self.volumes.iter().any(|volume| volume.target == target);
         if !file.is_file() || is_mounted {
+            return;
+        }
+        // The mounted folder may be the program's, or one like `.streamlit` within that.
+        let is_this_file = |known: &&str| file.ends_with(known) && Path::new(known).ends_with(name);
+        if !READ_BY_PROGRAMS.iter().any(is_this_file) {
+            let why = format!(
+                "{} stays here, since every machine could read it; mount it by itself to have it sealed",
+                Location::new(&self.project.folder, &file).as_written()
+            );
+            keys.note("volumes", why);
             return;
         }
         let Some(value) = read_to_seal(keys, "volumes", &file) else { return };

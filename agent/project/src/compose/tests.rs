@@ -204,6 +204,8 @@ fn mounted_files_travel_without_those_that_are_sealed_and_data_stays() {
     for name in [
         "shop/app/main.py",
         "shop/app/.env",
+        "shop/app/.envrc",
+        "shop/app/.streamlit/secrets.toml",
         "shop/app/values",
         "shop/app/password.txt",
         "shop/pg/PG_VERSION",
@@ -234,6 +236,7 @@ secrets:
         "./files-1/common.conf:/common.conf:ro",
         "/srv:/srv",
         "secret:file-env:/app/.env",
+        "secret:file-secrets-toml:/app/.streamlit/secrets.toml",
         "secret:file-password-txt:/run/secrets/password",
     ];
     assert_eq!(volumes.iter().map(ToString::to_string).collect::<Vec<_>>(), expected);
@@ -242,6 +245,8 @@ secrets:
     let read = |name: &str| fs::read_to_string(tree.path().join(name)).unwrap_or_default();
     assert_eq!(["files/app/main.py", "files-1/common.conf"].map(read), ["shop/app/main.py", "common.conf"]);
     assert_eq!(["files/app/.env", "files/app/values", "files/app/password.txt"].map(read), ["", "", ""]);
+    assert_eq!(["files/app/.envrc", "files/app/.streamlit/secrets.toml"].map(read), ["", ""]);
+    assert!(project.lines(&project.findings.notes).iter().any(|note| note.contains(".envrc stays here")));
     assert!(tree.path().join("files/app/uploads").is_dir());
 }
 

@@ -10,6 +10,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use groundswell_release::contents::credentials::{is_credentials_file, is_of_installed_package};
 use groundswell_release::disk::read_bounded;
 use groundswell_release::image::{self, CONFIG_FILE, DOCUMENT_BYTES_MAX, FOLDER, ImageConfig, layer_file};
 use groundswell_release::problem::Problem;
@@ -18,12 +19,13 @@ use groundswell_terminal::screen::literal;
 use tempfile::NamedTempFile;
 
 use crate::UNBUILT;
-use crate::files::{is_env_file, readable_entries};
+use crate::files::readable_entries;
 
 /// How long a file is kept after its last use.
 const KEPT_FOR: Duration = Duration::from_secs(14 * 86_400);
 /// How many layers are searched for a `.env` file. A project's own files are in the last few.
 const LAYERS_SEARCHED: usize = 6;
+const SEARCHED_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Clone)]
 pub struct Cache(PathBuf);
@@ -167,7 +169,7 @@ impl Cache {
         Ok(())
     }
 
-    /// Returns the path of a `.env` file in the image. `COPY . .` takes one along, unless it is told not to.
+    /// Returns the path of a `.env` file or the like in the image. `COPY . .` takes one along, unless it is told not to.
     pub(super) fn find_env_file(&self, config: &ImageConfig) -> Option<String> {
         let mut last_layers = config.layers.iter().rev().take(LAYERS_SEARCHED);
         last_layers.find_map(|digits| env_file_in_layer(&self.0.join(digits)))
@@ -177,9 +179,10 @@ impl Cache {
 fn env_file_in_layer(layer: &Path) -> Option<String> {
     let mut archive = tar::Archive::new(File::open(layer).ok()?);
     for entry in archive.entries_with_seek().ok()?.map_while(Result::ok) {
-        let Ok(path) = entry.path() else { continue };
-        let is_of_project = path.components().count() <= 4 && !path.iter().any(|part| part == "node_modules");
-        if entry.size() > 0 && is_env_file(&path) && is_of_project {
+        let Ok(path) = entry.path().map(PathBuf::from) else { continue };
+        let is_of_project = path.components().count() <= 4 && !is_of_installed_package(&path);
+        let is_searched = is_of_project && (1..=SEARCHED_BYTES_MAX).contains(&entry.size());
+        if is_searched && is_credentials_file(&path, || io::read_to_string(entry).unwrap_or_default()) {
             return Some(literal(&path.to_string_lossy()));
         }
     }

@@ -1,8 +1,9 @@
 //! What may go from a folder into a release: what is left out, what is refused, and what its builder is warned of.
 
-mod credentials;
+pub mod credentials;
 mod executable;
 mod own_keys;
+mod package_logins;
 pub mod programs;
 mod survey;
 #[cfg(test)]

@@ -5,12 +5,9 @@ use std::path::Path;
 
 use groundswell_delta::{ListedKind, ReadAt, ReadTree, Reading, TreePath};
 
-use super::{credentials, name_some};
+use super::{credentials, name_some, package_logins};
 use crate::ignoring::{IGNORE_FILE, Ignoring};
 use crate::tree_files::Directory;
-
-/// These are not searched for credentials, since public packages come with keys for their tests.
-const PACKAGE_FOLDERS: [&str; 2] = [".packages/", "node_modules/"];
 
 /// What a builder should know of a folder.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -73,12 +70,22 @@ impl Survey {
     /// Returns a warning for each kind of finding. An encrypted release may hold credentials.
     pub fn warnings(&self, is_encrypted: bool) -> Vec<String> {
         let mut warnings = Vec::new();
-        if !is_encrypted && !self.credentials.is_empty() {
+        // A build needs its lists of packages, so leaving them out is no remedy.
+        let is_list = |path: &mut String| package_logins::is_list(Path::new(&path.to_lowercase()));
+        let mut others = self.credentials.clone();
+        let lists: Vec<String> = others.extract_if(.., is_list).collect();
+        if !is_encrypted && !lists.is_empty() {
+            warnings.push(format!(
+                "every member can read what looks like credentials: {}; take the password out, and give it to the package manager in a variable or in your own settings",
+                name_some(&lists)
+            ));
+        }
+        if !is_encrypted && !others.is_empty() {
             let what = "every member can read what looks like credentials";
             let todo = format!(
                 "hand them over with `swell secret set` or as `secrets` of a Compose file, and name them in {IGNORE_FILE}"
             );
-            warnings.push(warning(what, &self.credentials, &todo));
+            warnings.push(warning(what, &others, &todo));
         }
 
         let todo = format!("name them in its own {IGNORE_FILE}");
@@ -99,13 +106,13 @@ fn warning(what: &str, paths: &[String], todo: &str) -> String {
 }
 
 fn may_hold_credentials(files: &Directory, path: &TreePath, is_settings: bool) -> bool {
-    if PACKAGE_FOLDERS.iter().any(|folder| path.as_str().starts_with(folder)) {
+    if credentials::is_of_installed_package(Path::new(path.as_str())) {
         return false;
     }
 
     let mut content = Vec::new();
     if let Ok(file) = files.open(path)
-        && file.size() <= credentials::BYTES_MAX
+        && file.size() <= credentials::bytes_max(path.as_str())
     {
         let _ = Reading::new(file).read_to_end(&mut content);
     }

@@ -122,6 +122,50 @@ fn credentials_are_named_unless_they_are_asked_for() {
     assert_eq!(named(true), named(false)[1..]);
 }
 
+fn is_warned_of(path: &str, content: &str) -> bool {
+    let tree = tempfile::tempdir().unwrap();
+    put(tree.path(), path, content);
+    Survey::of(tree.path(), false).warnings(false).iter().any(|warning| warning.contains(path))
+}
+
+#[test]
+fn a_login_for_packages_is_named_unless_a_variable_holds_it() {
+    let large = format!("{}resolved \"https://me:VALUE@index.test/a.tgz\"", "# filler\n".repeat(10_000));
+    for (path, content) in [
+        (".npmrc", "//index.test/:_password=VALUE"),
+        (".npmrc", "_auth = VALUE"),
+        (".yarnrc", r#""//index.test/:_authToken" "VALUE""#),
+        (".yarnrc.yml", "npmScopes:\n  shop:\n    npmAuthIdent: 'me:VALUE'"),
+        ("bunfig.toml", r#"shop = { token = "VALUE", url = "https://index.test" }"#),
+        ("pip.conf", "index-url = https://me:VALUE@index.test"),
+        ("requirements/prod.txt", "git+https://VALUE:x-oauth-basic@git.test/a@v1"),
+        ("base.txt", "--extra-index-url http://me:VALUE@index.test:8080/simple"),
+        ("Pipfile", "url = 'https://me:VALUE@index.test'"),
+        ("pyproject.toml", "[[tool.pdm.source]]\npassword = 'VALUE'"),
+        ("node_modules/.package-lock.json", r#""https://me:VALUE@index.test/a.tgz""#),
+        ("yarn.lock", large.as_str()),
+    ] {
+        assert!(is_warned_of(path, &content.replace("VALUE", "hunter2")), "{path}");
+        for variable in ["${TOKEN}", "${NPM_TOKEN:-}"] {
+            assert!(!is_warned_of(path, &content.replace("VALUE", variable)), "{path}: {variable}");
+        }
+    }
+    let harmless = "https://index.test:4873/@shop/a git+ssh://git@git.test postgres://test:test@localhost";
+    assert!(!is_warned_of("package.json", harmless));
+}
+
+#[test]
+fn the_kin_of_env_files_are_named_except_in_installed_packages() {
+    for path in
+        [".envrc", ".flaskenv", ".env-prod", ".env_local", ".streamlit/secrets.toml", ".envs/.live/.web"]
+    {
+        assert!(is_warned_of(path, "SECRET_KEY=hunter2"), "{path}");
+        for package in ["apps/web/node_modules/a", ".packages/a", "venv/lib/python3.13/site-packages/a"] {
+            assert!(!is_warned_of(&format!("{package}/{path}"), "SECRET_KEY=hunter2"), "{package}/{path}");
+        }
+    }
+}
+
 #[test]
 fn a_new_key_in_a_work_tree_is_ignored_by_git() {
     let folder = tempfile::tempdir().unwrap();
