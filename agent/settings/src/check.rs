@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use crate::flags::FlagFindings;
 use crate::folder::{File, Folder};
+use crate::formats::typography::describe_misreading;
 use crate::formats::{Format, decode};
 use crate::overlay::{self, Machine, Overlay};
 use crate::render::{RenderedFile, render_with_doubts};
@@ -25,7 +26,7 @@ pub struct Findings {
     pub mistakes: Vec<Mistake>,
     /// What is valid, and probably not meant.
     pub doubts: Vec<Mistake>,
-    /// What concerns only machines that may not exist.
+    /// What stops nothing, such as what concerns only machines that may not exist.
     pub warnings: Vec<Mistake>,
     /// How many different sets of files the machines get.
     pub variants: usize,
@@ -106,7 +107,13 @@ fn check_files<'a>(folder: &'a Folder, findings: &mut Findings) -> BTreeMap<&'a 
                 Err(mistake) => findings.mistakes.push(mistake),
             }
         } else if let Some(format) = Format::of(name) {
-            findings.mistakes.extend(file.parse(format).err());
+            match file.parse(format) {
+                Ok(document) => {
+                    let why = describe_misreading(format, &document.text, &document.value);
+                    findings.warnings.extend(why.map(|why| Mistake::new(&file.origin, why)));
+                }
+                Err(mistake) => findings.mistakes.push(mistake),
+            }
         }
 
         // These are almost right, and would have no effect.

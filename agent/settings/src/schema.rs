@@ -7,6 +7,7 @@ use serde_json::Value;
 use crate::Mistake;
 use crate::folder::File;
 use crate::formats::Format;
+use crate::formats::typography::{ODD_SPACE, is_odd_space};
 
 const SUFFIX: &str = ".schema.json";
 const SHOWN_MAX: usize = 20;
@@ -45,7 +46,10 @@ pub(crate) fn violations(schema: &Validator, value: &Value, format: Format) -> V
     let describe = |error: jsonschema::ValidationError<'_>| {
         let key = error.instance_path().as_str().trim_start_matches('/').replace('/', ".");
         let whole = error.to_string();
-        let why = if whole.len() > MESSAGE_MAX { error.masked().to_string() } else { whole };
+        let mut why = if whole.len() > MESSAGE_MAX { error.masked().to_string() } else { whole };
+        if why.contains(is_odd_space) {
+            why = format!("{why} (it holds {ODD_SPACE})");
+        }
         format!("{key}{}{why}", if key.is_empty() { "" } else { ": " })
     };
     errors.take(SHOWN_MAX).map(describe).collect()

@@ -197,3 +197,23 @@ fn no_overlay_keeps_the_old_value_of_a_secret_that_is_carried_over() {
         older.files().map(|(.., file)| (file.origin.as_str(), file.bytes == b"old")).collect();
     assert_eq!(files, [("a", true), ("secrets/api.secret", false), ("secrets/db.secret", false)]);
 }
+
+#[test]
+fn a_no_break_space_is_named_where_it_is_the_cause() {
+    for (name, text) in [
+        ("app.toml", "a = '1\u{a0}km'\nport\u{a0}= 1\n"),
+        ("app.json", "{\"a\": \"1\u{a0}km\",\n\u{202f}\"port\": 1}"),
+        ("app.yaml", "a: 1\nport:\u{a0}1\nb: 2\n"),
+        ("app.env", "A=1\nexport\u{a0}PORT=1\n"),
+    ] {
+        let mistakes = checked(&[(name, text)]).mistakes;
+        assert!(mistakes[0].why.contains("line 2 holds a non-ASCII space"), "{mistakes:?}");
+    }
+    assert!(checked(&[("app.toml", "a = “b”")]).mistakes[0].why.contains("typographic quote"));
+    assert!(!checked(&[("app.toml", "a = '1\u{a0}km'\nport")]).mistakes[0].why.contains("non-ASCII"));
+
+    assert!(
+        checked(&[("app.yaml", "db:\n\u{a0}\u{a0}port: 1\n")]).warnings[0].why.starts_with("line 2 holds")
+    );
+    assert!(checked(&[("app.yaml", "far: 1\u{a0}km\n")]).warnings.is_empty());
+}

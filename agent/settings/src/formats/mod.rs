@@ -12,6 +12,7 @@ mod patch;
 #[cfg(test)]
 mod tests;
 mod toml;
+pub(crate) mod typography;
 mod yaml;
 mod yaml_values;
 
@@ -96,19 +97,22 @@ impl Format {
         }
     }
 
+    fn read(self, text: &str) -> Result<Value, String> {
+        match self {
+            _ if text.trim().is_empty() => Ok(Value::Object(Default::default())),
+            Self::Toml => toml::parse(text),
+            Self::Yaml => yaml_values::parse(text),
+            Self::Json => json::parse(text),
+            Self::Ini | Self::Env => lines::parse(text, self),
+        }
+    }
+
     /// Parses a file. An empty text is an empty table.
     pub fn parse(self, text: String) -> Result<Document, String> {
-        let parsed = match self {
-            _ if text.trim().is_empty() => Ok(Value::Object(Default::default())),
-            Self::Toml => toml::parse(&text),
-            Self::Yaml => yaml_values::parse(&text),
-            Self::Json => json::parse(&text),
-            Self::Ini | Self::Env => lines::parse(&text, self),
-        };
         let has_unquoted = |kind: &str| {
             [": ${", "= ${", "=${"].iter().any(|start| text.contains(&format!("{start}{kind}:")))
         };
-        match parsed {
+        match self.read(&text) {
             Ok(value) => Ok(Document { format: self, text, value, disputed: Vec::new() }),
             Err(why)
                 if matches!(self, Self::Toml | Self::Json)
@@ -116,7 +120,10 @@ impl Format {
             {
                 Err(format!("{why}; put ${{…}} in quotes, and a value keeps its type"))
             }
-            Err(why) => Err(why),
+            Err(why) => {
+                let hint = typography::hint(self, &text, &why).unwrap_or_default();
+                Err(why + &hint)
+            }
         }
     }
 
