@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use groundswell_release::build::PlatformTree;
 use groundswell_release::contents::credentials::is_env_file;
-use groundswell_release::definition::{Completes, Container, ImageSource, Source, is_dockerfile};
+use groundswell_release::definition::{Build, Completes, Container, ImageSource, Source, is_dockerfile};
 use groundswell_release::image::Defaults;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
@@ -52,7 +52,13 @@ pub(super) fn make(
         warnings.extend(describe_left_out(folder, &mounted, &first.path));
     }
     // What a build reads is up to .dockerignore, and the keys are no change of the project.
-    Ok(BuildOutput { set_aside: vec!["fleet".into()], warnings, trees, image: Some(image) })
+    Ok(BuildOutput {
+        set_aside: vec!["fleet".into()],
+        warnings,
+        trees,
+        image: Some(image),
+        ..BuildOutput::default()
+    })
 }
 
 /// Gets the image into the cache, and runs the build's `command` where that is called for.
@@ -64,10 +70,14 @@ fn get_image(
     images: &Images<'_>,
 ) -> Result<CachedImage, CliError> {
     let (output, _in_use) = images.scratch_folder()?;
-    let build = |platform: &str| project.run_command(output.path(), platform, images.tools);
+    let defaults = Build::default();
+    let variables = project.context(&defaults, &[], images.tools).command_environment();
+    let build =
+        |platform: &str| project.run_command(output.path(), platform, variables.clone(), images.tools);
     match source {
         ImageSource::Named(file) if is_dockerfile(file) => {
             build(ANY_PLATFORM)?;
+            files::check_image_context(&project.folder)?;
             images.build_dockerfile(&project.folder, file, name, wanted)
         }
         ImageSource::Named(tag) if project.build_command().is_some() => {

@@ -19,14 +19,22 @@ pub struct Commit {
 }
 
 /// Describes the commit in `folder`, or returns `None` without git, a repository or a commit. Changes to what is
-/// `set_aside` do not count.
-pub fn head(folder: &Path, set_aside: &[PathBuf]) -> Option<Commit> {
+/// `set_aside` do not count, and those to what is `borrowed` from the rest of the repository do.
+pub fn head(folder: &Path, set_aside: &[PathBuf], borrowed: &[PathBuf]) -> Option<Commit> {
+    // The commits of a repository that ignores the folder say nothing about it.
+    if is_ignored_folder(folder) {
+        return None;
+    }
     let version = version(folder)?;
     let subject = git(folder, &["log", "-1", "--no-show-signature", "--format=%s"])?;
 
     let excluded: Vec<String> =
         set_aside.iter().map(|path| format!(":(exclude,literal){}", path.display())).collect();
-    let mut status = vec!["status", "--porcelain", "--untracked-files=all", "--", "."];
+    let mut status =
+        vec!["status", "--porcelain", "--untracked-files=all", "--ignore-submodules=none", "--", "."];
+    if let Some(top) = repository(folder) {
+        status.extend(borrowed.iter().filter(|path| path.starts_with(top)).filter_map(|path| path.to_str()));
+    }
     status.extend(excluded.iter().map(String::as_str));
     let changes = git(folder, &status)?;
 
@@ -60,4 +68,35 @@ pub(super) fn ignores(path: &Path) -> bool {
         .arg(path)
         .output()
         .is_ok_and(|output| output.status.success())
+}
+
+/// Whether a repository above the folder ignores all of it.
+pub(super) fn is_ignored_folder(folder: &Path) -> bool {
+    !folder.join(".git").exists() && ignores(folder)
+}
+
+/// Returns the top of the repository that `folder` belongs to. One that ignores the folder does not count.
+pub(super) fn repository(folder: &Path) -> Option<&Path> {
+    let top = folder.ancestors().find(|above| above.join(".git").exists())?;
+    if is_ignored_folder(folder) {
+        return None;
+    }
+    Some(top)
+}
+
+/// Runs git with the words of `arguments`, and splits its output at NUL characters. An error says why it failed.
+pub(super) fn records(folder: &Path, arguments: &str) -> Result<Vec<Vec<u8>>, String> {
+    let mut command = Tools::command("git", folder);
+    // In a hook of git these are set, and would be wrong for a subfolder or a submodule.
+    for name in ["GIT_DIR", "GIT_INDEX_FILE", "GIT_WORK_TREE"] {
+        command.env_remove(name);
+    }
+    command.arg("--no-optional-locks").args(arguments.split(' '));
+    let output = command.output().map_err(|error| format!("git cannot run ({error})"))?;
+    if !output.status.success() {
+        let said = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("git says {:?}", said.lines().next().unwrap_or_default()));
+    }
+    let records = output.stdout.split(|byte| *byte == 0).filter(|record| !record.is_empty());
+    Ok(records.map(<[u8]>::to_vec).collect())
 }

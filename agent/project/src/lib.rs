@@ -12,6 +12,8 @@
 //! | module | contents |
 //! |---|---|
 //! | `files` | which of a project's files travel, and with which modes |
+//! | `context`, `cache` | what the steps of a build share; what is kept between builds |
+//! | `credentials` | which files hold credentials, and stay here |
 //! | `python`, `requirements` | installs Python packages; reads which are needed |
 //! | `node` | installs Node packages |
 //! | [`container`] | the tree of a container: its image, and the files that it mounts |
@@ -24,8 +26,10 @@
 //! # What is deliberately absent
 //! Nothing here contacts an agent or signs anything. The caller says what the machines are, in [`Targets`].
 
+mod cache;
 pub mod compose;
 pub mod container;
+mod context;
 mod credentials;
 mod files;
 pub mod git;
@@ -40,13 +44,15 @@ use std::path::{Path, PathBuf};
 
 use groundswell_api::calls::Platform;
 use groundswell_release::build::PlatformTree;
-use groundswell_release::definition::{Build, Definition, Dependencies, read_text};
+use groundswell_release::definition::{Build, Definition, Dependencies, Runs, read_text};
 use groundswell_release::platforms;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::Screen;
 
+use self::context::{Context, Variables};
+use self::files::Sources;
 use self::image::{CachedImage, Images, WantedPlatforms};
 use self::tools::Tools;
 
@@ -68,6 +74,10 @@ pub struct Project {
 pub struct BuildOutput {
     /// What is in the folder and no part of the program, such as the fleet directory.
     pub set_aside: Vec<PathBuf>,
+    /// What the release has from outside the folder, such as the packages of its workspace.
+    pub borrowed: Vec<PathBuf>,
+    /// Describes each path that git ignores, and that goes along as the build's output.
+    pub built: Vec<String>,
     pub warnings: Vec<String>,
     /// There is one tree for all machines, or one for each platform.
     pub trees: Vec<PlatformTree>,
@@ -172,13 +182,45 @@ impl Project {
         self.definition.build.as_ref()?.command.as_deref()
     }
 
+    /// `defaults` stand in if the definition has no `[build]`.
+    fn context<'a>(&'a self, defaults: &'a Build, machines: &'a [Platform], tools: &'a Tools) -> Context<'a> {
+        let build = self.definition.build.as_ref().unwrap_or(defaults);
+        Context { project: &self.folder, definition: &self.definition, build, machines, tools }
+    }
+
+    /// Runs the build's `command` with the project's packages, and returns what the release may be made of.
+    fn build_sources(&self, context: &Context<'_>, tree: &Path, platform: &str) -> Result<Sources, CliError> {
+        let mut root = self.folder.clone();
+        if context.build.dependencies == Some(Dependencies::Node) && !git::is_ignored_folder(&self.folder) {
+            root = node::root(&self.folder);
+        }
+        if context.build.command.is_none() {
+            return Ok(Sources::read(&root)?);
+        }
+        Sources::with_build(&root, context, || {
+            let mut variables = context.command_environment();
+            match context.build.dependencies {
+                Some(Dependencies::Python) => variables.extend(python::prepare(context)?),
+                Some(Dependencies::Node) => variables.extend(node::prepare(context)?),
+                None => {}
+            }
+            self.run_command(tree, platform, variables, context.tools)
+        })
+    }
+
     /// Runs the build's `command`, if it has one.
-    fn run_command(&self, tree: &Path, platform: &str, tools: &Tools) -> Result<(), CliError> {
+    fn run_command(
+        &self,
+        tree: &Path,
+        platform: &str,
+        variables: Variables,
+        tools: &Tools,
+    ) -> Result<(), CliError> {
         let Some(line) = self.build_command() else {
             return Ok(());
         };
         let mut command = Tools::command("sh", &self.folder);
-        command.args(["-ec", line]).env("SWELL_OUTPUT", tree).env("GOOS", "linux");
+        command.args(["-ec", line]).envs(variables).env("SWELL_OUTPUT", tree).env("GOOS", "linux");
         if platform != ANY_PLATFORM {
             let (family, variant) = platform.split_once("/v").unwrap_or((platform, ""));
             command
@@ -202,29 +244,28 @@ impl Project {
         output: &mut BuildOutput,
     ) -> Result<(), CliError> {
         let defaults = Build::default();
-        let build = self.definition.build.as_ref().unwrap_or(&defaults);
-        std::fs::create_dir(tree).map_err(|error| Problem::writing(tree, &error))?;
-        self.run_command(tree, platform, tools)?;
-
-        output.set_aside = files::copy(&self.folder, build, tree)?;
-        for path in output.set_aside.iter().filter(|path| files::is_env_file(path)) {
-            output.warnings.push(format!(
-                "{} stays here, since every machine could read it: use [environment], or `swell secret set`",
-                path.display()
-            ));
-        }
-
-        match build.dependencies {
-            Some(Dependencies::Python) => {
-                output.warnings.extend(python::install(&self.folder, &build.add, machines, tree, tools)?);
-            }
-            Some(Dependencies::Node) => {
-                output.warnings.extend(node::install(&build.add, machines, tree, tools)?);
-            }
+        let context = self.context(&defaults, machines, tools);
+        let build = context.build;
+        // A static site needs its packages only to be built. Without a command, it can only mean to serve them.
+        let is_built_site = matches!(self.definition.runs, Runs::Folder(_)) && build.command.is_some();
+        let for_machines = if is_built_site { None } else { build.dependencies };
+        match for_machines {
+            Some(Dependencies::Python) => output.warnings.extend(python::check(&context)?),
+            Some(Dependencies::Node) => output.warnings.extend(node::check(&context)?),
             None => {}
         }
 
+        std::fs::create_dir(tree).map_err(|error| Problem::writing(tree, &error))?;
+        let sources = self.build_sources(&context, tree, platform)?;
+        files::copy(&sources, &self.folder, build, tree)?;
         files::write(&tree.join(DEFINITION_FILE), self.text.as_bytes())?;
+        match for_machines {
+            Some(Dependencies::Python) => output.warnings.extend(python::install(&context, &sources, tree)?),
+            Some(Dependencies::Node) => output.warnings.extend(node::install(&context, &sources, tree)?),
+            None => {}
+        }
+
+        sources.report(&context, output);
         files::normalise_modes(tree, &self.folder).map_err(|error| Problem::writing(tree, &error))?;
         Ok(())
     }

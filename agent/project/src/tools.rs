@@ -2,12 +2,14 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::io::{self, BufRead, BufReader};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Seek};
 use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use groundswell_release::problem::Problem;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt::print_note;
@@ -51,9 +53,31 @@ impl Tools {
 
     /// Runs a step of the build, such as "building". If it fails, the error has its last lines, and `todo` as the hint.
     pub(super) fn run(&self, label: &str, command: &mut Command, todo: &str) -> Result<(), CliError> {
+        self.run_into(label, command, None, todo)
+    }
+
+    /// Like [`Self::run`], but returns the standard output.
+    pub(super) fn output(&self, label: &str, command: &mut Command, todo: &str) -> Result<Vec<u8>, CliError> {
+        let failed = |error: io::Error| Problem::writing(&std::env::temp_dir(), &error);
+        // A pipe would stay open if the program left a daemon behind.
+        let mut file = tempfile::tempfile().map_err(failed)?;
+        self.run_into(label, command, Some(&file), todo)?;
+        let mut output = Vec::new();
+        file.rewind().map_err(failed)?;
+        file.read_to_end(&mut output).map_err(failed)?;
+        Ok(output)
+    }
+
+    fn run_into(
+        &self,
+        label: &str,
+        command: &mut Command,
+        stdout: Option<&File>,
+        todo: &str,
+    ) -> Result<(), CliError> {
         let failed = |why: String| CliError::new(Code::BadInput, UNBUILT, why, todo);
         let program = command.get_program().display().to_string();
-        match self.watch(label, command) {
+        match self.watch(label, command, stdout) {
             Ok(outcome) if outcome.status.success() => Ok(()),
             Ok(Outcome { status, last_lines }) => {
                 let output: String = last_lines.iter().flat_map(|line| ["\n  | ", line]).collect();
@@ -70,11 +94,15 @@ impl Tools {
     }
 
     /// Runs a program to its end, and shows that it is at work.
-    fn watch(&self, label: &str, command: &mut Command) -> io::Result<Outcome> {
+    fn watch(&self, label: &str, command: &mut Command, stdout: Option<&File>) -> io::Result<Outcome> {
         let progress = spinner(label, self.screen);
         let began = Instant::now();
         let (output, input) = io::pipe()?;
-        let mut child = command.stdout(input.try_clone()?).stderr(input).spawn()?;
+        let stdout = match stdout {
+            Some(file) => Stdio::from(file.try_clone()?),
+            None => Stdio::from(input.try_clone()?),
+        };
+        let mut child = command.stdout(stdout).stderr(input).spawn()?;
         // The command holds the pipe open until these are replaced.
         command.stdout(Stdio::null()).stderr(Stdio::null());
         let lines = read_lines_in_thread(output);

@@ -100,7 +100,7 @@ impl Ignoring {
     }
 
     /// Whether it leaves out this file, or a folder above it.
-    pub(crate) fn hides(mut self, file: &Path) -> bool {
+    pub fn hides(mut self, file: &Path) -> bool {
         let mut path = PathBuf::new();
         let mut parts = file.iter().filter(|part| *part != ".").peekable();
         while let Some(part) = parts.next() {

@@ -64,16 +64,23 @@ impl<'a> Parts<'a> {
         folder: &Path,
         given_version: Option<&str>,
     ) -> Result<(), CliError> {
-        let BuildOutput { set_aside, warnings, trees, image } = output;
+        let BuildOutput { set_aside, borrowed, built, warnings, trees, image } = output;
         let text = read_text(&trees[0].path.join(DEFINITION_FILE))?;
         if let Ok(definition) = Definition::parse(&text) {
             self.refuse_taken_port(component, &definition)?;
             self.warn_of_unmounted(component, &definition);
         }
-        let Some(mut code) = self.scan_code(component, trees)? else { return Ok(()) };
+        let Some(mut code) = self.scan_code(component, trees)? else {
+            // A file that was left out may be the reason that nothing has changed.
+            if image.is_none() {
+                self.warnings.extend(warnings);
+            }
+            return Ok(());
+        };
         self.warnings.extend(warnings);
 
-        let commit = image.as_ref().and_then(tag_as_commit).or_else(|| git::head(folder, &set_aside));
+        let commit =
+            image.as_ref().and_then(tag_as_commit).or_else(|| git::head(folder, &set_aside, &borrowed));
         if let Some(commit) = &commit {
             if commit.has_changes {
                 self.warnings.push("it has changes that are not committed".to_owned());
@@ -87,6 +94,7 @@ impl<'a> Parts<'a> {
         };
 
         let part = self.build_code(code)?;
+        part.built = built;
         part.image = image.map(|image| (image.name, image.origin));
         Ok(())
     }

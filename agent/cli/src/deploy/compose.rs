@@ -268,6 +268,7 @@ impl<'a> Deployment<'a> {
             warnings: std::mem::take(&mut image.warnings),
             trees,
             image: Some(image),
+            ..BuildOutput::default()
         };
         parts.add_project_output(&service.component, output, folder, self.args.release_version.as_deref())
     }

@@ -11,6 +11,7 @@ use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences::{self, members_of_release};
+use groundswell_release::contents::name_some;
 use groundswell_release::definition::{Definition, Source, SwitchMode};
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::exposure;
@@ -132,6 +133,9 @@ fn describe_release(manifest: &Manifest, release: &ReleaseReport<'_>, screen: Sc
         text += &describe_image(name, origin, manifest);
     } else if let Some(changes) = &part.changes {
         text += &changes.describe();
+    }
+    if !part.built.is_empty() {
+        let _ = writeln!(text, "built   {}", name_some(&part.built));
     }
 
     let definition = definition_of(manifest).unwrap_or_default();

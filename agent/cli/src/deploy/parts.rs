@@ -39,6 +39,9 @@ pub(super) struct Part {
     /// It replaces this version.
     pub(super) before: Option<String>,
     pub(super) changes: Option<Changes>,
+    /// Git ignores these paths, and they go along as the build's output.
+    #[serde(skip)]
+    pub(super) built: Vec<String>,
     /// This is the image's name with its digest, and where it comes from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) image: Option<(String, &'static str)>,
@@ -154,6 +157,7 @@ impl<'a> Parts<'a> {
             release: built.output.release,
             before: replaced.map(|release| release.manifest.version.clone()),
             changes: None,
+            built: Vec::new(),
             image: None,
             new_bytes: None,
             is_encrypted: args.encrypt,

@@ -452,6 +452,9 @@ impl Compose {
             return images.fetch(&name, &wanted);
         }
 
+        if let Some(context) = model["build"]["context"].as_str() {
+            crate::files::check_image_context(&self.folder.join(context))?;
+        }
         images.build(None, &name, &wanted, |platform| {
             let mut command = self.tool.command();
             command

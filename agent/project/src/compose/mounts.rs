@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use groundswell_release::definition::{Build, Source, Volume};
+use groundswell_release::definition::{Source, Volume};
 use groundswell_release::disk::read_bounded;
 use groundswell_release::problem::Problem;
 use groundswell_settings::secrets::VALUE_BYTES_MAX;
@@ -138,7 +138,7 @@ fn replace_link_by_target(link: &Path, copy: &Path) -> Result<(), Problem> {
     let target = link.canonicalize().map_err(|error| Problem::reading(link, &error))?;
     fs::remove_file(copy).map_err(|error| Problem::writing(copy, &error))?;
     if target.is_dir() {
-        files::copy(&target, &Build::default(), copy)?;
+        files::copy_paths(&target, vec![".".into()], copy)?;
     } else {
         fs::copy(&target, copy).map_err(|error| Problem::writing(copy, &error))?;
     }

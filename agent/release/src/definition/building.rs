@@ -14,8 +14,8 @@ pub const PYTHON_PACKAGES: &str = ".packages";
 pub struct Build {
     /// A command for `sh`, which runs in the project's folder. What it writes to `$SWELL_OUTPUT` goes into the release.
     pub command: Option<String>,
-    /// The paths in the project that go into the release. `"."` is the project without what `.gitignore` and
-    /// `.swellignore` name. Any other path goes in whole, even if git ignores it. Default: `["."]`.
+    /// The paths in the project that go into the release. `"."` is the source as git sees it and what `command` writes,
+    /// without what `.swellignore` names. Any other path goes in whole, even if git ignores it. Default: `["."]`.
     pub files: Option<Vec<PathBuf>>,
     /// Installs the project's Python or Node packages into the release. `"pip"` and `"npm"` mean the same.
     pub dependencies: Option<Dependencies>,
