@@ -16,7 +16,7 @@ use groundswell_delta::{DiffError, Effort, Options, Tree, diff_trees};
 use groundswell_protocol::digest::Digest;
 
 use crate::directory::ReleasePaths;
-use crate::files::ChunkedFiles;
+use crate::files::{ChunkedFiles, OverlaidFiles};
 use crate::memory::{self, DiffWorkload};
 use crate::problem::Problem;
 use crate::tree_files::Directory;
@@ -181,7 +181,9 @@ impl VersionPair {
 
         let (from, result) = match &self.old {
             OldFiles::Plain(from) => {
-                (from, diff_trees(old, &open(from)?, new, &files, options, &mut out, report))
+                let differing = open(from)?;
+                let old_files = OverlaidFiles { old, differing: &differing, new, new_files: &files };
+                (from, diff_trees(old, &old_files, new, &files, options, &mut out, report))
             }
             OldFiles::Chunks(from) => {
                 (from, diff_trees(old, &ChunkedFiles::new(old, from), new, &files, options, &mut out, report))

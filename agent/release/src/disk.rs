@@ -171,6 +171,14 @@ impl NewDirectory {
         self.pending.path()
     }
 
+    /// Renames the directory to its target, for contents that nobody needs after a crash.
+    pub(crate) fn finish_without_sync(self) -> Result<(), Problem> {
+        fs::rename(self.pending.path(), &self.target)
+            .map_err(|error| Problem::writing(&self.target, &error))?;
+        let _ = self.pending.keep();
+        Ok(())
+    }
+
     /// Syncs the contents and renames the directory to its target.
     pub fn finish(self) -> Result<(), Problem> {
         let finish = || {

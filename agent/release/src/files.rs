@@ -1,4 +1,4 @@
-//! [`ReadTree`] adapters for builds: one reads an earlier release from its chunks, the other reports read progress.
+//! [`ReadTree`] adapters for builds: two read an earlier version, and one reports read progress.
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
@@ -10,6 +10,42 @@ use groundswell_delta::{ChunkRef, EntryKind, Listed, ListedKind, ReadAt, ReadTre
 
 fn invalid(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
+}
+
+fn list(tree: &Tree) -> Vec<Listed> {
+    let listed = tree.entries().iter().map(|entry| Listed {
+        path: entry.path.clone(),
+        private: entry.private,
+        kind: match &entry.kind {
+            EntryKind::Directory => ListedKind::Directory,
+            EntryKind::Symlink { target } => ListedKind::Symlink { target: target.clone() },
+            EntryKind::File { executable, .. } => ListedKind::File { executable: *executable },
+        },
+    });
+    listed.collect()
+}
+
+/// The files of an earlier version, of which the unchanged ones are read from the new version.
+pub(super) struct OverlaidFiles<'a, T> {
+    pub(super) old: &'a Tree,
+    pub(super) differing: &'a T,
+    pub(super) new: &'a Tree,
+    pub(super) new_files: &'a T,
+}
+
+impl<T: ReadTree> ReadTree for OverlaidFiles<'_, T> {
+    type File = T::File;
+
+    fn list(&self) -> io::Result<Vec<Listed>> {
+        Ok(list(self.old))
+    }
+
+    fn open(&self, path: &TreePath) -> io::Result<T::File> {
+        if self.old.get(path) == self.new.get(path) {
+            return self.new_files.open(path);
+        }
+        self.differing.open(path)
+    }
 }
 
 /// The files of an earlier release, reassembled from its chunks.
@@ -38,16 +74,7 @@ impl ReadTree for ChunkedFiles<'_> {
     type File = ChunkedFile;
 
     fn list(&self) -> io::Result<Vec<Listed>> {
-        let listed = self.tree.entries().iter().map(|entry| Listed {
-            path: entry.path.clone(),
-            private: entry.private,
-            kind: match &entry.kind {
-                EntryKind::Directory => ListedKind::Directory,
-                EntryKind::Symlink { target } => ListedKind::Symlink { target: target.clone() },
-                EntryKind::File { executable, .. } => ListedKind::File { executable: *executable },
-            },
-        });
-        Ok(listed.collect())
+        Ok(list(self.tree))
     }
 
     fn open(&self, path: &TreePath) -> io::Result<ChunkedFile> {

@@ -13,7 +13,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 
-use crate::build::{BuildRequest, BuiltRelease, build};
+use crate::build::{BuildRequest, BuiltRelease, ScratchTree, build, scan_tree};
 use crate::bundle::FleetBundle;
 use crate::census::enrol;
 use crate::directory::{NamedBlob, ReleaseDirectory};
@@ -61,6 +61,7 @@ impl Fixture {
             platform: "",
             other_trees: &[],
             from_by_platform: &[],
+            scratch_trees: &[],
             delta_times: [std::time::Duration::MAX; 2],
             fleet: &self.fleet,
             component: ComponentName::new("web").expect("name"),
@@ -386,5 +387,26 @@ fn absolute_symlink_is_rejected_with_a_hint() {
         let refused =
             build(&fixture.request(&tree, &[], &fixture.path("out")), &|_| {}).expect_err("absolute");
         assert!(refused.todo.contains(remedy), "{refused}");
+    }
+}
+
+#[test]
+fn scratch_trees_give_the_same_release_without_the_unchanged_old_files() {
+    let fixture = Fixture::new();
+    let trees = ["old", "new"].map(|name| fixture.tree(name));
+    for tree in &trees {
+        fs::write(tree.join("same"), "unchanged").unwrap();
+    }
+    let usual = fixture.build("new", &trees[..1]).release;
+
+    let scratch = trees.clone().map(|path| ScratchTree { index: scan_tree(&path, &|_| {}).unwrap(), path });
+    fs::remove_file(trees[0].join("same")).unwrap();
+    let out = fixture.path("quick");
+    let request = BuildRequest { scratch_trees: &scratch, ..fixture.request(&trees[1], &trees[..1], &out) };
+    let quick = build(&request, &|_| {}).unwrap().release;
+    assert_eq!(quick.manifest().tree, usual.manifest().tree);
+    assert_eq!(quick.manifest().deltas[0].blob, usual.manifest().deltas[0].blob);
+    for blob in quick.blobs().unwrap() {
+        assert_eq!(Digest::of(&fs::read(quick.blob_path(&blob.digest)).unwrap()), blob.digest);
     }
 }

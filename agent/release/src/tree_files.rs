@@ -159,7 +159,10 @@ impl Directory {
             let relative = folder.join(OsStr::from_bytes(name));
             let full_path = self.path.join(&relative);
             // Patterns apply first, so that what no version can hold may be left out.
-            let is_folder = || full_path.symlink_metadata().is_ok_and(|found| found.is_dir());
+            let is_folder = || match entry.file_type() {
+                FileType::Unknown => full_path.symlink_metadata().is_ok_and(|found| found.is_dir()),
+                kind => kind == FileType::Directory,
+            };
             if ignoring.as_ref().is_some_and(|ignoring| ignoring.leaves_out(&relative, is_folder())) {
                 left_out.push(relative.to_string_lossy().into_owned());
                 continue;

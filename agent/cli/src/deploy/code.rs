@@ -12,7 +12,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::{ComponentName, is_label};
-use groundswell_release::build::{PlatformTree, scan_tree};
+use groundswell_release::build::{PlatformTree, ScratchTree, scan_tree};
 use groundswell_release::definition::{Definition, Source, read_text};
 use groundswell_release::image::{CONFIG_FILE, FOLDER, ImageConfig};
 use groundswell_release::tree_files::DEFINITION_FILE;
@@ -93,6 +93,12 @@ impl<'a> Parts<'a> {
             None => self.choose_version(component, commit, code.digest()),
         };
 
+        // An encrypted release is built from other files than those that were indexed.
+        if !code.args.encrypt {
+            for (tree, index) in code.args.trees.iter().zip(&code.indexes) {
+                code.args.scratch_trees.push(ScratchTree { path: tree.path.clone(), index: index.clone() });
+            }
+        }
         let part = self.build_code(code)?;
         part.built = built;
         part.image = image.map(|image| (image.name, image.origin));
@@ -196,14 +202,26 @@ impl<'a> Parts<'a> {
             let missing = self.missing_bytes(&args.component, tree, index, old.as_ref());
             new_bytes.get_or_insert(missing.from_machine);
 
-            let Some(old) = old else { continue };
+            let Some(mut old) = old else { continue };
             changes.get_or_insert_with(|| Changes::between(&old.tree, index));
             let is_mostly_shared = missing.from_machine < missing.from_predecessor / SHARED_DIVISOR;
             if old.tree == *index || is_mostly_shared {
                 continue;
             }
+            // Given the whole index, the build reads unchanged files from the new tree, so they need not be written.
+            let mut whole = None;
+            if !args.scratch_trees.is_empty()
+                && let Some(differing) = differing_part(&old.tree, index)
+            {
+                whole = Some(std::mem::replace(&mut old.tree, differing));
+            }
             match self.fetch_delta_base(&old, tree, index) {
-                Ok(base) => args.from_by_platform.push(base),
+                Ok(base) => {
+                    if let Some(index) = whole {
+                        args.scratch_trees.push(ScratchTree { path: base.path.clone(), index });
+                    }
+                    args.from_by_platform.push(base);
+                }
                 Err(error) => self.warnings.push(format!("it has no delta from the version before: {error}")),
             }
         }
@@ -270,6 +288,18 @@ impl<'a> Parts<'a> {
         }
         chunks
     }
+}
+
+/// Returns the entries of `old` that `new` does not have as they are, with the folders above them.
+fn differing_part(old: &Tree, new: &Tree) -> Option<Tree> {
+    let mut paths = BTreeSet::new();
+    for entry in old.entries() {
+        if new.get(&entry.path) != Some(entry) {
+            paths.extend(Path::new(entry.path.as_str()).ancestors());
+        }
+    }
+    let entries = old.entries().iter().filter(|entry| paths.contains(Path::new(entry.path.as_str())));
+    Tree::new(entries.cloned().collect()).ok()
 }
 
 fn tree_digest(index: &Tree) -> Digest {

@@ -51,7 +51,7 @@ struct Resolved<'a> {
 pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliError> {
     let name = args.component.as_ref().map(ComponentName::as_str);
     let mut project = Compose::open(&args.folder, args.definition.as_deref(), name)?;
-    let session = Session::open(&args.fleet, &args.folder, ScratchLocation::ImageCache, context)?;
+    let session = Session::open(&args.fleet, &args.folder, ScratchLocation::Cache, context)?;
 
     let deployed = find_deployed(&project, &session, args.fleet.force)?;
     let owners = volume_owners(&deployed);

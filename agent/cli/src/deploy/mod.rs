@@ -126,8 +126,8 @@ pub(crate) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
 
     let project = args.open_project()?;
     let name = args.component_name(project.as_ref())?;
-    let has_image = project.as_ref().is_some_and(|project| project.definition.container().is_some());
-    let scratch = if has_image { ScratchLocation::ImageCache } else { ScratchLocation::Temporary };
+    let uses_cache = project.as_ref().is_some_and(Project::uses_cache);
+    let scratch = if uses_cache { ScratchLocation::Cache } else { ScratchLocation::Temporary };
     let session = Session::open(&args.fleet, &args.folder, scratch, context)?;
     let audience = session.audience(&args.fleet, &name)?;
 

@@ -49,8 +49,8 @@ pub(super) struct Session {
 #[derive(Clone, Copy)]
 pub(super) enum ScratchLocation {
     Temporary,
-    /// Beside the cache of images, their files are only linked.
-    ImageCache,
+    /// Beside the cache of images and packages, their files are only linked.
+    Cache,
 }
 
 struct Scratch {
@@ -261,7 +261,7 @@ impl Scratch {
                 let folder = folder.map_err(|error| Problem::writing(&std::env::temp_dir(), &error))?;
                 Ok(Self { folder, _in_use: None })
             }
-            ScratchLocation::ImageCache => {
+            ScratchLocation::Cache => {
                 let parent = cache::folder()?;
                 let (folder, lock) =
                     unfinished::folder(&parent).map_err(|error| Problem::writing(&parent, &error))?;

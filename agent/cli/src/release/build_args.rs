@@ -8,7 +8,7 @@ use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::{ComponentKind, Requirement};
 use groundswell_protocol::trust::names::{ComponentName, is_label};
 use groundswell_protocol::version::AgentVersion;
-use groundswell_release::build::PlatformTree;
+use groundswell_release::build::{PlatformTree, ScratchTree};
 use groundswell_release::definition::Need;
 use groundswell_release::nearest::nearest;
 use groundswell_release::platforms;
@@ -114,6 +114,8 @@ pub struct BuildArgs {
     #[arg(skip)]
     pub(crate) from_by_platform: Vec<PlatformTree>,
     #[arg(skip)]
+    pub(crate) scratch_trees: Vec<ScratchTree>,
+    #[arg(skip)]
     pub(crate) purpose: Purpose,
 }
 
@@ -150,6 +152,7 @@ impl BuildArgs {
             release_version,
             trees: vec![PlatformTree { platform: String::new(), path: tree }],
             from_by_platform: Vec::new(),
+            scratch_trees: Vec::new(),
             definition: None,
             no_definition: false,
             end_service: false,

@@ -67,6 +67,7 @@ pub fn build_unsigned(fleet: &FleetDirectory, draft: &Draft) -> Result<ReleaseDi
         platform: "",
         other_trees: &[],
         from_by_platform: &[],
+        scratch_trees: &[],
         fleet: &bundle,
         component: draft.component.clone(),
         kind: draft.kind,

@@ -78,7 +78,10 @@ pub(super) fn open_earlier(
     let mut earlier = Vec::new();
     for ((path, release), number) in sources.into_iter().zip(1..) {
         let Some(release) = release else {
-            let tree = scan_with_progress(&open_directory(path)?, BuildStep::ScanFrom, number, report)?;
+            let tree = match request.known_index(path) {
+                Some(index) => index.clone(),
+                None => scan_with_progress(&open_directory(path)?, BuildStep::ScanFrom, number, report)?,
+            };
             earlier.push(EarlierVersion { path: path.clone(), tree, release: None });
             continue;
         };

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use groundswell_delta::Tree;
 use groundswell_protocol::bounds::{MANIFEST_LIST_MAX, MANIFEST_MAX};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
@@ -36,11 +37,11 @@ use groundswell_protocol::wire::codec;
 use self::earlier::{open_earlier, open_releases, write_deltas};
 use self::min_agent::min_agent_for_release;
 pub use self::min_agent::{min_agent_for, min_agent_for_tree};
-use self::source::reject_release_as_tree;
 pub use self::source::scan_tree;
 pub(crate) use self::source::{
     check_privileges, files_changed_problem, open_directory, scan_with_progress, write_chunks,
 };
+use self::source::{link_chunks, reject_release_as_tree};
 use crate::audiences::{self, members_of};
 use crate::bundle::FleetBundle;
 use crate::definition::{Definition, DefinitionSource, check_ring_programs};
@@ -50,6 +51,7 @@ use crate::plan_file::Fleet;
 use crate::plan_file::rules;
 use crate::problem::Problem;
 use crate::restores::next_sequence;
+use crate::tree_files::Directory;
 use crate::{contents, limits, size};
 
 const CANNOT_BUILD: &str = "cannot build the release";
@@ -74,6 +76,9 @@ pub struct BuildRequest<'a> {
     pub from: &'a [PathBuf],
     /// Earlier trees, each for one platform alone.
     pub from_by_platform: &'a [PlatformTree],
+    /// Those of the new and earlier trees that are the caller's own copies. A release of such files is as short-lived
+    /// as they are, and is not synced to disk.
+    pub scratch_trees: &'a [ScratchTree],
     /// Position in the component's release order. Defaults to the highest known sequence plus one.
     pub sequence: Option<u64>,
     /// The component's highest sequence known from another source, such as an agent.
@@ -99,7 +104,20 @@ pub struct BuildRequest<'a> {
     pub out: &'a Path,
 }
 
+/// A temporary folder that is indexed already, and that nothing writes to any more.
+///
+/// That of an earlier version may lack the files whose entries are the same in the new one.
+#[derive(Clone, Debug)]
+pub struct ScratchTree {
+    pub path: PathBuf,
+    pub index: Tree,
+}
+
 impl BuildRequest<'_> {
+    fn known_index(&self, path: &Path) -> Option<&Tree> {
+        self.scratch_trees.iter().find(|tree| tree.path == path).map(|tree| &tree.index)
+    }
+
     fn parsed_definition(&self) -> Option<&Definition> {
         self.definition.map(|source| &source.definition)
     }
@@ -235,7 +253,11 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
     let manifest = manifest.for_fleet(census);
     devices::check(&manifest, census)?;
     write_documents(&paths, request, manifest, census_fact, &earlier)?;
-    pending.finish()?;
+    if request.scratch_trees.is_empty() {
+        pending.finish()?;
+    } else {
+        pending.finish_without_sync()?;
+    }
 
     let Totals { deltas, chunks, private } = totals;
     Ok(BuiltRelease { release: ReleaseDirectory::open(request.out)?, deltas, chunks, private })
@@ -289,14 +311,12 @@ fn write_build(
 ) -> Result<Build, Problem> {
     let PlatformTree { platform, path } = source;
     let mut files = open_directory(path)?;
-    let total = Some(size::measure(&files)?);
-    check_privileges(&files)?;
-    files.definition = request.definition.map(|source| source.path.clone());
-    contents::check(&files)?;
-
-    let new = scan_with_progress(&files, BuildStep::Scan, 0, &|progress| {
-        report(BuildProgress { total, ..progress });
-    })?;
+    let known = request.known_index(path);
+    let definition = request.definition.map(|source| source.path.clone());
+    let new = match known {
+        Some(index) => index.clone(),
+        None => check_and_scan(&mut files, definition, report)?,
+    };
     size::check_free_space(&new, paths.0)?;
     if new.bytes() == 0 {
         return Err(Problem::bad_input(
@@ -310,7 +330,11 @@ fn write_build(
     let index = new.encode();
     let tree = Digest::of(&index);
     write_file(&paths.blob(&tree), &index)?;
-    totals.chunks += write_chunks(paths, &new, path, &files, report)?;
+    totals.chunks += if known.is_some() {
+        check_and_link(paths, &new, &files, report)?
+    } else {
+        write_chunks(paths, &new, path, &files, report)?
+    };
     let (deltas, built) = write_deltas(paths, &earlier, &new, &files, request.delta_times, report)?;
     totals.deltas.extend(built);
     totals.private += new.entries().iter().filter(|entry| entry.private.is_some()).count();
@@ -318,6 +342,34 @@ fn write_build(
     let platform = platform.to_owned();
     let index_bytes = index.len() as u64;
     Ok(Build { platform, tree, index_bytes, bytes: new.bytes(), deltas })
+}
+
+fn check_and_scan(
+    files: &mut Directory,
+    definition: Option<PathBuf>,
+    report: ProgressFn<'_>,
+) -> Result<Tree, Problem> {
+    let total = Some(size::measure(files)?);
+    check_privileges(files)?;
+    files.definition = definition;
+    contents::check(files)?;
+    scan_with_progress(files, BuildStep::Scan, 0, &|progress| report(BuildProgress { total, ..progress }))
+}
+
+/// Checks a scratch tree while its chunks are written, since each of the two visits every file.
+fn check_and_link(
+    paths: &ReleasePaths<'_>,
+    index: &Tree,
+    files: &Directory,
+    report: ProgressFn<'_>,
+) -> Result<usize, Problem> {
+    std::thread::scope(|scope| {
+        let checking = scope.spawn(|| contents::check(files));
+        check_privileges(files)?;
+        let chunks = link_chunks(paths, index, files, report);
+        checking.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        chunks
+    })
 }
 
 /// Lists the components that the definition needs, as many as a manifest holds. Needs beyond a manifest's limit still

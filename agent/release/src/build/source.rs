@@ -2,10 +2,11 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::fs;
 use std::io;
 use std::path::Path;
 
-use groundswell_delta::{EntryKind, ReadTree, Reading, ScanError, Tree, chunks, scan};
+use groundswell_delta::{EntryKind, ReadAt, ReadTree, Reading, ScanError, Tree, chunks, scan};
 use groundswell_protocol::digest::Digest;
 
 use super::{BuildProgress, BuildStep, ProgressFn, write_file};
@@ -111,6 +112,46 @@ pub(crate) fn write_chunks(
         }
         if expected.next().is_some() {
             return Err(files_changed_problem(path));
+        }
+    }
+    Ok(written.len())
+}
+
+/// Like [`write_chunks`], for files that nothing changes. They are cut where their index says, and one that is a
+/// single chunk is only linked. Whoever receives a chunk verifies it.
+pub(super) fn link_chunks(
+    paths: &ReleasePaths<'_>,
+    index: &Tree,
+    files: &Directory,
+    report: ProgressFn<'_>,
+) -> Result<usize, Problem> {
+    let mut written = BTreeSet::new();
+    let mut buffer = Vec::new();
+    let mut done = 0;
+    for entry in index.entries() {
+        let EntryKind::File { chunks: parts, .. } = &entry.kind else { continue };
+        let path = files.path().join(entry.path.as_str());
+        let reading = |error: io::Error| Problem::reading(&path, &error);
+        // A link would share the mode of a private file, which other signers could not read.
+        let can_link = parts.len() == 1 && entry.private.is_none();
+        let start = done;
+        for chunk in parts {
+            let offset = done - start;
+            done += u64::from(chunk.bytes);
+            report(BuildProgress { step: BuildStep::Chunk, number: 0, done, total: Some(index.bytes()) });
+            let digest = Digest(*chunk.digest.as_bytes());
+            let blob = paths.blob(&digest);
+            // Another platform's build may have linked the blob, and then it must not be written to.
+            if !written.insert(digest) || blob.exists() {
+                continue;
+            }
+            if can_link && fs::hard_link(&path, &blob).is_ok() {
+                continue;
+            }
+            buffer.resize(chunk.bytes as usize, 0);
+            let file = files.open(&entry.path).map_err(reading)?;
+            file.read_exact_at(&mut buffer, offset).map_err(reading)?;
+            write_file(&blob, &buffer)?;
         }
     }
     Ok(written.len())

@@ -88,6 +88,7 @@ pub(crate) fn build_release(
         platform: &prepared.trees[0].platform,
         other_trees: &prepared.trees[1..],
         from_by_platform: &args.from_by_platform,
+        scratch_trees: &args.scratch_trees,
         from: &args.from,
         sequence: args.sequence,
         known_sequence,
