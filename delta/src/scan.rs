@@ -4,8 +4,8 @@ use std::io;
 
 use blake3::Hasher;
 
-use crate::access::{Listed, ListedKind, ReadTree};
-use crate::chunk::chunks;
+use crate::access::{Listed, ListedKind, ReadAt, ReadTree};
+use crate::chunk::{CHUNK_BYTES_MIN, chunks};
 use crate::hashing::hash_reader;
 use crate::reading::Reading;
 use crate::tree::{ChunkRef, Entry, EntryKind, Tree, TreeError, TreePath};
@@ -37,10 +37,26 @@ pub fn scan(files: &impl ReadTree) -> Result<Tree, ScanError> {
 }
 
 fn scan_file(files: &impl ReadTree, path: &TreePath, executable: bool) -> io::Result<EntryKind> {
+    let file = files.open(path)?;
+    // Most files of packages are too short to be cut. They need neither the chunker's buffer nor a second digest.
+    if let Ok(bytes) = u32::try_from(file.size())
+        && (1..=CHUNK_BYTES_MIN).contains(&(bytes as usize))
+    {
+        let mut content = vec![0; bytes as usize];
+        file.read_exact_at(&mut content, 0)?;
+        let digest = blake3::hash(&content);
+        return Ok(EntryKind::File {
+            executable,
+            bytes: bytes.into(),
+            digest,
+            chunks: vec![ChunkRef { digest, bytes }],
+        });
+    }
+
     let mut hasher = Hasher::new();
     let mut total = 0;
     let mut refs = Vec::new();
-    for chunk in chunks(Reading::new(files.open(path)?)) {
+    for chunk in chunks(Reading::new(file)) {
         let chunk = chunk?;
         hasher.update(&chunk.bytes);
         let bytes =

@@ -11,7 +11,7 @@ use crate::limits::BUFFER_BYTES;
 use crate::reading::Reading;
 use crate::tree::{ChunkRef, Entry, Tree};
 
-use super::super::files::files;
+use super::super::files::{File, files};
 use super::super::make::DiffError;
 use super::open;
 
@@ -99,13 +99,17 @@ pub(super) struct FileFingerprints {
 }
 
 impl TreeFingerprints {
-    /// Reads all old files.
-    pub(super) fn read(old: &Tree, old_files: &impl ReadTree) -> Result<Self, DiffError> {
-        let total = files(old).map(|file| file.bytes).sum();
+    /// Reads the `sampled` files of the old tree.
+    pub(super) fn read(
+        old: &Tree,
+        sampled: &[File<'_>],
+        old_files: &impl ReadTree,
+    ) -> Result<Self, DiffError> {
+        let total = sampled.iter().map(|file| file.bytes).sum();
         let level_min = level(total, TREE_FINGERPRINTS_MAX).max(LEVEL_MIN);
         let mut levels = vec![0; old.entries().len()];
         let mut entries = Vec::new();
-        for file in files(old) {
+        for file in sampled {
             let level = level(file.bytes, FILE_FINGERPRINTS_MAX).max(level_min);
             let marks = fingerprint_file(old_files, file.entry, level)?;
             entries.extend(marks.hashes.into_iter().map(|name| (name, file.at)));

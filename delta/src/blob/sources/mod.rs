@@ -25,6 +25,9 @@ const SOURCE_RATIO_MAX: u64 = 64;
 const CHUNK_COVER_DIVISOR: u64 = 2;
 /// Add a similarly named file if content covers less than 1/N of the new file.
 const NAME_FALLBACK_DIVISOR: u64 = 8;
+/// In a tree with this many entries, unchanged files are sampled only if at least 1/N of the bytes are new.
+const MANY_ENTRIES: usize = 10_000;
+const SMALL_CHANGE_DIVISOR: u64 = 64;
 
 /// A new or changed file and its sources.
 pub(super) struct SourceChoice<'a> {
@@ -42,6 +45,7 @@ pub(super) fn choose<'a>(
     let known = FilesByDigest::new(old);
     let chunks = ChunkFingerprints::new(old);
     let by_name = NameIndex::new(old);
+    let sampled = files_to_sample(old, new, &known);
     let mut content: Option<TreeFingerprints> = None;
     let mut choices = Vec::new();
     for new in files(new).filter(|new| new.bytes > 0 && known.get(new.digest).is_none()) {
@@ -52,7 +56,7 @@ pub(super) fn choose<'a>(
         if covered.bytes < new.bytes / CHUNK_COVER_DIVISOR {
             let known = match &content {
                 Some(known) => known,
-                None => content.insert(TreeFingerprints::read(old, old_files)?),
+                None => content.insert(TreeFingerprints::read(old, &sampled, old_files)?),
             };
             let marks = fingerprint_file(new_files, new.entry, known.level_for(new.bytes))?;
             covered = cover(known.hits(&marks), new.bytes, same_path, &admits);
@@ -68,6 +72,17 @@ pub(super) fn choose<'a>(
         choices.push(SourceChoice { new, sources: in_one_window(old, &sources) });
     }
     Ok(choices)
+}
+
+/// Returns the old files that are searched for shared content. For a small change beside many packages, reading them
+/// all would take most of the time, and could save no more than the change's size.
+fn files_to_sample<'a>(old: &'a Tree, new: &Tree, known: &FilesByDigest<'_>) -> Vec<File<'a>> {
+    let new_bytes: u64 =
+        files(new).filter(|file| known.get(file.digest).is_none()).map(|file| file.bytes).sum();
+    if old.entries().len() < MANY_ENTRIES || new_bytes >= old.bytes() / SMALL_CHANGE_DIVISOR {
+        return files(old).collect();
+    }
+    files(old).filter(|file| new.get(&file.entry.path) != Some(file.entry)).collect()
 }
 
 fn is_eligible_source(old: u64, new: u64) -> bool {
@@ -89,4 +104,37 @@ fn in_one_window<'a>(old: &'a Tree, sources: &[u32]) -> Vec<File<'a>> {
 /// Opens a file for sampling. It is verified later, if it is used.
 fn open(files: &impl ReadTree, entry: &Entry) -> Result<impl ReadAt, DiffError> {
     files.open(&entry.path).map_err(|error| DiffError::Read { file: entry.path.clone(), error })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tree::{ChunkRef, EntryKind, TreePath};
+
+    fn tree(count: usize, changed: usize) -> Tree {
+        let entries = (0..count).map(|number| {
+            let digest = blake3::hash(&[u8::from(number < changed)]);
+            let kind = EntryKind::File {
+                executable: false,
+                bytes: 1,
+                digest,
+                chunks: vec![ChunkRef { digest, bytes: 1 }],
+            };
+            Entry { path: TreePath::new(number.to_string()).unwrap(), kind, private: None }
+        });
+        Tree::new(entries.collect()).unwrap()
+    }
+
+    #[test]
+    fn unchanged_files_are_skipped_only_for_a_small_change_among_many() {
+        for (count, changed, sampled) in
+            [(MANY_ENTRIES, 1, 1), (MANY_ENTRIES, 1_000, MANY_ENTRIES), (500, 1, 500)]
+        {
+            let old = tree(count, 0);
+            assert_eq!(
+                files_to_sample(&old, &tree(count, changed), &FilesByDigest::new(&old)).len(),
+                sampled
+            );
+        }
+    }
 }
