@@ -42,7 +42,9 @@ impl Snapshot {
     pub(super) fn take(checkout: &Checkout, context: &Context<'_>) -> Self {
         let mut snapshot = BTreeMap::new();
         for path in &checkout.ignored {
-            if conventions::is_installed_modules(path) && !ships_own_modules(context, path) {
+            // With a pattern like `target/*`, git names what is in the folder.
+            let mut folders = path.ancestors().take_while(|above| !context.project.starts_with(above));
+            if folders.any(|folder| is_only_for_tools(context, folder)) {
                 continue;
             }
             let mut stamps = Stamps::new();
@@ -137,6 +139,13 @@ pub(super) fn entry_point(context: &Context<'_>) -> Option<PathBuf> {
         return None;
     }
     Some(path.components().collect())
+}
+
+fn is_only_for_tools(context: &Context<'_>, folder: &Path) -> bool {
+    if conventions::is_installed_modules(folder) {
+        return !ships_own_modules(context, folder);
+    }
+    conventions::is_cache(folder, true)
 }
 
 /// Whether a Node program has no other packages than those that its command installs into `modules`.

@@ -28,13 +28,6 @@ pub(crate) use self::sources::Sources;
 
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
-/// Returns whether `path` is a file like `.env` or `.env.local`, which usually holds secrets.
-pub(super) fn is_env_file(path: &Path) -> bool {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let is_example = [".example", ".sample", ".template"].iter().any(|ending| name.ends_with(ending));
-    name == ".env" || (name.starts_with(".env.") && !is_example)
-}
-
 pub(super) fn is_virtual_environment(folder: &Path) -> bool {
     folder.join("pyvenv.cfg").exists()
 }
