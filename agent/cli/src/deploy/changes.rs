@@ -8,7 +8,7 @@ use groundswell_units::formatting::count;
 use serde::Serialize;
 
 /// Each of these folders counts as one path.
-const PACKAGE_FOLDERS: [&str; 2] = [".packages/", "node_modules/"];
+const PACKAGE_FOLDERS: [&str; 3] = [".packages/", "node_modules/", ".workspace/node_modules/"];
 
 /// The paths that differ between two versions.
 #[derive(Default, Serialize)]
