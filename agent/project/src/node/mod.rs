@@ -1,170 +1,153 @@
-//! Installs a Node project's packages into its release, for the fleet's machines.
+//! Installs a Node project's packages: here for its build, and into its release for the fleet's machines.
+//!
+//! Every manager is used in the same way. It installs from its frozen lock file into the *stage*, a copy of the workspace
+//! that is kept in the cache. The release then gets the packages that Node can reach there from the application.
+//! **No version is chosen here, and no lock file is translated.**
+//!
+//! | module | contents |
+//! |---|---|
+//! | `package`, `workspace` | a `package.json`; the packages that are installed together |
+//! | `manager`, `installer` | which manager a project uses; how to get and call it |
+//! | `inputs` | the files that decide what is installed |
+//! | `local`, `stage` | the installation for the build; the one for the machines |
+//! | `scripts` | the project's own scripts, such as `postinstall` |
+//! | `commands` | which development packages the machines' commands need |
+//! | `selection`, `layout` | which packages travel; where they lie in the release |
+//! | `versions`, `native` | whether Node's version and native code fit the machines |
+//! | `paths` | helpers for paths and links |
 
-use std::io::Read;
-use std::path::Path;
+mod commands;
+mod inputs;
+mod installer;
+mod layout;
+mod local;
+mod manager;
+mod native;
+mod package;
+mod paths;
+mod scripts;
+mod selection;
+mod stage;
+#[cfg(test)]
+mod tests;
+mod versions;
+mod workspace;
 
-use groundswell_api::calls::Platform;
-use groundswell_release::problem::Problem;
+use std::path::{Path, PathBuf};
+
+use groundswell_release::definition::Runs;
 use groundswell_terminal::failure::{CliError, Code};
-use serde_json::Value;
 
-use super::tools::Tools;
-use super::{UNBUILT, files, missing_on_machines};
+use self::commands::Commands;
+use self::installer::Installer;
+use self::layout::Layout;
+use self::manager::Manager;
+use self::package::{MANIFEST, Package};
+use self::selection::Selection;
+use self::stage::{Origin, Stage};
+use self::workspace::Workspace;
+use crate::context::{Context, Variables};
+use crate::files::Sources;
+use crate::{UNBUILT, missing_on_machines};
 
-/// The names of a processor.
-struct Processor {
-    uname: &'static str,
-    npm: &'static str,
-    elf_machine: u8,
+const MODULES: &str = "node_modules";
+
+/// Returns the folder that holds the project and all local packages that are installed with it.
+pub(crate) fn root(project: &Path) -> PathBuf {
+    // A workspace that cannot be read is reported by `check`.
+    Workspace::find(project).map_or_else(|_| project.to_owned(), |workspace| workspace.base)
 }
 
-const PROCESSORS: [Processor; 5] = [
-    Processor { uname: "x86_64", npm: "x64", elf_machine: 62 },
-    Processor { uname: "aarch64", npm: "arm64", elf_machine: 183 },
-    Processor { uname: "armv7l", npm: "arm", elf_machine: 40 },
-    Processor { uname: "ppc64le", npm: "ppc64", elf_machine: 21 },
-    Processor { uname: "riscv64", npm: "riscv64", elf_machine: 243 },
-];
-
-fn known_processor(machine: &Platform) -> Option<&'static Processor> {
-    PROCESSORS.iter().find(|processor| processor.uname == machine.processor)
+/// Refuses a project whose manager is unclear, or that asks for another Node than the machines have. Returns warnings.
+pub(crate) fn check(context: &Context<'_>) -> Result<Vec<String>, CliError> {
+    let workspace = Workspace::find(context.project)?;
+    let mut warnings = Manager::of(&workspace)?.warnings(&workspace);
+    if !matches!(context.definition.runs, Runs::Folder(_)) {
+        warnings.extend(versions::check(&workspace, context.machines)?);
+    }
+    Ok(warnings)
 }
 
-/// Installs the project's packages and those of `add` into `tree`, which has the project's files already. Returns warnings.
-pub(super) fn install(
-    add: &[String],
-    machines: &[Platform],
+/// Installs the packages for the build's command, and returns the variables by which it finds them and the manager.
+pub(crate) fn prepare(context: &Context<'_>) -> Result<Variables, CliError> {
+    if !context.project.join(MANIFEST).exists() {
+        return Ok(Vec::new());
+    }
+    let workspace = Workspace::find(context.project)?;
+    let installer = Installer::new(context, &workspace)?;
+    local::install(&installer)?;
+    installer.variables(context.project)
+}
+
+/// Installs the packages for the machines into `tree`, which has the project's files already. Returns warnings.
+pub(crate) fn install(
+    context: &Context<'_>,
+    sources: &Sources,
     tree: &Path,
-    tools: &Tools,
 ) -> Result<Vec<String>, CliError> {
-    if machines.is_empty() || machines.iter().any(|machine| machine.node.is_none()) {
-        return Err(missing_on_machines("node"));
-    }
-    let npm = Npm { machine: &machines[0], tree, tools };
-    let is_locked = ["package-lock.json", "npm-shrinkwrap.json"].iter().any(|name| tree.join(name).exists());
+    let machine = context.machines.first().ok_or_else(|| missing_on_machines("node"))?;
+    let tree = paths::real(tree)?;
+    paths::remove(&tree.join(MODULES))?;
 
-    let manifest = tree.join("package.json");
-    let original =
-        std::fs::read(&manifest).map_err(|error| Problem::reading(Path::new("package.json"), &error))?;
-    remove_prepare_script(&manifest, &original)?;
-    if is_locked {
-        npm.run(&["ci"], &[])?;
-    } else {
-        npm.run(&["install", "--no-package-lock"], &[])?;
+    let mut workspace = Workspace::find(context.project)?;
+    let mut origin = Origin::Sources(sources);
+    let mut warnings = Vec::new();
+    // A build may write a manifest of its own to `$SWELL_OUTPUT`.
+    if tree.join(MANIFEST).exists() && Package::read(&tree)?.manifest != workspace.application.manifest {
+        workspace = workspace.replaced_by(Package::read(&tree)?)?;
+        warnings = Manager::of(&workspace)?.warnings(&workspace);
+        origin = Origin::Output;
     }
-    if !add.is_empty() {
-        npm.run(&["install", "--no-save"], add)?;
+    if workspace.application.manifest.is_null() {
+        return Err(refusal("there is no package.json", "write one, or remove `dependencies` from [build]"));
     }
-    files::write(&manifest, &original)?;
 
-    check_addons(machines, tree)?;
-    if !is_locked && tree.join("node_modules").exists() {
-        let warning = "there is no package-lock.json, so each deployment may get other versions: run `npm install`, and commit it";
-        return Ok(vec![warning.to_owned()]);
+    let installer = Installer::new(context, &workspace)?;
+    let commands = Commands::of(context.definition, &workspace);
+    let needs_tools = commands.may_need_tools(&workspace);
+    let mut stage = Stage::open(&installer, origin, machine, needs_tools)?;
+    let mut written = stage.run_scripts();
+    // Some scripts work only once on the same packages, as a call of `patch` does.
+    if written.is_err() && !stage.is_new {
+        stage.discard()?;
+        stage = Stage::open(&installer, origin, machine, needs_tools)?;
+        written = stage.run_scripts();
     }
-    Ok(Vec::new())
+    let written = written?;
+
+    let layout = Layout::new(&stage, &tree);
+    let linked = layout.redirect_links()?;
+    let selection = Selection::of(&stage, &commands, &linked)?;
+    layout.fill(&selection, &written)?;
+
+    warnings.extend(native::check(context.machines, &selection, &tree)?);
+    warnings.extend(commands.manager_warning(&tree));
+    warnings.extend(local::change_warning(&stage, &selection)?);
+    Ok(warnings)
 }
 
-/// Rewrites `package.json` without `prepare`. That script is for developers, and needs packages that are left out here.
-fn remove_prepare_script(manifest: &Path, original: &[u8]) -> Result<(), Problem> {
-    let Ok(Value::Object(mut package)) = serde_json::from_slice(original) else { return Ok(()) };
-    if let Some(Value::Object(scripts)) = package.get_mut("scripts") {
-        scripts.remove("prepare");
-    }
-    files::write(manifest, Value::Object(package).to_string().as_bytes())
-}
-
-/// Runs npm in a tree, so that it chooses the packages for `machine`.
-struct Npm<'a> {
-    machine: &'a Platform,
-    tree: &'a Path,
-    tools: &'a Tools,
-}
-
-impl Npm<'_> {
-    fn run(&self, words: &[&str], packages: &[String]) -> Result<(), CliError> {
-        let cpu =
-            known_processor(self.machine).map_or(self.machine.processor.as_str(), |processor| processor.npm);
-        let libc = if self.machine.glibc.is_some() { "glibc" } else { "musl" };
-        let mut npm = Tools::command("npm", self.tree);
-        npm.args(words)
-            .args(["--omit=dev", "--no-audit", "--no-fund", "--no-update-notifier"])
-            .args(packages);
-        npm.args(["--os=linux", &format!("--cpu={cpu}"), &format!("--libc={libc}")]);
-
-        // These variables are for packages that download their binaries.
-        npm.envs([("npm_config_platform", "linux"), ("npm_config_arch", cpu)]);
-        if let Some(version) = &self.machine.node
-            && major(version) != major(&local_node_version())
-        {
-            npm.env("npm_config_target", version);
+/// Returns the shell line that runs `script`, after building the local packages that the project needs.
+pub(crate) fn build_line(project: &Path, script: &str) -> String {
+    let Ok(workspace) = Workspace::find(project) else { return format!("npm run {}", quoted(script)) };
+    let program = Manager::of(&workspace).map_or("npm", |manager| manager.kind.program());
+    let mut steps = Vec::new();
+    for package in workspace.needed_by_application() {
+        if workspace.members.contains(&package.folder) && package.script("build").is_some() {
+            let folder = paths::relative(&workspace.application.folder, &package.folder);
+            steps.push(format!("(cd {} && {program} run build)", quoted(&folder.to_string_lossy())));
         }
-        self.tools.run(
-            "installing Node packages",
-            &mut npm,
-            "correct package.json, or run `npm install` and commit its lock file",
-        )
     }
+    steps.push(format!("{program} run {}", quoted(script)));
+    steps.join(" && ")
 }
 
-/// Fails if native code was installed that does not fit all `machines`, of which there is at least one.
-fn check_addons(machines: &[Platform], tree: &Path) -> Result<(), CliError> {
-    let first = &machines[0];
-    let are_alike = machines.iter().all(|machine| take_same_addons(first, machine));
-    for Addon { path, elf_machine } in find_addons(tree).map_err(|error| Problem::reading(tree, &error))? {
-        let why = if !are_alike {
-            "the machines differ in processor, C library or Node version".to_owned()
-        } else if let Some(processor) = known_processor(first)
-            && elf_machine != Some(processor.elf_machine)
-        {
-            format!("it was not built for Linux on {}", processor.uname)
-        } else {
-            continue;
-        };
-        let todo = "deploy from a machine like those of the fleet, and to each kind by itself with --class";
-        return Err(CliError::new(Code::Refused, UNBUILT, format!("{path} is native code, and {why}"), todo));
+fn quoted(word: &str) -> String {
+    if word.chars().all(|letter| letter.is_alphanumeric() || "-_./:@".contains(letter)) {
+        return word.to_owned();
     }
-    Ok(())
+    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-fn take_same_addons(first: &Platform, second: &Platform) -> bool {
-    first.processor == second.processor
-        && first.glibc.is_some() == second.glibc.is_some()
-        && first.node.as_deref().map(major) == second.node.as_deref().map(major)
-}
-
-fn major(version: &str) -> Option<&str> {
-    version.trim_start_matches('v').split('.').next()
-}
-
-fn local_node_version() -> String {
-    let output = std::process::Command::new("node").arg("--version").output();
-    output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
-}
-
-/// A file of native code.
-struct Addon {
-    path: String,
-    /// The number of its processor, or `None` if it is not for Linux.
-    elf_machine: Option<u8>,
-}
-
-/// Finds the native code that was chosen or compiled at the installation.
-fn find_addons(tree: &Path) -> std::io::Result<Vec<Addon>> {
-    let mut found = Vec::new();
-    files::walk(tree, &mut |path, _| {
-        let inner = path.strip_prefix(tree).unwrap_or(path).display().to_string();
-        // A package with `prebuilds` has one for every platform.
-        if path.extension().is_some_and(|end| end == "node")
-            && path.is_file()
-            && inner.contains("/build/Release/")
-        {
-            let mut head = Vec::new();
-            std::fs::File::open(path)?.take(20).read_to_end(&mut head)?;
-            let elf_machine = if head.starts_with(b"\x7fELF") { head.get(18).copied() } else { None };
-            found.push(Addon { path: inner, elf_machine });
-        }
-        Ok(())
-    })?;
-    Ok(found)
+fn refusal(why: impl Into<String>, todo: impl Into<String>) -> CliError {
+    CliError::new(Code::Refused, UNBUILT, why, todo)
 }
