@@ -4,13 +4,68 @@ import os
 import site
 import sys
 
-here = os.path.dirname(__file__)
-libc = "glibc" if "CS_GNU_LIBC_VERSION" in os.confstr_names else "musl"
-kind = f"{sys.version_info[0]}.{sys.version_info[1]}-{os.uname().machine}-{libc}"
-if os.path.isdir(os.path.join(here, kind)):
+
+def c_library() -> str:
+    """musl knows the name too, but has no value for it."""
+    try:
+        return "glibc" if os.confstr("CS_GNU_LIBC_VERSION") else "musl"
+    except (OSError, ValueError):
+        return "musl"
+
+
+def add_packages(folder: str) -> None:
+    """As in a virtual environment, they come after the standard library, and before the machine's own packages."""
     before = list(sys.path)
-    site.addsitedir(os.path.join(here, kind))
-    # Ahead of the machine's own packages.
-    sys.path[:] = [path for path in sys.path if path not in before] + before
-else:
-    print(f"swell: this release has no Python packages for {kind}: deploy it again", file=sys.stderr)
+    site.addsitedir(folder)
+    added = [path for path in sys.path if path not in before]
+    installed = (index for index, path in enumerate(before) if path.endswith(("site-packages", "dist-packages")))
+    first = next(installed, len(before))
+    sys.path[:] = before[:first] + added + before[first:]
+
+
+def keep_bytecode(release: str) -> None:
+    """A release is read-only, and only this Python can compile for itself, so bytecode goes to the service's cache."""
+    cache = os.environ.get("CACHE_DIRECTORY")
+    if not cache or sys.version_info < (3, 8) or sys.pycache_prefix:
+        return
+    # A hook that runs as root must not load code that the service's user could have written.
+    if os.stat(cache).st_uid != os.geteuid():
+        return
+    prefix = os.path.join(cache, "swell.bytecode")
+    is_new = not os.path.isdir(prefix + release)
+    os.makedirs(prefix + release, exist_ok=True)
+    sys.pycache_prefix = prefix
+    sys.dont_write_bytecode = False
+    if is_new:
+        forget_removed_releases(prefix, os.path.dirname(release))
+
+
+def forget_removed_releases(prefix: str, releases: str) -> None:
+    import shutil
+
+    for name in os.listdir(prefix + releases):
+        if not os.path.exists(os.path.join(releases, name)):
+            shutil.rmtree(os.path.join(prefix + releases, name), ignore_errors=True)
+
+
+def main() -> None:
+    here = os.path.dirname(os.path.realpath(__file__))
+    for_build = os.path.join(here, "build")
+    if os.path.isdir(for_build):
+        add_packages(for_build)
+        return
+
+    try:
+        keep_bytecode(os.path.dirname(here))
+    except OSError:
+        # Without a cache, the program only starts more slowly.
+        pass
+
+    kind = f"{sys.version_info[0]}.{sys.version_info[1]}-{os.uname().machine}-{c_library()}"
+    if os.path.isdir(os.path.join(here, kind)):
+        add_packages(os.path.join(here, kind))
+    else:
+        print(f"swell: this release has no Python packages for {kind}: deploy it again", file=sys.stderr)
+
+
+main()
