@@ -1,0 +1,206 @@
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use groundswell_api::calls::Platform;
+use groundswell_terminal::failure::CliError;
+use groundswell_terminal::screen::Screen;
+use tempfile::TempDir;
+
+use super::installer::Installer;
+use super::layout;
+use super::listing::{Kind, Listing};
+use super::packages::Packages;
+use super::programs::Programs;
+use super::requirements::Requirements;
+use super::target::Target;
+use super::versions::Wishes;
+use crate::cache;
+use crate::tools::Tools;
+
+const MAKE_WHEELS: &str = r#"
+import os, zipfile
+os.mkdir("wheels")
+wheels = ("tiny", 1, "base"), ("tiny", 2, "base"), ("base", 1, ""), ("server", 1, "tiny"), ("server", 2, "tiny>1")
+for name, version, needs in wheels:
+    info = f"{name}-{version}.dist-info"
+    with zipfile.ZipFile(f"wheels/{name}-{version}-py3-none-any.whl", "w") as wheel:
+        wheel.writestr(f"{name}.py", "def main(): pass")
+        needs = needs and f"Requires-Dist: {needs}\n"
+        wheel.writestr(f"{info}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n{needs}")
+        wheel.writestr(f"{info}/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
+        wheel.writestr(f"{info}/entry_points.txt", f"[console_scripts]\n{name} = {name}:main\n")
+        wheel.writestr(f"{info}/RECORD", "")
+"#;
+const OFFLINE: &str = "--no-index\n--find-links wheels\n";
+const PROJECT: &str =
+    "[project]\nname = 'shop'\nversion = '1'\nrequires-python = '>=3.8'\ndependencies = ['tiny<2']\n";
+
+struct Project {
+    folder: PathBuf,
+    _scratch: TempDir,
+}
+
+impl Project {
+    fn new() -> Self {
+        let scratch = tempfile::tempdir().unwrap();
+        Self { folder: scratch.path().canonicalize().unwrap(), _scratch: scratch }
+    }
+
+    fn with_wheels() -> Self {
+        let project = Self::new();
+        project.run(Command::new("python3").args(["-c", MAKE_WHEELS]));
+        project
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        let file = self.folder.join(name);
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, text).unwrap();
+    }
+
+    fn run(&self, command: &mut Command) {
+        let output = command.current_dir(&self.folder).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+
+    /// Installs into `site` for Python 3.13 on `processor`, or without uv for this computer. Returns the versions.
+    fn install(&self, processor: Option<&str>, add: &[&str]) -> Result<String, CliError> {
+        let tools = Tools::new(Screen { json: true, colour: false });
+        let listing = Listing::find(&self.folder)?;
+        let mut programs = Programs::without_uv(&self.folder, &tools)?;
+        programs.pip_settings = Requirements::parse(OFFLINE, &self.folder)?.indexes;
+        let mut target = Target::this_computer(&programs.python);
+        if let Some(processor) = processor {
+            programs.uv = Some("uv".into());
+            let machine =
+                Platform { processor: processor.into(), python: Some("3.13".into()), ..Platform::default() };
+            target = Target::of_machines(&[machine], &Wishes::read(&listing)?)?.into_values().next().unwrap();
+        }
+        let installer = Installer { programs: &programs, python: &programs.python, target: &target };
+        let add: Vec<String> = add.iter().map(ToString::to_string).collect();
+        let site = self.folder.join("site");
+        let _ = fs::remove_dir_all(&site);
+        let packages = Packages {
+            listing: &listing,
+            add: &add,
+            installer: &installer,
+            copy_folder: Some(&cache::copy_out),
+        };
+        packages.install(&site, Path::new(".."))?;
+        Ok(layout::pins(&site).join(" "))
+    }
+}
+
+#[test]
+fn a_python_list_that_cannot_be_read_is_an_error() {
+    for name in ["pyproject.toml", "poetry.lock", "uv.lock", "pdm.lock", "Pipfile.lock", "pylock.toml"] {
+        let project = Project::new();
+        project.write(name, "<<<<<<< HEAD");
+        assert!(Listing::find(&project.folder).is_err_and(|error| error.why.contains(name)), "{name}");
+    }
+}
+
+#[test]
+fn only_a_member_has_the_lock_file_of_a_uv_workspace() {
+    let project = Project::new();
+    project.write("pyproject.toml", "tool.uv.workspace = { members = ['apps/*'], exclude = ['apps/old'] }");
+    project.write("uv.lock", "");
+    for (folder, kind) in [("apps/web", Kind::Uv), ("apps/old", Kind::Pyproject), ("other", Kind::Pyproject)]
+    {
+        project.write(&format!("{folder}/pyproject.toml"), PROJECT);
+        assert_eq!(Listing::find(&project.folder.join(folder)).unwrap().kind, kind);
+    }
+}
+
+#[test]
+fn requirements_are_followed_into_other_files_and_folders() {
+    let project = Project::new();
+    project.write("lib/setup.py", "");
+    project.write("lists/base.txt", "-c limits.txt\nlib==1 \\\n --hash=sha256:0 # why\n");
+    project.write("lists/limits.txt", "six<2");
+    let list =
+        Requirements::parse("-r lists/base.txt\n-e lib[fast]\n-i https://a.test", &project.folder).unwrap();
+    assert_eq!(list.packages, ["lib==1  --hash=sha256:0"]);
+    assert_eq!(list.constraints, ["six<2"]);
+    assert_eq!(list.local[0].folder, project.folder.join("lib"));
+    assert_eq!(list.indexes.main.as_deref(), Some("https://a.test"));
+
+    project.write("loop.txt", "-r loop.txt");
+    assert!(Requirements::parse("-r loop.txt", &project.folder).is_err());
+    assert!(Requirements::parse("-r missing.txt", &project.folder).is_err());
+}
+
+#[test]
+fn a_machine_keeps_the_bytecode_of_the_releases_that_it_has() {
+    let project = Project::new();
+    let packages = project.folder.join("slots/new/.packages");
+    layout::write_start_files(&packages).unwrap();
+    project.write("slots/new/.packages/tiny.py", "");
+    let removed = format!("cache/swell.bytecode{}/slots/old/tiny.pyc", project.folder.display());
+    project.write(&removed, "");
+
+    let mut python = Command::new("python3");
+    python.env("PYTHONPATH", &packages).env("PYTHONDONTWRITEBYTECODE", "1");
+    python.env("CACHE_DIRECTORY", project.folder.join("cache"));
+    project.run(python.args(["-c", "import os, tiny; assert os.path.exists(tiny.__spec__.cached)"]));
+    assert!(!packages.join("__pycache__").exists());
+    assert!(!project.folder.join(removed).exists());
+}
+
+#[test]
+#[ignore = "needs package managers"]
+fn pip_alone_installs_from_a_folder_of_wheels() {
+    let project = Project::with_wheels();
+    project.write("requirements.txt", &format!("{OFFLINE}tiny==1"));
+    assert_eq!(project.install(None, &["server"]).unwrap(), "base==1 server==1 tiny==1");
+    let script = fs::read_to_string(project.folder.join("site/.scripts/server")).unwrap();
+    assert!(script.starts_with("#!/usr/bin/env python3\n"));
+}
+
+#[test]
+#[ignore = "needs package managers"]
+fn conditions_and_hashes_of_python_packages_hold_for_other_machines() {
+    let project = Project::with_wheels();
+    let arm = "tiny==1; platform_machine == 'armv7l'\ntiny==2; platform_machine == 'aarch64' and python_version == '3.13'";
+    project.write("requirements.txt", &format!("{OFFLINE}{arm}"));
+    assert_eq!(project.install(Some("armv7l"), &[]).unwrap(), "base==1 tiny==1");
+    assert_eq!(project.install(Some("aarch64"), &[]).unwrap(), "base==1 tiny==2");
+    project.write("requirements.txt", &format!("base==1 --hash=sha256:{}", "0".repeat(64)));
+    assert!(project.install(Some("aarch64"), &[]).is_err());
+}
+
+#[test]
+#[ignore = "needs package managers"]
+fn a_uv_lock_holds_against_add_and_is_installed_once() {
+    let project = Project::with_wheels();
+    project.write("pyproject.toml", &format!("{PROJECT}[tool.uv]\nno-index = true\nfind-links = ['wheels']"));
+    project.run(Command::new("uv").args(["lock", "--offline"]));
+    assert_eq!(project.install(Some("aarch64"), &["server"]).unwrap(), "base==1 server==1 tiny==1");
+    assert!(project.install(Some("aarch64"), &["server==2"]).is_err());
+    fs::remove_dir_all(project.folder.join("wheels")).unwrap();
+    assert!(project.install(Some("aarch64"), &["server"]).is_ok());
+}
+
+#[test]
+#[ignore = "needs package managers"]
+fn each_python_manager_exports_its_lock_file_and_refuses_a_stale_one() {
+    let pyproject = PROJECT.replace("tiny<2", "base @ file://WHEEL");
+    let pipfile = "[packages]\nbase = { file = 'file://WHEEL' }\n".to_owned();
+    for manager in ["uv", "poetry", "pdm", "pipenv"] {
+        let project = Project::with_wheels();
+        let name = if manager == "pipenv" { "Pipfile" } else { "pyproject.toml" };
+        let template = if manager == "pipenv" { &pipfile } else { &pyproject };
+        let text = template
+            .replace("WHEEL", project.folder.join("wheels/base-1-py3-none-any.whl").to_str().unwrap());
+        project.write(name, &text);
+        let mut lock = Command::new(manager);
+        lock.env("POETRY_VIRTUALENVS_CREATE", "false").env("PIPENV_VENV_IN_PROJECT", "1");
+        project.run(lock.env("PDM_USE_VENV", "false").env("PDM_CHECK_UPDATE", "false").arg("lock"));
+        assert_eq!(project.install(Some("aarch64"), &[]).unwrap(), "base==1", "{manager}");
+
+        let without: Vec<&str> = text.lines().filter(|line| !line.contains("base")).collect();
+        project.write(name, &without.join("\n"));
+        assert!(project.install(Some("aarch64"), &[]).is_err(), "{manager}");
+    }
+}
