@@ -9,8 +9,8 @@ use super::indexes::is_pypi;
 use super::installer::Installer;
 use super::listing::{Kind, Listing, entries, read, unreadable};
 use super::programs::{Manager, Programs};
-use super::refusal;
 use super::requirements::{LocalPackage, Requirements};
+use super::{plain_lock, refusal};
 
 struct Exporter {
     manager: Manager,
@@ -43,6 +43,14 @@ const PIPENV: Exporter = Exporter {
 /// Returns the project's packages, without those for development, in a form that `installer` can take.
 pub(super) fn requirements(listing: &Listing, installer: &Installer<'_>) -> Result<Requirements, CliError> {
     let programs = installer.programs;
+    if let Some(constraints) = pins_without_export(listing, programs) {
+        let warning = format!(
+            "{} gives only versions, since its tool is missing or it has no [metadata]: neither its hashes are \
+             checked, nor that it is up to date",
+            listing.kind.file_name()
+        );
+        return Ok(Requirements { constraints, warnings: vec![warning], ..declared(listing)? });
+    }
     let mut list = match listing.kind {
         Kind::Nothing => Requirements::default(),
         Kind::Requirements => Requirements::parse(&read(&listing.file())?, &listing.root)?,
@@ -56,6 +64,22 @@ pub(super) fn requirements(listing: &Listing, installer: &Installer<'_>) -> Resu
     };
     list.is_complete = listing.kind.is_lock();
     Ok(list)
+}
+
+/// Returns the versions of a simple lock file, but only if its tool cannot be asked.
+fn pins_without_export(listing: &Listing, programs: &Programs<'_>) -> Option<Vec<String>> {
+    let exporter = match listing.kind {
+        Kind::Poetry => POETRY,
+        Kind::Pdm => PDM,
+        _ => return None,
+    };
+    let pins = plain_lock::pins(listing)?;
+    if listing.lock.contains_key("metadata")
+        && programs.provide(&exporter.manager, listing.kind.file_name()).is_ok()
+    {
+        return None;
+    }
+    Some(pins)
 }
 
 impl Exporter {

@@ -124,8 +124,10 @@ pub(super) fn portability_warnings(site: &Path) -> Vec<String> {
     for package in with_extension(site, "dist-info") {
         if files::read_or_empty(&package, "WHEEL").contains("-linux_") {
             let name = package.file_stem().unwrap_or_default().display();
-            warnings.push(format!("{name} has no portable wheel: the machines need the system libraries \
-                 that it was compiled with"));
+            warnings.push(format!(
+                "{name} has no portable wheel: the machines need the system libraries \
+                 that it was compiled with"
+            ));
         }
     }
     warnings

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `listing`, `versions` | which file lists the packages; which Python the project asks for |
 //! | `exports` | has a lock file's own tool say what is in it |
+//! | `plain_lock` | the versions of a simple lock file, where that tool cannot |
 //! | `requirements`, `indexes` | a list of packages; where they come from |
 //! | `programs`, `target` | Python, uv and the exporters on this computer; whom packages are for |
 //! | `packages`, `own_package` | what is installed in which order, and what is kept for the next time |
@@ -21,6 +22,7 @@ mod listing;
 mod own_package;
 mod packages;
 mod pip;
+mod plain_lock;
 mod programs;
 mod requirements;
 mod target;

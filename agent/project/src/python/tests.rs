@@ -204,3 +204,12 @@ fn each_python_manager_exports_its_lock_file_and_refuses_a_stale_one() {
         assert!(project.install(Some("aarch64"), &[]).is_err(), "{manager}");
     }
 }
+
+#[test]
+#[ignore = "needs package managers"]
+fn a_lock_file_that_poetry_cannot_export_still_fixes_the_versions() {
+    let project = Project::with_wheels();
+    project.write("pyproject.toml", &PROJECT.replace("tiny<2", "tiny"));
+    project.write("poetry.lock", "[[package]]\nname = 'tiny'\nversion = '1'");
+    assert_eq!(project.install(None, &[]).unwrap(), "base==1 tiny==1");
+}
