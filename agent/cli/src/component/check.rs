@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
-use groundswell_config::Config;
+use groundswell_config::{ComponentConfig, Config};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, OpenedBy, SwitchMode, find_cycle, read_text};
 use groundswell_release::diagnostics::Diagnostic;
@@ -30,7 +30,7 @@ pub struct CheckArgs {
     /// Also say what this agent.toml would refuse. Users and memory are checked only by the machine itself
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The component of each path, in their order [default: the name of the folder or file]
+    /// The component of each path, in their order [default: the definition's name, or that of its folder or file]
     #[arg(long, value_parser = ComponentName::new)]
     component: Vec<ComponentName>,
 }
@@ -86,17 +86,29 @@ fn read_config(path: &Path) -> Result<Config, CliError> {
 fn check_file(path: &Path, name: Option<&ComponentName>) -> Result<FileReport, CliError> {
     let (file, tree) =
         if path.is_dir() { (path.join(DEFINITION_FILE), Some(path)) } else { (path.to_owned(), None) };
-    let (definition, mistakes) = match Definition::parse_for(&read_text(&file)?, tree) {
+    let (definition, mistakes) = match parse(&read_text(&file)?, tree) {
         Ok(definition) => (Some(definition), Vec::new()),
         Err(mistakes) => (None, mistakes),
     };
+    let own_name = definition.as_ref().and_then(|definition| definition.name.clone());
     Ok(FileReport {
         file: file.display().to_string(),
         mistakes,
         warnings: definition.as_ref().map(Definition::warnings).unwrap_or_default(),
-        name: name.cloned().or_else(|| name_from_path(&file)),
+        name: name.cloned().or(own_name).or_else(|| name_from_path(&file)),
         definition,
     })
+}
+
+/// Parses a definition, and looks for its files in `tree` unless a build is yet to make them.
+fn parse(text: &str, tree: Option<&Path>) -> Result<Definition, Vec<Diagnostic>> {
+    if let Some(project) = tree
+        && let Ok(definition) = Definition::parse_in(text, project)
+        && definition.build.as_ref().is_some_and(|build| build.command.is_some())
+    {
+        return Ok(definition);
+    }
+    Definition::parse_for(text, tree)
 }
 
 /// Returns `web` for both `web/component.toml` and `web.toml`.
@@ -123,22 +135,35 @@ fn describe_cycle(report: &FileReport, reports: &[FileReport]) -> Option<String>
 
 /// Fails with the reason why an agent with this configuration would refuse the definition.
 fn check_against_config(report: &FileReport, config: &Config) -> Result<(), String> {
-    let component = match &config.components[..] {
-        [only] => only,
-        components => components
-            .iter()
-            .find(|component| report.name.as_ref() == Some(&component.name))
-            .ok_or("agent.toml has no component of its name: name it with --component")?,
-    };
+    let component = settings_for(report.name.as_ref(), config)?;
     let Some(definition) = &report.definition else { return Ok(()) };
 
     component.check_allowed(definition)?;
     for need in definition.all_needs() {
-        if !need.optional && !config.component_names().contains(&need.component) {
+        if !need.optional && config.component(&need.component).is_none() {
             return Err(format!("it needs {}, which is not in agent.toml", need.component));
         }
     }
     Ok(())
+}
+
+/// Returns what the machine sets for a component, in its own section or in `[allow]`.
+fn settings_for(name: Option<&ComponentName>, config: &Config) -> Result<ComponentConfig, String> {
+    if let Some(component) = name.and_then(|name| config.component(name)) {
+        return Ok(component);
+    }
+    // A folder like `build` does not tell the name, and this machine leaves no choice.
+    if let [only] = &config.components[..]
+        && config.allow.is_none()
+    {
+        return Ok(only.clone());
+    }
+    match name {
+        Some(name) => Err(format!(
+            "agent.toml has neither [allow] nor a component {name}: add it, or name another with --component"
+        )),
+        None => Err("it has no name: name it with --component".to_owned()),
+    }
 }
 
 fn render(report: &FileReport, screen: Screen) -> String {
@@ -179,5 +204,36 @@ fn describe(definition: &Definition) -> String {
         format!("{switch}; a proxy takes the port")
     } else {
         format!("{switch}; the program must take its port `{}` from LISTEN_FDS", port.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_machine_with_allow_judges_any_component_by_it() {
+        let check = |machine: &str| {
+            let config =
+                Config::parse(&format!("data = 'd'\nfleet = 'f'\n{machine}"), Path::new("/")).unwrap();
+            let text = "user = 'swell-web'\nrun = ['true']\nneeds.db = '1'\nports.http = 8080";
+            let report = FileReport {
+                file: String::new(),
+                mistakes: Vec::new(),
+                warnings: Vec::new(),
+                name: ComponentName::new("web").ok(),
+                definition: Some(Definition::parse(text).unwrap()),
+            };
+            check_against_config(&report, &config)
+        };
+        assert_eq!(check("[allow]"), Ok(()));
+        assert!(check("[allow]\nports = [80]").unwrap_err().contains("8080"));
+    }
+
+    #[test]
+    fn a_program_that_the_build_makes_is_not_missed() {
+        let project = Some(Path::new(env!("CARGO_MANIFEST_DIR")));
+        assert!(parse("run = ['./server']", project).is_err());
+        assert!(parse("run = ['./server']\nbuild.command = 'make'", project).is_ok());
     }
 }
