@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, value_parser};
 use groundswell_project::compose;
-use groundswell_project::recognition::{heading, recognise};
+use groundswell_project::recognition::{Companion, heading, recognise};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, read_text, template};
 use groundswell_release::disk::write_new;
@@ -20,12 +20,14 @@ const FIRST_PORT: u16 = 8080;
 /// Writes a project's component.toml: how to build and run it
 #[derive(Args, Debug)]
 #[command(
-    after_help = "It recognises a Dockerfile, Python (Flask, FastAPI, Django), Node, Go, Rust, a static site and a Procfile.
+    after_help = "It recognises a Dockerfile, Python (Flask, FastAPI, Django), Node (Next.js, Nuxt, SvelteKit, Nest,
+Astro, Vite), Go, Rust, a static site and a Procfile. Of several candidates it takes one, and names the others.
 A Compose file needs no component.toml.
 
 EXAMPLES:
   swell init
-  swell init ./shop --name web --port 80"
+  swell init ./shop --name web --port 80
+  swell init --use node                # although there is a Dockerfile"
 )]
 pub struct InitArgs {
     /// The project's folder
@@ -37,6 +39,9 @@ pub struct InitArgs {
     /// The port to which its clients come [default: the first from 8080 that no project beside it has]
     #[arg(long, value_parser = value_parser!(u16).range(1..))]
     port: Option<u16>,
+    /// The candidate to describe, such as dockerfile, node, python or go:cmd/server; template guesses nothing
+    #[arg(long = "use", value_name = "CANDIDATE")]
+    choice: Option<String>,
 }
 
 /// A definition that is yet to be written.
@@ -45,6 +50,8 @@ struct Draft {
     what: String,
     text: String,
     notes: Vec<String>,
+    choices: Vec<String>,
+    companion: Option<Companion>,
 }
 
 pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, CliError> {
@@ -53,8 +60,10 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
         if args.folder == Path::new(".") { String::new() } else { format!(" {}", path_word(&args.folder)) };
     let next = context.next(&format!("deploy{place}"));
 
-    let wants_definition =
-        args.name.is_some() || args.port.is_some() || folder.join(DEFINITION_FILE).exists();
+    let wants_definition = args.name.is_some()
+        || args.port.is_some()
+        || args.choice.is_some()
+        || folder.join(DEFINITION_FILE).exists();
     if !wants_definition && let Some(file) = compose::file_in(&folder) {
         return Ok(report_compose_file(&file, &next));
     }
@@ -62,11 +71,19 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
     let name = args.name.clone().or_else(|| name_of(&folder)).ok_or_else(|| {
         CliError::new(Code::Usage, "cannot name the component", "the folder's name will not do", "add --name")
     })?;
-    let Draft { what, text, notes } = draft(&folder, &name, args.port)?;
+    let Draft { what, text, notes, choices, companion } = draft(&folder, &name, args)?;
     let file = write_definition(&args.folder, &text)?;
 
     let mut lines =
         format!("found   {what}\nwrote   {}\n", file.strip_prefix(".").unwrap_or(&file).display());
+    if let Some(companion) = companion {
+        let path = args.folder.join(companion.path);
+        // One from an earlier run may have been edited.
+        if path.symlink_metadata().is_err() {
+            write_new(&path, companion.text.as_bytes(), 0o644)?;
+            lines += &format!("wrote   {}\n", path.strip_prefix(".").unwrap_or(&path).display());
+        }
+    }
     lines.extend(notes.iter().map(|note| context.screen.warn(&format!("note: {note}")) + "\n"));
     let report = serde_json::json!({
         "file": file.to_string_lossy(),
@@ -74,6 +91,7 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
         "found": what,
         "text": text,
         "notes": notes,
+        "candidates": choices,
     });
     Ok(CommandOutput::new(lines + &next, &report))
 }
@@ -81,22 +99,28 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
 fn report_compose_file(file: &Path, next: &str) -> CommandOutput {
     let found = file.file_name().unwrap_or_default().to_string_lossy();
     let lines = format!(
-        "found   {found}, which needs no component.toml; with --name, one is written for this folder's own program\n"
+        "found   {found}, which needs no component.toml; with --name or --use, one is written for this folder's own program\n"
     );
     let report = serde_json::json!({ "file": file.to_string_lossy(), "found": found, "notes": [] });
     CommandOutput::new(lines + next, &report)
 }
 
 /// Drafts the definition of a recognised project, or else a template to fill in.
-fn draft(folder: &Path, name: &ComponentName, port: Option<u16>) -> Result<Draft, CliError> {
-    if let Some(found) = recognise(folder) {
-        let port = port.unwrap_or_else(|| free_port_beside(folder));
+fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, CliError> {
+    if let Some(found) = recognise(folder, args.choice.as_deref())? {
+        let port = args.port.or(found.fixed_port).unwrap_or_else(|| free_port_beside(folder));
         let what = if found.has_no_port {
             found.what.clone()
         } else {
             format!("{}, for clients on port {port}", found.what)
         };
-        return Ok(Draft { what, text: found.definition(name, port), notes: found.notes });
+        return Ok(Draft {
+            what,
+            text: found.definition(name, port),
+            notes: found.notes,
+            choices: found.choices,
+            companion: found.companion,
+        });
     }
 
     if folder.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
@@ -111,6 +135,8 @@ fn draft(folder: &Path, name: &ComponentName, port: Option<u16>) -> Result<Draft
         what: "no project that it knows".to_owned(),
         text: heading(name) + &template,
         notes: vec![note],
+        choices: Vec::new(),
+        companion: None,
     })
 }
 

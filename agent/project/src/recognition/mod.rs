@@ -1,26 +1,42 @@
 //! Recognises what kind of project a folder holds, and writes its first definition.
 //!
-//! A Dockerfile decides alone. Otherwise the first language that fits is taken, and a Procfile may replace its command. The
-//! last guess is a static site.
+//! Each language offers the programs that it finds as candidates. The one with the best `Evidence` is taken, unless the
+//! user chooses, and the others are named. Files are only read: none of the project's code runs.
 //!
 //! | module | job |
 //! |---|---|
 //! | `python`, `node`, `compiled` | recognise a language and its frameworks; the last has Go and Rust |
+//! | `dockerfile`, `procfile` | read those files |
+//! | `foreign` | recognises the languages that only a Dockerfile can build |
+//! | `shell` | takes a line for a shell apart, and puts it together |
 //! | `sources` | reads source files, and searches them for routes and for `PORT` |
 //! | `template` | writes the definition |
 
 mod compiled;
+mod dockerfile;
+mod foreign;
 mod node;
+mod procfile;
 mod python;
+mod shell;
 mod sources;
 mod template;
+#[cfg(test)]
+mod tests;
 
 use std::path::Path;
 
-use toml::Value;
+use groundswell_terminal::failure::{CliError, Code};
 
+use self::procfile::Procfile;
 pub use self::template::heading;
-use crate::files::read_or_empty;
+
+const UNDESCRIBED: &str = "cannot describe the project";
+/// The choice that asks for no guess, but for a definition to fill in.
+const TEMPLATE: &str = "template";
+/// A folder with one of these files is a project of its own.
+const MANIFESTS: [&str; 6] =
+    ["package.json", "pyproject.toml", "requirements.txt", "Pipfile", "go.mod", "Cargo.toml"];
 
 /// What a project needs, as far as its files tell.
 #[derive(Debug, Default)]
@@ -29,215 +45,217 @@ pub struct Recognised {
     pub what: String,
     /// What its owner should know or do.
     pub notes: Vec<String>,
+    /// The words by which the folder's candidates can be chosen.
+    pub choices: Vec<String>,
+    /// A file that the definition needs, and that the project does not have yet.
+    pub companion: Option<Companion>,
+    /// The port on which the program listens whatever `$PORT` says.
+    pub fixed_port: Option<u16>,
+    pub has_no_port: bool,
     run: Vec<String>,
     /// The folder to serve, if it is a static site.
-    serve: Option<&'static str>,
+    serve: Option<String>,
     /// Its Dockerfile.
     image: Option<&'static str>,
     /// Where a container listens, if its image does not say.
     inside: Option<u16>,
-    /// The keys and values of `[build]`.
-    build: Vec<(&'static str, Value)>,
+    build: BuildKeys,
+    environment: Vec<(&'static str, String)>,
     migrate: Option<Vec<String>>,
     /// A path that it seems to answer.
     live: Option<&'static str>,
-    pub has_no_port: bool,
 }
 
-/// Returns what the project in `folder` needs, or `None` if it is of no known kind.
-pub fn recognise(folder: &Path) -> Option<Recognised> {
-    if let Some(found) = dockerfile(folder) {
-        return Some(found);
+impl Recognised {
+    fn note(&mut self, text: impl Into<String>) {
+        self.notes.push(text.into());
     }
-    let mut found = python::recognise(folder)
-        .or_else(|| node::recognise(folder))
-        .or_else(|| compiled::recognise_go(folder))
-        .or_else(|| compiled::recognise_rust(folder))
-        .unwrap_or_default();
-    apply_procfile(folder, &mut found);
-    if found.run.is_empty() && found.serve.is_none() {
-        return static_site(folder);
-    }
-    Some(found)
 }
 
-fn dockerfile(folder: &Path) -> Option<Recognised> {
-    let name =
-        ["Dockerfile", "Containerfile", "dockerfile"].into_iter().find(|name| folder.join(name).is_file())?;
-    let text = read_or_empty(folder, name).to_uppercase();
-    let mut found = Recognised { what: format!("a {name}"), image: Some(name), ..Recognised::default() };
-    if !text.lines().any(|line| line.trim_start().starts_with("EXPOSE")) {
-        found.inside = guess_port(&text);
-        found.notes.push(format!(
-            "the {name} has no EXPOSE: see that `inside` in [ports] is where it listens, or empty [ports]"
-        ));
-    }
-
-    let is_ignored = read_or_empty(folder, ".dockerignore")
-        .lines()
-        .any(|line| ["fleet", "*"].contains(&line.trim().trim_matches('/')));
-    if folder.join("fleet").is_dir() && !is_ignored {
-        found.notes.push("name `fleet` in .dockerignore, or the image may get your keys".to_owned());
-    }
-    Some(found)
+/// A file to write with the definition.
+#[derive(Debug)]
+pub struct Companion {
+    /// Its path within the project.
+    pub path: String,
+    pub text: String,
 }
 
-/// Looks for a usual port in the commands and variables of a Dockerfile.
-fn guess_port(dockerfile: &str) -> Option<u16> {
-    let lines = dockerfile
-        .lines()
-        .filter(|line| ["CMD", "ENTRYPOINT", "ENV"].iter().any(|word| line.starts_with(word)));
-    let mut numbers = lines
-        .flat_map(|line| line.split(|letter: char| !letter.is_ascii_digit()))
-        .flat_map(str::parse::<u16>);
-    numbers.find(|port| [80, 3000, 5000, 8000, 8080].contains(port))
+/// What goes into `[build]`.
+#[derive(Debug, Default)]
+struct BuildKeys {
+    /// The parts of `command`.
+    steps: Vec<String>,
+    files: Option<Vec<String>>,
+    dependencies: Option<&'static str>,
+    add: Vec<String>,
 }
 
-/// A line of a Procfile.
-struct Process<'a> {
-    name: &'a str,
-    command: &'a str,
-}
-
-fn parse_procfile(text: &str) -> Vec<Process<'_>> {
-    let mut processes = Vec::new();
-    for line in text.lines() {
-        let Some((name, command)) = line.split_once(':') else { continue };
-        let process = Process { name: name.trim(), command: command.trim() };
-        if !process.name.starts_with('#') && !process.command.is_empty() {
-            processes.push(process);
+impl BuildKeys {
+    fn add_step(&mut self, line: String) {
+        if !self.steps.contains(&line) {
+            self.steps.push(line);
         }
     }
-    processes
 }
 
-/// Lets a Procfile, if there is one, say what to run: its process `web`, or else its first.
-fn apply_procfile(folder: &Path, found: &mut Recognised) {
-    let text = read_or_empty(folder, "Procfile");
-    let mut processes = parse_procfile(&text);
-    let release = processes.extract_if(.., |process| process.name == "release").next();
-    if processes.is_empty() {
-        return;
-    }
-    let main = processes.iter().position(|process| process.name == "web").unwrap_or(0);
-    let Process { name, command } = processes.remove(main);
+/// Why a candidate may be what the project is for. The strongest comes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Evidence {
+    Dockerfile,
+    NamedByProcfile,
+    Framework,
+    /// A program that seems to listen.
+    Server,
+    Program,
+    /// Only the language is known.
+    Language,
+    /// A Procfile's command in no known language.
+    Command,
+    /// A build without a server, which may just make the assets of another candidate.
+    BuiltSite,
+    Pages,
+    /// It names neither a program nor a site.
+    Manifest,
+}
 
-    // The name of a compiled program is up to the build, which is ours.
-    let is_compiled = found.run.first().is_some_and(|program| program.starts_with("./"));
-    if !is_compiled {
-        found.run = shell_command(command);
-        found.serve = None;
-        // The server that was guessed is added only if this command uses it.
-        found.build.retain(|(key, value)| {
-            *key != "add" || value[0].as_str().is_some_and(|server| command.contains(server))
-        });
-        found.what = format!("the process {name} of a Procfile");
+/// One way to deploy a folder, or the reason why that way is closed.
+struct Candidate {
+    /// The word for `--use`, such as `node` or `go:cmd/server`.
+    choice: String,
+    evidence: Evidence,
+    outcome: Result<Recognised, CliError>,
+}
+
+impl Candidate {
+    fn new(choice: impl Into<String>, evidence: Evidence, found: Recognised) -> Self {
+        Self { choice: choice.into(), evidence, outcome: Ok(found) }
     }
-    found.has_no_port = name != "web";
-    if let Some(release) = release {
-        found.migrate = Some(shell_command(release.command));
-    }
-    for Process { name, .. } in processes {
-        let note = format!(
-            "{name} of the Procfile needs a definition of its own: copy this one, and use `swell deploy --definition FILE`"
-        );
-        found.notes.push(note);
+
+    /// Returns whether `word` is its choice, or the part before or after the colon.
+    fn is_called(&self, word: &str) -> bool {
+        self.choice == word || self.choice.splitn(2, ':').any(|part| part == word)
     }
 }
 
-fn static_site(folder: &Path) -> Option<Recognised> {
+fn refusal(why: impl Into<String>, todo: impl Into<String>) -> CliError {
+    CliError::new(Code::BadInput, UNDESCRIBED, why, todo)
+}
+
+/// Returns what the project in `folder` needs, or `None` if its owner must say. `choice` names one of its candidates.
+pub fn recognise(folder: &Path, choice: Option<&str>) -> Result<Option<Recognised>, CliError> {
+    if choice == Some(TEMPLATE) {
+        return Ok(None);
+    }
+    let mut candidates = candidates_in(folder);
+    let usable = candidates.iter().filter(|candidate| candidate.outcome.is_ok());
+    let choices: Vec<String> = usable.map(|candidate| candidate.choice.clone()).collect();
+
+    if let Some(word) = choice {
+        let Some(chosen) = candidates.into_iter().find(|candidate| candidate.is_called(word)) else {
+            return Err(unknown_choice(word, choices));
+        };
+        return Ok(Some(Recognised { choices, ..chosen.outcome? }));
+    }
+
+    let inner = inner_projects(folder).join(", ");
+    let has_nothing_to_run = candidates.iter().all(|candidate| candidate.evidence == Evidence::Manifest);
+    if has_nothing_to_run && !inner.is_empty() {
+        let why = format!("its applications are in folders of their own: {inner}");
+        return Err(refusal(why, "run `swell init FOLDER` and `swell deploy FOLDER` for each that you want"));
+    }
+    if candidates.is_empty() {
+        return Ok(None);
+    }
+
+    let best = candidates.remove(0);
+    let others = describe_choices(&candidates);
+    let mut found = match best.outcome {
+        Ok(found) => found,
+        Err(error) if others.is_empty() => return Err(error),
+        Err(error) => return Err(refusal(error.why, format!("{}; or choose {others}", error.todo))),
+    };
+    if !others.is_empty() {
+        found.note(format!("there are other candidates: remove component.toml, and choose {others}"));
+    }
+    if !inner.is_empty() {
+        found.note(format!("these folders are projects too, which `swell init FOLDER` describes: {inner}"));
+    }
+    found.choices = choices;
+    Ok(Some(found))
+}
+
+fn unknown_choice(word: &str, mut choices: Vec<String>) -> CliError {
+    choices.push(TEMPLATE.to_owned());
+    let todo = format!("give --use one of these: {}", choices.join(", "));
+    CliError::new(Code::Usage, UNDESCRIBED, format!("it has no candidate `{word}`"), todo)
+}
+
+/// Returns the candidates, the likeliest first.
+fn candidates_in(folder: &Path) -> Vec<Candidate> {
+    let procfile = Procfile::read(folder);
+    let mut candidates = Vec::new();
+    candidates.extend(dockerfile::candidate(folder));
+    candidates.extend(python::candidates(folder, &procfile));
+    candidates.extend(foreign::candidate(folder));
+    candidates.extend(compiled::candidates(folder, &procfile));
+    candidates.extend(node::candidate(folder, &procfile));
+    // Beside a package.json, the bare command would lack its packages.
+    let is_claimed = candidates.iter().any(|candidate| candidate.evidence == Evidence::NamedByProcfile);
+    if !is_claimed && !folder.join("package.json").exists() {
+        candidates.extend(procfile.candidate());
+    }
+    // Pages beside a program or a build are usually part of it.
+    let is_more_than_pages = candidates.iter().any(|candidate| {
+        candidate.outcome.is_ok() && ![Evidence::Dockerfile, Evidence::Program].contains(&candidate.evidence)
+    });
+    if !is_more_than_pages {
+        candidates.extend(static_site(folder));
+    }
+    candidates.sort_by_key(|candidate| candidate.evidence);
+    candidates
+}
+
+fn describe_choices(candidates: &[Candidate]) -> String {
+    let mut parts = Vec::new();
+    for candidate in candidates {
+        if let Ok(found) = &candidate.outcome {
+            parts.push(format!("`--use {}` ({})", candidate.choice, found.what));
+        }
+    }
+    parts.join(" or ")
+}
+
+/// Describes the applications in the folders of a monorepo.
+fn inner_projects(top: &Path) -> Vec<String> {
+    let mut projects = Vec::new();
+    for path in sources::folders(top) {
+        let folder = top.join(&path);
+        if !MANIFESTS.iter().any(|name| folder.join(name).is_file()) {
+            continue;
+        }
+        let Some(best) = candidates_in(&folder).into_iter().next() else { continue };
+        if best.evidence == Evidence::Manifest {
+            continue;
+        }
+        match best.outcome {
+            Ok(found) => projects.push(format!("{path} ({})", found.what)),
+            Err(_) => projects.push(path),
+        }
+    }
+    projects
+}
+
+fn static_site(folder: &Path) -> Option<Candidate> {
     let root = [".", "public", "dist", "_site", "site", "www"]
         .into_iter()
         .find(|root| folder.join(root).join("index.html").is_file())?;
-    let mut build = Vec::new();
+    let mut found = Recognised {
+        what: "a static site".to_owned(),
+        serve: Some(root.to_owned()),
+        ..Recognised::default()
+    };
     if root != "." {
-        build.push(("files", vec![root].into()));
+        found.build.files = Some(vec![root.to_owned()]);
     }
-    Some(Recognised { what: "a static site".to_owned(), serve: Some(root), build, ..Recognised::default() })
-}
-
-fn words(line: &str) -> Vec<String> {
-    line.split_whitespace().map(str::to_owned).collect()
-}
-
-/// Turns a line for a shell into a program and its arguments. A shell runs it only if it needs one.
-fn shell_command(line: &str) -> Vec<String> {
-    if !line.contains(|letter| "$&|;<>()*?'\"`\\~=".contains(letter)) {
-        return words(line);
-    }
-    let is_one_program = !line.contains(['&', '|', ';'])
-        && line.split_whitespace().next().is_some_and(|first| !first.contains('='));
-    // `exec` lets signals reach the program.
-    let script = if is_one_program { format!("exec {line}") } else { line.to_owned() };
-    vec!["sh".to_owned(), "-c".to_owned(), script]
-}
-
-#[cfg(test)]
-mod tests {
-    use groundswell_protocol::trust::names::ComponentName;
-    use groundswell_release::definition::Definition;
-
-    use super::*;
-
-    /// Files, and what their definition must hold.
-    type Case<'a> = (&'a [(&'a str, &'a str)], &'a [&'a str]);
-
-    #[test]
-    fn usual_projects_get_a_definition_that_is_valid() {
-        let flask = ("app.py", "import flask\r\napp = flask.Flask(__name__)\r\n@app.get('/health')\r\n");
-        let cases: [Case<'_>; 12] = [
-            (
-                &[
-                    ("manage.py", ""),
-                    ("shop/wsgi.py", ""),
-                    ("requirements.txt", ""),
-                    ("shop/settings.py", "'whitenoise'\nSTATIC_ROOT = BASE_DIR / \"out\""),
-                ],
-                &["collectstatic", "files = [\".\", \"out\"]"],
-            ),
-            (
-                &[flask, ("requirements.txt", "Flask")],
-                &["\"app:app\"", "add = [\"gunicorn\"]", "\n# http = \"/health\""],
-            ),
-            (&[flask], &["add = [\"gunicorn\", \"flask\"]"]),
-            (
-                &[("src/shop/__init__.py", "def create_app():\n    a = Flask(x)"), ("pyproject.toml", "")],
-                &["\"src\", \"shop:create_app()\""],
-            ),
-            (
-                &[("api/main.py", "api: FastAPI = FastAPI()"), ("requirements.txt", "uvicorn")],
-                &["[\"uvicorn\"", "\"api.main:api\"", "# [live]"],
-            ),
-            (
-                &[("manage.py", ""), ("shop/wsgi.py", ""), ("requirements.txt", "")],
-                &["shop.wsgi:application", "\nmigrate = "],
-            ),
-            (
-                &[flask, ("Procfile", "release: ./up\r\nweb: gunicorn -b :$PORT app:app\r\n")],
-                &["exec gunicorn -b :$PORT app:app\"]", "[\"./up\"]"],
-            ),
-            (
-                &[("package.json", r#"{"scripts":{"start":"node dist/a.js","build":"tsc"}}"#)],
-                &["[\"node\", \"dist/a.js\"]", "[\".\", \"dist\"]"],
-            ),
-            (
-                &[("package.json", r#"{"scripts":{"build":"vite build"}}"#), ("index.html", "")],
-                &["serve = \"dist\""],
-            ),
-            (&[("go.mod", ""), ("cmd/api/main.go", "package main")], &["./cmd/api", "files = []"]),
-            (&[("Cargo.toml", "[package]\nname = 'api'")], &["./bin/api"]),
-            (&[("public/index.html", "")], &["serve = \"public\""]),
-        ];
-        for (files, expected) in cases {
-            let folder = tempfile::tempdir().unwrap();
-            for (path, text) in files.iter().map(|(path, text)| (folder.path().join(path), text)) {
-                std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-                std::fs::write(path, text).unwrap();
-            }
-            let text =
-                recognise(folder.path()).unwrap().definition(&ComponentName::new("web").unwrap(), 8080);
-            assert!(expected.iter().all(|words| text.contains(words)), "{expected:?} in\n{text}");
-            assert!(Definition::parse(&text).unwrap().has_own_user());
-        }
-    }
+    Some(Candidate::new("static", Evidence::Pages, found))
 }

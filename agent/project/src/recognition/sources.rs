@@ -2,12 +2,25 @@
 
 use std::path::Path;
 
+use regex::Regex;
+
 use crate::files::{is_virtual_environment, read_or_empty, readable_entries};
 
-const SOURCES_MAX: usize = 300;
-const DEPTH_MAX: usize = 3;
-const SKIPPED_FOLDERS: [&str; 10] =
-    ["node_modules", "target", "vendor", "venv", "env", "tests", "test", "dist", "build", "examples"];
+const SOURCES_MAX: usize = 2000;
+const DEPTH_MAX: usize = 4;
+const SKIPPED_FOLDERS: [&str; 11] = [
+    "node_modules",
+    "target",
+    "vendor",
+    "venv",
+    "env",
+    "tests",
+    "test",
+    "dist",
+    "build",
+    "examples",
+    "testdata",
+];
 
 pub(super) struct SourceFile {
     /// Its path within the project.
@@ -35,6 +48,55 @@ pub(super) fn read_sources(project: &Path, endings: &[&str]) -> Vec<SourceFile> 
         }
     }
     sources
+}
+
+/// Lists the project's folders, and theirs.
+pub(super) fn folders(project: &Path) -> Vec<String> {
+    let mut paths = Vec::new();
+    for path in paths_in(project, "") {
+        paths.extend(paths_in(project, &format!("{path}/")));
+        paths.push(path);
+    }
+    paths.retain(|path| project.join(path).is_dir());
+    paths.sort();
+    paths
+}
+
+pub(super) fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
+}
+
+pub(super) fn folder_of(path: &str) -> &str {
+    path.rsplit_once('/').map_or(".", |(folder, _)| folder)
+}
+
+pub(super) fn mentions(text: &str, signs: &[&str]) -> bool {
+    signs.iter().any(|sign| text.contains(sign))
+}
+
+/// Returns what the group of `pattern` matches in `text`, each value once.
+pub(super) fn captures(pattern: &str, text: &str) -> Vec<String> {
+    let regex = Regex::new(pattern).expect("BUG: a pattern is invalid");
+    let mut values = Vec::new();
+    for groups in regex.captures_iter(text) {
+        let value = groups[1].to_owned();
+        if !values.contains(&value) {
+            values.push(value);
+        }
+    }
+    values
+}
+
+pub(super) fn capture(pattern: &str, text: &str) -> Option<String> {
+    captures(pattern, text).into_iter().next()
+}
+
+/// Drops the lines that begin with `marker`, or belong to a block comment in its usual layout.
+pub(super) fn without_comments(text: &str, marker: &str) -> String {
+    let is_comment =
+        |line: &str| [marker, "/*", "* "].iter().any(|start| line.trim_start().starts_with(start));
+    let lines: Vec<&str> = text.lines().filter(|line| !is_comment(line)).collect();
+    lines.join("\n")
 }
 
 /// Lists the entries of `folder`, which is empty or ends in a slash, without the hidden and skipped ones.

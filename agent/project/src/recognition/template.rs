@@ -6,7 +6,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::OWN_USER_PREFIX;
 use toml::Value;
 
-use super::Recognised;
+use super::{BuildKeys, Recognised};
 
 const USER_BYTES_MAX: usize = 32;
 const RETRY: &str = "
@@ -51,23 +51,34 @@ impl Recognised {
             "# How {name} is built and run. `swell deploy` signs this file with each release.\n{}",
             heading(name)
         );
-        let _ = match self.serve {
-            Some(folder) => writeln!(text, "serve = \"{folder}\""),
+        let _ = match &self.serve {
+            Some(folder) => writeln!(text, "serve = {}", Value::from(folder.as_str())),
             None => writeln!(text, "run = {}", Value::from(self.run.clone())),
         };
-        if !self.has_no_port {
+        let opens_port = self.fixed_port == Some(port);
+        let has_proxy = !self.has_no_port && !opens_port;
+        if has_proxy {
             text += RETRY;
         }
-        if !self.has_no_port && self.serve.is_none() {
+        if has_proxy && self.serve.is_none() {
             text += IN_TURN;
         }
 
-        if !self.build.is_empty() {
-            text += "\n[build]\n";
-            text.extend(self.build.iter().map(|(key, value)| format!("{key} = {value}\n")));
+        let build = self.build.lines();
+        if !build.is_empty() {
+            let _ = write!(text, "\n[build]\n{build}");
+        }
+        if !self.environment.is_empty() {
+            text += "\n[environment]\n";
+        }
+        for (name, value) in &self.environment {
+            let _ = writeln!(text, "{name} = {}", Value::from(value.as_str()));
         }
 
-        if !self.has_no_port {
+        if opens_port {
+            let _ = writeln!(text, "\n[ports]\nhttp = {{ address = {port}, opened_by = \"program\" }}");
+        }
+        if has_proxy {
             let _ =
                 writeln!(text, "\n[ports] # clients come to this address, and the program listens on $PORT");
             let _ = writeln!(text, "http = {{ address = {port}, opened_by = \"proxy\" }}");
@@ -85,6 +96,25 @@ impl Recognised {
                 "\n[hooks] # once, on one machine, before any switches\nmigrate = {}",
                 Value::from(migrate.clone())
             );
+        }
+        text
+    }
+}
+
+impl BuildKeys {
+    fn lines(&self) -> String {
+        let mut text = String::new();
+        if !self.steps.is_empty() {
+            let _ = writeln!(text, "command = {}", Value::from(self.steps.join(" && ")));
+        }
+        if let Some(files) = &self.files {
+            let _ = writeln!(text, "files = {}", Value::from(files.clone()));
+        }
+        if let Some(dependencies) = self.dependencies {
+            let _ = writeln!(text, "dependencies = \"{dependencies}\"");
+        }
+        if !self.add.is_empty() {
+            let _ = writeln!(text, "add = {}", Value::from(self.add.clone()));
         }
         text
     }

@@ -1,0 +1,38 @@
+//! Recognises a project with a Dockerfile.
+
+use std::path::Path;
+
+use super::{Candidate, Evidence, Recognised};
+use crate::files::read_or_empty;
+
+pub(super) fn candidate(folder: &Path) -> Option<Candidate> {
+    let name =
+        ["Dockerfile", "Containerfile", "dockerfile"].into_iter().find(|name| folder.join(name).is_file())?;
+    let text = read_or_empty(folder, name).to_uppercase();
+    let mut found = Recognised { what: format!("a {name}"), image: Some(name), ..Recognised::default() };
+    if !text.lines().any(|line| line.trim_start().starts_with("EXPOSE")) {
+        found.inside = guess_port(&text);
+        found.notes.push(format!(
+            "the {name} has no EXPOSE: see that `inside` in [ports] is where it listens, or empty [ports]"
+        ));
+    }
+
+    let is_ignored = read_or_empty(folder, ".dockerignore")
+        .lines()
+        .any(|line| ["fleet", "*"].contains(&line.trim().trim_matches('/')));
+    if folder.join("fleet").is_dir() && !is_ignored {
+        found.notes.push("name `fleet` in .dockerignore, or the image may get your keys".to_owned());
+    }
+    Some(Candidate::new("dockerfile", Evidence::Dockerfile, found))
+}
+
+/// Looks for a usual port in the commands and variables of a Dockerfile.
+fn guess_port(dockerfile: &str) -> Option<u16> {
+    let lines = dockerfile
+        .lines()
+        .filter(|line| ["CMD", "ENTRYPOINT", "ENV"].iter().any(|word| line.starts_with(word)));
+    let mut numbers = lines
+        .flat_map(|line| line.split(|letter: char| !letter.is_ascii_digit()))
+        .flat_map(str::parse::<u16>);
+    numbers.find(|port| [80, 3000, 5000, 8000, 8080].contains(port))
+}

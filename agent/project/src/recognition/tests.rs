@@ -1,0 +1,227 @@
+//! Small projects, and what `swell init` makes of them.
+
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::Definition;
+use serde_json::json;
+
+use super::recognise;
+
+type Files<'a> = &'a [(&'a str, &'a str)];
+
+const FLASK: (&str, &str) =
+    ("app.py", "import flask\r\napp = flask.Flask(__name__)\r\n@app.get('/health')\r\n");
+const LIST: (&str, &str) = ("requirements.txt", "");
+const MANAGE: (&str, &str) = ("manage.py", "import django");
+
+/// Returns the definition, which must be valid, with its notes and its companion; or the refusal.
+fn describe(files: Files<'_>, choice: Option<&str>) -> String {
+    let folder = tempfile::tempdir().unwrap();
+    for (path, text) in files {
+        let path = folder.path().join(path);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+    }
+    let found = match recognise(folder.path(), choice) {
+        Ok(Some(found)) => found,
+        Ok(None) => return "unknown".to_owned(),
+        Err(error) => return format!("refused: {}; {}", error.why, error.todo),
+    };
+    let text = found.definition(&ComponentName::new("web").unwrap(), found.fixed_port.unwrap_or(8080));
+    let definition = Definition::parse_in(&text, folder.path()).unwrap();
+    assert!(found.image.is_some() || definition.has_own_user());
+    [text, found.notes.join("\n"), found.companion.map(|file| file.text).unwrap_or_default()].join("\n")
+}
+
+#[track_caller]
+fn expect(files: Files<'_>, expected: &[&str]) {
+    let text = describe(files, None);
+    assert!(expected.iter().all(|words| text.contains(words)), "{expected:?} in\n{text}");
+}
+
+fn package(dependency: &str, scripts: &[(&str, &str)]) -> String {
+    let scripts: std::collections::BTreeMap<&str, &str> = scripts.iter().copied().collect();
+    json!({ "dependencies": { dependency: "*" }, "scripts": scripts }).to_string()
+}
+
+#[test]
+fn python_applications_are_imported_as_their_own_code_expects() {
+    expect(
+        &[FLASK, ("requirements.txt", "Flask\n# gunicorn")],
+        &["\"app:app\"", "add = [\"gunicorn\"]", "\n# http = \"/health\""],
+    );
+    expect(&[FLASK], &[r#"add = ["gunicorn", "flask"]"#]);
+    expect(
+        &[LIST, ("src/shop/__init__.py", "def create_app():\n    a = Flask(x)")],
+        &[r#""src", "shop:create_app()""#],
+    );
+    expect(
+        &[LIST, ("api/main.py", "api: FastAPI = FastAPI()")],
+        &["[\"uvicorn\"", "\"api.main:api\"", "# [live]"],
+    );
+    expect(&[LIST, ("src/main.py", "from src.db import x\napp = FastAPI()")], &["\"src.main:app\""]);
+    expect(
+        &[LIST, ("api/main.py", "import db\napp = FastAPI()"), ("api/db.py", "")],
+        &[r#""api", "main:app""#],
+    );
+}
+
+#[test]
+fn a_factory_with_arguments_needs_the_file_that_calls_it() {
+    let factory = ("shop/__init__.py", "def create_app(name):\n    app = Flask(name)");
+    expect(&[LIST, factory, ("entry.py", "app = create_app('production')")], &["\"entry:app\""]);
+    expect(&[LIST, factory], &["refused", "shop/__init__.py"]);
+}
+
+#[test]
+fn migrations_are_those_for_production() {
+    expect(
+        &[FLASK, ("migrations/env.py", "import alembic, flask_migrate, current_app")],
+        &[r#"["flask", "db", "upgrade"]"#, "FLASK_APP = \"app.py:app\""],
+    );
+    expect(
+        &[FLASK, ("db/env.py", "import alembic"), ("alembic.ini", "")],
+        &[r#""alembic", "upgrade", "head"]"#],
+    );
+    let manifest = package("prisma", &[("start", "node a.js"), ("migrate", "prisma migrate dev")]);
+    expect(
+        &[("package.json", &manifest), ("prisma/schema.prisma", ""), ("prisma/migrations/a", "")],
+        &[r#"migrate = ["prisma", "migrate", "deploy"]"#],
+    );
+}
+
+#[test]
+fn django_gets_its_production_settings_and_static_files() {
+    let wsgi = ("shop/wsgi.py", "");
+    expect(&[LIST, MANAGE, wsgi], &["shop.wsgi:application", "\nmigrate = "]);
+    let settings =
+        "BASE_DIR = Path(__file__).parent.parent\n'WhiteNoiseMiddleware'\nSTATIC_ROOT = BASE_DIR / \"out\"";
+    expect(
+        &[LIST, MANAGE, wsgi, ("shop/settings.py", settings)],
+        &["collectstatic", r#"files = [".", "out"]"#],
+    );
+    let split = [
+        LIST,
+        MANAGE,
+        ("shop/wsgi.py", "setdefault('DJANGO_SETTINGS_MODULE', 'shop.settings.dev')"),
+        ("shop/settings/base.py", "'django.contrib.staticfiles'"),
+        ("shop/settings/production.py", "from .base import *\nSECRET_KEY = env('SECRET_KEY')"),
+    ];
+    expect(
+        &split,
+        &[
+            "= \"swell_settings\"",
+            "from shop.settings.production import",
+            "\"whitenoise\"]",
+            "${SECRET_KEY:-unused}",
+        ],
+    );
+}
+
+#[test]
+fn a_frameworks_configuration_decides_between_server_site_and_refusal() {
+    let cases = [
+        ("next", "next", "// output: 'export'", r#"run = ["next", "start"]"#),
+        ("next", "next", "output: 'standalone'", "rm -rf .next/standalone"),
+        ("next", "next", "output: 'export'", "serve = \"out\""),
+        ("nuxt", "nuxt", "{}", r#"["node", ".output/server/index.mjs"]"#),
+        ("@sveltejs/kit", "svelte", "'@sveltejs/adapter-node' out: './www'", r#"["node", "www/index.js"]"#),
+        ("@sveltejs/kit", "svelte", "'@sveltejs/adapter-static'", "serve = \"build\""),
+        ("@sveltejs/kit", "svelte", "'@sveltejs/adapter-auto'", "refused: SvelteKit with adapter-auto"),
+        ("astro", "astro", "{}", "serve = \"dist\""),
+        ("astro", "astro", "'@astrojs/node'", "dist/server/entry.mjs"),
+        ("astro", "astro", "adapter: vercel()", "refused"),
+        ("@nestjs/core", "nest", "", "dist/main.js"),
+        ("vite", "vite", "outDir: 'www'", "serve = \"www\""),
+        ("vite", "vite", "base: '/shop/'", "built for the path /shop/"),
+    ];
+    for (dependency, tool, config, expected) in cases {
+        let manifest = package(dependency, &[("build", &format!("{tool} build"))]);
+        let file = format!("{tool}.config.js");
+        expect(&[("package.json", &manifest), (&file, config), ("index.html", "")], &[expected]);
+    }
+}
+
+#[test]
+fn scripts_run_without_a_manager_and_build_nothing_on_the_machines() {
+    let manifest = package(
+        "express",
+        &[
+            ("build", "tsc"),
+            ("prestart", "yarn install && yarn build && npx check"),
+            ("start", "cross-env A=1 PORT=80 pnpm run serve --quiet"),
+            ("serve", "node --env-file=.env dist/a.js"),
+        ],
+    );
+    expect(
+        &[("package.json", &manifest)],
+        &["\"check && A=1 exec node dist/a.js --quiet\"", "\ncommand = ", "`prestart`"],
+    );
+    expect(
+        &[("package.json", &package("next", &[("start", "next start -p 4000")]))],
+        &[r#"["next", "start"]"#],
+    );
+    expect(&[("package.json", &package("a", &[("start", "npm start")]))], &["refused"]);
+}
+
+#[test]
+fn a_program_with_a_fixed_port_opens_it_itself() {
+    expect(
+        &[("package.json", "{}"), ("app.js", "const port = 3000\napp.listen(port, () => {})")],
+        &["address = 3000, opened_by = \"program\""],
+    );
+}
+
+#[test]
+fn a_procfile_keeps_its_arguments_and_loses_its_comments() {
+    expect(
+        &[FLASK, ("Procfile", "release: ./up\r\nweb: gunicorn -b :$PORT app:app\r\n")],
+        &["exec gunicorn -b :$PORT app:app\"]", "[\"./up\"]"],
+    );
+    expect(&[("Procfile", "web: old\n# web: no\nweb: ./new a#b # it's new")], &[r#"run = ["./new", "a#b"]"#]);
+    expect(&[("Procfile", "web: ./new 'a # b;'")], &["exec ./new 'a # b;'"]);
+    expect(
+        &[("go.mod", "module x/shop"), ("main.go", "package main"), ("Procfile", "web: bin/shop serve -v")],
+        &[r#"["./server", "serve", "-v"]"#],
+    );
+}
+
+#[test]
+fn the_server_is_taken_and_the_other_programs_can_be_chosen() {
+    let go = [("go.mod", ""), ("cmd/migrate/main.go", "package main"), ("cmd/shop/main.go", "package main")];
+    expect(&go, &["./cmd/shop", "files = []", "--use go:cmd/migrate"]);
+    assert!(describe(&go, Some("cmd/migrate")).contains("./cmd/migrate"));
+    assert!(describe(&go, Some("node")).contains("go:cmd/shop, go:cmd/migrate, template"));
+    expect(
+        &[
+            ("Cargo.toml", "[package]\nname = 'api'\ndefault-run = 'b'"),
+            ("src/main.rs", ""),
+            ("src/bin/b.rs", ""),
+        ],
+        &["./bin/b", "--use rust:api"],
+    );
+
+    let both = [FLASK, ("Dockerfile", "EXPOSE 80")];
+    expect(&both, &["image = ", "--use python:app.py"]);
+    assert!(describe(&both, Some("python")).contains("gunicorn"));
+}
+
+#[test]
+fn another_language_is_not_taken_for_a_site() {
+    let assets = package("vite", &[("build", "vite build")]);
+    for file in ["artisan", "config.ru", "pom.xml", "contact.php"] {
+        let files = [(file, ""), ("index.html", ""), ("package.json", assets.as_str())];
+        expect(&files, &["refused", file, "Dockerfile"]);
+        assert_eq!(describe(&files, Some("template")), "unknown");
+    }
+    expect(&[("public/index.html", "")], &["serve = \"public\""]);
+}
+
+#[test]
+fn the_top_of_a_monorepo_names_its_applications() {
+    let top = r#"{"workspaces":["apps/*"],"scripts":{"build":"turbo build","start":"npm start -w web"}}"#;
+    let web = package("next", &[("build", "next build")]);
+    expect(
+        &[("package.json", top), ("apps/web/package.json", &web), ("apps/ui/package.json", "{}")],
+        &["own: apps/web (Next.js);"],
+    );
+}
