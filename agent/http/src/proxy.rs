@@ -36,7 +36,7 @@ impl Proxy {
             parse_url(&format!("{scheme}://{}{host}", utf8_percent_encode(user, ENDS_HOST)), &["http"])?;
         Ok(Self {
             url,
-            exceptions: Matcher::builder().all("http://proxy").no(exceptions.replace(' ', ",")).build(),
+            exceptions: Matcher::builder().all("http://proxy").no(exceptions.replace(' ', ",")).build_lossy(),
         })
     }
 
