@@ -2,14 +2,14 @@
 
 use std::io;
 use std::net::Ipv4Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use groundswell_http::Body;
 use groundswell_http::server::{Handler, Limits, serve};
 use groundswell_release::definition::PORT_VARIABLE;
-use hyper::header::{CACHE_CONTROL, HeaderValue, IF_MODIFIED_SINCE};
-use hyper::{Request, Response, StatusCode};
+use hyper::header::{ACCEPT, CACHE_CONTROL, HeaderValue, IF_MODIFIED_SINCE};
+use hyper::{Request, Response, StatusCode, Uri};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tower_http::services::{ServeDir, ServeFile};
@@ -26,8 +26,12 @@ pub fn run(folder: &Path) -> io::Result<()> {
     let files = ServeDir::new(folder).precompressed_br().precompressed_gzip();
     let files = files.not_found_service(ServeFile::new(folder.join("404.html")));
 
+    let pages = Pages::new(folder);
     let handler = Handler::new(move |mut request: Request<_>| {
         let mut files = files.clone();
+        if let Some(page) = pages.stand_in(&request) {
+            *request.uri_mut() = page;
+        }
         // After a rollback the files are older than the client's copy, and still differ from it.
         request.headers_mut().remove(IF_MODIFIED_SINCE);
         async move {
@@ -55,6 +59,44 @@ pub fn run(folder: &Path) -> io::Result<()> {
     })
 }
 
+/// Finds the pages for addresses that name no file.
+struct Pages {
+    folder: PathBuf,
+    /// Whether the site has its routes in the browser, and so one page for all of them.
+    is_single_page: bool,
+}
+
+impl Pages {
+    fn new(folder: &Path) -> Self {
+        let is_single_page = folder.join("200.html").is_file() && !folder.join("404.html").exists();
+        Self { folder: folder.to_owned(), is_single_page }
+    }
+
+    fn stand_in<B>(&self, request: &Request<B>) -> Option<Uri> {
+        let path = request.uri().path();
+        if is_private(path) {
+            return None;
+        }
+        let decoded = percent_encoding::percent_decode_str(path).decode_utf8().ok()?;
+        let name = decoded.trim_start_matches('/');
+        let named = self.folder.join(name);
+        if named.is_file() || named.join("index.html").is_file() {
+            return None;
+        }
+        if self.folder.join(format!("{name}.html")).is_file() {
+            return format!("{path}.html").parse().ok();
+        }
+        // A missing script or picture must still fail.
+        let accepted = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok());
+        let wants_page =
+            named.extension().is_none() || accepted.is_some_and(|types| types.contains("text/html"));
+        if self.is_single_page && wants_page {
+            return Some(Uri::from_static("/200.html"));
+        }
+        None
+    }
+}
+
 fn empty(status: StatusCode) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = status;
@@ -79,4 +121,31 @@ fn status_for(error: &io::Error) -> StatusCode {
 fn is_private(path: &str) -> bool {
     let path = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
     path.split('/').any(|part| part == "component.toml" || part.starts_with('.') && part != ".well-known")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_stands_in_only_for_an_address_without_a_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let write = |name: &str| std::fs::write(folder.path().join(name), "").unwrap();
+        let page = |path: &str| Pages::new(folder.path()).stand_in(&Request::get(path).body(()).unwrap());
+        std::fs::create_dir(folder.path().join("blog")).unwrap();
+        for name in ["index.html", "blog.html", "blog/first post.html", ".hidden.html"] {
+            write(name);
+        }
+        assert_eq!(page("/blog?page=2").unwrap(), "/blog.html");
+        assert_eq!(page("/blog/first%20post").unwrap(), "/blog/first%20post.html");
+        assert_eq!(page("/users/7"), None);
+
+        write("200.html");
+        assert_eq!(page("/users/7").unwrap(), "/200.html");
+        for path in ["/", "/blog.html", "/missing.js", "/.hidden", "/blog/../blog"] {
+            assert_eq!(page(path), None, "{path}");
+        }
+        write("404.html");
+        assert_eq!(page("/users/7"), None);
+    }
 }

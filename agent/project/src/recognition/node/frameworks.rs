@@ -100,12 +100,7 @@ pub(super) fn detect(package: &Package<'_>) -> Result<Option<Framework>, CliErro
 fn next(package: &Package<'_>) -> Framework {
     let config = package.config("next");
     if setting_or(&config, "output", "") == "export" || package.build_text().contains("next export") {
-        let mut site = Framework::site("Next.js", &setting_or(&config, "distDir", "out"));
-        if !config.contains("trailingSlash: true") {
-            site.notes.push(
-                "a page like /about is served only as /about.html: set `trailingSlash: true` in next.config",
-            );
-        }
+        let site = Framework::site("Next.js", &setting_or(&config, "distDir", "out"));
         return site.built_by("next build");
     }
     let mut server = Framework::server("Next.js", &setting_or(&config, "distDir", ".next"), "next start");

@@ -344,7 +344,8 @@ fn site(
         ));
     }
     if BROWSER_ROUTERS.iter().any(|router| package.uses(router)) {
-        found.note("only files are served, so a route that exists only in the browser gets 404 when it is loaded directly");
+        // The server answers with this page for routes that exist only in the browser.
+        found.build.steps.push(format!("cp '{output}/index.html' '{output}/200.html'"));
     }
     if let Some(base) = base_path(package) {
         found.note(format!("it is built for the path {base}, and will miss its assets at /: take that out of its configuration"));

@@ -34,7 +34,7 @@ fn requirements(folder: &Path) -> Vec<String> {
         for line in read_or_empty(folder, &file).lines() {
             match line.strip_prefix("-r").and_then(|rest| rest.split_whitespace().next()) {
                 Some(included) => {
-                    files.push(Path::new(&file).with_file_name(included).to_string_lossy().into_owned())
+                    files.push(Path::new(&file).with_file_name(included).to_string_lossy().into_owned());
                 }
                 None => lines.push(line.to_owned()),
             }
