@@ -37,7 +37,6 @@ pub mod image;
 mod node;
 mod python;
 pub mod recognition;
-mod requirements;
 pub mod tools;
 
 use std::path::{Path, PathBuf};
@@ -255,10 +254,10 @@ impl Project {
         // A static site needs its packages only to be built. Without a command, it can only mean to serve them.
         let is_built_site = matches!(self.definition.runs, Runs::Folder(_)) && build.command.is_some();
         let for_machines = if is_built_site { None } else { build.dependencies };
-        match for_machines {
-            Some(Dependencies::Python) => output.warnings.extend(python::check(&context)?),
+        match build.dependencies {
+            Some(Dependencies::Python) if !is_built_site => output.warnings.extend(python::check(&context)?),
             Some(Dependencies::Node) => output.warnings.extend(node::check(&context)?),
-            None => {}
+            _ => {}
         }
 
         std::fs::create_dir(tree).map_err(|error| Problem::writing(tree, &error))?;

@@ -135,7 +135,7 @@ impl<'a> Layout<'a> {
                 match file.canonicalize() {
                     Ok(target) if target.starts_with(folder) => paths::link(&to, &self.place(&target))?,
                     Ok(target) if target.starts_with(&self.stage.base) && target.is_file() => {
-                        paths::copy(&target, &to)?
+                        paths::copy(&target, &to)?;
                     }
                     _ => paths::copy(&file, &to)?,
                 }

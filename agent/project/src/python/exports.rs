@@ -45,14 +45,15 @@ pub(super) fn requirements(listing: &Listing, installer: &Installer<'_>) -> Resu
     let programs = installer.programs;
     if let Some(constraints) = pins_without_export(listing, programs) {
         let warning = format!(
-            "{} gives only versions, since its tool is missing or it has no [metadata]: neither its hashes are \
-             checked, nor that it is up to date",
+            "{} gives only versions, since its tool is missing or it has no [metadata]: nobody has checked \
+             that it is up to date",
             listing.kind.file_name()
         );
         return Ok(Requirements { constraints, warnings: vec![warning], ..declared(listing)? });
     }
     let mut list = match listing.kind {
         Kind::Nothing => Requirements::default(),
+        Kind::Split(name) => Requirements::parse(&format!("-r {name}"), &listing.root)?,
         Kind::Requirements => Requirements::parse(&read(&listing.file())?, &listing.root)?,
         Kind::Pipfile => return Err(needs_lock(listing, "pipenv")),
         Kind::Pyproject => of_pyproject(listing, programs)?,

@@ -72,10 +72,10 @@ impl Indexes {
                 self.set_variable("HTTPS_PROXY", value);
             }
             "timeout" | "default-timeout" => {
-                self.set_variable("UV_HTTP_TIMEOUT", value.split('.').next().unwrap_or(value))
+                self.set_variable("UV_HTTP_TIMEOUT", value.split('.').next().unwrap_or(value));
             }
             "keyring-provider" if ["import", "subprocess"].contains(&value) => {
-                self.set_variable("UV_KEYRING_PROVIDER", "subprocess")
+                self.set_variable("UV_KEYRING_PROVIDER", "subprocess");
             }
             "pre" if is_on => self.set_variable("UV_PRERELEASE", "allow"),
             "require-hashes" if is_on => self.set_variable("UV_REQUIRE_HASHES", "true"),

@@ -15,10 +15,14 @@ use crate::cache::Key;
 const LIST_BYTES_MAX: usize = 256 << 20;
 pub(super) const PYPROJECT: &str = "pyproject.toml";
 const LOCKS: [Kind; 5] = [Kind::Uv, Kind::Pipenv, Kind::Poetry, Kind::Pdm, Kind::Pylock];
+const SPLIT_LISTS: [Kind; 2] =
+    [Kind::Split("requirements/production.txt"), Kind::Split("requirements/prod.txt")];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Requirements,
+    /// The list for production, of a project that has one for each environment.
+    Split(&'static str),
     Uv,
     Pipenv,
     Poetry,
@@ -35,6 +39,7 @@ impl Kind {
     pub(super) fn file_name(self) -> &'static str {
         match self {
             Self::Requirements | Self::Nothing => "requirements.txt",
+            Self::Split(name) => name,
             Self::Uv => "uv.lock",
             Self::Pipenv => "Pipfile.lock",
             Self::Poetry => "poetry.lock",
@@ -77,6 +82,13 @@ impl Listing {
         {
             kind = Kind::Uv;
             root = workspace;
+        }
+        // A pyproject.toml often holds only the settings of tools.
+        let declares_packages = ["project.dependencies", "project.dynamic", "tool.poetry"]
+            .iter()
+            .any(|path| lookup(&pyproject, path).is_some());
+        if matches!(kind, Kind::Nothing | Kind::Pyproject) && !declares_packages {
+            kind = SPLIT_LISTS.into_iter().find(|split| split.is_in(project)).unwrap_or(kind);
         }
 
         let file = root.join(kind.file_name());

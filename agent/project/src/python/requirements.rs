@@ -87,12 +87,12 @@ impl Requirements {
         match name {
             // An editable package would only point to this computer.
             "e" | "editable" if value.contains(['/', ':']) || value.starts_with('.') => {
-                self.add_package(value, base)
+                self.add_package(value, base);
             }
             // A bare word is a folder here, and must not be taken for a name in an index.
             "e" | "editable" => self.add_package(&format!("./{value}"), base),
             "r" | "requirement" | "c" | "constraint" if value.contains("://") => {
-                self.packages.push(option.to_owned())
+                self.packages.push(option.to_owned());
             }
             "r" | "requirement" => self.include(&folder.join(value), base, depth)?,
             "c" | "constraint" => {

@@ -213,3 +213,13 @@ fn a_lock_file_that_poetry_cannot_export_still_fixes_the_versions() {
     project.write("poetry.lock", "[[package]]\nname = 'tiny'\nversion = '1'");
     assert_eq!(project.install(None, &[]).unwrap(), "base==1 tiny==1");
 }
+
+#[test]
+#[ignore = "needs package managers"]
+fn split_lists_give_the_packages_for_production() {
+    let project = Project::with_wheels();
+    project.write("pyproject.toml", "tool.ruff.line-length = 100");
+    project.write("requirements/base.txt", "tiny==1");
+    project.write("requirements/production.txt", "-r base.txt");
+    assert_eq!(project.install(Some("aarch64"), &[]).unwrap(), "base==1 tiny==1");
+}
