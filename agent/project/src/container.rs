@@ -38,7 +38,7 @@ pub(super) fn make(
 
     let mounted = mounted_files(container, folder)?;
     let copy_mounted = |tree: &Path| {
-        files::copy_paths(folder, mounted.clone(), tree)?;
+        crate::contents::copy_paths(folder, mounted.clone(), tree)?;
         files::make_mount_points(&container.volumes, tree)
     };
     let contents = TreeContents {
@@ -77,7 +77,7 @@ fn get_image(
     match source {
         ImageSource::Named(file) if is_dockerfile(file) => {
             build(ANY_PLATFORM)?;
-            files::check_image_context(&project.folder)?;
+            crate::contents::check_image_context(&project.folder)?;
             images.build_dockerfile(&project.folder, file, name, wanted)
         }
         ImageSource::Named(tag) if project.build_command().is_some() => {

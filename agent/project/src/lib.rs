@@ -11,10 +11,10 @@
 //! # Modules
 //! | module | contents |
 //! |---|---|
-//! | `files` | which of a project's files travel, and with which modes |
+//! | `contents`, `files` | which of a project's files travel; helpers for files and their modes |
 //! | `context`, `cache` | what the steps of a build share; what is kept between builds |
 //! | `credentials` | which files hold credentials, and stay here |
-//! | `python`, `requirements` | installs Python packages; reads which are needed |
+//! | `python` | installs Python packages |
 //! | `node` | installs Node packages |
 //! | [`container`] | the tree of a container: its image, and the files that it mounts |
 //! | [`image`] | pulls, builds and caches images |
@@ -29,6 +29,7 @@
 mod cache;
 pub mod compose;
 pub mod container;
+mod contents;
 mod context;
 mod credentials;
 mod files;
@@ -50,8 +51,8 @@ use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::Screen;
 
+use self::contents::Sources;
 use self::context::{Context, Variables};
-use self::files::Sources;
 use self::image::{CachedImage, Images, WantedPlatforms};
 use self::tools::Tools;
 
@@ -262,7 +263,7 @@ impl Project {
 
         std::fs::create_dir(tree).map_err(|error| Problem::writing(tree, &error))?;
         let sources = self.build_sources(&context, tree, platform)?;
-        files::copy(&sources, &self.folder, build, tree)?;
+        contents::copy(&sources, &self.folder, build, tree)?;
         files::write(&tree.join(DEFINITION_FILE), self.text.as_bytes())?;
         match for_machines {
             Some(Dependencies::Python) => output.warnings.extend(python::install(&context, &sources, tree)?),

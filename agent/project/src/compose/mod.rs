@@ -453,7 +453,7 @@ impl Compose {
         }
 
         if let Some(context) = model["build"]["context"].as_str() {
-            crate::files::check_image_context(&self.folder.join(context))?;
+            crate::contents::check_image_context(&self.folder.join(context))?;
         }
         images.build(None, &name, &wanted, |platform| {
             let mut command = self.tool.command();

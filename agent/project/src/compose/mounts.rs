@@ -110,7 +110,7 @@ impl Compose {
             let location = Location::new(&self.folder, path);
             let copy = tree.join(location.release_folder());
             fs::create_dir_all(&copy).map_err(|error| Problem::writing(&copy, &error))?;
-            files::copy_paths(location.root, vec![location.relative.to_owned()], &copy)?;
+            crate::contents::copy_paths(location.root, vec![location.relative.to_owned()], &copy)?;
             // Docker follows a link that is mounted itself.
             if path.is_symlink() {
                 replace_link_by_target(path, &copy.join(location.relative))?;
@@ -138,7 +138,7 @@ fn replace_link_by_target(link: &Path, copy: &Path) -> Result<(), Problem> {
     let target = link.canonicalize().map_err(|error| Problem::reading(link, &error))?;
     fs::remove_file(copy).map_err(|error| Problem::writing(copy, &error))?;
     if target.is_dir() {
-        files::copy_paths(&target, vec![".".into()], copy)?;
+        crate::contents::copy_paths(&target, vec![".".into()], copy)?;
     } else {
         fs::copy(&target, copy).map_err(|error| Problem::writing(copy, &error))?;
     }

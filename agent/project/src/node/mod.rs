@@ -46,8 +46,8 @@ use self::package::{MANIFEST, Package};
 use self::selection::Selection;
 use self::stage::{Origin, Stage};
 use self::workspace::Workspace;
+use crate::contents::Sources;
 use crate::context::{Context, Variables};
-use crate::files::Sources;
 use crate::{UNBUILT, missing_on_machines};
 
 const MODULES: &str = "node_modules";

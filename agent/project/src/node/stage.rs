@@ -15,7 +15,8 @@ use super::package::{MANIFEST, Package, REQUIRED};
 use super::workspace::local_path;
 use super::{MODULES, inputs, native, paths, scripts};
 use crate::cache;
-use crate::files::{self, Sources};
+use crate::contents::Sources;
+use crate::files;
 
 /// The folder of the cache's entry that holds the copy.
 const COPY: &str = "workspace";

@@ -46,8 +46,8 @@ use self::packages::{CopyFolder, Packages};
 use self::programs::Programs;
 use self::target::Target;
 use self::versions::Wishes;
+use crate::contents::Sources;
 use crate::context::{Context, Variables};
-use crate::files::Sources;
 use crate::{UNBUILT, cache, files};
 
 /// Refuses lists that cannot be read, and machines whose Python the project excludes. Returns warnings.

@@ -211,7 +211,7 @@ fn a_lock_file_that_poetry_cannot_export_still_fixes_the_versions() {
     let project = Project::with_wheels();
     project.write("pyproject.toml", &PROJECT.replace("tiny<2", "tiny"));
     project.write("poetry.lock", "[[package]]\nname = 'tiny'\nversion = '1'");
-    assert_eq!(project.install(None, &[]).unwrap(), "base==1 tiny==1");
+    assert_eq!(project.install(Some("aarch64"), &[]).unwrap(), "base==1 tiny==1");
 }
 
 #[test]

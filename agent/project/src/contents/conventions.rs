@@ -3,8 +3,8 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use super::{is_virtual_environment, read_or_empty};
 use crate::cache::TAG_FILE;
+use crate::files::{is_virtual_environment, read_or_empty};
 
 /// What tools leave in a project, and no program needs.
 const LEFTOVERS: &str = "__pycache__ .pytest_cache .mypy_cache .ruff_cache .DS_Store .gitignore .next/cache .next/dev .next/trace .next/trace-build";

@@ -1,15 +1,4 @@
-//! Decides which of a project's files belong in its release, and has the crate's other helpers for files.
-//!
-//! `checkout` asks git what the source is, and `built` finds the build's output among the rest. [`Sources`] holds both
-//! answers, and `copier` fills a tree by them.
-
-mod built;
-mod checkout;
-mod conventions;
-mod copier;
-mod sources;
-#[cfg(test)]
-mod tests;
+//! The crate's helpers for reading and writing files, and for their modes.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -21,10 +10,6 @@ use groundswell_release::disk::read_bounded;
 use groundswell_release::problem::Problem;
 use groundswell_release::text;
 use groundswell_release::tree_files::{DEFINITION_FILE, is_executable};
-
-pub(crate) use self::checkout::check_image_context;
-pub(crate) use self::copier::{copy, copy_paths};
-pub(crate) use self::sources::Sources;
 
 const TEXT_BYTES_MAX: usize = 1 << 20;
 

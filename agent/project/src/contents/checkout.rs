@@ -11,7 +11,7 @@ use groundswell_release::ignoring::Ignoring;
 use groundswell_release::problem::Problem;
 use ignore::gitignore::GitignoreBuilder;
 
-use super::{read_or_empty, readable_entries};
+use crate::files::{is_virtual_environment, read_or_empty, readable_entries};
 use crate::{UNBUILT, git};
 
 const SUBMODULE_MODE: &[u8] = b"160000";
@@ -151,7 +151,7 @@ impl Checkout {
                 self.add_if_pointer(path);
             } else if !path.ends_with(".git")
                 && !path.ends_with("node_modules")
-                && !super::is_virtual_environment(&path)
+                && !is_virtual_environment(&path)
             {
                 self.follow_patterns(&path, patterns)?;
             }

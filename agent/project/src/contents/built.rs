@@ -16,9 +16,9 @@ use groundswell_terminal::failure::CliError;
 
 use super::checkout::Checkout;
 use super::conventions::{self, Recipe};
-use super::readable_entries;
 use crate::cache::{self, Key};
 use crate::context::Context;
+use crate::files::{is_virtual_environment, readable_entries};
 
 /// A file's inode and the time of its last change, which no tool can set back as `cp -p` does with the other times.
 type Stamp = (u64, i64, i64);
@@ -134,7 +134,7 @@ pub(super) fn entry_point(context: &Context<'_>) -> Option<PathBuf> {
     };
     let is_installed = path
         .ancestors()
-        .any(|above| conventions::is_installed_modules(above) || super::is_virtual_environment(above));
+        .any(|above| conventions::is_installed_modules(above) || is_virtual_environment(above));
     if is_installed || !path.starts_with(context.project) || !path.exists() {
         return None;
     }

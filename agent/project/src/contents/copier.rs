@@ -11,7 +11,8 @@ use groundswell_release::ignoring::Ignoring;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
 
-use super::{Sources, conventions, is_virtual_environment};
+use super::{Sources, conventions};
+use crate::files::is_virtual_environment;
 use crate::{UNBUILT, credentials, git};
 
 /// Copies what `files` in `[build]` names, or else the whole project.

@@ -6,7 +6,8 @@ use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::Screen;
 use tempfile::TempDir;
 
-use super::{Sources, check_image_context, walk};
+use super::{Sources, check_image_context};
+use crate::files::walk;
 use crate::tools::Tools;
 use crate::{BuildOutput, Project, Targets, git};
 

@@ -1,0 +1,16 @@
+//! Decides which of a project's files belong in its release.
+//!
+//! `checkout` asks git what the source is, and `built` finds the build's output among the rest. [`Sources`] holds both
+//! answers, and `copier` fills a tree by them.
+
+mod built;
+mod checkout;
+mod conventions;
+mod copier;
+mod sources;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use self::checkout::check_image_context;
+pub(crate) use self::copier::{copy, copy_paths};
+pub(crate) use self::sources::Sources;
