@@ -1,6 +1,7 @@
 //! Where packages come from. uv reads neither pip.conf nor pip's variables, so it is told what they say.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::DirEntry;
 use std::path::Path;
 use std::process::Command;
 
@@ -172,13 +173,39 @@ impl Indexes {
         key.add(self.lines().join("\n"));
         key.add(format!("{:?}", self.variables));
         // A wheel in a folder may be built again under the same name.
-        for folder in self.links.iter().filter_map(|address| Url::parse(address).ok()?.to_file_path().ok()) {
-            for entry in files::readable_entries(&folder) {
-                let changed = entry.metadata().and_then(|metadata| metadata.modified()).ok();
-                key.add(format!("{} {changed:?}", entry.path().display()));
-            }
+        for entry in self.local_files() {
+            let changed = entry.metadata().and_then(|metadata| metadata.modified()).ok();
+            key.add(format!("{} {changed:?}", entry.path().display()));
         }
     }
+
+    /// Returns the names of the packages in the folders of `--find-links`.
+    pub(super) fn local_packages(&self) -> BTreeSet<String> {
+        self.local_files()
+            .iter()
+            .filter_map(|entry| package_of(&entry.file_name().to_string_lossy()))
+            .collect()
+    }
+
+    fn local_files(&self) -> Vec<DirEntry> {
+        let folders = self.links.iter().filter_map(|address| Url::parse(address).ok()?.to_file_path().ok());
+        folders.flat_map(|folder| files::readable_entries(&folder)).collect()
+    }
+}
+
+/// Returns the package's name in that of a wheel or a source archive.
+fn package_of(file: &str) -> Option<String> {
+    let name = match file.strip_suffix(".whl") {
+        Some(stem) => stem.split_once('-')?.0,
+        None => file.rsplit_once('-')?.0,
+    };
+    // The folder may hold other files too, and uv refuses what is no name.
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric();
+    let has_plain_ends = name.starts_with(is_plain) && name.ends_with(is_plain);
+    if !has_plain_ends || !name.chars().all(|letter| is_plain(letter) || "-_.".contains(letter)) {
+        return None;
+    }
+    Some(name.to_owned())
 }
 
 pub(super) fn is_pypi(address: &str) -> bool {

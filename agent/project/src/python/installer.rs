@@ -39,6 +39,7 @@ impl Installer<'_> {
                 .arg(site)
                 .args(&options)
                 .args(more);
+            self.refresh_local_packages(list, &mut uv);
             if list.pyproject.is_some() {
                 uv.arg("--no-editable");
             }
@@ -50,6 +51,15 @@ impl Installer<'_> {
             run(&[])?;
         }
         Ok(layout::tidy(site)?)
+    }
+
+    /// uv's cache knows a file in a folder of wheels by its name, so it misses that one was built again.
+    fn refresh_local_packages(&self, list: &Requirements, uv: &mut Command) {
+        // uv refuses to refresh when it is offline, but reads the file again to reinstall it.
+        let verb = if std::env::var_os("UV_OFFLINE").is_some() { "reinstall" } else { "refresh" };
+        for name in list.indexes.over(&self.programs.pip_settings).local_packages() {
+            uv.arg(format!("--{verb}-package={name}"));
+        }
     }
 
     /// Where the version is open, one with a wheel for the machines is better than a newer one that must be compiled.

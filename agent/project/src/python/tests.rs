@@ -223,3 +223,17 @@ fn split_lists_give_the_packages_for_production() {
     project.write("requirements/production.txt", "-r base.txt");
     assert_eq!(project.install(Some("aarch64"), &[]).unwrap(), "base==1 tiny==1");
 }
+
+#[test]
+#[ignore = "needs package managers"]
+fn a_wheel_that_is_built_again_under_its_name_is_installed_again() {
+    let project = Project::with_wheels();
+    project.write("requirements.txt", &format!("{OFFLINE}base==1"));
+    project.install(Some("aarch64"), &[]).unwrap();
+
+    fs::remove_dir_all(project.folder.join("wheels")).unwrap();
+    project.run(Command::new("python3").arg("-c").arg(MAKE_WHEELS.replace("pass", "return 2")));
+    project.write("wheels/my notes-1.txt", "");
+    project.install(Some("aarch64"), &[]).unwrap();
+    assert_eq!(fs::read_to_string(project.folder.join("site/base.py")).unwrap(), "def main(): return 2");
+}
