@@ -129,7 +129,15 @@ pub(crate) fn install(
 /// Returns the shell line that runs `script`, after building the local packages that the project needs.
 pub(crate) fn build_line(project: &Path, script: &str) -> String {
     let Ok(workspace) = Workspace::find(project) else { return format!("npm run {}", quoted(script)) };
-    let program = Manager::of(&workspace).map_or("npm", |manager| manager.kind.program());
+    let mut steps = library_steps(project);
+    steps.push(format!("{} run {}", program_of(&workspace), quoted(script)));
+    steps.join(" && ")
+}
+
+/// Returns the shell lines that build the local packages that the project needs, in their order.
+pub(crate) fn library_steps(project: &Path) -> Vec<String> {
+    let Ok(workspace) = Workspace::find(project) else { return Vec::new() };
+    let program = program_of(&workspace);
     let mut steps = Vec::new();
     for package in workspace.needed_by_application() {
         if workspace.members.contains(&package.folder) && package.script("build").is_some() {
@@ -137,8 +145,11 @@ pub(crate) fn build_line(project: &Path, script: &str) -> String {
             steps.push(format!("(cd {} && {program} run build)", quoted(&folder.to_string_lossy())));
         }
     }
-    steps.push(format!("{program} run {}", quoted(script)));
-    steps.join(" && ")
+    steps
+}
+
+fn program_of(workspace: &Workspace) -> &'static str {
+    Manager::of(workspace).map_or("npm", |manager| manager.kind.program())
 }
 
 fn quoted(word: &str) -> String {

@@ -225,3 +225,18 @@ fn the_top_of_a_monorepo_names_its_applications() {
         &["own: apps/web (Next.js);"],
     );
 }
+
+#[test]
+fn a_needed_member_is_built_once_with_or_without_a_script_of_the_application() {
+    for script in ["test", "build"] {
+        let application = package("ui", &[("start", "node server.js"), (script, "tsc")]);
+        let files = [
+            ("package.json", application.as_str()),
+            ("server.js", "app.listen(process.env.PORT)"),
+            ("pnpm-workspace.yaml", "packages: [ui]"),
+            ("ui/package.json", r#"{"name":"ui","scripts":{"build":"tsc"}}"#),
+        ];
+        let text = describe(&files, None);
+        assert_eq!(text.matches("(cd ui && pnpm run build)").count(), 1, "{text}");
+    }
+}

@@ -17,7 +17,7 @@ use super::shell::{self, Step, quote};
 use super::sources::{SourceFile, capture, health_route, mentions, port_note, read_sources};
 use super::{Candidate, Evidence, Recognised, refusal};
 use crate::files::read_or_empty;
-use crate::node::build_line;
+use crate::node::{build_line, library_steps};
 
 /// Commands that serve for developers or only serve files, and those that start other packages.
 const NOT_SERVERS: [&str; 38] = [
@@ -107,6 +107,7 @@ fn examine(folder: &Path, procfile: &Procfile) -> Result<Candidate, CliError> {
         found.build.add_step(build_line(folder, script));
     } else if let Some(line) = framework.and_then(|framework| framework.build) {
         found.build.add_step(line.to_owned());
+        build_libraries_first(folder, &mut found);
     }
     if let Some(framework) = framework {
         found.environment.clone_from(&framework.environment);
@@ -132,6 +133,7 @@ fn examine(folder: &Path, procfile: &Procfile) -> Result<Candidate, CliError> {
         procfile.describe(&mut found);
     }
     apply_start(&start, &mut found);
+    build_libraries_first(folder, &mut found);
     if let Some(framework) = framework {
         keep_output(&package, framework, &mut found);
     }
@@ -154,6 +156,14 @@ fn examine(folder: &Path, procfile: &Procfile) -> Result<Candidate, CliError> {
         Evidence::Program
     };
     Ok(Candidate::new("node", evidence, found))
+}
+
+/// A workspace's packages need their builds also where the application has no script to build itself.
+fn build_libraries_first(folder: &Path, found: &mut Recognised) {
+    let mut steps = library_steps(folder);
+    steps.retain(|step| !found.build.steps.iter().any(|line| line.contains(step.as_str())));
+    steps.append(&mut found.build.steps);
+    found.build.steps = steps;
 }
 
 fn uses_server_package(package: &Package<'_>) -> bool {
