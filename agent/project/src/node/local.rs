@@ -33,10 +33,37 @@ pub(super) fn install(installer: &Installer<'_>) -> Result<(), CliError> {
     if !is_current || run_scripts(installer).is_err() {
         paths::remove(&stamp)?;
         let mut command = installer.frozen(&installer.workspace.top.folder, true)?;
+        remove_stale_packages(installer)?;
         installer.run("installing Node packages for the build", &mut command)?;
         files::write(&stamp, fingerprint(installer)?.as_bytes())?;
     }
     generate_clients(installer)
+}
+
+/// Makes the next build install its packages again.
+pub(super) fn forget(installer: &Installer<'_>) -> Result<(), CliError> {
+    Ok(paths::remove(&stamp(installer)?)?)
+}
+
+/// Managers keep a package whose version fits, even if a script has changed it, or it is an old copy of a local folder.
+fn remove_stale_packages(installer: &Installer<'_>) -> Result<(), CliError> {
+    if scripts::for_machines(installer)?.is_empty() && inputs::copied_packages(installer)?.is_empty() {
+        return Ok(());
+    }
+    for member in &installer.workspace.members {
+        let modules = member.join(MODULES);
+        // A link may lead to packages that other projects share.
+        if modules.is_symlink() {
+            paths::remove(&modules)?;
+        }
+        // A folder is only emptied, since it may be a mount point.
+        for path in paths::entries(&modules)? {
+            if !path.ends_with(".cache") {
+                paths::remove(&path)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 fn run_scripts(installer: &Installer<'_>) -> Result<(), CliError> {
@@ -80,6 +107,12 @@ fn stamp(installer: &Installer<'_>) -> Result<PathBuf, CliError> {
 /// Sums up what should be installed and what is, so that `npm link` or a deleted folder is noticed.
 fn fingerprint(installer: &Installer<'_>) -> Result<String, CliError> {
     let mut key = inputs::key(installer)?;
+    // A static site has no stage that would show whether its scripts change packages.
+    for script in scripts::all(installer)? {
+        for file in script.named_files() {
+            key.add_file(&file);
+        }
+    }
     for name in RECORDS {
         key.add_file(&installer.workspace.top.folder.join(name));
     }

@@ -123,6 +123,10 @@ pub(crate) fn install(
     warnings.extend(native::check(context.machines, &selection, &tree)?);
     warnings.extend(commands.manager_warning(&tree));
     warnings.extend(local::change_warning(&stage, &selection)?);
+    if stage.is_changed() {
+        // The same scripts have changed the build's packages.
+        local::forget(&installer)?;
+    }
     Ok(warnings)
 }
 

@@ -2,6 +2,8 @@
 //!
 //! They read the source, as `prisma generate` does. So they run at every deployment, also when nothing is installed.
 
+use std::path::PathBuf;
+
 use groundswell_terminal::failure::CliError;
 
 use super::inputs;
@@ -27,6 +29,20 @@ pub(super) struct Script<'a> {
     pub package: &'a Package,
     pub event: &'static str,
     pub line: String,
+}
+
+impl Script<'_> {
+    /// Returns whether it is known to give the same on packages that it has changed before. The cache's key has the patches.
+    pub(super) fn is_repeatable(&self) -> bool {
+        let mut steps = self.line.split("&&").map(|step| step.trim().trim_start_matches("npx "));
+        steps.all(|step| step == "patch-package" || step == PRISMA)
+    }
+
+    /// Returns the files that its line names, such as the program that it runs.
+    pub(super) fn named_files(&self) -> Vec<PathBuf> {
+        let words = self.line.split([' ', '=', '<', ';', '&', '"', '\'']);
+        words.map(|word| self.package.folder.join(word)).filter(|path| path.is_file()).collect()
+    }
 }
 
 /// Returns the scripts in the order in which they run.

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::installer::{Installer, SELF_CONTAINED};
 use super::package::{MANIFEST, Package, REQUIRED};
+use super::scripts::Script;
 use super::workspace::local_path;
 use super::{MODULES, inputs, native, paths, scripts};
 use crate::cache;
@@ -22,6 +23,8 @@ use crate::files;
 const COPY: &str = "workspace";
 /// The file beside it that lists the packages from before any script of the project.
 const INSTALLED: &str = "installed";
+/// The file beside it that says that scripts may have changed the packages.
+const CHANGED: &str = "changed";
 /// Where the packages of `add` are installed, so that they change nothing that is locked.
 const ADDED: &str = "node_modules/.added";
 /// A script runs under this name, so that the manager runs no other before or after it.
@@ -71,8 +74,17 @@ impl<'a> Stage<'a> {
             Self::at(entry, installer, origin)?.install(entry, machine, with_development)
         })?;
         let mut stage = Self::at(&entry, installer, origin)?;
+        if stage.is_changed() {
+            stage.discard()?;
+            return Self::open(installer, origin, machine, needs_tools);
+        }
         stage.is_new = is_new;
         Ok(stage)
+    }
+
+    /// Returns whether scripts have changed the packages. Their next versions must not start from those changes.
+    pub(super) fn is_changed(&self) -> bool {
+        self.base.with_file_name(CHANGED).exists()
     }
 
     /// Removes the stage from the cache. It is moved away first, so that an interruption leaves no half of it.
@@ -247,6 +259,22 @@ impl<'a> Stage<'a> {
         }
         self.remove_source(&self.base)?;
         self.copy_workspace()?;
+        if scripts.iter().all(Script::is_repeatable) {
+            return self.run_each(scripts);
+        }
+
+        // The mark comes first, so that it outlasts a script that is interrupted.
+        let mark = self.base.with_file_name(CHANGED);
+        files::write(&mark, b"")?;
+        let before = self.package_times()?;
+        let written = self.run_each(scripts)?;
+        if self.package_times()? == before {
+            paths::remove(&mark)?;
+        }
+        Ok(written)
+    }
+
+    fn run_each(&self, scripts: Vec<Script<'_>>) -> Result<Vec<PathBuf>, CliError> {
         let before = self.source_times()?;
 
         let context = self.installer.context;
@@ -298,15 +326,32 @@ impl<'a> Stage<'a> {
     }
 
     fn source_times(&self) -> Result<BTreeMap<PathBuf, SystemTime>, Problem> {
-        let mut times = BTreeMap::new();
-        for path in paths::files_below(&self.base, &|path| self.is_installed(path) || path.ends_with(".git"))?
-        {
-            let time = path.symlink_metadata().and_then(|metadata| metadata.modified());
-            let time = time.map_err(|error| Problem::reading(&path, &error))?;
-            times.insert(path, time);
-        }
-        Ok(times)
+        times_of(paths::files_below(&self.base, &|path| self.is_installed(path) || path.ends_with(".git"))?)
     }
+
+    fn package_times(&self) -> Result<BTreeMap<PathBuf, SystemTime>, Problem> {
+        let mut found = paths::files_below(&self.base, &is_generated)?;
+        found.retain(|path| !self.is_source(path));
+        times_of(found)
+    }
+}
+
+/// Returns whether `path` is a place among the packages where tools keep their caches, downloads and clients.
+fn is_generated(path: &Path) -> bool {
+    let is_among_packages = path.parent().is_some_and(|folder| folder.ends_with(MODULES));
+    let holds_packages = [".pnpm", ".bun", ".store", ADDED].iter().any(|name| path.ends_with(name));
+    let is_prisma = path.ends_with("prisma") || path.ends_with("@prisma");
+    is_among_packages && !holds_packages && (paths::is_hidden(path) || is_prisma)
+}
+
+fn times_of(files: Vec<PathBuf>) -> Result<BTreeMap<PathBuf, SystemTime>, Problem> {
+    let mut times = BTreeMap::new();
+    for path in files {
+        let time = path.symlink_metadata().and_then(|metadata| metadata.modified());
+        let time = time.map_err(|error| Problem::reading(&path, &error))?;
+        times.insert(path, time);
+    }
+    Ok(times)
 }
 
 impl Drop for Stage<'_> {

@@ -234,3 +234,39 @@ fn native_node_code_is_the_machines_or_refused() {
     shell(&fixture.web(), "put own/build/Release/addon.node other");
     assert!(fixture.deploy("").unwrap_err().why.contains("native code"));
 }
+
+#[test]
+#[ignore = "needs package managers"]
+fn a_script_that_edits_a_package_never_sees_its_earlier_edit() {
+    for install in ["npm install --no-audit", "yarn install"] {
+        let fixture = Fixture::new(
+            r#"cd web; pack dep 1; put word early
+            put fix.sh 'sed -i "s/dep 1/$(cat word)/" node_modules/dep/index.js'
+            put package.json '{"dependencies":{"dep":"file:./dep-1.tgz"},"scripts":{"postinstall":"sh fix.sh"}}'"#,
+        );
+        shell(&fixture.web(), install);
+        for word in ["first", "second"] {
+            shell(&fixture.web(), &format!("put word {word}"));
+            let tree = fixture.deploy("build.command = 'node node_modules/dep > built'").unwrap();
+            assert_eq!(
+                shell(&tree, "cat built; node node_modules/dep"),
+                format!("{word}\n{word}\n"),
+                "{install}"
+            );
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs package managers"]
+fn a_build_gets_todays_copy_of_a_local_package() {
+    let fixture = Fixture::new(
+        r#"cd web; put lib/package.json '{"name":"lib","version":"1.0.0"}'; put lib/word early
+        put package.json '{"dependencies":{"lib":"file:./lib"}}'; yarn install"#,
+    );
+    for word in ["first", "second"] {
+        shell(&fixture.web(), &format!("put lib/word {word}"));
+        let tree = fixture.deploy("build.command = 'cp node_modules/lib/word built'").unwrap();
+        assert_eq!(shell(&tree, "cat built").trim(), word);
+    }
+}
