@@ -237,3 +237,13 @@ fn a_wheel_that_is_built_again_under_its_name_is_installed_again() {
     project.install(Some("aarch64"), &[]).unwrap();
     assert_eq!(fs::read_to_string(project.folder.join("site/base.py")).unwrap(), "def main(): return 2");
 }
+
+#[test]
+fn packages_are_chosen_for_an_early_patch_level_unless_the_project_excludes_it() {
+    for (range, patch) in [(">=3.8", 2), (">=3.11.4", 4), ("==3.11.0", 0)] {
+        let project = Project::new();
+        project.write("pyproject.toml", &PROJECT.replace(">=3.8", range));
+        let wishes = Wishes::read(&Listing::find(&project.folder).unwrap()).unwrap();
+        assert_eq!(wishes.complete(3, 11), [3, 11, patch], "{range}");
+    }
+}

@@ -12,7 +12,9 @@ use crate::UNBUILT;
 /// The major, minor and patch numbers.
 pub(super) type Version = [u32; 3];
 
-/// Machines do not report their patch level. Packages ask for "at least", so a high one stands in for it.
+/// Machines do not report their patch level. A low one stands in, since an older Python needs more packages: `redis`
+/// needs `async-timeout` before 3.11.3. Debian has 3.9.2 and 3.11.2, and some packages exclude the two before.
+const PATCH_ASSUMED: u32 = 2;
 const PATCH_MAX: u32 = 99;
 
 /// What a file says about the version of Python.
@@ -102,8 +104,9 @@ impl Wishes {
     /// Completes a machine's version with a patch level that the project allows. Poetry makes the project's range a
     /// condition of each package, so none would be installed for any other.
     pub(super) fn complete(&self, major: u32, minor: u32) -> Version {
-        let patch = (0..=PATCH_MAX).rev().find(|patch| self.allow([major, minor, *patch]));
-        [major, minor, patch.unwrap_or(PATCH_MAX)]
+        let mut patches = (PATCH_ASSUMED..=PATCH_MAX).chain(0..PATCH_ASSUMED);
+        let patch = patches.find(|patch| self.allow([major, minor, *patch]));
+        [major, minor, patch.unwrap_or(PATCH_ASSUMED)]
     }
 
     /// Refuses a machine's version that the project excludes, and returns warnings if it only prefers another.
