@@ -10,6 +10,26 @@ use crate::fleet::Release;
 use crate::machine::Machine;
 use crate::scenario::Group;
 
+/// Where a release stands among those of its component. Finding that out visits every machine, so it is done once for all.
+pub(super) struct Standing<'a> {
+    done: Vec<&'a Release>,
+    /// Whether it still matters to a machine of the fleet, or to one that joins with labels that nobody has.
+    is_kept: bool,
+}
+
+/// Which of a component's `done` releases a machine with these labels should run.
+fn target_of<'a>(done: &[&'a Release], labels: &Group) -> Option<&'a Release> {
+    done.iter()
+        .copied()
+        .filter(|release| labels.is_in(&release.spec.select))
+        .max_by_key(|release| release.order)
+}
+
+fn is_passed_over(release: &Release, done: &[&Release], labels: &Group) -> bool {
+    !labels.is_in(&release.spec.select)
+        || target_of(done, labels).is_some_and(|target| target.order > release.order)
+}
+
 impl World {
     /// Whether some release of the same component is not for everybody.
     pub(super) fn has_audiences(&self, release: &Release) -> bool {
@@ -20,33 +40,25 @@ impl World {
         self.releases.iter().filter(|other| other.spec.component == release.spec.component)
     }
 
-    /// What a machine with these labels should run of the release's component.
-    fn target_of<'a>(&'a self, release: &'a Release, labels: &Group) -> Option<&'a Release> {
+    pub(super) fn standing_of<'a>(&'a self, release: &'a Release) -> Standing<'a> {
         let installed = self.installed();
-        let is_done = |one: &&Release| {
-            self.known_ending(one) == Some(Ending::Done)
-                || installed.iter().any(|first| first.rollout == one.rollout)
+        let is_done = |other: &&Release| {
+            self.known_ending(other) == Some(Ending::Done)
+                || installed.iter().any(|first| first.rollout == other.rollout)
         };
-        let own = self.of_component(release).filter(|one| labels.is_in(&one.spec.select));
-        own.filter(is_done).max_by_key(|one| one.order)
-    }
-
-    fn is_passed_over(&self, release: &Release, labels: &Group) -> bool {
-        !labels.is_in(&release.spec.select)
-            || self.target_of(release, labels).is_some_and(|target| target.order > release.order)
+        let done: Vec<&Release> = self.of_component(release).filter(is_done).collect();
+        let [zone, ring, class] = ["new"; 3].map(str::to_owned);
+        let newcomer = Group { zone, ring, class, ..Group::default_for(0) };
+        let is_kept =
+            self.fleet.labels.iter().chain([&newcomer]).any(|labels| !is_passed_over(release, &done, labels));
+        Standing { done, is_kept }
     }
 
     /// Whether later releases are done for all its members.
     pub(super) fn has_lost_its_members(&self, release: &Release) -> bool {
+        let done = self.standing_of(release).done;
         let mut members = release.roster.members.iter().filter_map(|node| self.fleet.index_of(*node));
-        members.all(|member| self.is_passed_over(release, &self.fleet.labels[member as usize]))
-    }
-
-    /// Whether it still matters to a machine of the fleet, or to one that joins with labels that nobody has.
-    fn is_kept(&self, release: &Release) -> bool {
-        let [zone, ring, class] = ["new"; 3].map(str::to_owned);
-        let newcomer = Group { zone, ring, class, ..Group::default_for(0) };
-        self.fleet.labels.iter().chain([&newcomer]).any(|labels| !self.is_passed_over(release, labels))
+        members.all(|member| is_passed_over(release, &done, &self.fleet.labels[member as usize]))
     }
 
     pub(super) fn is_settled_with_audiences(
@@ -54,14 +66,15 @@ impl World {
         machine: &Machine,
         release: &Release,
         ending: Ending,
+        standing: &Standing<'_>,
     ) -> bool {
         let knows = self.endings.get(&(machine.index, release.rollout)) == Some(&ending)
             && (ending != Ending::Done || machine.progress(release.rollout).is_some());
-        let must_know = ending != Ending::Superseded && self.is_kept(release);
+        let must_know = ending != Ending::Superseded && standing.is_kept;
         let runs = active(machine, release);
         let stage = |of: &Release| machine.progress(of.rollout).map(|progress| progress.stage);
         let labels = &self.fleet.labels[machine.index as usize];
-        let is_right = match self.target_of(release, labels) {
+        let is_right = match target_of(&standing.done, labels) {
             // Another release's own check covers the rest.
             _ if !labels.is_in(&release.spec.select) => true,
             Some(target) => {

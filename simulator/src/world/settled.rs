@@ -128,13 +128,13 @@ impl World {
     /// Machines whose state does not match this ending.
     fn unsettled_for<'a>(&'a self, release: &'a Release, ending: Ending) -> impl Iterator<Item = u32> + 'a {
         let wanted = self.expected(release, ending);
-        let has_audiences = self.has_audiences(release);
+        let standing = self.has_audiences(release).then(|| self.standing_of(release));
         self.machines
             .iter()
             .filter(|machine| !machine.awaits_power_on && self.must_settle(machine.index))
             .filter(move |machine| {
-                if has_audiences {
-                    return !self.is_settled_with_audiences(machine, release, ending);
+                if let Some(standing) = &standing {
+                    return !self.is_settled_with_audiences(machine, release, ending, standing);
                 }
                 let knows = self.endings.get(&(machine.index, release.rollout)) == Some(&ending);
                 !machine.is_on()
