@@ -269,10 +269,11 @@ pub fn allowed(roster: &Roster, derived: &Derived, tally: &Tally, blockers: &Gat
     }
     // Until a machine is good, more are opened only to replace others, and a comparison cannot do without them.
     let only_replaces = roster.compared_good(tally) == 0 && derived.open > 0;
-    match blockers.numbers.filter(|_| open <= count && !only_replaces) {
-        Some(hold) => closed(hold),
-        None => Allowed { open, hold: Hold::None },
+    let needs_numbers = open <= count && !only_replaces;
+    if needs_numbers && let Some(hold) = blockers.numbers {
+        return closed(hold);
     }
+    Allowed { open, hold: Hold::None }
 }
 
 fn reason_to_wait(roster: &Roster, derived: &Derived, tally: &Tally, blockers: &GateBlockers) -> Hold {
