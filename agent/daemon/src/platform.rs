@@ -31,6 +31,7 @@ pub(crate) async fn find() -> Platform {
         processor: rustix::system::uname().machine().to_string_lossy().into_owned(),
         name: Some(platforms::own()),
         glibc: glibc.and_then(|version| version.split('.').nth(1)?.parse().ok()),
+        python_patch: python.as_deref().and_then(|version| version.split('.').nth(2)?.parse().ok()),
         python: python.map(|version| version.split('.').take(2).collect::<Vec<_>>().join(".")),
         node,
     };

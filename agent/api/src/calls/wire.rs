@@ -101,6 +101,8 @@ pub struct Platform {
     pub glibc: Option<u32>,
     /// The version of `python3`, such as "3.11".
     pub python: Option<String>,
+    /// The third number of that version. Agents up to 0.3.0 do not report it.
+    pub python_patch: Option<u32>,
     /// The version of Node.js, such as "20.11.1".
     pub node: Option<String>,
 }

@@ -27,8 +27,8 @@ impl Target {
         Self { python: python.version, machine: None }
     }
 
-    /// Returns the kinds of machine by the name of their packages' folder. Of those that differ only in their glibc, the
-    /// oldest counts.
+    /// Returns the kinds of machine by the name of their packages' folder. Of those that differ only in their glibc or
+    /// in Python's patch level, the oldest counts.
     pub(super) fn of_machines(
         platforms: &[Platform],
         wishes: &Wishes,
@@ -36,14 +36,19 @@ impl Target {
         let mut oldest_first: Vec<&Platform> = platforms.iter().collect();
         oldest_first.sort_by_key(|platform| platform.glibc);
         let mut kinds = BTreeMap::new();
-        for Platform { processor, glibc, python, .. } in oldest_first {
+        for Platform { processor, glibc, python, python_patch, .. } in oldest_first {
             let [major, minor, ..] = numbers(python.as_deref().unwrap_or_default())[..] else {
                 return Err(missing_on_machines("python3"));
             };
             let libc = if glibc.is_some() { "glibc" } else { "musl" };
             let machine = Machine { processor: processor.clone(), glibc: *glibc };
-            let target = Self { python: wishes.complete(major, minor), machine: Some(machine) };
-            kinds.entry(format!("{major}.{minor}-{processor}-{libc}")).or_insert(target);
+            let python = match *python_patch {
+                Some(patch) => [major, minor, patch],
+                None => wishes.complete(major, minor),
+            };
+            let folder = format!("{major}.{minor}-{processor}-{libc}");
+            let kind = kinds.entry(folder).or_insert(Self { python, machine: Some(machine) });
+            kind.python = kind.python.min(python);
         }
         Ok(kinds)
     }
@@ -93,5 +98,27 @@ impl Target {
         let mut options = vec![format!("--python-version={}", self.full_version())];
         options.extend(systems.iter().map(|system| format!("--platform={system}_{processor}")));
         options
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn chosen_for(patches: &[Option<u32>]) -> Vec<Version> {
+        let machine = |patch: &Option<u32>| Platform {
+            python: Some("3.11".into()),
+            python_patch: *patch,
+            ..Platform::default()
+        };
+        let platforms: Vec<Platform> = patches.iter().map(machine).collect();
+        let kinds = Target::of_machines(&platforms, &Wishes::default()).unwrap();
+        kinds.values().map(|target| target.python).collect()
+    }
+
+    #[test]
+    fn packages_are_chosen_for_the_lowest_patch_level_of_the_machines() {
+        assert_eq!(chosen_for(&[Some(9), Some(7)]), [[3, 11, 7]]);
+        assert_eq!(chosen_for(&[Some(9), None]), [[3, 11, 2]]);
     }
 }

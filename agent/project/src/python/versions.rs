@@ -12,7 +12,7 @@ use crate::UNBUILT;
 /// The major, minor and patch numbers.
 pub(super) type Version = [u32; 3];
 
-/// Machines do not report their patch level. A low one stands in, since an older Python needs more packages: `redis`
+/// Agents up to 0.3.0 report no patch level. A low one stands in, since an older Python needs more packages: `redis`
 /// needs `async-timeout` before 3.11.3. Debian has 3.9.2 and 3.11.2, and some packages exclude the two before.
 const PATCH_ASSUMED: u32 = 2;
 const PATCH_MAX: u32 = 99;
@@ -124,8 +124,8 @@ impl Wish {
         is_in_range(version, &self.range) == Some(true)
     }
 
-    fn mismatch(&self, [major, minor, _]: Version) -> String {
-        format!("{} asks for Python {}, and a machine has {major}.{minor}", self.file, self.range)
+    fn mismatch(&self, [major, minor, patch]: Version) -> String {
+        format!("{} asks for Python {}, and a machine has {major}.{minor}.{patch}", self.file, self.range)
     }
 
     fn ways_out(&self) -> String {
