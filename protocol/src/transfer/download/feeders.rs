@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::peer::PeerState;
+use super::peer::{Peer, PeerState};
 use super::{ABSENT_PAUSE, Download};
 use crate::identity::NodeId;
 use crate::time::{Span, Time};
@@ -24,7 +24,19 @@ pub(super) struct Feeding {
     tree: Arc<SiteTree>,
     /// Until then the feeders are assumed to take part.
     assumed_until: Time,
+    /// Until then so is one whose answer is outstanding. Without an end, each chunk would wait for a dead feeder.
+    awaited_until: Time,
     fed_at: Time,
+}
+
+impl Feeding {
+    fn takes_part(&self, now: Time, feeder: &Peer) -> bool {
+        match feeder.state {
+            PeerState::Ready => true,
+            PeerState::Absent(_) => false,
+            PeerState::Asked | PeerState::Backoff(_) => feeder.failures == 0 && now < self.awaited_until,
+        }
+    }
 }
 
 impl Download {
@@ -39,7 +51,8 @@ impl Download {
         // Once it goes outside it asks no coordinator, but still leaves out what its peers in the site have.
         self.leases = Leases::default();
         let assumed_until = (wanted_at + BEGIN_WAIT).max(now + ANSWER_WAIT);
-        self.feeding = Some(Feeding { tree: Arc::clone(tree), assumed_until, fed_at: now });
+        let awaited_until = wanted_at + tree.patience();
+        self.feeding = Some(Feeding { tree: Arc::clone(tree), assumed_until, awaited_until, fed_at: now });
         self
     }
 
@@ -56,7 +69,7 @@ impl Download {
         if now >= feeding.fed_at + feeding.tree.patience() {
             return false;
         }
-        let takes_part = |id: &NodeId| self.peers.get(id).is_some_and(|peer| peer.state == PeerState::Ready);
+        let takes_part = |id: &NodeId| self.peers.get(id).is_some_and(|peer| feeding.takes_part(now, peer));
         now < feeding.assumed_until || feeding.tree.feeders().iter().any(takes_part)
     }
 
@@ -82,16 +95,24 @@ mod tests {
     const FEEDER: NodeId = PublicKey([1; 32]);
     const OUTSIDER: NodeId = PublicKey([99; 32]);
 
-    /// The fifth of its site, which has just got this answer from a feeder.
-    fn behind_front(answer: Answer) -> Download {
+    /// The fifth of its site, which has wanted the blob from the start and asks a feeder for it only now.
+    fn begun_at(now: Time) -> Download {
         let order: Vec<NodeId> = (1..=5).map(|number| PublicKey([number; 32])).collect();
         let tree = Arc::new(SiteTree::new(order[4], &order, order.iter().copied().collect()).unwrap());
         let download = Download::new(order[4], BLOB, 9, PieceSet::none(1), None, 1);
-        let mut download = download.with_site_tree(Time(0), Time(0), &tree);
+        let mut download = download.with_site_tree(now, Time(0), &tree);
         let mut out = Vec::new();
         for peer in [OUTSIDER, FEEDER] {
-            download.handle(Time(0), DownloadEvent::PeerFound { peer, hinted: true }, &mut out);
+            download.handle(now, DownloadEvent::PeerFound { peer, hinted: true }, &mut out);
         }
+        assert!(!out.iter().any(|action| matches!(action, Action::Send { peer: OUTSIDER, .. })));
+        download
+    }
+
+    /// The same machine, which has just got this answer from the feeder.
+    fn behind_front(answer: Answer) -> Download {
+        let mut download = begun_at(Time(0));
+        let mut out = Vec::new();
         download.handle(Time(0), DownloadEvent::Answered { peer: FEEDER, answer }, &mut out);
         assert!(!out.iter().any(|action| matches!(action, Action::Send { peer: OUTSIDER, .. })));
         download
@@ -120,6 +141,13 @@ mod tests {
         assert_eq!(ShortageWatch::new(Span(0)).check(Time(0), &download), None);
         download.set_fed_at(Time(20_000));
         assert_eq!(asks_at(&mut download, OUTSIDER).0 / 1_000, 50);
+    }
+
+    #[test]
+    fn a_feeder_that_is_slow_to_answer_is_awaited_but_not_for_every_chunk() {
+        let asked_at = asks_at(&mut begun_at(Time(10_000)), OUTSIDER);
+        assert!((Time(15_000)..Time(21_000)).contains(&asked_at), "{asked_at:?}");
+        assert!(asks_at(&mut begun_at(Time(40_000)), OUTSIDER) < Time(41_000));
     }
 
     #[test]
