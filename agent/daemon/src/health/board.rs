@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use groundswell_api::causes::USES_MAX;
 use groundswell_api::reports::{FleetHealth, MachineReport, Trouble, Troubles, Unanswered};
 use groundswell_protocol::bounds::COMPONENTS_MAX;
 use groundswell_protocol::identity::NodeId;
@@ -86,6 +87,8 @@ fn sanitise(mut troubles: Vec<Trouble>, ahead_ms: i64, most: usize) -> Vec<Troub
     troubles.shrink_to_fit();
     for trouble in &mut troubles {
         shorten(&mut trouble.why);
+        trouble.uses.truncate(USES_MAX);
+        trouble.uses.shrink_to_fit();
         correct(&mut trouble.since_unix_ms);
         for change in trouble.change.iter_mut().chain(&mut trouble.later_change) {
             shorten(&mut change.what);
@@ -294,6 +297,8 @@ mod tests {
             why: "é".repeat(9_000),
             change: None,
             later_change: None,
+            obstacle: None,
+            uses: Vec::new(),
         };
         Troubles { unix_ms, all: nodes.iter().map(trouble).collect() }
     }

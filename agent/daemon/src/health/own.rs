@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use groundswell_api::components::HistoryEntry;
+use groundswell_api::causes::Obstacle;
+use groundswell_api::components::{ComponentState, HistoryEntry};
 use groundswell_api::reports::{Change, Trouble, TroubleKind};
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::names::ComponentName;
@@ -92,6 +93,8 @@ impl Watched {
             why: String::new(),
             change: earlier.into_iter().max_by_key(|change| change.unix_ms),
             later_change: None,
+            obstacle: None,
+            uses: Vec::new(),
         };
         Self { trouble, first_seen_s: observation.running_s, counts: false }
     }
@@ -100,9 +103,29 @@ impl Watched {
         let mut later = suspect_changes(&symptom, observation);
         later.retain(|change| change.unix_ms > self.trouble.since_unix_ms);
         self.trouble.later_change = later.into_iter().max_by_key(|change| (change.is_switch, change.unix_ms));
+        self.trouble.obstacle = find_obstacle(&symptom, observation, self.trouble.obstacle);
+        if let Some(affected) = affected_component(&symptom, observation) {
+            self.trouble.uses.clone_from(&affected.traits.uses);
+        }
         self.trouble.kind = symptom.kind;
         self.trouble.why = symptom.why;
         self.counts |= observation.running_s >= self.first_seen_s + symptom.patience_s;
+    }
+}
+
+fn find_obstacle(symptom: &Symptom, observation: &Observation, before: Option<Obstacle>) -> Option<Obstacle> {
+    if symptom.kind == TroubleKind::Behind {
+        let component = symptom.component.as_ref()?;
+        let lacking = observation.behind.iter().find(|lacking| lacking.component == *component)?;
+        return Obstacle::of_lag(lacking.reason);
+    }
+
+    let affected = affected_component(symptom, observation)?;
+    match affected.view.state {
+        ComponentState::Waiting if affected.view.note.is_some() => Some(Obstacle::CannotRun),
+        // In a crash loop it runs for a moment now and then.
+        ComponentState::Running if healing_began(affected, observation.unix_ms).is_some() => before,
+        _ => None,
     }
 }
 
@@ -192,7 +215,6 @@ fn changes(observed: &ObservedComponent) -> Vec<Change> {
 #[cfg(test)]
 mod tests {
 
-    use groundswell_api::components::ComponentState;
     use groundswell_api::maintenance::MaintenanceView;
     use groundswell_api::reports::Traits;
     use groundswell_protocol::facts::health::Health;
@@ -271,6 +293,7 @@ mod tests {
             own.troubles().len()
         });
         assert_eq!(counts, [0, 0, 1]);
+        assert_eq!(own.troubles()[0].obstacle, Some(Obstacle::CannotRun));
         let installed = &mut look.components[0].status.installed;
         installed.trial.clone_from(&installed.active);
         let mut fresh = OwnHealth::default();

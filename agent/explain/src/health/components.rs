@@ -22,6 +22,7 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_units::formatting::{count, truncated_list};
 use serde::Serialize;
 
+use super::addresses::{self, ServiceAddress};
 use super::operation::{Operation, Verb};
 use crate::member_health::MemberHealth;
 use crate::{Severity, Wording};
@@ -282,6 +283,12 @@ impl<'a> StatusIndex<'a> {
 #[derive(Clone, Debug, Serialize)]
 pub struct Row {
     pub component: ComponentName,
+    /// The application of which it is a further process.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub application: Option<ComponentName>,
+    /// Where one of its machines serves it: a ready one, if there is any.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<ServiceAddress>,
     /// The ring, which is empty for machines without one, and for replicas that may be in any.
     pub environment: String,
     /// The versions with the number of their machines, the commonest first.
@@ -314,7 +321,8 @@ pub fn environment_of<'a>(agent: &'a AgentStatus, installation: &Installation<'a
     matching.next_back().map_or(&installation.member.enrolment.ring, environment_of_group)
 }
 
-/// Sums up each component in each environment. The rows that lack ready machines come first.
+/// Sums up each component in each environment. An application's processes stand together, and those
+/// applications come first that lack ready machines.
 pub fn rows(agent: &AgentStatus, installations: &[Installation<'_>]) -> Vec<Row> {
     let mut sources = BTreeMap::<_, RowSource<'_>>::new();
     for installation in installations {
@@ -330,7 +338,10 @@ pub fn rows(agent: &AgentStatus, installations: &[Installation<'_>]) -> Vec<Row>
     for ((component, environment), source) in sources {
         rows.push(source.sum_up(agent, component, environment));
     }
-    rows.sort_by_key(Row::is_well);
+
+    let group = |row: &Row| (row.application_name().clone(), row.environment.clone());
+    let unwell: BTreeSet<_> = rows.iter().filter(|row| !row.is_well()).map(group).collect();
+    rows.sort_by_cached_key(|row| (!unwell.contains(&group(row)), group(row)));
     rows
 }
 
@@ -358,6 +369,8 @@ impl RowSource<'_> {
         };
         Row {
             component: component.clone(),
+            application: reports.iter().find_map(|report| report.traits.application.clone()),
+            addresses: self.addresses(agent),
             environment: environment.to_owned(),
             versions: self.versions(),
             ready: ready + self.unreported_ready_replicas(agent),
@@ -368,6 +381,16 @@ impl RowSource<'_> {
             figures: Figures::total(reports.iter().map(|report| report.figures)),
             recent: Figures::total_series(&series),
         }
+    }
+
+    fn addresses(&self, agent: &AgentStatus) -> Vec<ServiceAddress> {
+        let with_ports = self
+            .installations
+            .iter()
+            .filter(|installation| installation.report.is_some_and(|report| !report.traits.ports.is_empty()));
+        let best = with_ports
+            .max_by_key(|installation| (installation.standing, installation.node() == agent.node.node));
+        best.map(|installation| addresses::of(agent, installation)).unwrap_or_default()
     }
 
     fn versions(&self) -> Vec<(String, usize)> {
@@ -407,6 +430,11 @@ impl RowSource<'_> {
 }
 
 impl Row {
+    /// Returns the name of its application, which for a main process is its own.
+    pub fn application_name(&self) -> &ComponentName {
+        self.application.as_ref().unwrap_or(&self.component)
+    }
+
     pub fn severity(&self) -> Severity {
         if self.wanted == 0 {
             Severity::Plain

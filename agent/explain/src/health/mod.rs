@@ -4,14 +4,18 @@
 //! |---|---|
 //! | [`attention`] | what is wrong, where, since when, and what may mend it |
 //! | [`components`] | what runs where, and a row for each component and environment |
+//! | [`addresses`] | where clients reach it |
+//! | [`last_lines`] | which of a program's output goes with a trouble |
 //! | [`operation`] | the commands that mend something |
 //! | [`effects`] | what each of those will do |
 //! | [`resources`] | a machine's processor, memory, disks and clock |
 //! | [`silences`] | what nobody is told of for a time |
 
+pub mod addresses;
 pub mod attention;
 pub mod components;
 pub mod effects;
+pub mod last_lines;
 pub mod operation;
 pub mod resources;
 #[cfg(any(test, feature = "testing"))]

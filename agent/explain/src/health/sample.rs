@@ -48,6 +48,40 @@ pub fn fail(agent: &mut AgentStatus, index: usize) {
         since_unix_ms: NOW_MS - 60_000 + index as u64,
         why: "it fails".to_owned(),
         later_change: None,
+        obstacle: None,
+        uses: Vec::new(),
         change: serde_json::from_value(change).unwrap(),
     });
+}
+
+/// Gives every machine a further component, which is ready.
+pub fn add_component(agent: &mut AgentStatus, name: &str) {
+    for machine in &mut agent.health.reports {
+        let mut report = machine.components[0].clone();
+        report.component = ComponentName::new(name).unwrap();
+        report.health = Some(Health::Healthy);
+        machine.components.push(report);
+    }
+}
+
+/// Makes a component unhealthy on one machine, later than all before. It uses the components `uses`.
+pub fn add_trouble(agent: &mut AgentStatus, index: usize, name: &str, uses: &[&str]) {
+    let trouble = json!({
+        "node": agent.health.reports[index].node, "kind": "unhealthy", "component": name, "why": "it fails",
+        "since_unix_ms": NOW_MS - 60_000 + agent.health.troubles.len() as u64, "uses": uses,
+    });
+    agent.health.troubles.push(serde_json::from_value(trouble).unwrap());
+}
+
+/// Returns 100 machines, of which all but the last report `web` as ready.
+pub fn large_fleet() -> AgentStatus {
+    let mut agent = fleet();
+    agent.node = sample::large_status(100, vec![sample::rollout("web", 1)]);
+    let mut report = agent.health.reports[0].clone();
+    agent.health.reports.clear();
+    for number in 0..99 {
+        report.node = sample::node(number);
+        agent.health.reports.push(report.clone());
+    }
+    agent
 }

@@ -1,7 +1,8 @@
 //! What needs attention in a sample fleet, and what is offered for it.
 
+use groundswell_api::causes::Obstacle;
 use groundswell_api::messages::AgentStatus;
-use groundswell_api::reports::Unanswered;
+use groundswell_api::reports::{TroubleKind, Unanswered};
 use groundswell_protocol::facts::BeaconInstalled;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::node::record::Ending;
@@ -13,8 +14,9 @@ use super::attention::{Item, find};
 use super::components::{coverage, installations, rows, sparkline};
 use super::effects::of_restart;
 use super::operation::{Operation, Verb};
-use super::sample::{NOW_MS, fail, fleet};
+use super::sample::{NOW_MS, add_component, add_trouble, fail, fleet, large_fleet};
 use crate::Wording;
+use crate::model::FleetModel;
 
 fn wording(agent: &AgentStatus) -> Wording {
     Wording { names: Wording::of(&agent.node).names, ..Wording::sample() }
@@ -147,19 +149,6 @@ fn a_conflict_needs_attention_until_the_next_release() {
     assert!(attention(&agent).is_empty());
 }
 
-/// Returns 100 machines, of which all but the last report `web` as ready.
-fn large_fleet() -> AgentStatus {
-    let mut agent = fleet();
-    agent.node = sample::large_status(100, vec![sample::rollout("web", 1)]);
-    let mut report = agent.health.reports[0].clone();
-    agent.health.reports.clear();
-    for number in 0..99 {
-        report.node = sample::node(number);
-        agent.health.reports.push(report.clone());
-    }
-    agent
-}
-
 #[test]
 fn a_machine_of_a_large_fleet_counts_without_a_report_or_a_beacon() {
     let mut agent = large_fleet();
@@ -194,4 +183,77 @@ fn a_status_for_readers_has_no_output_of_jobs_or_backup_hooks() {
     status.membership.copies.push(serde_json::from_value(copy).unwrap());
     status.remove_output();
     assert!(!format!("{status:?}").contains("customer-4711"));
+}
+
+/// Returns each item's component, with that of its cause.
+fn causes(agent: &AgentStatus) -> Vec<String> {
+    let describe = |item: Item| match item.cause {
+        Some(cause) => format!("{} by {cause}", item.component.unwrap()),
+        None => item.component.unwrap().to_string(),
+    };
+    attention(agent).into_iter().map(describe).collect()
+}
+
+#[test]
+fn a_cause_comes_first_and_components_that_use_each_other_leave_one_to_mend() {
+    let mut agent = fleet();
+    add_trouble(&mut agent, 1, "web", &["api", "web"]);
+    add_trouble(&mut agent, 1, "api", &["db"]);
+    add_trouble(&mut agent, 1, "db", &["web"]);
+    assert_eq!(causes(&agent), ["db", "api by db", "web by api"]);
+    assert_eq!(
+        attention(&agent)[2].suggestions(),
+        ["mend api first, which it uses", "swell logs web --machine m1"]
+    );
+
+    let wording = wording(&agent);
+    assert_eq!(FleetModel::new(&agent, &[], &wording).component("web").unwrap().attention.len(), 3);
+}
+
+#[test]
+fn a_database_on_other_machines_is_the_cause_only_if_it_is_down_in_that_environment() {
+    let mut agent = fleet();
+    add_component(&mut agent, "db");
+    agent.health.reports[0].components.pop();
+    agent.node.members[4].enrolment.ring = "staging".to_owned();
+    add_trouble(&mut agent, 0, "web", &["db"]);
+    for index in [4, 1, 2] {
+        add_trouble(&mut agent, index, "db", &[]);
+    }
+    assert_eq!(causes(&agent), ["web", "db", "db"]);
+    add_trouble(&mut agent, 3, "db", &[]);
+    assert_eq!(causes(&agent), ["db", "web by db", "db"]);
+}
+
+#[test]
+fn a_start_is_advised_after_a_failed_trial_and_not_after_a_refusal() {
+    let mut agent = fleet();
+    for index in [0, 1] {
+        add_trouble(&mut agent, index, "web", &[]);
+        agent.health.troubles[index].kind = TroubleKind::Behind;
+    }
+    agent.health.troubles[1].obstacle = Some(Obstacle::CannotInstall);
+    let [failed, refused] = &attention(&agent)[..] else { panic!("two items") };
+    assert_eq!(failed.suggestions()[0], "swell component start web --machine m0");
+    assert!(refused.remedies.is_empty() && refused.suggestions()[0].contains("agent.toml"));
+}
+
+#[test]
+fn an_application_has_its_processes_and_an_address() {
+    let mut agent = fleet();
+    add_component(&mut agent, "web-worker");
+    add_component(&mut agent, "web-db");
+    let components = &mut agent.health.reports[0].components;
+    components[1].traits.application = Some(components[0].component.clone());
+    let port = serde_json::json!({ "name": "http", "address": "[::]:8080", "opened_by": "agent" });
+    components[0].traits.ports.push(serde_json::from_value(port).unwrap());
+
+    let wording = wording(&agent);
+    let model = FleetModel::new(&agent, &[], &wording);
+    let order: Vec<_> = model.rows().iter().map(|row| row.component.as_str()).collect();
+    assert_eq!(order, ["web", "web-worker", "web-db"]);
+    assert_eq!(model.rows()[0].addresses[0].text, "http://m0:8080");
+    let processes =
+        ["web", "web-main", "web-worker"].map(|name| model.component(name).unwrap().sources().len());
+    assert_eq!(processes, [2, 1, 1]);
 }

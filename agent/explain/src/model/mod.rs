@@ -16,7 +16,7 @@ mod tests;
 pub mod waves;
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::{ComponentReport, MachineReport, TroubleKind};
@@ -25,9 +25,11 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{BehindStatus, Status};
 use groundswell_protocol::trust::census::Enrolment;
+use groundswell_release::definition::MAIN_PROCESS;
 
 use crate::health::attention::{self, Item};
 use crate::health::components::{self, Installation, Row, Standing};
+use crate::health::last_lines::Source;
 use crate::health::member;
 use crate::past::release_names;
 use crate::{Wording, behind};
@@ -45,15 +47,38 @@ pub struct FleetModel<'a> {
     rows: OnceCell<Vec<Row>>,
 }
 
-/// One component on all its machines.
+/// One component, or all processes of an application, on all machines.
 pub struct ComponentDetail<'a> {
+    /// Its troubles, and those that cause them.
     pub attention: Vec<&'a Item>,
     /// Its sums in each environment.
     pub rows: Vec<&'a Row>,
     /// Its installations, the worst first and then by the machine's name.
     pub installations: Vec<Installation<'a>>,
-    /// The first report among those, from which its settings and tasks are known.
+    /// The first report of the named component, from which its settings and tasks are known.
     pub report: Option<&'a ComponentReport>,
+}
+
+impl ComponentDetail<'_> {
+    pub fn has_several_processes(&self) -> bool {
+        self.rows.windows(2).any(|pair| pair[0].component != pair[1].component)
+    }
+
+    /// Returns the output of each process, on the machine where it fares worst.
+    pub fn sources(&self) -> Vec<Source> {
+        let mut running = self.installations.clone();
+        running.retain(|installation| installation.report.is_some_and(components::has_process));
+        running
+            .sort_by_key(|installation| (installation.component, installation.standing, installation.node()));
+        running.dedup_by_key(|installation| installation.component);
+
+        let mut sources = Vec::new();
+        for installation in running {
+            let component = installation.component.clone();
+            sources.push(Source { component, node: installation.node(), of_failed_version: false });
+        }
+        sources
+    }
 }
 
 /// One machine with all its components.
@@ -91,19 +116,47 @@ impl<'a> FleetModel<'a> {
         keys.map(|key| groups.remove(&key).unwrap_or_default()).collect()
     }
 
-    /// Returns `None` if the component is neither installed anywhere nor released.
+    /// An application's name means all its processes, and `APPLICATION-main` the main one alone. Returns `None` if the
+    /// component is neither installed anywhere nor released.
     pub fn component(&self, name: &str) -> Option<ComponentDetail<'_>> {
-        let rows: Vec<&Row> = self.rows().iter().filter(|row| row.component.as_str() == name).collect();
-        let is_released = self.agent.node.rollouts.iter().any(|rollout| rollout.component.as_str() == name);
-        if rows.is_empty() && !is_released {
-            return None;
+        if self.is_known(name) {
+            let rows = self.rows().iter().filter(|row| row.application_name().as_str() == name);
+            let processes: BTreeSet<&str> = rows.map(|row| row.component.as_str()).chain([name]).collect();
+            return Some(self.detail(name, &processes));
         }
+        if let Some((application, MAIN_PROCESS)) = name.rsplit_once('-')
+            && self.is_known(application)
+        {
+            return Some(self.detail(application, &BTreeSet::from([application])));
+        }
+        None
+    }
 
-        let attention =
-            self.attention.iter().filter(|item| item.concerns(name, &self.installations)).collect();
-        let installations = self.worst_first(|installation| installation.component.as_str() == name);
-        let report = installations.iter().find_map(|installation| installation.report);
-        Some(ComponentDetail { attention, rows, installations, report })
+    fn is_known(&self, name: &str) -> bool {
+        self.rows().iter().any(|row| row.component.as_str() == name)
+            || self.agent.node.rollouts.iter().any(|rollout| rollout.component.as_str() == name)
+    }
+
+    fn detail(&self, name: &str, processes: &BTreeSet<&str>) -> ComponentDetail<'_> {
+        let rows = self.rows().iter().filter(|row| processes.contains(row.component.as_str())).collect();
+        let installations =
+            self.worst_first(|installation| processes.contains(installation.component.as_str()));
+        let mut reports = installations.iter().filter_map(|installation| installation.report);
+        let report = reports.find(|report| report.component.as_str() == name);
+
+        // Causes stand before their effects, so going backwards finds whole chains.
+        let mut concerned: Vec<&str> = processes.iter().copied().collect();
+        let mut attention = Vec::new();
+        for item in self.attention.iter().rev() {
+            if concerned.iter().any(|component| item.concerns(component, &self.installations)) {
+                attention.push(item);
+                if let Some(cause) = &item.cause {
+                    concerned.push(cause.as_str());
+                }
+            }
+        }
+        attention.reverse();
+        ComponentDetail { attention, rows, installations, report }
     }
 
     pub fn machine(&self, node: NodeId) -> MachineDetail<'_> {

@@ -100,6 +100,8 @@ impl Fleet {
             why: String::new(),
             change: None,
             later_change: None,
+            obstacle: None,
+            uses: Vec::new(),
         };
         self.at(number).set_own(Vec::from_iter(is_ill.then_some(trouble)));
         sleep(Duration::from_secs(2)).await;

@@ -1,5 +1,6 @@
 //! What needs an operator: where, since when, why, after which change, and what may mend it.
 
+mod causes;
 mod remedies;
 mod survey;
 
@@ -42,9 +43,14 @@ pub struct Item {
     pub remedies: Vec<Operation>,
     /// What to do where no command of ours helps.
     pub advice: Option<String>,
-    /// Tasks that may help. A task may do anything, so they are offered and not recommended.
+    /// A component that it uses and that is down.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<ComponentName>,
     #[serde(skip)]
-    pub tasks: Vec<Operation>,
+    pub uses: Vec<ComponentName>,
+    /// What a menu offers without recommending it: tasks, which may do anything, and remedies that miss the cause.
+    #[serde(skip)]
+    pub offers: Vec<Operation>,
 }
 
 fn command_lines<S: serde::Serializer>(operations: &[Operation], serializer: S) -> Result<S::Ok, S::Error> {
@@ -67,7 +73,9 @@ impl Item {
             rollout: None,
             remedies: Vec::new(),
             advice: None,
-            tasks: Vec::new(),
+            cause: None,
+            uses: Vec::new(),
+            offers: Vec::new(),
         }
     }
 
@@ -99,15 +107,21 @@ impl Item {
         texts.into_iter().filter_map(|(kind, text)| Some(Fact { kind, text: text? })).collect()
     }
 
-    /// Returns what to try, as text: the remedies' command lines, and then the advice.
+    /// Returns what to try, as text: the remedies' command lines and the advice, the likeliest first.
     pub fn suggestions(&self) -> Vec<String> {
-        self.remedies.iter().map(Operation::command_line).chain(self.advice.clone()).collect()
+        let mut suggestions: Vec<String> = self.remedies.iter().map(Operation::command_line).collect();
+        if let Some(advice) = &self.advice {
+            // Reading logs mends nothing.
+            let mending = self.remedies.iter().take_while(|remedy| remedy.verb != Verb::Logs).count();
+            suggestions.insert(mending, advice.clone());
+        }
+        suggestions
     }
 
-    /// Returns all that a menu offers for it: its remedies, its tasks, and a silence.
+    /// Returns all that a menu offers for it: its remedies, its other offers, and a silence.
     pub fn operations(&self, wording: &Wording) -> Vec<Operation> {
         let mut operations = self.remedies.clone();
-        operations.extend_from_slice(&self.tasks);
+        operations.extend_from_slice(&self.offers);
         operations.extend(self.silence(wording));
         operations
     }
@@ -190,11 +204,13 @@ impl FactKind {
     }
 }
 
-/// Finds all that needs attention, the most urgent first.
+/// Finds all that needs attention: the most urgent first, but each cause before its effects.
 pub fn find(agent: &AgentStatus, installations: &[Installation<'_>], wording: &Wording) -> Vec<Item> {
-    let mut items = Survey::new(agent, installations, wording).items();
-    items.sort_by_key(|item| (item.silenced_until.is_some(), item.kind));
-    items
+    let survey = Survey::new(agent, installations, wording);
+    let mut items = survey.items();
+    // Where it is not known what uses what, the earlier trouble is the likelier cause.
+    items.sort_by_key(|item| (item.silenced_until.is_some(), item.kind, item.since_unix_ms));
+    survey.causes_first(items)
 }
 
 /// Says how many things need attention.

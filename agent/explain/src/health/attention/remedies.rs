@@ -1,5 +1,6 @@
 //! Chooses the operations that may mend a machine's trouble, the likeliest first.
 
+use groundswell_api::causes::Obstacle;
 use groundswell_api::reports::{Change, ComponentReport, MachineReport, TroubleKind};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_units::formatting::truncated_list;
@@ -16,12 +17,13 @@ const TASKS_OFFERED: usize = 8;
 const SUSPECT_FOR_MS: u64 = 24 * 3_600_000;
 
 impl Survey<'_> {
-    pub(super) fn add_remedies(&self, item: &mut Item) {
+    pub(super) fn add_remedies(&self, item: &mut Item, obstacle: Option<Obstacle>) {
         let first = self.wording.names.argument(&item.machines[0]);
         if item.kind == TroubleKind::Unsent {
             item.advice = Some(format!("`swell notifications` on {first} says why"));
         } else if let Some(component) = &item.component {
             item.remedies = self.component_remedies(item, component);
+            fit_to_obstacle(item, obstacle);
         } else {
             self.add_disk_remedies(item, &first);
         }
@@ -86,9 +88,9 @@ impl Survey<'_> {
 
         let name = &owner.component;
         for task in owner.traits.tasks.iter().take(TASKS_OFFERED) {
-            item.tasks.push(Operation::new(Verb::Task).of(name).on(machine).with(task));
+            item.offers.push(Operation::new(Verb::Task).of(name).on(machine).with(task));
         }
-        let commands: Vec<_> = item.tasks.iter().map(|task| format!("`{}`", task.command_line())).collect();
+        let commands: Vec<_> = item.offers.iter().map(|task| format!("`{}`", task.command_line())).collect();
         let advice = if commands.is_empty() {
             format!(
                 "that folder belongs to {name}: make room in it on that machine, or give it a larger disk"
@@ -101,6 +103,27 @@ impl Survey<'_> {
         };
         item.advice = Some(advice);
     }
+}
+
+/// Puts advice in the place of the remedies that would only meet the obstacle again.
+fn fit_to_obstacle(item: &mut Item, obstacle: Option<Obstacle>) {
+    let advice = match obstacle {
+        Some(Obstacle::CannotRun) => {
+            item.offers.extend(item.remedies.extract_if(.., |remedy| remedy.verb == Verb::Restart));
+            "remove the cause there, or deploy a fix; the agent keeps starting it"
+        }
+        Some(Obstacle::CannotInstall) => {
+            item.remedies.clear();
+            "give the machine what it lacks (`swell reload` there reads agent.toml again), or deploy a version \
+             that it can take; it tries again by itself"
+        }
+        Some(Obstacle::AgentTooOld) => {
+            item.remedies.clear();
+            "update the agent there"
+        }
+        Some(Obstacle::Other) | None => return,
+    };
+    item.advice = Some(advice.to_owned());
 }
 
 /// Returns the update that came before the trouble, if it still runs. After a rollback or a fix it does not, and

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use groundswell_api::causes::Obstacle;
 use groundswell_api::components::ComponentState;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::output::without_output;
@@ -44,6 +45,8 @@ struct TroubleKey<'a> {
     component: Option<&'a ComponentName>,
     environment: &'a str,
     silenced_until: Option<u64>,
+    /// Machines that are behind for different reasons need different remedies.
+    lag_obstacle: Option<Obstacle>,
 }
 
 /// A trouble that is known only from a beacon or a check-in.
@@ -110,10 +113,27 @@ impl<'a> Survey<'a> {
                 None
             };
             let environment = self.environment(&trouble.node);
-            let key = TroubleKey { kind: trouble.kind, component, environment, silenced_until };
+            let lag_obstacle = self.lag_obstacle(trouble);
+            let key = TroubleKey { kind: trouble.kind, component, environment, silenced_until, lag_obstacle };
             groups.entry(key).or_default().push(trouble);
         }
         groups.into_iter().map(|(key, troubles)| self.trouble_item(&key, troubles)).collect()
+    }
+
+    fn lag_obstacle(&self, trouble: &Trouble) -> Option<Obstacle> {
+        let component = trouble.component.as_ref()?;
+        // A stopped component refuses releases too, and there a start does help.
+        if trouble.kind != TroubleKind::Behind || self.is_stopped(component, &trouble.node) {
+            return None;
+        }
+        if trouble.obstacle.is_some() {
+            return trouble.obstacle;
+        }
+        // An agent before 0.4 says it only in its beacons.
+        let mut behind = self.agent.node.behind.iter();
+        let lacking =
+            behind.find(|lacking| lacking.node == trouble.node && lacking.component == *component)?;
+        Obstacle::of_lag(lacking.reason)
     }
 
     fn trouble_item(&self, key: &TroubleKey<'_>, mut troubles: Vec<&Trouble>) -> Item {
@@ -134,11 +154,12 @@ impl<'a> Survey<'a> {
             machines,
             since_unix_ms: Some(first.since_unix_ms),
             change: first.change.clone(),
+            uses: first.uses.clone(),
             later_change: later_changes.max_by_key(|change| (change.is_switch, change.unix_ms)),
             silenced_until: key.silenced_until,
             ..Item::new(key.kind, title, why)
         };
-        self.add_remedies(&mut item);
+        self.add_remedies(&mut item, key.lag_obstacle.or(first.obstacle));
         item
     }
 

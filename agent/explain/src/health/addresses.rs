@@ -1,0 +1,52 @@
+//! Where clients reach a component on one machine.
+
+use std::net::{IpAddr, SocketAddr};
+
+use groundswell_api::messages::AgentStatus;
+use groundswell_protocol::identity::NodeId;
+use serde::Serialize;
+
+use super::components::Installation;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct ServiceAddress {
+    /// A URL for the ports named `http` and `https`, and `HOST:PORT` for others.
+    pub text: String,
+    pub is_url: bool,
+    /// Only programs on the same machine reach it.
+    pub is_loopback: bool,
+}
+
+/// Returns an address for each port. Agents before 0.4 report none.
+pub fn of(agent: &AgentStatus, installation: &Installation<'_>) -> Vec<ServiceAddress> {
+    let Some(report) = installation.report else { return Vec::new() };
+    let mut addresses = Vec::new();
+    for port in &report.traits.ports {
+        let authority = authority(agent, installation, port.address);
+        let is_url = matches!(port.name.as_str(), "http" | "https");
+        let text = if is_url { format!("{}://{authority}", port.name) } else { authority };
+        addresses.push(ServiceAddress { text, is_url, is_loopback: port.address.ip().is_loopback() });
+    }
+    addresses
+}
+
+fn authority(agent: &AgentStatus, installation: &Installation<'_>, bound: SocketAddr) -> String {
+    if !bound.ip().is_unspecified() {
+        return bound.to_string();
+    }
+    if let Some(ip) = dialled_ip(agent, installation.node())
+        && (ip.is_ipv4() || bound.is_ipv6())
+    {
+        return SocketAddr::new(ip, bound.port()).to_string();
+    }
+    match &installation.member.enrolment.description.name {
+        Some(name) => format!("{name}:{}", bound.port()),
+        None => bound.to_string(),
+    }
+}
+
+/// Returns an address at which another member has reached the machine. One that it has called from may be a NAT's.
+fn dialled_ip(agent: &AgentStatus, node: NodeId) -> Option<IpAddr> {
+    let routes = agent.health.reports.iter().flat_map(|report| &report.routes);
+    routes.filter(|route| route.node == node && route.outbound).find_map(|route| route.ip)
+}
