@@ -1,74 +1,79 @@
-//! The part of `swell status` on this machine's own components: their versions, health, errors and warnings.
+//! The part of `swell status` on this machine's own components: errors and warnings, and with `--all` versions and health.
 
 use std::fmt::Write;
 
-use groundswell_api::components::{ComponentState, ComponentView};
+use groundswell_api::components::{ComponentState, ComponentView, InstanceState};
 use groundswell_api::messages::{AgentStatus, WrittenView};
 use groundswell_explain::describe_error;
+use groundswell_explain::health::last_lines::{LastLines, Source};
+use groundswell_explain::model::FleetModel;
 use groundswell_protocol::facts::health::Health;
-use groundswell_protocol::measure::condition::AlertLevel;
 use groundswell_protocol::node::record::SlotRecord;
 use groundswell_protocol::node::status::{ComponentStatus, Status};
-use groundswell_terminal::screen::{Screen, table};
+use groundswell_terminal::screen::{Screen, literal, table};
 
 use super::conditions;
-use super::layout::{ITEMS_SHOWN, Verbosity, paragraph};
+use super::layout::{Verbosity, paragraph};
 use crate::component_notes::notes;
 
-/// If this machine has more components, only those are shown that are unwell or on trial. The fleet's table has the rest.
-const WELL_SHOWN: usize = 4;
-
-pub(super) fn render(agent: &AgentStatus, verbosity: Verbosity, screen: Screen) -> String {
+pub(super) fn render(
+    fleet: &FleetModel<'_>,
+    last_lines: &LastLines,
+    verbosity: Verbosity,
+    screen: Screen,
+) -> String {
+    let agent = fleet.agent;
     let status = &agent.node;
-    let mut here = status.components.clone();
-    here.retain(|component| is_listed(component, status, verbosity));
-    let most = verbosity.limit(if here.len() <= WELL_SHOWN { ITEMS_SHOWN } else { 0 });
-    let mut shown = notable_components(&here, &agent.components, most);
-
-    let mut text = String::new();
-    if !shown.is_empty() {
-        text += &version_table(&shown, &agent.components, screen);
+    let mut text = errors(status, screen);
+    for view in &agent.components {
+        if verbosity == Verbosity::All || !is_told_above(view, status, last_lines) {
+            text += &notes(view, screen);
+        }
     }
-    text += &errors(status, screen);
     text += &service_warnings(agent, screen);
-
     if verbosity == Verbosity::Brief {
-        shown.retain(|component| !conditions::is_mended(component, agent));
+        return text + &unlisted_failures(fleet, screen) + &conditions::remarks(&agent.components, screen);
     }
-    paragraph(&text) + &conditions::render(&shown, &agent.components, verbosity, screen)
+
+    let mut here = status.components.clone();
+    here.retain(|component| is_listed(component, status));
+    if !here.is_empty() {
+        text.insert_str(0, &version_table(&here, &agent.components, screen));
+    }
+    paragraph(&text) + &conditions::render(&here, &agent.components, screen)
 }
 
-fn is_listed(component: &ComponentStatus, status: &Status, verbosity: Verbosity) -> bool {
+/// Whether its note would repeat a trouble: that the program has ended, and its last line.
+fn is_told_above(view: &ComponentView, status: &Status, last_lines: &LastLines) -> bool {
+    let source = Source { component: view.component.clone(), node: status.node, of_failed_version: false };
+    view.state == ComponentState::Waiting
+        && view.instances.iter().any(|instance| instance.state == InstanceState::Waiting)
+        && last_lines.contains_key(&source)
+}
+
+/// Tells of what fails here and needs no attention, as a version on trial.
+fn unlisted_failures(fleet: &FleetModel<'_>, screen: Screen) -> String {
+    let status = &fleet.agent.node;
+    let mut text = String::new();
+    for local in &status.components {
+        let Some(report) = &local.health else { continue };
+        let needs_attention = fleet.attention.iter().any(|item| {
+            item.component.as_ref() == Some(&local.component) && item.machines.contains(&status.node)
+        });
+        if report.health == Health::Unhealthy && !needs_attention {
+            let line = literal(&format!("{}: {}", local.component, report.note));
+            let _ = writeln!(text, "fails   {}", screen.warn(&line));
+        }
+    }
+    text
+}
+
+fn is_listed(component: &ComponentStatus, status: &Status) -> bool {
     if component.installed.active.is_some() || component.installed.trial.is_some() {
         return true;
     }
     // The machine either only keeps its files, in case it gets a replica, or waits for its first release.
-    let has_replicas = status.placement.groups.iter().any(|group| group.component == component.component);
-    verbosity == Verbosity::All && !has_replicas
-}
-
-/// Picks the components that are unwell or on trial, and others up to `most` in all, and sorts them by name.
-pub(super) fn notable_components(
-    components: &[ComponentStatus],
-    views: &[ComponentView],
-    most: usize,
-) -> Vec<ComponentStatus> {
-    let (mut shown, well): (Vec<_>, Vec<_>) =
-        components.iter().partition(|component| is_unwell(component, views));
-    let (on_trial, settled): (Vec<_>, Vec<_>) =
-        well.into_iter().partition(|component| component.installed.trial.is_some());
-
-    let notable = (shown.len() + on_trial.len()).min(ITEMS_SHOWN);
-    let room = most.max(notable).saturating_sub(shown.len());
-    shown.extend(on_trial.into_iter().chain(settled).take(room));
-    shown.sort_by_key(|component| &component.component);
-    shown.into_iter().cloned().collect()
-}
-
-fn is_unwell(component: &ComponentStatus, views: &[ComponentView]) -> bool {
-    component.health.as_ref().is_some_and(|report| report.health == Health::Unhealthy)
-        || component.condition.as_ref().is_some_and(|condition| condition.level >= AlertLevel::Warning)
-        || matches!(state_of(component, views), Some(ComponentState::Stopped | ComponentState::Failed))
+    !status.placement.groups.iter().any(|group| group.component == component.component)
 }
 
 fn state_of(component: &ComponentStatus, views: &[ComponentView]) -> Option<ComponentState> {
@@ -122,9 +127,9 @@ pub(super) fn errors(status: &Status, screen: Screen) -> String {
     text
 }
 
-/// Tells of components that do not run or that share traffic, and of programs that write into their version's folder.
+/// Tells of services that wait, and of programs that write into their version's folder.
 fn service_warnings(agent: &AgentStatus, screen: Screen) -> String {
-    let mut text = agent.components.iter().map(|view| notes(view, screen)).collect::<String>();
+    let mut text = String::new();
     // Older agents send only these.
     if agent.components.is_empty() {
         for service in &agent.services {

@@ -3,40 +3,16 @@
 use std::fmt::Write;
 
 use groundswell_api::components::{ComponentState, ComponentView};
-use groundswell_api::messages::AgentStatus;
 use groundswell_explain::describe::{describe_budget_left, describe_values, notable_rules};
 use groundswell_explain::rules::unwatched_here;
+use groundswell_protocol::measure::RuleState;
 use groundswell_protocol::measure::condition::{AlertLevel, Condition};
-use groundswell_protocol::measure::{Metric, RuleState};
 use groundswell_protocol::node::status::ComponentStatus;
 use groundswell_terminal::screen::{Screen, literal, table};
 
-use super::layout::{Verbosity, paragraph};
+use super::layout::paragraph;
 
-/// Whether the component's errors have ended, and only its rules still have them in their windows.
-pub(super) fn is_mended(component: &ComponentStatus, agent: &AgentStatus) -> bool {
-    let Some(condition) = &component.condition else { return false };
-    let alerts: Vec<_> = condition.rules.iter().filter(|rule| rule.level() >= AlertLevel::Warning).collect();
-    let alerts_only_on_errors =
-        !alerts.is_empty() && alerts.iter().all(|alert| alert.rule.metric == Metric::ErrorRatio);
-
-    let node = agent.node.node;
-    let has_reported = agent.health.report_of(&node).is_some();
-    let has_trouble = agent
-        .health
-        .troubles
-        .iter()
-        .any(|trouble| trouble.node == node && trouble.component.as_ref() == Some(&component.component));
-    alerts_only_on_errors && component.installed.trial.is_none() && has_reported && !has_trouble
-}
-
-/// Shows the measured components that are not well, or with `--all` each of them.
-pub(super) fn render(
-    components: &[ComponentStatus],
-    views: &[ComponentView],
-    verbosity: Verbosity,
-    screen: Screen,
-) -> String {
+pub(super) fn render(components: &[ComponentStatus], views: &[ComponentView], screen: Screen) -> String {
     let mut measured = Vec::new();
     for component in components {
         let Some(condition) = &component.condition else { continue };
@@ -44,7 +20,7 @@ pub(super) fn render(
         let is_stopped = views
             .iter()
             .any(|view| view.component == component.component && view.state == ComponentState::Stopped);
-        if !is_stopped && (verbosity == Verbosity::All || condition.level != AlertLevel::Ok) {
+        if !is_stopped {
             measured.push((component.component.as_str(), condition));
         }
     }
@@ -57,6 +33,13 @@ pub(super) fn render(
     for (name, condition) in measured {
         text.push_str(&details(name, condition, screen));
     }
+    text += &remarks(views, screen);
+    paragraph(&text)
+}
+
+/// Says which metrics are missing, and how many instances the load calls for.
+pub(super) fn remarks(views: &[ComponentView], screen: Screen) -> String {
+    let mut text = String::new();
     for view in views {
         for line in &view.measuring {
             let _ = writeln!(text, "measure {}: {}", view.component, literal(line));
@@ -69,7 +52,7 @@ pub(super) fn render(
             );
         }
     }
-    paragraph(&text)
+    text
 }
 
 fn row(name: &str, condition: &Condition) -> [String; 5] {
@@ -110,7 +93,6 @@ fn details(name: &str, condition: &Condition, screen: Screen) -> String {
 
 #[cfg(test)]
 mod tests {
-    use groundswell_explain::health::sample::{fail, fleet};
     use groundswell_release::sample;
 
     use super::*;
@@ -118,35 +100,18 @@ mod tests {
     #[test]
     fn only_measured_components_and_notable_rules_are_shown() {
         let mut components = [sample::component("web", "1.0"), sample::component("database", "2.0")];
-        assert_eq!(render(&components, &[], Verbosity::All, Screen::new(true)), "");
+        assert_eq!(render(&components, &[], Screen::new(true)), "");
         components[0].condition = Some(sample::condition());
         let view = serde_json::json!({
             "component": "web", "state": "running", "ports": [], "preview_ports": [], "instances": [],
             "measuring": ["no\nanswer"], "recommendation": "run 3 instances",
         });
-        let text =
-            render(&components, &[serde_json::from_value(view).unwrap()], Verbosity::All, Screen::new(true));
+        let text = render(&components, &[serde_json::from_value(view).unwrap()], Screen::new(true));
         let labels: Vec<&str> = text.lines().filter_map(|line| line.split_whitespace().next()).collect();
         assert_eq!(
             labels,
             ["COMPONENT", "web", "pending", "firing", "unknown", "no", "values", "measure", "advice"]
         );
         assert!(text.contains("web        20     worsening  warning  40 % left\n"), "{text}");
-    }
-
-    #[test]
-    fn a_rule_on_errors_is_left_out_only_if_the_machine_reports_that_they_have_ended() {
-        let mut agent = fleet();
-        let mut web = sample::component("web", "2");
-        let mut condition = sample::condition();
-        condition.rules.retain(|state| state.rule.metric == Metric::ErrorRatio);
-        condition.rules[0].state = RuleState::Firing;
-        web.installed.trial = None;
-        web.condition = Some(condition);
-        assert!(is_mended(&web, &agent));
-        fail(&mut agent, 0);
-        assert!(!is_mended(&web, &agent));
-        agent.health = Default::default();
-        assert!(!is_mended(&web, &agent), "an old agent reports nothing");
     }
 }

@@ -1,11 +1,11 @@
-//! `swell status NAME`: one component on all its machines, or one machine with all its components.
+//! `swell status NAME`: an application or one process on all its machines, or one machine with all its components.
 
 use std::fmt::Write;
 
 use groundswell_api::reports::{ComponentReport, MachineReport};
 use groundswell_explain::Wording;
 use groundswell_explain::health::attention::Item;
-use groundswell_explain::health::components::{Figure, Installation, coverage};
+use groundswell_explain::health::components::{Figure, Installation, Row, coverage};
 use groundswell_explain::health::operation::Verb;
 use groundswell_explain::health::resources;
 use groundswell_explain::model::{ComponentDetail, FleetModel, MachineDetail};
@@ -14,8 +14,9 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::{CommandOutput, Screen, literal, table};
 use serde_json::json;
 
-use super::health::{render_item, render_rows};
-use super::layout::{MEMBERS_SHOWN, Verbosity, more_line, paragraph, split_shown};
+use super::health::{add_items, fetch_last_lines, render_rows};
+use super::layout::Verbosity;
+use super::sheet::{Rank, Sheet};
 use crate::context::Context;
 use crate::orders::{find_member, no_such_component};
 
@@ -27,9 +28,9 @@ pub(super) fn of_component_or_machine(
 ) -> Result<CommandOutput, CliError> {
     let name = name.trim().to_lowercase();
     if let Some(component) = fleet.component(&name) {
-        return Ok(of_component(&component, fleet, verbosity, context.screen));
+        return Ok(of_component(&component, fleet, verbosity, context));
     }
-    match of_machine(&name, fleet, context) {
+    match of_machine(&name, fleet, verbosity, context) {
         Err(error) if error.code == Code::NotFound => Err(CliError::new(
             Code::NotFound,
             format!("no component or machine is {name:?}"),
@@ -44,28 +45,45 @@ fn of_component(
     component: &ComponentDetail<'_>,
     fleet: &FleetModel<'_>,
     verbosity: Verbosity,
-    screen: Screen,
+    context: &Context,
 ) -> CommandOutput {
+    let screen = context.screen;
     let ComponentDetail { attention, rows, installations, report } = component;
-    let mut text = render_items(attention, fleet.wording, screen);
-    text += &render_rows(rows.iter().copied(), screen);
-    text += "\n";
+    let mut sheet = sheet_with_items(attention, fleet, verbosity, context);
+    sheet.add_table("processes", Rank::Headline, &render_rows(rows.iter().copied(), screen));
 
-    let (shown, hidden) = split_shown(installations, verbosity.limit(MEMBERS_SHOWN));
-    let machine_name = |installation: &Installation<'_>| fleet.wording.machine(&installation.node());
-    text += &installation_table("MACHINE", machine_name, shown, screen);
-    text += &more_line("", hidden, screen);
+    let has_several = component.has_several_processes();
+    let name = |installation: &Installation<'_>| {
+        let machine = fleet.wording.machine(&installation.node());
+        if has_several { format!("{} on {machine}", installation.component) } else { machine }
+    };
+    let heading = if has_several { "PROCESS" } else { "MACHINE" };
+    sheet.add_table("machines", Rank::Headline, &installation_table(heading, name, installations, screen));
 
     let lacks_reports = installations.iter().any(|installation| installation.report.is_none());
     if lacks_reports && let Some(coverage) = coverage(fleet.agent) {
-        let _ = writeln!(text, "{}", literal(&coverage));
+        sheet.add_list("notes", &literal(&coverage));
     }
+    sheet.add_list("notes", &address_lines(rows));
     if let Some(report) = report {
-        text += &component_lines(report);
+        sheet.add_list("notes", &component_lines(report));
     }
 
     let json = json!({ "attention": attention, "rows": rows, "machines": to_json(installations) });
-    CommandOutput::new(text, &json)
+    CommandOutput::new(sheet.finish(), &json)
+}
+
+fn address_lines(rows: &[&Row]) -> String {
+    let mut text = String::new();
+    for row in rows.iter().filter(|row| !row.addresses.is_empty()) {
+        let addresses: Vec<&str> = row.addresses.iter().map(|address| address.text.as_str()).collect();
+        let mut line = addresses.join(", ");
+        if rows.len() > 1 {
+            let _ = write!(line, "   {} {}", row.component, row.environment);
+        }
+        let _ = writeln!(text, "address  {}", literal(line.trim_end()));
+    }
+    text
 }
 
 fn component_lines(report: &ComponentReport) -> String {
@@ -86,28 +104,36 @@ fn component_lines(report: &ComponentReport) -> String {
 pub(super) fn of_machine(
     name: &str,
     fleet: &FleetModel<'_>,
+    verbosity: Verbosity,
     context: &Context,
 ) -> Result<CommandOutput, CliError> {
     let screen = context.screen;
     let machine = find_member(name, &fleet.agent.node, context)?;
     let MachineDetail { attention, labels, installations, report } = fleet.machine(machine.node);
 
-    let mut text = render_items(&attention, fleet.wording, screen);
+    let mut sheet = sheet_with_items(&attention, fleet, verbosity, context);
     let labels: String = labels.iter().map(|(key, value)| format!("   {key} {value}")).collect();
-    let _ = writeln!(text, "machine {}{}", screen.strong(&machine.with_id()), literal(&labels));
+    let mut text = format!("machine {}{}\n", screen.strong(&machine.with_id()), literal(&labels));
     match report {
         Some(report) => text += &machine_lines(report, fleet.wording, screen),
         None => text += "it has sent no report; this is what it ran when it was last heard\n",
     }
+    for line in text.lines() {
+        sheet.add("the machine", Rank::Detail, line);
+    }
 
     let component_name = |installation: &Installation<'_>| installation.component.to_string();
-    text += &paragraph(&installation_table("COMPONENT", component_name, &installations, screen));
-    text += &paragraph(&task_lines(&installations, fleet.wording));
+    sheet.add_table(
+        "components",
+        Rank::Headline,
+        &installation_table("COMPONENT", component_name, &installations, screen),
+    );
+    sheet.add_list("tasks", &task_lines(&installations, fleet.wording));
 
     let components = to_json(&installations);
     let json =
         json!({ "attention": attention, "machine": machine, "report": report, "components": components });
-    Ok(CommandOutput::new(text, &json))
+    Ok(CommandOutput::new(sheet.finish(), &json))
 }
 
 fn machine_lines(report: &MachineReport, wording: &Wording, screen: Screen) -> String {
@@ -131,8 +157,16 @@ fn task_lines(installations: &[Installation<'_>], wording: &Wording) -> String {
     tasks.map(|task| format!("task    {}\n", literal(&task.command_line()))).collect()
 }
 
-fn render_items(items: &[&Item], wording: &Wording, screen: Screen) -> String {
-    items.iter().map(|item| render_item(item, wording, screen) + "\n").collect()
+fn sheet_with_items(
+    items: &[&Item],
+    fleet: &FleetModel<'_>,
+    verbosity: Verbosity,
+    context: &Context,
+) -> Sheet {
+    let last_lines = fetch_last_lines(items.iter().copied(), &fleet.agent.node, context);
+    let mut sheet = Sheet::for_stdout(verbosity, context.screen);
+    add_items(&mut sheet, items.iter().copied(), fleet, &last_lines);
+    sheet
 }
 
 /// Returns a table whose first column has `heading` and is filled by `name`, or nothing without installations.

@@ -15,7 +15,7 @@ use super::swarm;
 use crate::members::Machine;
 
 pub(super) fn render(agent: &AgentStatus, wording: &Wording, verbosity: Verbosity, screen: Screen) -> String {
-    let mut text = fleet_line(&agent.node, wording.now, screen);
+    let mut text = fleet_line(&agent.node, wording.now, verbosity, screen);
     text += &node_line(&agent.node, wording, screen);
     if verbosity == Verbosity::All {
         text += &agent_lines(agent, wording.now);
@@ -24,7 +24,7 @@ pub(super) fn render(agent: &AgentStatus, wording: &Wording, verbosity: Verbosit
     text
 }
 
-fn fleet_line(status: &Status, now: u64, screen: Screen) -> String {
+fn fleet_line(status: &Status, now: u64, verbosity: Verbosity, screen: Screen) -> String {
     let time = when(status.policy_expires, now);
     let expiry = if status.policy_expires <= now {
         screen.warn(&format!("expired {time}: rotate it with `swell fleet rotate`"))
@@ -33,6 +33,9 @@ fn fleet_line(status: &Status, now: u64, screen: Screen) -> String {
     };
     let name = screen.strong(&status.fleet_name);
     let id = status.fleet.0.short();
+    if verbosity == Verbosity::Brief {
+        return format!("fleet   {name} {id}   policy {expiry}\n");
+    }
     format!("fleet   {name} {id}   policy {} {expiry}   census {}\n", status.policy, status.census)
 }
 
@@ -87,8 +90,8 @@ fn signing(signing: Signing, screen: Screen) -> String {
     match signing {
         Signing::Yes => "may sign".to_owned(),
         Signing::Recovering { heard, needed } => screen
-            .warn(&format!("may not sign yet: heard from {heard} of {needed} electors since it started")),
-        Signing::NotEnrolled => screen.warn("may not sign: it is in no census"),
+            .warn(&format!("may not sign yet: heard from {heard} of {needed} voting machines since it started")),
+        Signing::NotEnrolled => screen.warn("may not sign: it is not a member"),
         Signing::Cloned => {
             screen.bad("may not sign: another machine uses its key; give one of them a new one (`swell join TOKEN --new-key`)")
         }

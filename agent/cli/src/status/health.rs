@@ -1,34 +1,65 @@
 //! The top of `swell status`: what needs attention, and a row for each component and environment.
 
-use std::fmt::Write;
-
-use groundswell_explain::health::attention::{Item, verdict};
+use groundswell_explain::Severity;
+use groundswell_explain::health::attention::{FactKind, Item, verdict};
 use groundswell_explain::health::components::{Row, coverage};
+use groundswell_explain::health::last_lines::{LastLines, Source};
 use groundswell_explain::health::silences;
 use groundswell_explain::model::FleetModel;
-use groundswell_explain::{Severity, Wording};
+use groundswell_protocol::node::status::Status;
 use groundswell_terminal::screen::{Screen, literal, table};
 
-use super::layout::{Verbosity, more_line, paragraph, split_shown};
+use super::layout::Verbosity;
+use super::sheet::{Rank, Sheet};
+use crate::context::Context;
+use crate::last_lines::{LineReader, ready_keys};
 
-/// How many things that need attention are shown without `--all`.
-const ITEMS_SHOWN: usize = 6;
-/// How many rows are shown without `--all`. It is up to three times as many if they are not well.
-const ROWS_SHOWN: usize = 9;
+const TOPIC: &str = "troubles";
+/// So many troubles are explained before anything else gets room.
+const ITEMS_EXPLAINED: usize = 2;
+/// So many are named before any list gets a second line.
+const ITEMS_NAMED: usize = 5;
+/// How many lines of its program a trouble has without `--all`.
+const LOG_LINES_SHOWN: usize = 4;
 
-pub(super) fn render(fleet: &FleetModel<'_>, verbosity: Verbosity, screen: Screen) -> String {
-    let mut text = format!("health  {}\n", describe_health(fleet, screen));
-
-    let (shown, hidden) = split_shown(&fleet.attention, verbosity.limit(ITEMS_SHOWN));
-    for item in shown {
-        text += &paragraph(&render_item(item, fleet.wording, screen));
+pub(super) fn fetch_last_lines<'a>(
+    items: impl Iterator<Item = &'a Item>,
+    status: &Status,
+    context: &Context,
+) -> LastLines {
+    // JSON is polled, and passed on to those who may not read logs.
+    if context.screen.json {
+        return LastLines::new();
     }
-    text += &paragraph(&more_line("", hidden, screen));
+    let Ok(daemon) = context.daemon() else { return LastLines::new() };
+    let sources: Vec<Source> = items.filter_map(|item| Source::of(item, status.node)).collect();
 
+    let mut keys = Vec::new();
+    let needs_keys = sources.iter().any(|source| source.node != status.node);
+    if needs_keys && context.check_fleet(status).is_ok() {
+        keys = ready_keys(context, context.given_passphrases().unwrap_or_default());
+    }
+    daemon.run(async |client| {
+        let reader = LineReader { client: client.clone(), keys, local: Some(status.node) };
+        reader.read(sources).await
+    })
+}
+
+pub(super) fn render(sheet: &mut Sheet, fleet: &FleetModel<'_>, last_lines: &LastLines) {
+    let screen = sheet.screen;
+    sheet.add(TOPIC, Rank::Essential, &format!("health  {}", describe_health(fleet, screen)));
+    add_items(sheet, fleet.attention.iter(), fleet, last_lines);
+    if !fleet.rows().is_empty() {
+        sheet.add_table("components", Rank::Headline, &render_rows(fleet.rows().iter(), screen));
+    }
+}
+
+pub(super) fn silence_lines(fleet: &FleetModel<'_>) -> String {
+    let mut text = String::new();
     for silence in silences::in_force(&fleet.agent.node, fleet.wording.now) {
-        let _ = writeln!(text, "silence {}", literal(&silence.describe(fleet.wording)));
+        text += &format!("silence {}\n", literal(&silence.describe(fleet.wording)));
     }
-    text + &component_table(fleet.rows(), verbosity, screen)
+    text
 }
 
 fn describe_health(fleet: &FleetModel<'_>, screen: Screen) -> String {
@@ -42,41 +73,70 @@ fn describe_health(fleet: &FleetModel<'_>, screen: Screen) -> String {
     }
 }
 
-fn component_table(rows: &[Row], verbosity: Verbosity, screen: Screen) -> String {
-    if rows.is_empty() {
-        return String::new();
-    }
-    let unwell = rows.iter().filter(|row| !row.is_well()).count();
-    let most = verbosity.limit(unwell.clamp(ROWS_SHOWN, 3 * ROWS_SHOWN));
-    let (shown, hidden) = split_shown(rows, most);
+pub(super) fn add_items<'a>(
+    sheet: &mut Sheet,
+    items: impl Iterator<Item = &'a Item>,
+    fleet: &FleetModel<'_>,
+    last_lines: &LastLines,
+) {
+    for (index, item) in items.enumerate() {
+        if index == 0 || sheet.verbosity == Verbosity::All {
+            sheet.begin_paragraph();
+        }
+        let title_rank = match index {
+            0..ITEMS_EXPLAINED => Rank::Essential,
+            ITEMS_EXPLAINED..ITEMS_NAMED => Rank::Headline,
+            _ => Rank::Rest,
+        };
+        let title = title_line(item, sheet.screen);
+        sheet.add(TOPIC, title_rank, &title);
 
-    let mut text = render_rows(shown.iter(), screen);
-    if !hidden.is_empty() {
-        let state = if hidden.iter().all(Row::is_well) { ", all ready" } else { "" };
-        let hint = format!("and {} more{state}: --all shows them", hidden.len());
-        let _ = writeln!(text, "{}", screen.faint(&hint));
+        let rank = if index < ITEMS_EXPLAINED { title_rank } else { title_rank.max(Rank::Detail) };
+        add_explanation(sheet, item, rank, fleet, last_lines);
     }
-    paragraph(&text)
+    sheet.begin_paragraph();
 }
 
-pub(super) fn render_item(item: &Item, wording: &Wording, screen: Screen) -> String {
+fn title_line(item: &Item, screen: Screen) -> String {
     let paint = if item.severity() == Severity::Bad { Screen::bad } else { Screen::warn };
     let place = if item.environment.is_empty() { String::new() } else { format!(" ({})", item.environment) };
-    let title = literal(&format!("! {}{place}", item.title));
-
-    let mut text = paint(screen, &title) + "\n";
-    for fact in item.facts(wording) {
-        text += &labelled_line(fact.kind.label(), &fact.text, screen);
-    }
-    for (index, suggestion) in item.suggestions().iter().enumerate() {
-        let label = if index == 0 { "try" } else { "or" };
-        text += &labelled_line(label, suggestion, screen);
-    }
-    text
+    paint(screen, &literal(&format!("! {}{place}", item.title)))
 }
 
-fn labelled_line(label: &str, text: &str, screen: Screen) -> String {
-    format!("  {} {}\n", screen.faint(&format!("{label:5}")), literal(text))
+/// Adds the reason, the program's last line and the first suggestion with `rank`, and all else as background.
+fn add_explanation(
+    sheet: &mut Sheet,
+    item: &Item,
+    rank: Rank,
+    fleet: &FleetModel<'_>,
+    last_lines: &LastLines,
+) {
+    let screen = sheet.screen;
+    let most = sheet.verbosity.limit(LOG_LINES_SHOWN);
+    let background = rank.max(Rank::Background);
+    let mut add = |rank: Rank, label: &str, text: &str| {
+        sheet.add(TOPIC, rank, &format!("  {} {}", screen.faint(&format!("{label:5}")), literal(text)));
+    };
+
+    for fact in item.facts(fleet.wording) {
+        let is_needed = matches!(fact.kind, FactKind::Why | FactKind::Silenced);
+        add(if is_needed { rank } else { background }, fact.kind.label(), &fact.text);
+    }
+    if let Some(source) = Source::of(item, fleet.agent.node.node)
+        && let Some(lines) = last_lines.get(&source)
+    {
+        let machine = fleet.wording.machine(&source.node);
+        for (index, line) in lines.iter().enumerate().skip(lines.len().saturating_sub(most)) {
+            let is_last = index + 1 == lines.len();
+            add(if is_last { rank } else { background }, "log", &format!("{machine} | {line}"));
+        }
+    }
+    if let Some((first, others)) = item.suggestions().split_first() {
+        add(rank, "try", first);
+        for other in others {
+            add(background, "or", other);
+        }
+    }
 }
 
 pub(super) fn render_rows<'a>(rows: impl Iterator<Item = &'a Row>, screen: Screen) -> String {

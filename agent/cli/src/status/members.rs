@@ -16,8 +16,6 @@ use crate::members::Machine;
 
 /// How many releases a member's row names without `--all`.
 const RUNS_SHOWN: usize = 4;
-/// How many rows there are without `--all` while the members are well, so that all fits one screen.
-const WELL_SHOWN: usize = 6;
 
 /// Whether a member runs a release that only the history can name, as a pinned one may.
 pub(super) fn needs_history(status: &Status) -> bool {
@@ -51,7 +49,7 @@ pub(super) fn behind(fleet: &FleetModel<'_>, most: usize, screen: Screen) -> Str
 pub(super) fn render(fleet: &FleetModel<'_>, verbosity: Verbosity, screen: Screen) -> String {
     let members = Members::new(fleet);
     let (unwell, well) = members.unwell_and_well();
-    let most = verbosity.limit(unwell.len().clamp(WELL_SHOWN, MEMBERS_SHOWN));
+    let most = verbosity.limit(MEMBERS_SHOWN);
     let sorted = [unwell, well].concat();
     let (shown, hidden) = split_shown(&sorted, most);
 

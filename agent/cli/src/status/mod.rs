@@ -1,6 +1,7 @@
 //! `swell status`: what needs attention in the fleet, what runs, and the agent's view of itself.
 //!
 //! The facts come from [`groundswell_explain::model`]. Each module here lays out one part, and `render` has their order.
+//! Without `--all`, `sheet` keeps what fits one screen.
 
 mod components;
 mod conditions;
@@ -16,17 +17,17 @@ mod notices;
 mod pins;
 mod replicas;
 pub mod rollouts;
+mod sheet;
 mod swarm;
 #[cfg(test)]
 mod tests;
-
-use std::fmt::Write;
 
 use clap::Args;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::network::NoticeKind;
 use groundswell_explain::health::attention::Item;
 use groundswell_explain::health::components::Row;
+use groundswell_explain::health::last_lines::LastLines;
 use groundswell_explain::model::FleetModel;
 use groundswell_protocol::node::status::Status;
 use groundswell_terminal::failure::CliError;
@@ -37,6 +38,7 @@ use groundswell_web::page::status_file;
 use serde::Serialize;
 
 use self::layout::{ITEMS_SHOWN, MEMBERS_SHOWN, Verbosity};
+use self::sheet::{Rank, Sheet};
 use crate::context::Context;
 
 pub(crate) use self::components::describe_written_files;
@@ -46,19 +48,19 @@ pub(crate) use self::rollouts::rollout_line;
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell status
-  swell status web                                 # one component
+  swell status web                                 # an application, or one process
   swell status web-3                               # one machine
   swell status --links --agent ssh://web-1
   swell status --json
   swell status --html > status.html")]
 pub struct StatusArgs {
-    /// A component or a machine, to show only that
+    /// An application, a process or a machine, to show only that
     #[arg(conflicts_with_all = ["links", "html"])]
     name: Option<String>,
     /// One machine, by name or id, even if a component has that name
     #[arg(long, value_name = "MACHINE", conflicts_with_all = ["name", "links", "html"])]
     machine: Option<String>,
-    /// Show all members, components, rollouts and pins, and this agent's own numbers
+    /// Show everything, however long, with this machine's own versions and numbers
     #[arg(long)]
     all: bool,
     /// Ask each member whom it reaches, and how
@@ -98,41 +100,54 @@ pub fn run(args: &StatusArgs, context: &Context) -> Result<CommandOutput, CliErr
     let fleet = FleetModel::new(&agent, &history, &wording);
 
     if let Some(machine) = &args.machine {
-        return detail::of_machine(machine, &fleet, context);
+        return detail::of_machine(machine, &fleet, verbosity, context);
     }
     if let Some(name) = &args.name {
         return detail::of_component_or_machine(name, &fleet, verbosity, context);
     }
 
-    let mut text = render(&fleet, verbosity, screen);
+    let last_lines = health::fetch_last_lines(fleet.attention.iter(), &agent.node, context);
+    let mut sheet = Sheet::for_stdout(verbosity, screen);
+    render(&mut sheet, &fleet, &last_lines);
     if let Some(why) = differing_directory(&agent.node, context) {
-        let _ = writeln!(text, "{} {why}", screen.warn("warning:"));
+        sheet.add("notes", Rank::Headline, &format!("{} {why}", screen.warn("warning:")));
     }
     let report = Report { status: &agent, attention: &fleet.attention, rows: fleet.rows() };
-    Ok(CommandOutput::new(text, &report))
+    Ok(CommandOutput::new(sheet.finish(), &report))
 }
 
-fn render(fleet: &FleetModel<'_>, verbosity: Verbosity, screen: Screen) -> String {
+fn render(sheet: &mut Sheet, fleet: &FleetModel<'_>, last_lines: &LastLines) {
     let FleetModel { agent, wording, .. } = fleet;
+    let verbosity = sheet.verbosity;
+    let screen = sheet.screen;
     let status = &agent.node;
     if status.policy == 0 {
-        return membership::before_admission(agent, screen);
+        sheet.add_list("notes", &membership::before_admission(agent, screen));
+        return;
     }
 
+    sheet.add("the fleet", Rank::Essential, &header::render(agent, wording, verbosity, screen));
+    health::render(sheet, fleet, last_lines);
+
     let most = verbosity.limit(ITEMS_SHOWN);
-    let parts = [
-        header::render(agent, wording, verbosity, screen),
-        health::render(fleet, verbosity, screen),
+    sheet.add_list("rollouts", &rollouts::render(status, wording, most, screen));
+    let notes = [
         notices::render(agent, wording, most, screen),
-        components::render(agent, verbosity, screen),
-        replicas::render(&status.placement, wording, verbosity, screen),
-        rollouts::render(status, wording, most, screen),
+        components::render(fleet, last_lines, verbosity, screen),
         members::behind(fleet, most, screen),
         pins::render(status, wording, most, screen),
         killed_flags(status, most, screen),
-        members::render(fleet, verbosity, screen),
+        health::silence_lines(fleet),
     ];
-    parts.concat()
+    for lines in &notes {
+        sheet.add_list("notes", lines);
+    }
+    sheet.add_table(
+        "replicas",
+        Rank::Detail,
+        &replicas::render(&status.placement, wording, verbosity, screen),
+    );
+    sheet.add_table("machines", Rank::Rest, &members::render(fleet, verbosity, screen));
 }
 
 fn killed_flags(status: &Status, most: usize, screen: Screen) -> String {
@@ -169,6 +184,6 @@ fn differing_directory(agent: &Status, context: &Context) -> Option<String> {
     }
     let sync = format!("swell fleet sync{}", context.directory_option());
     Some(format!(
-        "the directory {path} is ahead, with policy {policy} and census {census}: `{sync}` sends them"
+        "the directory {path} has changes of keys or members that this agent lacks: `{sync}` sends them"
     ))
 }

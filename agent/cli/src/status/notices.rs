@@ -12,12 +12,12 @@ use super::layout::{more_line, paragraph, split_shown};
 use super::{devices, membership, swarm};
 
 pub(super) fn render(agent: &AgentStatus, wording: &Wording, most: usize, screen: Screen) -> String {
-    let mut text = transfers(agent, most, screen);
+    let mut text = alarms(agent, wording, screen);
     text += &swarm::warnings(&agent.swarm, screen);
+    text += &crate::maintenance::problems(&agent.maintenance, wording.now, screen);
     text += &devices::lines(agent, wording, most, screen);
     text += &wording.names.add_names(&membership::lines(agent, screen));
-    text += &crate::maintenance::problems(&agent.maintenance, wording.now, screen);
-    text += &alarms(agent, wording, screen);
+    text += &transfers(agent, most, screen);
     paragraph(&text)
 }
 
@@ -55,7 +55,7 @@ fn alarms(agent: &AgentStatus, wording: &Wording, screen: Screen) -> String {
         let _ = writeln!(text, "{}", screen.warn(&line));
     }
     if status.conflict {
-        let line = "alarm   two policies or censuses of one version are signed: a key is misused";
+        let line = "alarm   two policies or lists of members of one version are signed: a key is misused";
         let _ = writeln!(text, "{}", screen.bad(line));
     }
     if let Some(clocks) = wrong_clocks(status, wording) {

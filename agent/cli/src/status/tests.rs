@@ -4,8 +4,10 @@ use groundswell_api::messages::WrittenView;
 use groundswell_api::messages::{BackgroundLimitView, FetchChoiceView};
 use groundswell_api::messages::{FetchMethod, SwarmView};
 use groundswell_explain::Wording;
+use groundswell_explain::health::last_lines::{LastLines, Source};
+use groundswell_explain::health::sample::{add_component, add_trouble, large_fleet};
+use groundswell_explain::model::FleetModel;
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::LocalError;
 use groundswell_protocol::node::status::RolloutStatus;
@@ -14,10 +16,11 @@ use groundswell_protocol::transfer::egress::EgressReport;
 use groundswell_release::sample;
 use groundswell_terminal::screen::Screen;
 
-use super::components::{describe_written_files, errors, notable_components};
+use super::components::{describe_written_files, errors};
 use super::header::guarantee;
-use super::layout::ITEMS_SHOWN;
-use super::{rollouts, swarm};
+use super::layout::{ITEMS_SHOWN, Verbosity};
+use super::sheet::Sheet;
+use super::{render, rollouts, swarm};
 
 #[test]
 fn budgets_show_the_remainder_or_the_overrun() {
@@ -101,15 +104,11 @@ fn a_local_error_is_shown_although_the_rollout_is_done() {
 }
 
 #[test]
-fn of_a_hundred_components_those_in_trouble_are_shown() {
+fn of_a_hundred_rollouts_those_in_trouble_are_shown() {
     use groundswell_protocol::node::event::Hold;
     let names = || (0..100).map(|number| format!("c{number:02}"));
     let mut status = sample::status(names().map(|name| sample::rollout(&name, 1)).collect());
-    status.components = names().map(|name| sample::component(&name, "1.0")).collect();
-    status.components[70].health.as_mut().unwrap().health = Health::Unhealthy;
     status.rollouts[90].hold = Hold::Failures;
-    let shown = notable_components(&status.components, &[], ITEMS_SHOWN);
-    assert_eq!((shown.len(), shown.last()), (ITEMS_SHOWN, Some(&status.components[70])));
     let text = rollouts::render(&status, &Wording::sample(), ITEMS_SHOWN, Screen::new(true));
     let lines: Vec<&str> = text.trim().lines().collect();
     assert!(
@@ -125,4 +124,38 @@ fn builds_that_are_not_shown_are_counted() {
         vec![FetchChoiceView { component, rollout, method: FetchMethod::Chunks, why: String::new() }; 5];
     let lines = swarm::numbers(&SwarmView { choices, ..SwarmView::default() }, Screen::new(true));
     assert!(lines.ends_with("and 2 more: --json shows them\n"), "{lines}");
+}
+
+#[test]
+fn a_hundred_machines_with_nine_troubles_fit_one_screen() {
+    let mut agent = large_fleet();
+    agent.node.conflict = true;
+    for name in ["a", "b", "c", "d", "e", "f", "g", "h", "db"] {
+        add_component(&mut agent, name);
+        for machine in 0..20 {
+            add_trouble(&mut agent, machine, name, &["db"]);
+        }
+    }
+    let wording = Wording::sample();
+    let fleet = FleetModel::new(&agent, &[], &wording);
+    let source = Source::of(&fleet.attention[0], agent.node.node).unwrap();
+    let last_lines = LastLines::from([(source, vec!["/long".repeat(30) + " redis-server: not found"])]);
+    let draw = |verbosity, columns| {
+        let mut sheet = Sheet::new(verbosity, Screen::new(true), columns);
+        render(&mut sheet, &fleet, &last_lines);
+        sheet.finish()
+    };
+
+    let piped = draw(Verbosity::Brief, None);
+    assert!(piped.lines().count() < 24, "{piped}");
+    for words in
+        ["\n\n! db is unhealthy", "not found", "mend db first", "COMPONENT", "alarm ", "--all has more"]
+    {
+        assert!(piped.contains(words), "{words}: {piped}");
+    }
+    let wrapped = draw(Verbosity::Brief, Some(80));
+    let rows: usize = wrapped.lines().map(|line| line.chars().count().div_ceil(80).max(1)).sum();
+    assert!(rows < 24 && wrapped.contains("not found"), "{wrapped}");
+    let all = draw(Verbosity::All, Some(80));
+    assert!(all.contains("! h is unhealthy") && !all.contains("--all has more"), "{all}");
 }
