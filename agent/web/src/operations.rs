@@ -3,16 +3,20 @@
 //! As in [`crate::signing`], a ticket ties what is done to what was shown.
 
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use groundswell_api::Client;
 use groundswell_api::logs::LogLine;
 use groundswell_explain::health::effects::Effects;
+use groundswell_explain::health::last_lines::{LastLines, Source};
 use groundswell_explain::health::operation::Operation;
 use groundswell_release::problem::Problem;
 
 use crate::tickets::Tickets;
+
+const LINES_FRESH_FOR: Duration = Duration::from_secs(10);
 
 /// What an operation would do.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,18 +57,42 @@ pub trait Runner: Send + Sync {
     fn preview(&self, client: Client, operation: Operation) -> BoxFuture<'static, Result<Preview, Problem>>;
     /// Starts the operation, which goes on if the future is dropped.
     fn perform(&self, client: Client, operation: &Operation, reason: &str) -> BoxFuture<'static, Outcome>;
+    /// Reads the last lines of those sources that allow it and answer soon.
+    fn last_lines(&self, client: Client, sources: Vec<Source>) -> BoxFuture<'static, LastLines>;
     /// Reads logs until the stream is dropped.
     fn logs(&self, client: Client, operation: &Operation, query: &LogQuery) -> BoxStream<'static, LogNews>;
+}
+
+struct CachedLines {
+    sources: Vec<Source>,
+    fetched_at: Instant,
+    lines: LastLines,
 }
 
 pub struct Operations {
     pub(crate) runner: Arc<dyn Runner>,
     tickets: Mutex<Tickets<Operation>>,
+    last_lines: tokio::sync::Mutex<Vec<CachedLines>>,
 }
 
 impl Operations {
     pub fn new(runner: Arc<dyn Runner>) -> Self {
-        Self { runner, tickets: Mutex::new(Tickets::new()) }
+        Self { runner, tickets: Mutex::new(Tickets::new()), last_lines: tokio::sync::Mutex::default() }
+    }
+
+    /// Returns the sources' last lines. Pages that show the same ones share a reading.
+    pub(crate) async fn last_lines(&self, client: Client, sources: Vec<Source>) -> LastLines {
+        if sources.is_empty() {
+            return LastLines::new();
+        }
+        let mut cache = self.last_lines.lock().await;
+        cache.retain(|entry| entry.fetched_at.elapsed() < LINES_FRESH_FOR);
+        if let Some(entry) = cache.iter().find(|entry| entry.sources == sources) {
+            return entry.lines.clone();
+        }
+        let lines = self.runner.last_lines(client, sources.clone()).await;
+        cache.push(CachedLines { sources, fetched_at: Instant::now(), lines: lines.clone() });
+        lines
     }
 
     pub(crate) fn issue_ticket(&self, operation: Operation) -> String {

@@ -2,8 +2,10 @@
 
 use groundswell_api::reports::Figures;
 use groundswell_explain::Severity;
+use groundswell_explain::health::addresses::ServiceAddress;
 use groundswell_explain::health::attention::{FactKind, Item};
 use groundswell_explain::health::components::{Figure, Installation, Row, Standing, has_errors, has_process};
+use groundswell_explain::health::last_lines::{LastLines, Source};
 use groundswell_explain::health::operation::{Operation, Verb};
 use maud::{Markup, html};
 
@@ -59,17 +61,23 @@ fn short_links(view: &View<'_>, operations: &[Operation]) -> Markup {
     }
 }
 
-pub(super) fn items<'a>(view: &View<'_>, items: impl Iterator<Item = &'a Item>) -> Markup {
+pub(super) fn items<'a>(
+    view: &View<'_>,
+    items: impl Iterator<Item = &'a Item>,
+    last_lines: &LastLines,
+) -> Markup {
     let items: Vec<&Item> = items.collect();
     html! {
-        @for item in items.iter().take(ITEMS_SHOWN) { (card(view, item)) }
+        @for item in items.iter().take(ITEMS_SHOWN) { (card(view, item, last_lines)) }
         @if items.len() > ITEMS_SHOWN {
             p.soft { "And " (items.len() - ITEMS_SHOWN) " more; " code { "swell status --all" } " shows them." }
         }
     }
 }
 
-fn card(view: &View<'_>, item: &Item) -> Markup {
+fn card(view: &View<'_>, item: &Item, last_lines: &LastLines) -> Markup {
+    let source = Source::of(item, view.snapshot.agent.node.node);
+    let output = source.and_then(|source| last_lines.get_key_value(&source));
     let mut linked = Vec::from_iter(item.machines.iter().take(MACHINES_LINKED));
     linked.sort_by_cached_key(|node| view.wording.machine(node));
     html! {
@@ -79,6 +87,10 @@ fn card(view: &View<'_>, item: &Item) -> Markup {
                 @for fact in item.facts(view.wording) {
                     dt { (capitalise(fact.kind.label())) }
                     dd { @if fact.kind == FactKind::Why { (sentence(&fact.text)) } @else { (fact.text) } }
+                }
+                @if let Some((source, lines)) = output {
+                    dt { "Log" }
+                    dd { (printed(view, source, lines)) }
                 }
                 @if view.mode < Mode::Admin {
                     @for remedy in &item.remedies { dt { "Try" } dd { code { (remedy.command_line()) } } }
@@ -98,6 +110,28 @@ fn card(view: &View<'_>, item: &Item) -> Markup {
     }
 }
 
+/// Shows a program's last lines, and where they are from.
+pub(super) fn printed(view: &View<'_>, source: &Source, lines: &[String]) -> Markup {
+    html! {
+        div.soft { (source.component.as_str()) " on " (view.wording.machine(&source.node)) }
+        pre.printed { (lines.join("\n")) }
+    }
+}
+
+fn address_list(view: &View<'_>, addresses: &[ServiceAddress]) -> Markup {
+    html! {
+        @for address in addresses {
+            div {
+                @if address.is_url && !address.is_loopback && view.mode != Mode::File {
+                    a href=(address.text) rel="noreferrer" { (address.text) }
+                } @else {
+                    (address.text)
+                }
+            }
+        }
+    }
+}
+
 fn figure_cell(figure: Figure, figures: &Figures) -> Markup {
     let text = figure.describe(figures);
     if figure == Figure::Errors && has_errors(figures) { badge(Severity::Bad, &text) } else { cell(text) }
@@ -106,7 +140,8 @@ fn figure_cell(figure: Figure, figures: &Figures) -> Markup {
 pub(super) fn row_table<'a>(view: &View<'_>, rows: impl Iterator<Item = &'a Row>) -> Markup {
     let cells = |row: &Row| {
         let [requests, errors, latency] = Figure::OF_REQUESTS.map(|figure| figure_cell(figure, &row.figures));
-        let name = view.component_link(&row.component);
+        let name =
+            html! { span.process[row.application.is_some()] { (view.component_link(&row.component)) } };
         let ready = badge(row.severity(), &row.describe_ready());
         // A phone shows only the first columns.
         [
@@ -115,13 +150,23 @@ pub(super) fn row_table<'a>(view: &View<'_>, rows: impl Iterator<Item = &'a Row>
             errors,
             cell(&row.environment),
             cell(row.describe_versions()),
+            address_list(view, &row.addresses),
             requests,
             latency,
             trends::small(&row.recent),
         ]
     };
-    let headings =
-        ["Component", "Ready", "Errors", "Environment", "Version", "Requests", "Latency p95", "Last 15 min"];
+    let headings = [
+        "Component",
+        "Ready",
+        "Errors",
+        "Environment",
+        "Version",
+        "Address",
+        "Requests",
+        "Latency p95",
+        "Last 15 min",
+    ];
     table("Components", &headings, rows.take(ROWS * 2).map(cells))
 }
 

@@ -1,11 +1,12 @@
-//! One component: its machines and versions, its figures over time, its settings and its history.
+//! One component or application: its processes, machines and versions, its last lines, its figures over time, its settings and its history.
 
 use std::cmp::Reverse;
 
 use groundswell_api::reports::{Figures, Period};
 use groundswell_api::rollouts::RolloutRecord;
 use groundswell_api::settings::SettingsView;
-use groundswell_explain::health::components::Row;
+use groundswell_explain::health::components::{Installation, Row};
+use groundswell_explain::health::last_lines::{LastLines, Source};
 use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_explain::health::resources::correct_time;
 use groundswell_explain::model::{ComponentDetail, FleetModel};
@@ -16,10 +17,10 @@ use groundswell_release::audiences;
 use groundswell_release::rollback::without_sequence;
 use maud::{Markup, html};
 
-use super::attention::{buttons, installation_table, items, row_table};
+use super::attention::{buttons, installation_table, items, printed, row_table};
 use super::parts::{cell, ending_badge, notice, pager, sentence, shown, titled_table};
 use super::trends::{self, Mark};
-use super::{Address, Details, Sections, View};
+use super::{Address, Details, Mode, Sections, View};
 
 const RELEASES_SHOWN: usize = 10;
 const MARKS_MAX: usize = 12;
@@ -35,12 +36,21 @@ pub(super) fn sections(
 ) -> Option<(String, Sections)> {
     let agent = &view.snapshot.agent;
     let name = address.component()?;
-    let ComponentDetail { attention, rows, installations, report } = fleet.component(name.as_str())?;
+    let component = fleet.component(name.as_str())?;
+    let has_several = component.has_several_processes();
+    let sources = component.sources();
+    let ComponentDetail { attention, rows, installations, report } = component;
     let settings = report.map_or(&[][..], |report| &report.traits.settings);
-    let operations: Vec<Operation> = rows.iter().flat_map(|row| row.operations(fleet.rows())).collect();
+    // A command that names an application reaches all its processes.
+    let own_rows = rows.iter().filter(|row| row.component == name);
+    let operations: Vec<Operation> = own_rows.flat_map(|row| row.operations(fleet.rows())).collect();
     let groups = agent.node.placement.groups.iter().filter(|group| group.component == name);
 
     let summary = html! {
+        @if let Some(application) = report.and_then(|report| report.traits.application.as_ref()) {
+            p.soft { "A process of " (view.component_link(application)) "." }
+        }
+        @if has_several { h2 { "Processes" } }
         @if !rows.is_empty() { (row_table(view, rows.iter().copied())) }
         @for group in groups {
             p.soft {
@@ -52,9 +62,15 @@ pub(super) fn sections(
         (buttons(view, &operations))
     };
     let page = &installations[shown(address, installations.len())];
+    let place = |installation: &Installation<'_>| {
+        html! {
+            (view.machine_link(&installation.node()))
+            @if has_several { " " span.soft { (installation.component.as_str()) } }
+        }
+    };
     let machines = html! {
         h2 { "Machines" }
-        (installation_table(view, "Machine", page, |installation| view.machine_link(&installation.node())))
+        (installation_table(view, "Machine", page, place))
         (pager(view, address, "component", installations.len()))
         @if let Some(rules) = report.and_then(|report| report.unwatched.as_ref()) {
             (notice(Severity::Plain, &format!("Not watched: {rules}.")))
@@ -63,8 +79,9 @@ pub(super) fn sections(
 
     let sections = vec![
         ("heading", html! { h1 { (name.as_str()) } }),
-        ("attention", items(view, attention.into_iter())),
+        ("attention", items(view, attention.into_iter(), &details.last_lines)),
         ("summary-table", summary),
+        ("output", output(view, &name, &sources, &details.last_lines)),
         ("charts", charts(view, address, &name, settings, details)),
         ("machines", machines),
         ("settings", settings_list(view, settings, fleet)),
@@ -73,6 +90,19 @@ pub(super) fn sections(
         ("entries", history(view, &name, details)),
     ];
     Some((name.to_string(), sections))
+}
+
+fn output(view: &View<'_>, name: &ComponentName, sources: &[Source], last_lines: &LastLines) -> Markup {
+    if view.mode < Mode::Admin || sources.is_empty() {
+        return html! {};
+    }
+    html! {
+        h2 { "Logs" }
+        @for source in sources {
+            @if let Some(lines) = last_lines.get(source) { (printed(view, source, lines)) }
+        }
+        p { (view.link(&Address::named(name).href("logs"), "Read, search and follow the logs of all machines")) }
+    }
 }
 
 fn charts(

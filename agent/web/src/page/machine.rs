@@ -13,7 +13,7 @@ use maud::{Markup, html};
 
 use super::attention::{buttons, installation_table, items};
 use super::parts::{ROWS, cell, notice, titled_table};
-use super::{Address, Sections, View};
+use super::{Address, Details, Sections, View};
 
 /// Fewer digits of an id could be a name.
 const PREFIX_MIN: usize = 6;
@@ -37,6 +37,7 @@ pub(super) fn sections(
     view: &View<'_>,
     address: &Address,
     fleet: &FleetModel<'_>,
+    details: &Details,
 ) -> Option<(String, Sections)> {
     let member = find(view, &address.name)?;
     let node = member.enrolment.node;
@@ -48,7 +49,7 @@ pub(super) fn sections(
     };
     let sections = vec![
         ("heading", heading),
-        ("attention", warnings(view, fleet, member, &machine)),
+        ("attention", warnings(view, fleet, details, member, &machine)),
         ("components", components(view, member, &machine.installations)),
         ("resources", html! { @if let Some(report) = machine.report { (resource_list(view, report)) } }),
         ("links", html! { @if let Some(report) = machine.report { (links(view, report)) } }),
@@ -63,13 +64,14 @@ fn is_drained(view: &View<'_>, member: &MemberStatus) -> bool {
 fn warnings(
     view: &View<'_>,
     fleet: &FleetModel<'_>,
+    details: &Details,
     member: &MemberStatus,
     machine: &MachineDetail<'_>,
 ) -> Markup {
     let mut lacking = fleet.only_behind();
     lacking.retain(|release| release.node == member.enrolment.node);
     html! {
-        (items(view, machine.attention.iter().copied()))
+        (items(view, machine.attention.iter().copied(), &details.last_lines))
         @if let Some(report) = machine.report {
             @for warning in &report.warnings { (notice(Severity::Warn, warning)) }
         }

@@ -25,6 +25,7 @@ use groundswell_api::settings::SettingsView;
 use groundswell_api::timeline::Step;
 use groundswell_explain::describe::gates::utc;
 use groundswell_explain::describe::{describe_rollout_state, release_name};
+use groundswell_explain::health::last_lines::LastLines;
 use groundswell_explain::model::{FleetModel, rollouts};
 use groundswell_explain::{Severity, Wording};
 use groundswell_protocol::facts::RolloutId;
@@ -81,6 +82,8 @@ pub(crate) struct Details {
     pub(crate) pasts: Pasts,
     pub(crate) settings: Vec<(ComponentName, SettingsView)>,
     pub(crate) logs: Arc<[LogNews]>,
+    /// It is empty for a visitor who may not read logs.
+    pub(crate) last_lines: LastLines,
 }
 
 impl Address {
@@ -205,9 +208,9 @@ impl Page {
         let agent = &view.snapshot.agent;
         let fleet = FleetModel::new(agent, &view.snapshot.records, view.wording);
         let found = match address.page {
-            Name::Overview => Some(("Overview".to_owned(), overview::sections(view, &fleet))),
+            Name::Overview => Some(("Overview".to_owned(), overview::sections(view, &fleet, details))),
             Name::Machines => Some(("Machines".to_owned(), machines::sections(view, address, &fleet))),
-            Name::Machine => machine::sections(view, address, &fleet),
+            Name::Machine => machine::sections(view, address, &fleet, details),
             Name::Component => component::sections(view, address, &fleet, details),
             Name::Logs => logs::sections(view, address, &details.logs),
             Name::History => Some(("History".to_owned(), history::sections(view))),

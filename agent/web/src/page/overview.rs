@@ -21,13 +21,13 @@ use maud::{Markup, html};
 
 use super::attention::{buttons, items, row_table};
 use super::parts::{ROWS, badge, cell, notice, sentence, state_badges, table, titled_table};
-use super::{Address, Mode, Sections, View, charts, history};
+use super::{Address, Details, Mode, Sections, View, charts, history};
 
 /// Further live rollouts are rows of a table.
 const CARDS_MAX: usize = 6;
 const RINGS_MAX: usize = 12;
 
-pub(super) fn sections(view: &View<'_>, fleet: &FleetModel<'_>) -> Sections {
+pub(super) fn sections(view: &View<'_>, fleet: &FleetModel<'_>, details: &Details) -> Sections {
     let status = &view.snapshot.agent.node;
     let name = if status.fleet_name.is_empty() { "Not in a fleet yet" } else { &status.fleet_name };
     let heading = html! {
@@ -40,7 +40,7 @@ pub(super) fn sections(view: &View<'_>, fleet: &FleetModel<'_>) -> Sections {
     let rows = fleet.rows();
     vec![
         ("heading", heading),
-        ("attention", attention(view, fleet)),
+        ("attention", attention(view, fleet, details)),
         ("components", html! { @if !rows.is_empty() { h2 { "Components" } (row_table(view, rows.iter())) } }),
         ("rollouts", rollouts(view)),
         ("devices", devices(view)),
@@ -69,7 +69,7 @@ fn devices(view: &View<'_>) -> Markup {
     }
 }
 
-fn attention(view: &View<'_>, fleet: &FleetModel<'_>) -> Markup {
+fn attention(view: &View<'_>, fleet: &FleetModel<'_>, details: &Details) -> Markup {
     let alarms = local_alarms(fleet.agent);
     let warnings = local_warnings(fleet.agent);
     let coverage = coverage(fleet.agent);
@@ -81,7 +81,7 @@ fn attention(view: &View<'_>, fleet: &FleetModel<'_>) -> Markup {
         @else if is_well { (notice(Severity::Plain, "Nothing needs attention, as far as is known.")) }
         @else { h2 { "Needs attention" } }
         @for text in &alarms { (notice(Severity::Bad, text)) }
-        (items(view, fleet.attention.iter()))
+        (items(view, fleet.attention.iter(), &details.last_lines))
         @for text in warnings.iter().take(CARDS_MAX * 2) { (notice(Severity::Warn, text)) }
         @if let Some(text) = &coverage { (notice(Severity::Plain, text)) }
         @for text in &remarks(fleet) { (notice(Severity::Plain, text)) }
@@ -92,7 +92,8 @@ fn attention(view: &View<'_>, fleet: &FleetModel<'_>) -> Markup {
 fn local_alarms(agent: &AgentStatus) -> Vec<String> {
     let mut alarms = agent.output_warnings();
     if agent.node.conflict {
-        alarms.push("two policies or censuses of one version are signed: a key is misused".to_owned());
+        alarms
+            .push("two policies or lists of members of one version are signed: a key is misused".to_owned());
     }
     if agent.node.signing == Signing::Cloned {
         alarms.push("another machine uses this machine's key".to_owned());

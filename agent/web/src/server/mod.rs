@@ -4,6 +4,7 @@
 //! and one that does read connects again without a gap.
 
 mod entrance;
+mod last_lines;
 mod log_tail;
 mod operations;
 mod room;

@@ -25,7 +25,7 @@ use tokio::sync::Semaphore;
 use super::entrance::{self, field, known_visitor, refusal};
 use super::log_tail::LogTail;
 use super::operations::{self, note_of, signature};
-use super::{Peer, Site};
+use super::{Peer, Site, last_lines};
 use crate::access::{Role, Visitor};
 use crate::feed::{Latest, REFRESH_EVERY, Snapshot};
 use crate::operations::LogNews;
@@ -89,6 +89,13 @@ async fn details(
         if mode == Mode::Admin {
             details.settings = fetch_settings(site, component, snapshot).await;
         }
+    }
+    if mode == Mode::Admin
+        && latest.problem.is_none()
+        && let Some(operations) = &site.operations
+    {
+        let sources = last_lines::sources(address, snapshot);
+        details.last_lines = operations.last_lines(site.feed.client(), sources).await;
     }
     details
 }
