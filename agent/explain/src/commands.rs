@@ -9,7 +9,7 @@ use crate::rings::gates_before;
 
 pub const PAUSE: &str =
     "nothing more is opened; running trials finish normally; resume continues the rollout";
-pub const RESUME: &str = "jurors open the next nodes as soon as the evidence allows";
+pub const RESUME: &str = "voting machines open the next nodes as soon as the evidence allows";
 
 /// Says what happens if the rollout is promoted to `open` ranks.
 pub fn promote(status: &Status, rollout: &RolloutStatus, open: u32) -> String {
@@ -74,7 +74,7 @@ fn without_quorum(status: &Status, rollout: &RolloutStatus, open: u32) -> String
     let wording = Wording::of(status);
     let absent = absent_jurors(rollout);
     let silent = format!(
-        "; {} of {} jurors are silent ({})",
+        "; {} of {} voting machines are silent ({})",
         absent.len(),
         rollout.quorum.jurors,
         wording.machines(&absent)

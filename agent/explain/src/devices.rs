@@ -190,7 +190,7 @@ impl Gates<'_> {
             lines.push(reason.with_advice());
         }
         if self.rollout.hold == Hold::TooFewJurors && self.rollout.quorum.jurors > 3 {
-            lines.push("Machines that are often off should be devices, which sit on no jury: `swell fleet enrol MACHINE --device`, then release again.".to_owned());
+            lines.push("Machines that are often off should be devices, which have no vote: `swell fleet enrol MACHINE --device`, then release again.".to_owned());
         }
         lines
     }

@@ -158,7 +158,7 @@ fn a_budget_names_those_who_use_it_only_while_a_machine_waits() {
     status.rollouts[0].gates.full[0].machines = 1;
     assert!(needs_operator(&status.rollouts[0]), "no trial's end makes room");
     status.rollouts[0].gates.my_wait = Some(Wait::Lease { refused: false, needed: 8 });
-    assert_says(&status, &["a lease, which 8 electors must grant"]);
+    assert_says(&status, &["a lease, which 8 voting machines must grant"]);
 }
 
 #[test]

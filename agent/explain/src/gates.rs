@@ -330,7 +330,9 @@ impl Gates<'_> {
     /// Why this machine does not begin although its rank is open.
     pub(super) fn own_wait(&self) -> Option<String> {
         if self.rollout.gates.lacks_news {
-            return Some("This machine waits for fresh news from its jurors, and too few answer.".to_owned());
+            return Some(
+                "This machine waits for fresh news from its voting machines, and too few answer.".to_owned(),
+            );
         }
         let why = match self.rollout.gates.my_wait.as_ref()? {
             Wait::Window { opens_at: Some(at) } => format!("its window, which opens on {}", self.wording.time(*at)),
@@ -364,7 +366,7 @@ impl Gates<'_> {
             }
             Wait::Lease { refused: false, needed } => format!(
                 "a lease, which {} must grant, and too few have answered: `swell status` shows who is heard",
-                count(*needed, "elector")
+                count(*needed, "voting machine")
             ),
         };
         Some(format!("This machine waits for {why}."))
@@ -412,7 +414,7 @@ impl Gates<'_> {
             lines.push(format!(
                 "An operator has let the first {} go on without {}.",
                 count(waiver.open.min(self.rollout.members), "node"),
-                count(waiver.absent.count_ones(), "juror")
+                count(waiver.absent.count_ones(), "voting machine")
             ));
         }
         lines.extend(self.passed_over());

@@ -229,7 +229,7 @@ fn whom_to_ask(rollout: &RolloutStatus, wording: &Wording) -> String {
         names.push(wording.machine(&rollout.leader));
     }
     format!(
-        "Measurements go to its jurors alone, and this node is none: for the numbers, ask the agent on {} with --agent.",
+        "Measurements go to its voting machines alone, and this node is none: for the numbers, ask the agent on {} with --agent.",
         names.join(" or ")
     )
 }

@@ -57,7 +57,7 @@ pub fn stoppers(record: &RolloutRecord, machines: &Admitted) -> String {
         .stopped_by
         .iter()
         .map(|stopper| match stopper {
-            Stopper::Juror(node) => format!("juror {}", machines.describe(node)),
+            Stopper::Juror(node) => format!("machine {}", machines.describe(node)),
             Stopper::Operator(key) => format!("operator key {}", key.short()),
         })
         .collect();

@@ -28,7 +28,7 @@ use crate::status::rollouts::outlook;
 const PICTURE_MODE: u32 = 0o644;
 const NOT_DRAWN: &str = "cannot draw the rollout";
 
-/// Shows one rollout: waves, rings, pins, rules, votes with their numbers, jurors
+/// Shows one rollout: waves, rings, pins, rules, and votes with their numbers
 #[derive(Args, Debug)]
 #[command(after_help = "Exits with 1 if the rollout was stopped.
 
@@ -41,6 +41,9 @@ EXAMPLES:
 pub struct ShowArgs {
     #[command(flatten)]
     which: RolloutSelector,
+    /// Also show its leader and its jurors
+    #[arg(long)]
+    all: bool,
     /// Write an SVG picture of its measurements to this file, or with - to standard output
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
@@ -62,7 +65,11 @@ pub(super) fn run(args: &ShowArgs, context: &Context) -> Result<CommandOutput, C
         RolloutMatch::Past(record) => return show_past(args, &record, context),
     };
 
-    let mut text = render(&status, rollout, &context.wording(&status), screen);
+    let wording = context.wording(&status);
+    let mut text = render(&status, rollout, &wording, screen);
+    if args.all {
+        let _ = write!(text, "\n{}{}", leader_line(rollout, &wording), ballots(rollout, &wording, screen));
+    }
     text += &recorded_details(rollout, context);
     if prints_picture {
         text = draw(rollout, &context.names())?;
@@ -124,14 +131,13 @@ fn render(status: &Status, rollout: &RolloutStatus, wording: &Wording, screen: S
     let mut text = format!("{}{}\n", rollout_line(rollout, screen), outlook(status, rollout, wording));
     text += &release_lines(rollout);
     text += &gates::lines(status, rollout, wording, screen);
-    text += &local_lines(rollout, wording, screen);
+    text += &local_lines(rollout, screen);
 
     text += &gates::table_of(rollout, wording, screen);
     if let Some(summary) = &rollout.measured {
         let _ = write!(text, "\n{}", rules::table_of(summary, screen));
     }
     let _ = write!(text, "\n{}", votes::table_of(&rollout.votes, rollout.open, &wording.names, screen));
-    let _ = write!(text, "\n{}", ballots(rollout, wording, screen));
     text
 }
 
@@ -156,8 +162,8 @@ fn release_lines(rollout: &RolloutStatus) -> String {
     text
 }
 
-/// Returns the lines about the agent's own machine, as a member and as a juror.
-fn local_lines(rollout: &RolloutStatus, wording: &Wording, screen: Screen) -> String {
+/// Returns the lines about the agent's own machine.
+fn local_lines(rollout: &RolloutStatus, screen: Screen) -> String {
     let mut text = String::new();
     let wait =
         rollout.gates.my_wait.as_ref().map(|wait| format!(", {}", describe_wait(wait))).unwrap_or_default();
@@ -166,15 +172,17 @@ fn local_lines(rollout: &RolloutStatus, wording: &Wording, screen: Screen) -> St
     if let Some(error) = &rollout.local_error {
         let _ = writeln!(text, "error    {}", screen.bad(&describe_error(error)));
     }
+    text
+}
+
+fn leader_line(rollout: &RolloutStatus, wording: &Wording) -> String {
     let proposed = rollout.proposed.map_or_else(|| "nothing yet".to_owned(), |open| open.to_string());
-    let _ = writeln!(
-        text,
-        "leader   {} in term {}, proposes {proposed}; this juror allows {}",
+    format!(
+        "leader   {} in term {}, proposes {proposed}; this juror allows {}\n",
         wording.machine(&rollout.leader),
         rollout.term,
         rollout.allowed
-    );
-    text
+    )
 }
 
 fn ballots(rollout: &RolloutStatus, wording: &Wording, screen: Screen) -> String {

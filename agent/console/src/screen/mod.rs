@@ -157,12 +157,7 @@ fn draw_title(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Palette
     if let Some(status) = &model.status {
         let node = &status.node;
         left.push(Span::styled(node.fleet_name.clone(), palette.accent()));
-        let about = format!(
-            "  node {}  policy {}  census {}",
-            model.names.name_or_id(&node.node),
-            node.policy,
-            node.census
-        );
+        let about = format!("  node {}  policy {}", model.names.name_or_id(&node.node), node.policy);
         let available = usize::from(left_area.width).saturating_sub(Line::from(left.clone()).width() + 1);
         left.push(Span::styled(cut(&about, available), palette.dim()));
     }
@@ -179,15 +174,15 @@ fn alarm(model: &Model) -> Option<String> {
     let node = &status.node;
     if node.conflict {
         return Some(
-            "Two policies or censuses of one version are signed: ask whoever holds the keys.".into(),
+            "Two policies or lists of members of one version are signed: ask whoever holds the keys.".into(),
         );
     }
     match node.signing {
         Signing::Cloned => Some("Another machine uses this node's key: give one of them a new one.".into()),
-        Signing::NotEnrolled => Some("This node is in no census: `swell fleet enrol NODE` adds it.".into()),
-        Signing::Recovering { heard, needed } => {
-            Some(format!("This node may not sign yet: it has heard from {heard} of {needed} electors."))
-        }
+        Signing::NotEnrolled => Some("This node is not a member: `swell fleet enrol NODE` adds it.".into()),
+        Signing::Recovering { heard, needed } => Some(format!(
+            "This node may not sign yet: it has heard from {heard} of {needed} voting machines."
+        )),
         Signing::Yes => gates::alarm(status).or_else(|| unseen_trouble(model)),
     }
 }

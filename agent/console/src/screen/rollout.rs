@@ -185,8 +185,8 @@ fn reason_line(rollout: &RolloutStatus, columns: usize, palette: Palette) -> Lin
 fn describe_stop_ballots(rollout: &RolloutStatus) -> String {
     let stops = rollout.ballots.iter().filter(|ballot| ballot.stop.is_some()).count();
     let needed = rollout.quorum.stoppers();
-    let jurors = if stops == 1 { "juror says" } else { "jurors say" };
-    format!("{stops} {jurors} stop, {needed} end it")
+    let machines = if stops == 1 { "machine says" } else { "machines say" };
+    format!("{stops} {machines} stop, {needed} end it")
 }
 
 fn own_line(rollout: &RolloutStatus, model: &Model, columns: usize, palette: Palette) -> Line<'static> {

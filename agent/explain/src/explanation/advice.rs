@@ -19,7 +19,7 @@ impl Gates<'_> {
             return format!("An operator can {advice}.");
         }
         format!(
-            "An operator can {advice}. Even then too few jurors are heard to open anything (silent: {}): {}.",
+            "An operator can {advice}. Even then too few voting machines are heard to open anything (silent: {}): {}.",
             self.wording.machines(&absent),
             self.without_quorum()
         )
@@ -42,7 +42,7 @@ impl Gates<'_> {
             | Hold::Devices | Hold::DevicesMissing | Hold::DevicesFailed
             | Hold::Bundle => "ask again in a moment".to_owned(),
             Hold::None | Hold::WaitingForHealth | Hold::WaitingForLeader => {
-                "wait, pause it, abort it, or promote it past the jury".to_owned()
+                "wait, pause it, abort it, or promote it without a vote".to_owned()
             }
             Hold::TooFewJurors => self.without_quorum(),
             Hold::Rule => format!(
@@ -56,7 +56,7 @@ impl Gates<'_> {
                 measured::remedy(self.rollout)
             ),
             Hold::BudgetUsedUp => {
-                "wait, promote it past the jury, or, if it fixes the errors, release it again with `wait = false` in [objective]".to_owned()
+                "wait, promote it without a vote, or, if it fixes the errors, release it again with `wait = false` in [objective]".to_owned()
             }
             Hold::Failures => format!(
                 "abort it and release a fix; or, if the failures are not its fault, promote it {to_the_end}"
@@ -66,10 +66,10 @@ impl Gates<'_> {
             Hold::Bound | Hold::Conflict => format!("{again}, and find out who signed twice"),
             Hold::SignersRevoked => format!("{again}, and sign it under the newest policy"),
             Hold::OutsideLimits => format!("{again}, within the limits that `swell fleet show` lists"),
-            Hold::CensusOutdated => format!("{again}, which pins the newest census"),
+            Hold::CensusOutdated => format!("{again}, which is for the present members"),
             Hold::Expired => format!("check this machine's clock, and {again}"),
             Hold::SequenceTooFar => format!(
-                "run `{abort}` and build it again with `--sequence {}`; if a key was stolen, rotate the policy and raise its epoch",
+                "run `{abort}` and build it again with `--sequence {}`; if a key was stolen, run `swell fleet rotate --raise-epoch`",
                 self.next_sequence()
             ),
             Hold::RequirementNotDone => "release what it requires first, or wait until that is done".to_owned(),

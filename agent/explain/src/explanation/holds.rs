@@ -16,7 +16,7 @@ pub(super) fn explain_hold(status: &Status, rollout: &RolloutStatus, wording: &W
     let tally = &rollout.tally;
     match rollout.hold {
         Hold::None => format!(
-            "Nothing holds it: this juror allows {}.",
+            "Nothing holds it: this machine allows {}.",
             describe_allowed(rollout)
         ),
         Hold::WaitingForHealth => format!(
@@ -30,7 +30,7 @@ pub(super) fn explain_hold(status: &Status, rollout: &RolloutStatus, wording: &W
             good_needed(status, rollout)
         ),
         Hold::TooFewJurors => format!(
-            "It is held because only {} of {} jurors can be heard and {} must agree: all timers are paused until more come back (silent: {}).",
+            "It is held because only {} of {} voting machines can be heard and {} must agree: all timers are paused until more come back (silent: {}).",
             tally.fresh_jurors,
             rollout.quorum.jurors,
             rollout.quorum.quorum,
@@ -50,7 +50,7 @@ pub(super) fn explain_hold(status: &Status, rollout: &RolloutStatus, wording: &W
         }
         Hold::Superseded => format!("It is held because {} is here; should that one stop, this one goes on.", superseding_name(status, rollout)),
         Hold::Bound => format!(
-            "This juror opened another release of {} with sequence {} before and opens no second one of that sequence.",
+            "This machine opened another release of {} with sequence {} before and opens no second one of that sequence.",
             rollout.component, rollout.order.sequence
         ),
         Hold::Conflict => format!(
@@ -67,11 +67,11 @@ pub(super) fn explain_hold(status: &Status, rollout: &RolloutStatus, wording: &W
             rollout.outside_limits.as_deref().unwrap_or("this one is outside")
         ),
         Hold::CensusOutdated => format!(
-            "Census {} has been here for more than {}, and the release pins an older one: this juror no longer begins it.",
+            "Version {} of the list of members has been here for more than {}, and the release pins an older one: this machine no longer begins it.",
             status.census,
             seconds(rollout.plan.hold_s)
         ),
-        Hold::Expired => "It has expired on this juror's clock, so this juror opens no more nodes.".to_owned(),
+        Hold::Expired => "It has expired on this machine's clock, so this machine opens no more nodes.".to_owned(),
         Hold::SequenceTooFar => format!(
             "Its sequence {} is too far above the newest one that was done: a mistake, or a stolen release key.",
             rollout.order.sequence
@@ -143,7 +143,7 @@ fn describe_leader_wait(status: &Status, rollout: &RolloutStatus, wording: &Word
         None => "has proposed nothing".to_owned(),
     };
     format!(
-        "It waits for its leader: this juror allows {}, and {}, who leads term {}, {heard} and {proposed}; a leader that stays silent is replaced.",
+        "It waits for its leader: this machine allows {}, and {}, who leads term {}, {heard} and {proposed}; a leader that stays silent is replaced.",
         describe_allowed(rollout),
         wording.machine(&rollout.leader),
         rollout.term

@@ -90,7 +90,7 @@ pub fn headline(status: &Status, rollout: &RolloutStatus) -> String {
 fn describe_missing_votes(rollout: &RolloutStatus, wording: &Wording) -> String {
     let jurors: Vec<_> = rollout.ballots.iter().map(|ballot| ballot.juror).collect();
     format!(
-        "Only its jurors know its votes and what it waits for, and none has told this node. Try again, or ask one with --agent: {}.",
+        "Only its voting machines know its votes and what it waits for, and none has told this node. Try again, or ask one with --agent: {}.",
         wording.machines(&jurors)
     )
 }
@@ -273,6 +273,6 @@ fn describe_stop_conditions(rollout: &RolloutStatus) -> String {
         count(tally.stop_at, "bad node"),
         tally.bad,
         measured::stop_condition(rollout),
-        count(rollout.quorum.faulty + 1, "juror")
+        count(rollout.quorum.faulty + 1, "voting machine")
     )
 }
