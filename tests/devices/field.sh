@@ -101,7 +101,7 @@ publish() {
     sw hub1 release publish "$1.release" >/dev/null
     echo "$1.release" >last
 }
-has_confirmed() { sw "$1" status | grep -Eq "^web +$2 +- +[^ ]+ +$2 "; }
+has_confirmed() { sw "$1" status --all | grep -Eq "^web +$2 +- +[^ ]+ +$2 "; }
 
 # Both ways, with IP headers and without Ethernet's.
 line_bytes() { at "$1" cat /proc/net/dev | awk -F'[: ]+' '/eth0/ { print $3 + $11 - 14 * ($4 + $12) }'; }

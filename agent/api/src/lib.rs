@@ -7,6 +7,7 @@
 pub mod approval;
 pub mod batch;
 pub mod calls;
+pub mod causes;
 pub mod client;
 pub mod command;
 pub mod components;

@@ -10,9 +10,10 @@ use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::measure::Value;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::{Definition, OpenedBy, SwitchMode};
+use groundswell_release::definition::{Definition, OpenedBy, Port, SwitchMode};
 use serde::{Deserialize, Serialize};
 
+use crate::causes::Obstacle;
 use crate::components::{ComponentState, HistoryEntry};
 use crate::maintenance::DiskView;
 use crate::network::Route;
@@ -76,6 +77,11 @@ pub struct Trouble {
     /// The last switch since, or else the last other change, such as a try to mend it.
     #[serde(default)]
     pub later_change: Option<Change>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<Obstacle>,
+    /// The components whose trouble may explain it. It names them itself, since notifications go without reports.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub uses: Vec<ComponentName>,
 }
 
 /// The kinds of trouble, the most urgent first.
@@ -236,6 +242,14 @@ pub struct Traits {
     pub settings: Vec<ComponentName>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub runs_as_root: bool,
+    /// The application of which it is a further process.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub application: Option<ComponentName>,
+    /// See [`crate::causes::used_components`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub uses: Vec<ComponentName>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<Port>,
 }
 
 /// What clients notice of a restart or a switch.

@@ -46,6 +46,7 @@
 //! | `catalog` | the releases that exist already: their sequences, audiences and files |
 //! | `publishing` | the one path of a release into the fleet: check, sign, publish, follow |
 //! | `following` | a rollout's progress and outcome |
+//! | `last_lines` | the output that `status` and the page show beside a trouble |
 //! | [`members`], `agents` | machines by name, and by the version of their agent |
 //! | `operator`, `orders` | what an operator signs besides releases |
 //! | `options`, `local_bundle`, `secrets_key` | options that several commands take |
@@ -71,6 +72,7 @@ mod history;
 mod identity;
 mod incident;
 mod init;
+mod last_lines;
 mod local_bundle;
 mod maintenance;
 pub mod members;

@@ -129,7 +129,7 @@ fn check_snapshot(manifest: &Manifest, data: &Path) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "it would restore the state of {}, and this machine has no snapshot of that",
+        "it would restore the state of version {}, and this machine has no snapshot of that",
         manifest.version
     ))
 }

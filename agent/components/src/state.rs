@@ -56,7 +56,7 @@ impl<'a> State<'a> {
         }
 
         let missing = |why: String| {
-            WorkError::Failed(format!("the state of {} cannot be restored: {why}", target.name))
+            WorkError::Failed(format!("the state of version {} cannot be restored: {why}", target.name))
         };
         let id = record.version(target.tree).and_then(|version| version.snapshot);
         let id = id.ok_or_else(|| missing("this machine has no snapshot of it".to_owned()))?;

@@ -1,5 +1,6 @@
 //! The parts of a component's definition and history that other members get to see.
 
+use groundswell_api::causes::used_components;
 use groundswell_api::components::HistoryEntry;
 use groundswell_api::output::without_output;
 use groundswell_api::reports::{Downtime, Traits};
@@ -24,6 +25,9 @@ pub(crate) fn traits(definition: &Definition, config: &ComponentConfig) -> Trait
         settings: definition.config.clone(),
         // A container's user is its image's, and the agent is meant to be root.
         runs_as_root: has_own_process && is_root && definition.container().is_none() && !config.agent,
+        application: definition.application.clone(),
+        uses: used_components(definition),
+        ports: definition.ports.clone(),
     }
 }
 

@@ -104,7 +104,7 @@ impl<'a> Switch<'a> {
         if let Err(error) = &outcome
             && !error.is_shutdown()
         {
-            self.installed.warn(format!("the switch to {} failed: {error}", version.name)).await;
+            self.installed.warn(format!("the switch to version {} failed: {error}", version.name)).await;
             if before != Some(version.tree) {
                 // If this fails too, it shows in the status and is repeated.
                 let _ = self.go_back(before).await;
@@ -398,11 +398,13 @@ impl<'a> Switch<'a> {
     }
 
     async fn note_done(&mut self, version: &Version, switch: SwitchRecord) {
-        let versions = match switch.from {
-            Some(from) => format!("from {} to {}", self.installed.record().version_name(from), version.name),
-            None => format!("to {}", version.name),
+        let is_back = switch.is_revert || switch.direction == Some(Direction::Back);
+        let versions = match switch.from.map(|from| self.installed.record().version_name(from)) {
+            Some(from) if is_back => format!("from {from} to version {}", version.name),
+            Some(from) => format!("from version {from} to {}", version.name),
+            None => format!("to version {}", version.name),
         };
-        if switch.is_revert || switch.direction == Some(Direction::Back) {
+        if is_back {
             self.installed.note(ServiceStep::Rollback, format!("went back {versions}")).await;
         } else {
             self.installed.note(ServiceStep::Switch, format!("switched {versions}")).await;

@@ -229,7 +229,7 @@ impl Hubs {
                 Ok(Reply::Busy) => "it has too many check-ins at the moment",
                 Ok(Reply::NotEnrolled) => {
                     outcome.is_unknown = true;
-                    "it does not have this device in its census"
+                    "it does not have this device among its members"
                 }
                 Err(_) => "the connection broke, or its agent is older than 0.3",
             };

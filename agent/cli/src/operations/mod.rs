@@ -7,14 +7,16 @@ mod output;
 mod preview;
 mod process;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use groundswell_api::Client;
+use groundswell_explain::health::last_lines::{LastLines, Source};
 use groundswell_explain::health::operation::{Operation, Verb};
+use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::literal;
@@ -24,6 +26,7 @@ use tokio::sync::watch;
 use self::output::{DiagnosticKind, MachineLogLine};
 use self::process::{Line, Process};
 use crate::context::Context;
+use crate::last_lines::{LineReader, ready_keys};
 use crate::local_bundle::LocalBundleArgs;
 
 /// How long a command's end is waited for, since a browser does not wait for ever.
@@ -36,11 +39,18 @@ pub(crate) struct Commands {
     context: Mutex<Context>,
     own: LocalBundleArgs,
     passphrases: Arc<[String]>,
+    /// These are opened once, since unlocking is slow and a page asks for last lines again and again.
+    reader_keys: OnceLock<Vec<KeyPair>>,
 }
 
 impl Commands {
     pub(crate) fn new(context: &Context, own: &LocalBundleArgs, passphrases: &[String]) -> Self {
-        Self { context: Mutex::new(context.clone()), own: own.clone(), passphrases: passphrases.into() }
+        Self {
+            context: Mutex::new(context.clone()),
+            own: own.clone(),
+            passphrases: passphrases.into(),
+            reader_keys: OnceLock::new(),
+        }
     }
 
     fn context(&self) -> Context {
@@ -98,6 +108,11 @@ impl Runner for Commands {
             Outcome { has_succeeded: transcript.has_succeeded, text: transcript.lines.join("\n") }
         }
         .boxed()
+    }
+
+    fn last_lines(&self, client: Client, sources: Vec<Source>) -> BoxFuture<'static, LastLines> {
+        let keys = self.reader_keys.get_or_init(|| ready_keys(&self.context(), self.passphrases.to_vec()));
+        LineReader { client, keys: keys.clone(), local: None }.read(sources).boxed()
     }
 
     fn logs(&self, client: Client, operation: &Operation, query: &LogQuery) -> BoxStream<'static, LogNews> {

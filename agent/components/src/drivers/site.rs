@@ -131,7 +131,7 @@ impl<'a> Site<'a> {
     ) -> Result<(), WorkError> {
         self.save_or_warn().await;
 
-        let name = format!("`{step}` of {}", version.name);
+        let name = format!("`{step}` of version {}", version.name);
         let began = Instant::now();
         self.installed.outbox().show_activity(format!("{name} runs, for at most {limit:?}"));
         if let Err(failure) = self.supervisor.runner(version.runner).run_once(step, program, limit).await {

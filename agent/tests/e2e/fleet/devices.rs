@@ -155,7 +155,7 @@ fn a_retired_device_says_why_nobody_answers() {
     fleet.stop("k", Signal::TERM);
     fleet.ok("fleet retire k @a");
     fleet.start("k");
-    fleet.until_prints("status @k", "does not have this device in its census");
+    fleet.until_prints("status @k", "does not have this device among its members");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod absent_machines;
 mod approvals_and_pins;
+mod at_a_glance;
 mod devices;
 mod exports;
 mod few_links;

@@ -32,7 +32,8 @@ fn trouble_is_seen_from_any_member_and_mended_by_the_command_that_it_names() {
     fleet.until_prints("status @b", "! web is unhealthy on c\n");
     let item = &fleet.json("status @b")["attention"][0];
     assert!(
-        item["why"].as_str().unwrap().contains("[ready]") && item["change"]["what"] == "switched to 1",
+        item["why"].as_str().unwrap().contains("[ready]")
+            && item["change"]["what"] == "switched to version 1",
         "{item}"
     );
     assert!(

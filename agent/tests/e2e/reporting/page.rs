@@ -166,13 +166,15 @@ fn trouble_is_read_and_mended_by_keyboard_and_an_operators_token_gains_nothing()
     write(&broken, "");
     browser.until_text("#components", "0 of 3");
     browser.until_text("#attention", "Restart web on all machines");
-    browser.until_text("#attention", "web switched from 1 to 2");
+    browser.until_text("#attention", "web switched from version 1 to 2");
+    browser.until_text("#attention", HOSTILE);
     browser.inspect("trouble");
     browser.follow("#attention a[href^=logs]");
     browser.until_text("#lines", HOSTILE);
     browser.inspect("logs");
     browser.follow("h1 a");
     browser.until_text("#machines", "unhealthy");
+    browser.until_text("#output", HOSTILE);
     browser.inspect("component");
     browser.follow("#machines tbody a");
     browser.until_text("#resources", "Memory");
@@ -198,7 +200,10 @@ fn trouble_is_read_and_mended_by_keyboard_and_an_operators_token_gains_nothing()
 
     browser.open(&format!("{}component?name=web&token=0123456789abcdef0123", shared.root()));
     browser.until_text("#machines", "ready");
-    assert_eq!(browser.value("document.querySelector('a[href^=operate], a[href^=logs]') == null"), true);
+    assert_eq!(
+        browser.value("document.querySelector('a[href^=operate], a[href^=logs], .printed') == null"),
+        true
+    );
     for path in ["logs?name=web", "operate?verb=restart&component=web&machines=all"] {
         assert_eq!(browser.value(&format!("fetch('{path}').then((answer) => answer.status)")), 403);
     }

@@ -30,7 +30,7 @@ fn rollout_history_and_stop_reasons_survive_a_restart() {
     }
     assert_eq!(lines.len(), 3, "{list}");
     let shown = fleet.exits("rollout show 2.0 @n02", 1);
-    assert!(shown.contains("enough nodes failed (juror ") && shown.contains("1 failed"), "{shown}");
+    assert!(shown.contains("enough nodes failed (machine ") && shown.contains("1 failed"), "{shown}");
     let explained = fleet.exits("rollout explain 2.0 --json @n02", 1);
     assert!(
         explained.contains("\"ending\": \"stopped\"") && explained.contains("\"explanation\""),

@@ -119,7 +119,7 @@ fn a_kernel_is_confirmed_only_when_the_machine_is_back_at_work() {
     computer.publish("2", "kernel = 'server'\noptions = 'good'");
     write(computer.path("log.down"), "");
     assert!(computer.reboot(false).1.ends_with("good"));
-    computer.fleet.until_prints("status", "the machine is still drained: `undrain` of 2");
+    computer.fleet.until_prints("status", "the machine is still drained: `undrain` of version 2");
     assert!(computer.entries()[1].contains("+0-1"));
     fs::remove_file(computer.path("log.down")).expect("removed");
     computer.fleet.until_history("2 is confirmed");

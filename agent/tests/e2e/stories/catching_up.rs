@@ -101,20 +101,20 @@ fn the_definitions_probes_and_a_crash_loop_count_whatever_the_plan_probes() {
     };
     fleet.plan = "trial_s = 1".to_owned();
     fleet.release("db", "1", SLEEPS, "");
-    fleet.until_prints("status", "healthy: the process runs, and nothing else is probed");
+    fleet.until_prints("status --all", "healthy: the process runs, and nothing else is probed");
     fleet.plan =
         "trial_s = 3\nprobes = [{ process = {}, period_ms = 200, failure_threshold = 1000 }]".to_owned();
     fleet.release("web", "1", &server, &live(&format!("! test -e {}", sick.display()), 1000));
-    fleet.until_prints("status", "its [live] probe passes");
+    fleet.until_prints("status --all", "its [live] probe passes");
 
     fleet.publish("web", "2", SLEEPS, &live("false", 5));
     let note = &fleet.until_stopped("2").votes[0].note;
     assert!(note.contains("[live] probe fails"), "{note}");
 
     write(&sick, "");
-    fleet.until_prints("status", "UNHEALTHY: its [live] probe fails");
+    fleet.until_prints("status --all", "UNHEALTHY: its [live] probe fails");
     std::fs::remove_file(&sick).expect("removed");
-    fleet.until_prints("status", "its [live] probe passes");
+    fleet.until_prints("status --all", "its [live] probe passes");
     write(&crashes, "");
-    fleet.until_prints("status", "UNHEALTHY: it keeps ending");
+    fleet.until_prints("status --all", "UNHEALTHY: it keeps ending");
 }

@@ -293,7 +293,7 @@ fn errors_end_a_trial_at_once_and_a_restart_skips_no_step() {
     drop(clients);
 
     model.publish("4", "live-nan", "shadow = '100%'");
-    model.fleet.until_history("switched from 1 to 4");
+    model.fleet.until_history("switched from version 1 to 4");
     model.fleet.until_prints("status", "in the shadow of");
     model.fleet.shut_down();
     model.fleet.crash_and_restart(0);

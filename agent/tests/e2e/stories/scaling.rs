@@ -69,7 +69,7 @@ fn an_operator_the_machine_and_a_trial_each_hold_it_back() {
 
     fleet.plan = "trial_s = 6".to_owned();
     fleet.publish("web", "2", SLEEPS, BY_QUEUE);
-    fleet.until_history("switched from 1 to 2");
+    fleet.until_history("switched from version 1 to 2");
     fleet.set_queue(30);
     assert_eq!(fleet.until_recommended("on trial"), 2);
     fleet.until_instances(3);

@@ -35,7 +35,7 @@ fn state_comes_back_only_where_the_definition_says_so() {
     ] {
         fleet.publish("web", version, SLEEPS, &migrating(restores, ending));
         fleet.until_history(why);
-        fleet.until_history(&format!("went back from {version} to 1"));
+        fleet.until_history(&format!("went back from {version} to version 1"));
         fleet.until_web_runs("1");
         assert_eq!(rows(&fleet), left);
     }
@@ -67,7 +67,7 @@ fn an_agent_killed_in_a_migration_keeps_the_snapshot_of_before() {
     fleet.publish("web", "2", SLEEPS, &migrating(true, "mkdir $CACHE_DIRECTORY/once && sleep 600"));
     until("the migration", || fleet.data("cache/web/once").exists());
     fleet.crash_and_restart(0);
-    fleet.until_history("went back from 2 to 1");
+    fleet.until_history("went back from 2 to version 1");
     assert_eq!(rows(&fleet), "1 ");
 }
 
@@ -88,10 +88,10 @@ fn a_version_that_is_aborted_in_its_migration_never_starts() {
     fleet.release("web", "1", SLEEPS, &migrating(true, ""));
     let waits = migrating(true, "until test -e $CACHE_DIRECTORY/go; do sleep 0.1; done").replace("8s", "90s");
     fleet.publish("web", "2", "touch $CACHE_DIRECTORY/started; exec sleep 600", &waits);
-    fleet.until_prints("status", "`before_switch` of 2 runs");
+    fleet.until_prints("status", "`before_switch` of version 2 runs");
     fleet.ok("rollout abort web --key fleet/keys/operator.key --yes");
     write(fleet.data("cache/web/go"), "");
-    fleet.until_history("went back from 2 to 1");
+    fleet.until_history("went back from 2 to version 1");
     assert!(!fleet.data("cache/web/started").exists());
     assert_eq!(rows(&fleet), "1 ");
 }
@@ -105,6 +105,6 @@ fn a_machine_without_the_snapshot_refuses_the_rollback() {
     let pid = fleet.until_web_runs("2");
     fleet.ok("snapshot remove web 1 --force");
     fleet.ok("rollback web 1 --key fleet/keys/release.key --yes");
-    fleet.until_prints("status", "it would restore the state of 1");
+    fleet.until_prints("status", "it would restore the state of version 1");
     assert_eq!(fleet.until_web_runs("2"), pid);
 }

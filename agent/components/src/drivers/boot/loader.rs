@@ -103,7 +103,9 @@ impl<'a> Loader<'a> {
 
         let runner = self.supervisor.runner(version.runner);
         let ran = runner.run_once(hook.name(), version.program(words), self.hook_timeout()).await;
-        ran.map_err(|failure| failure.of_command(format!("`{}` of {}", hook.name(), version.name)).into())
+        ran.map_err(|failure| {
+            failure.of_command(format!("`{}` of version {}", hook.name(), version.name)).into()
+        })
     }
 
     /// Whether the machine runs this version. The `verify` hook says no by exiting with 1.

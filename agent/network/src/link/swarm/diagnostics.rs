@@ -254,7 +254,7 @@ impl SwarmTask {
         {
             let host = ip_of(from).map_or_else(|| from.to_string(), |ip: IpAddr| ip.to_string());
             let what =
-                format!("node {} at {host} was turned away: it is not in this fleet's census", node.short());
+                format!("node {} at {host} was turned away: it is no member of this fleet", node.short());
             let todo = format!(
                 "if it is yours, enrol it where the fleet's keys are, with `swell fleet enrol {node}`; if it is of \
                  another fleet, correct its `bootstrap`"
