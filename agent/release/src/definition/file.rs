@@ -34,6 +34,8 @@ const DEFAULT_RESTARTS: u16 = 10;
 pub(super) struct DefinitionFile {
     /// The component's name for `swell deploy`, unless `--component` gives another.
     name: Option<ComponentName>,
+    /// The application of which this is a further process. `swell deploy` writes this. Needs agent 0.4.0.
+    application: Option<ComponentName>,
     /// How `swell deploy` makes the release's files from the project.
     build: Option<Build>,
     /// What sort of release this is; the fleet's limits can forbid kinds. `"system"` means `"kernel"`.
@@ -227,6 +229,7 @@ impl DefinitionFile {
 
         Definition {
             name: self.name,
+            application: self.application,
             build: self.build,
             tasks: self.tasks,
             kind,

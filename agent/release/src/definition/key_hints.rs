@@ -62,8 +62,20 @@ pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Optio
 /// tools' files have too.
 pub(super) fn is_original_key(key: &str) -> bool {
     is_top_level_key(key)
-        && !["name", "build", "serve", "removed", "tasks", "container", "replicas", "placement", "exclusive"]
-            .contains(&key)
+        && ![
+            "name",
+            "application",
+            "processes",
+            "build",
+            "serve",
+            "removed",
+            "tasks",
+            "container",
+            "replicas",
+            "placement",
+            "exclusive",
+        ]
+        .contains(&key)
 }
 
 /// Asks serde whether it knows the key. An empty string is no valid value for most keys, so only the error's kind

@@ -21,6 +21,8 @@ use crate::placeholders::secret_names;
 pub struct Definition {
     /// The component that `swell deploy` releases it as. Machines go by the manifest.
     pub name: Option<ComponentName>,
+    /// Set in the release of a further process: the component that is its application's main process.
+    pub application: Option<ComponentName>,
     pub build: Option<Build>,
     /// The label that is signed with a release. Machines go by `installs` and `runs`.
     pub kind: Option<ComponentKind>,
@@ -75,6 +77,8 @@ pub struct Definition {
 
 /// A user whose name begins so is made by the machine.
 pub const OWN_USER_PREFIX: &str = "swell-";
+/// What commands call the process at the top of a definition, as in `shop-main`.
+pub const MAIN_PROCESS: &str = "main";
 
 impl Definition {
     /// Returns the probe that tells whether it serves: that of `[ready]`, else that of `[live]`.
@@ -100,7 +104,7 @@ impl Definition {
     pub fn min_agent(&self) -> AgentVersion {
         let has_headers =
             self.own_probe().into_iter().chain(&self.live).any(|probe| !probe.headers.is_empty());
-        if self.retries_on_old || has_headers {
+        if self.retries_on_old || has_headers || self.application.is_some() {
             return AgentVersion::UNRELEASED;
         }
         let is_newer = self.name.is_some()
