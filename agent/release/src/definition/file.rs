@@ -45,6 +45,9 @@ pub(super) struct DefinitionFile {
     /// image's `CMD`. A component with nothing to run only installs files.
     #[serde(deserialize_with = "command_line")]
     run: Vec<String>,
+    /// Further [processes](../processes.md) that run from the same files, such as `[processes.worker]`. Each has a `run`,
+    /// and the keys in which it differs. Needs agent 0.4.0.
+    pub(super) processes: BTreeMap<String, toml::Table>,
     /// An existing systemd unit that the agent starts and stops instead of `run`, such as `"nginx.service"`.
     unit: Option<String>,
     /// Debian packages in the release, which are installed as root. List each after those in its `Pre-Depends`.
@@ -230,6 +233,7 @@ impl DefinitionFile {
         Definition {
             name: self.name,
             application: self.application,
+            processes: BTreeMap::new(),
             build: self.build,
             tasks: self.tasks,
             kind,

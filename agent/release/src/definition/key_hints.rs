@@ -28,9 +28,9 @@ pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Optio
         "env" => "use [environment]",
         "port" | "listen" | "expose" | "listenstream" => "use [ports], as in http = 8080",
         "count" | "scale" | "replica" => "use `replicas` for machines, or `instances` for processes on each",
-        "constraints" | "affinity" | "nodeselector" | "tolerations" | "spread" | "require" | "prefer" => {
-            "use [placement], with require, prefer, beside, apart, tolerate and spread"
-        }
+        "labels" | "constraints" | "affinity" | "nodeselector" | "tolerations" | "spread" | "require"
+        | "prefer" => "use [placement], with require, prefer, beside, apart, tolerate and spread",
+        "process" | "worker" | "workers" => "write [processes.worker], with a `run` of its own",
         "singleton" => "write exclusive = true",
         "memory" | "memorymax" | "memlimit" | "cpu" | "cpus" | "cpumax" | "cpuquota" | "limits" => {
             "use [resources], with cpu, cpu_max, memory and memory_max"

@@ -19,6 +19,7 @@ mod mistakes;
 mod needs;
 mod ports;
 mod probes;
+mod processes;
 mod proxy;
 mod reload;
 mod replicas;
@@ -41,6 +42,7 @@ pub use kinds::{Installs, Privilege, Removed, Runs, Settings};
 pub use measuring::{LoadKind, MetricsEndpoint, Scaling};
 pub use mistakes::Mistake;
 pub use needs::{find_cycle, needs_of};
+pub use processes::{Process, WORKER_GRACE};
 pub use proxy::{PORT_VARIABLE, Passing, Protocol};
 pub use reload::{Reload, ReloadBy};
 pub use replicas::{PlacementRules, ReplicaCount};
@@ -74,12 +76,13 @@ impl Definition {
     /// Parses and checks. `folder` tells an image's name from a file, and `tree` must hold the files that are named.
     fn read(text: &str, folder: Option<&Path>, tree: Option<&Path>) -> Result<Self, Vec<Diagnostic>> {
         let mut diagnostics = Diagnostics::new(text, key_hints::key_hint);
-        let Some(file) = diagnostics.read::<file::DefinitionFile>(&[]) else {
+        let Some(mut file) = diagnostics.read::<file::DefinitionFile>(&[]) else {
             return Err(diagnostics.into_errors());
         };
 
         let mut mistakes = Vec::new();
-        let definition = file.into_definition(folder, &mut mistakes);
+        let tables = std::mem::take(&mut file.processes);
+        let mut definition = file.into_definition(folder, &mut mistakes);
         mistakes.extend(definition.contradictions());
         if diagnostics.has_errors() {
             // These may only follow from the entries that were left out.
@@ -97,6 +100,10 @@ impl Definition {
 
         for (key, why) in mistakes {
             diagnostics.add_error(diagnostics.span_of(&key), why);
+        }
+        // Each process would repeat the mistakes that it inherits.
+        if !tables.is_empty() && !diagnostics.has_errors() {
+            definition.processes = processes::read(tables, &definition, folder, tree, &mut diagnostics);
         }
         if diagnostics.has_errors() { Err(diagnostics.into_errors()) } else { Ok(definition) }
     }
@@ -138,8 +145,9 @@ pub fn read_text(path: &Path) -> Result<String, Problem> {
 pub fn is_foreign(path: &Path) -> bool {
     let Ok(text) = read_text(path) else { return false };
     // The later keys are common words, so they count only in a valid definition that does something.
-    let acts = Definition::parse_for(&text, None)
-        .is_ok_and(|definition| definition.is_removal() || definition.has_process());
+    let acts = Definition::parse_for(&text, None).is_ok_and(|definition| {
+        definition.is_removal() || definition.has_process() || !definition.processes.is_empty()
+    });
     !acts
         && text
             .parse::<toml::Table>()

@@ -12,7 +12,8 @@ use groundswell_protocol::version::AgentVersion;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Build, Container, Installs, MetricsEndpoint, Passing, PlacementRules, Reload, ReplicaCount, Runs, Scaling,
+    Build, Container, Installs, MetricsEndpoint, Passing, PlacementRules, Process, Reload, ReplicaCount,
+    Runs, Scaling,
 };
 use crate::placeholders::secret_names;
 
@@ -23,6 +24,8 @@ pub struct Definition {
     pub name: Option<ComponentName>,
     /// Set in the release of a further process: the component that is its application's main process.
     pub application: Option<ComponentName>,
+    /// The further processes, by name, if this is the main process of an application.
+    pub processes: BTreeMap<String, Process>,
     pub build: Option<Build>,
     /// The label that is signed with a release. Machines go by `installs` and `runs`.
     pub kind: Option<ComponentKind>,
@@ -104,7 +107,7 @@ impl Definition {
     pub fn min_agent(&self) -> AgentVersion {
         let has_headers =
             self.own_probe().into_iter().chain(&self.live).any(|probe| !probe.headers.is_empty());
-        if self.retries_on_old || has_headers || self.application.is_some() {
+        if self.retries_on_old || has_headers || self.application.is_some() || !self.processes.is_empty() {
             return AgentVersion::UNRELEASED;
         }
         let is_newer = self.name.is_some()
