@@ -253,7 +253,9 @@ impl Project {
         let context = self.context(&defaults, machines, tools);
         let build = context.build;
         // A static site needs its packages only to be built. Without a command, it can only mean to serve them.
-        let is_built_site = matches!(self.definition.runs, Runs::Folder(_)) && build.command.is_some();
+        let is_built_site = matches!(self.definition.runs, Runs::Folder(_))
+            && build.command.is_some()
+            && self.definition.processes.is_empty();
         let for_machines = if is_built_site { None } else { build.dependencies };
         match build.dependencies {
             Some(Dependencies::Python) if !is_built_site => output.warnings.extend(python::check(&context)?),

@@ -168,6 +168,7 @@ fn describe(
             evidence = Evidence::NamedByProcfile;
             procfile.describe(&mut found);
             found.run = translate(&procfile.main, &programs, folder, &mut found);
+            procfile.add_others(&mut found, |steps, found| translate(steps, &programs, folder, found));
         }
         if !procfile.release.is_empty() {
             found.migrate = Some(translate(&procfile.release, &programs, folder, &mut found));

@@ -2,15 +2,27 @@
 
 use std::path::Path;
 
+use super::procfile::Procfile;
 use super::{Candidate, Evidence, Recognised};
 use crate::files::read_or_empty;
 
-pub(super) fn candidate(folder: &Path) -> Option<Candidate> {
+pub(super) fn candidate(folder: &Path, procfile: &Procfile) -> Option<Candidate> {
     let name =
         ["Dockerfile", "Containerfile", "dockerfile"].into_iter().find(|name| folder.join(name).is_file())?;
     let text = read_or_empty(folder, name).to_uppercase();
-    let mut found = Recognised { what: format!("a {name}"), image: Some(name), ..Recognised::default() };
-    if !text.lines().any(|line| line.trim_start().starts_with("EXPOSE")) {
+    let mut found = Recognised { image: Some(name), ..Recognised::default() };
+    procfile.apply(&mut found);
+    found.what = format!("a {name}");
+    // The image's own command fits the port that it exposes.
+    if !found.has_no_port
+        && text.lines().any(|line| line.starts_with("CMD") || line.starts_with("ENTRYPOINT"))
+    {
+        found.run.clear();
+    }
+    if found.run.concat().contains("PORT") {
+        found.note("`run` reads $PORT: set that in [environment], to the port inside the container");
+    }
+    if !found.has_no_port && !text.lines().any(|line| line.trim_start().starts_with("EXPOSE")) {
         found.inside = guess_port(&text);
         found.notes.push(format!(
             "the {name} has no EXPOSE: see that `inside` in [ports] is where it listens, or empty [ports]"

@@ -53,6 +53,9 @@ pub struct Recognised {
     pub fixed_port: Option<u16>,
     pub has_no_port: bool,
     run: Vec<String>,
+    /// Only one of the main process may run in the fleet.
+    is_scheduler: bool,
+    processes: Vec<FurtherProcess>,
     /// The folder to serve, if it is a static site.
     serve: Option<String>,
     /// Its Dockerfile.
@@ -70,6 +73,14 @@ impl Recognised {
     fn note(&mut self, text: impl Into<String>) {
         self.notes.push(text.into());
     }
+}
+
+/// What goes into a table of `[processes]`.
+#[derive(Debug)]
+struct FurtherProcess {
+    name: String,
+    run: Vec<String>,
+    is_scheduler: bool,
 }
 
 /// A file to write with the definition.
@@ -194,7 +205,7 @@ fn unknown_choice(word: &str, mut choices: Vec<String>) -> CliError {
 fn candidates_in(folder: &Path) -> Vec<Candidate> {
     let procfile = Procfile::read(folder);
     let mut candidates = Vec::new();
-    candidates.extend(dockerfile::candidate(folder));
+    candidates.extend(dockerfile::candidate(folder, &procfile));
     candidates.extend(python::candidates(folder, &procfile));
     candidates.extend(foreign::candidate(folder));
     candidates.extend(compiled::candidates(folder, &procfile));

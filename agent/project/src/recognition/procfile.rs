@@ -3,12 +3,14 @@
 use std::path::Path;
 
 use super::shell::{self, Step};
-use super::{Candidate, Evidence, Recognised};
+use super::{Candidate, Evidence, FurtherProcess, Recognised};
 use crate::files::read_or_empty;
 
 const NODE_PROGRAMS: [&str; 9] = ["node", "npm", "npx", "yarn", "pnpm", "bun", "next", "tsx", "ts-node"];
 const PYTHON_PROGRAMS: [&str; 8] =
     ["python", "python3", "gunicorn", "uvicorn", "daphne", "hypercorn", "flask", "celery"];
+/// Heroku starts a process only when it is scaled up, so Procfiles also list commands that are run by hand.
+const ONE_OFFS: [&str; 6] = ["console", "shell", "rake", "migrate", "seed", "test"];
 
 /// A project's Procfile, which is empty if there is none.
 #[derive(Default)]
@@ -17,7 +19,7 @@ pub(super) struct Procfile {
     pub(super) main: Vec<Step>,
     pub(super) release: Vec<Step>,
     name: String,
-    others: Vec<String>,
+    others: Vec<Process>,
 }
 
 struct Process {
@@ -35,6 +37,15 @@ fn parse_line(line: &str) -> Option<Process> {
         return None;
     }
     Some(Process { name, steps })
+}
+
+/// Whether a process seems to start periodic jobs, each of which a second one would repeat.
+fn is_scheduler(name: &str, steps: &[Step]) -> bool {
+    ["beat", "clock", "cron", "scheduler"].contains(&name) || steps.iter().any(runs_beat)
+}
+
+pub(super) fn runs_beat(step: &Step) -> bool {
+    step.has("celery") && ["beat", "--beat", "-B"].iter().any(|word| step.has(word))
 }
 
 impl Procfile {
@@ -56,7 +67,7 @@ impl Procfile {
         let main = processes.remove(index);
         procfile.name = main.name;
         procfile.main = main.steps;
-        procfile.others = processes.into_iter().map(|process| process.name).collect();
+        procfile.others = processes;
         procfile
     }
 
@@ -68,15 +79,57 @@ impl Procfile {
         self.main.last().is_some_and(|step| step.is_any(&PYTHON_PROGRAMS))
     }
 
-    /// Records that `found` is the main process, and names the others.
+    /// Records that `found` is the main process.
     pub(super) fn describe(&self, found: &mut Recognised) {
         found.what = format!("the process {} of a Procfile", self.name);
         found.has_no_port = self.name != "web";
-        for name in &self.others {
-            found.note(format!(
-                "{name} of the Procfile needs a definition of its own: copy this one, and use `swell deploy --definition FILE`"
-            ));
+        found.is_scheduler = is_scheduler(&self.name, &self.main);
+    }
+
+    /// Adds the further processes. `translate` makes a command of steps, and may add to the build.
+    pub(super) fn add_others(
+        &self,
+        found: &mut Recognised,
+        translate: impl Fn(&[Step], &mut Recognised) -> Vec<String>,
+    ) {
+        for Process { name, steps } in &self.others {
+            if ONE_OFFS.contains(&name.as_str()) {
+                found.note(format!(
+                    "{name} of the Procfile is left out, since it would not keep running: use `swell run`"
+                ));
+                continue;
+            }
+            let run = translate(steps, found);
+            if run.is_empty() {
+                continue;
+            }
+            if run.concat().contains("$PORT") {
+                found.note(format!("{name} of the Procfile reads $PORT: give it `ports` of its own"));
+            }
+            found.processes.push(FurtherProcess {
+                name: name.clone(),
+                run,
+                is_scheduler: is_scheduler(name, steps),
+            });
         }
+        if !found.processes.is_empty() {
+            found.note(
+                "each process has a state folder of its own, so keep what they share in a database server",
+            );
+        }
+    }
+
+    /// Takes the commands as they stand.
+    pub(super) fn apply(&self, found: &mut Recognised) {
+        if !self.release.is_empty() {
+            found.migrate = Some(shell::command(&self.release));
+        }
+        if self.main.is_empty() {
+            return;
+        }
+        found.run = shell::command(&self.main);
+        self.describe(found);
+        self.add_others(found, |steps, _| shell::command(steps));
     }
 
     /// Returns the main process as it stands, with nothing built for it.
@@ -84,11 +137,8 @@ impl Procfile {
         if self.main.is_empty() {
             return None;
         }
-        let mut found = Recognised { run: shell::command(&self.main), ..Recognised::default() };
-        if !self.release.is_empty() {
-            found.migrate = Some(shell::command(&self.release));
-        }
-        self.describe(&mut found);
+        let mut found = Recognised::default();
+        self.apply(&mut found);
         Some(Candidate::new("procfile", Evidence::Command, found))
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::OWN_USER_PREFIX;
+use groundswell_release::definition::{OWN_USER_PREFIX, WORKER_GRACE};
 use toml::Value;
 
 use super::{BuildKeys, Recognised};
@@ -14,6 +14,7 @@ const RETRY: &str = "
 # Take this out if a GET may work only once, as a link that confirms a purchase does.
 retry_on_old_version = true
 ";
+const EXCLUSIVE: &str = "exclusive = true # one in the fleet, since a second would repeat its jobs\n";
 const IN_TURN: &str = "
 # The old version runs on through a trial. If it keeps a file's data in memory, it may overwrite what the new one wrote.
 # switch = \"in_turn\"
@@ -29,21 +30,37 @@ pub fn heading(name: &ComponentName) -> String {
 impl Recognised {
     /// Returns the definition of the component `name`, whose clients come to `port`.
     pub fn definition(&self, name: &ComponentName, port: u16) -> String {
-        match self.image {
+        let text = match self.image {
             Some(file) => self.container_definition(name, port, file),
             None => self.program_definition(name, port),
-        }
+        };
+        text + &self.migration_and_processes()
     }
 
     fn container_definition(&self, name: &ComponentName, port: u16, file: &str) -> String {
         let address = self
             .inside
             .map_or(port.to_string(), |inside| format!("{{ address = {port}, inside = {inside} }}"));
-        format!(
+        let mut text = format!(
             "# How {name} is built and run. `swell deploy` signs this file with each release.\nname = \"{name}\"\n\
-             image = \"{file}\" # or a name like \"registry.example/shop/web:1.4\"\n{RETRY}\n\
+             image = \"{file}\" # or a name like \"registry.example/shop/web:1.4\"\n"
+        );
+        if !self.run.is_empty() {
+            let _ = writeln!(text, "run = {}", Value::from(self.run.clone()));
+        }
+        if self.has_no_port {
+            return text + &self.worker_keys() + "\n[ports] # none, whatever the image exposes\n";
+        }
+        format!(
+            "{text}{RETRY}\n\
              [ports] # clients come to this address; the image's EXPOSE, or `inside`, says where it listens\nhttp = {address}\n"
         )
+    }
+
+    /// Returns the keys of a main process that has no clients.
+    fn worker_keys(&self) -> String {
+        let exclusive = if self.is_scheduler { EXCLUSIVE } else { "" };
+        format!("grace = \"{WORKER_GRACE}\" # to finish its job, after SIGTERM\n{exclusive}")
     }
 
     fn program_definition(&self, name: &ComponentName, port: u16) -> String {
@@ -55,6 +72,9 @@ impl Recognised {
             Some(folder) => writeln!(text, "serve = {}", Value::from(folder.as_str())),
             None => writeln!(text, "run = {}", Value::from(self.run.clone())),
         };
+        if self.has_no_port {
+            text += &self.worker_keys();
+        }
         let opens_port = self.fixed_port == Some(port);
         let has_proxy = !self.has_no_port && !opens_port;
         if has_proxy {
@@ -89,13 +109,24 @@ impl Recognised {
                 "\n# [live] # it is restarted when this fails, so name a path that needs no database\n# http = \"{path}\""
             );
         }
+        text
+    }
 
+    fn migration_and_processes(&self) -> String {
+        let mut text = String::new();
         if let Some(migrate) = &self.migrate {
             let _ = writeln!(
                 text,
                 "\n[hooks] # once, on one machine, before any switches\nmigrate = {}",
                 Value::from(migrate.clone())
             );
+        }
+        for process in &self.processes {
+            let _ =
+                writeln!(text, "\n[processes.{}]\nrun = {}", process.name, Value::from(process.run.clone()));
+            if process.is_scheduler {
+                text += EXCLUSIVE;
+            }
         }
         text
     }

@@ -186,6 +186,22 @@ fn a_procfile_keeps_its_arguments_and_loses_its_comments() {
 }
 
 #[test]
+fn every_process_of_a_procfile_is_described() {
+    let procfile = (
+        "Procfile",
+        "web: gunicorn app:app\nworker: celery worker\ntick: celery beat\nrelease: ./up\nconsole: sh",
+    );
+    let worker = "[processes.worker]\nrun = [\"celery\", \"worker\"]\n\n";
+    let packages = r#"add = ["gunicorn", "flask", "celery"]"#;
+    expect(
+        &[FLASK, procfile],
+        &[worker, packages, "/celerybeat", "exclusive = true", "console of the Procfile"],
+    );
+    expect(&[("Dockerfile", "EXPOSE 80\nCMD serve"), procfile], &[worker, "migrate = [\"./up\"]"]);
+    expect(&[("Procfile", "mail: ./mail\nsms: ./sms")], &["[\"./mail\"]\ngrace", "[processes.sms]"]);
+}
+
+#[test]
 fn the_server_is_taken_and_the_other_programs_can_be_chosen() {
     let go = [("go.mod", ""), ("cmd/migrate/main.go", "package main"), ("cmd/shop/main.go", "package main")];
     expect(&go, &["./cmd/shop", "files = []", "--use go:cmd/migrate"]);

@@ -133,6 +133,15 @@ fn examine(folder: &Path, procfile: &Procfile) -> Result<Candidate, CliError> {
         procfile.describe(&mut found);
     }
     apply_start(&start, &mut found);
+    if obeys_procfile {
+        procfile.add_others(&mut found, |steps, found| {
+            let resolved = resolve(&package, steps);
+            for line in resolved.build {
+                found.build.add_step(line);
+            }
+            shell::command(&resolved.steps)
+        });
+    }
     build_libraries_first(folder, &mut found);
     if let Some(framework) = framework {
         keep_output(&package, framework, &mut found);

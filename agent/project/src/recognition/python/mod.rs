@@ -9,7 +9,7 @@ use std::path::Path;
 use self::application::Application;
 use self::django::Django;
 use self::listed::{has_list, is_listed};
-use super::procfile::Procfile;
+use super::procfile::{Procfile, runs_beat};
 use super::shell::{self, Step, words};
 use super::sources::{SourceFile, file_name, folder_of, health_route, mentions, port_note, read_sources};
 use super::{Candidate, Evidence, Recognised, node, refusal};
@@ -55,6 +55,7 @@ pub(super) fn candidates(folder: &Path, procfile: &Procfile) -> Vec<Candidate> {
             candidate.evidence = Evidence::NamedByProcfile;
             procfile.describe(found);
             found.run = translate(&procfile.main, found);
+            procfile.add_others(found, translate);
         }
         if !procfile.runs_node() {
             let release = translate(&procfile.release, found);
@@ -189,9 +190,18 @@ fn translate(steps: &[Step], found: &mut Recognised) -> Vec<String> {
             continue;
         }
         listen_on_port(&mut step);
+        move_beat_file(&mut step);
         kept.push(step);
     }
     shell::command(&kept)
+}
+
+/// Celery's scheduler writes a file into its working directory, which is read-only on the machines.
+fn move_beat_file(step: &mut Step) {
+    let has_own_store = step.has("-s") || step.has("-S") || step.text().contains("--schedule");
+    if runs_beat(step) && !has_own_store {
+        step.words.extend(words("--schedule \"$STATE_DIRECTORY/celerybeat\""));
+    }
 }
 
 /// Replaces a server's fixed port by `$PORT`.
@@ -209,9 +219,13 @@ fn listen_on_port(step: &mut Step) {
     }
 }
 
-/// Adds the server that `run` names, and keeps of all additions those that the project does not list.
+/// Adds the servers that the processes name, and keeps of all additions those that the project does not list.
 fn add_missing_packages(folder: &Path, found: &mut Recognised) {
-    let run = found.run.join(" ");
+    let mut run = found.run.join(" ");
+    run.extend(found.processes.iter().map(|process| format!(" {}", process.run.join(" "))));
+    if run.split(' ').any(|word| word == "celery") {
+        found.build.add.push("celery".to_owned());
+    }
     for server in ["uvicorn", "gunicorn"] {
         if run.contains(server) {
             found.build.add.insert(0, server.to_owned());
