@@ -3,16 +3,17 @@
 //! Its main process is the component of its own name. Each further process is a component `APPLICATION-PROCESS`, whose
 //! signed definition names the application. A name alone proves nothing: `shop-db` may be a component of its own.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
-use groundswell_release::definition::MAIN_PROCESS;
+use groundswell_release::definition::{Definition, MAIN_PROCESS, Process};
+use groundswell_release::problem::Problem;
 use groundswell_release::rollback::PastRelease;
-use groundswell_terminal::failure::CliError;
+use groundswell_terminal::failure::{CliError, Code};
 
 use crate::catalog::{Agent, definition_of, is_removal, rollouts_of};
 
@@ -24,7 +25,18 @@ pub(crate) fn resolve(
     agent: Agent<'_>,
 ) -> Result<Vec<ComponentName>, CliError> {
     let mut components = vec![single_process(name, agent.node)];
-    for release in processes_of(name, audience, agent)? {
+    components.extend(running_processes(name, audience, agent)?);
+    Ok(components)
+}
+
+/// Returns the further processes that these machines have of an application.
+pub(crate) fn running_processes(
+    application: &ComponentName,
+    audience: &Select,
+    agent: Agent<'_>,
+) -> Result<Vec<ComponentName>, CliError> {
+    let mut components = Vec::new();
+    for release in processes_of(application, audience, agent)? {
         if !is_removal(&release.manifest) {
             components.push(release.manifest.component.clone());
         }
@@ -57,7 +69,12 @@ pub(crate) fn processes_of(
     let components: BTreeSet<_> = agent.node.rollouts.iter().map(|rollout| &rollout.component).collect();
     let mut releases = Vec::new();
     for component in components.into_iter().filter(|component| component.as_str().starts_with(&prefix)) {
-        releases.extend(present_releases(component, audience, agent)?);
+        let mut rollouts = audiences::present(agent.node, component, audience);
+        if rollouts.is_empty() {
+            // A first release that was stopped runs on where it has passed its trial.
+            rollouts = audiences::newest_for_members(agent.node, component, audience, |_| true);
+        }
+        releases.extend(releases_of(rollouts, agent)?);
     }
     releases.retain(|release| application_of(&release.manifest).as_ref() == Some(application));
     Ok(releases)
@@ -69,13 +86,52 @@ pub(crate) fn present_releases(
     audience: &Select,
     agent: Agent<'_>,
 ) -> Result<Vec<PastRelease>, CliError> {
+    releases_of(audiences::present(agent.node, component, audience), agent)
+}
+
+fn releases_of(rollouts: Vec<&RolloutStatus>, agent: Agent<'_>) -> Result<Vec<PastRelease>, CliError> {
     let fleet = agent.daemon.bundle()?;
     let mut releases = Vec::new();
-    for RolloutStatus { rollout, .. } in audiences::present(agent.node, component, audience) {
-        let facts = agent.daemon.request(async |client| client.release(*rollout).await)?;
+    for RolloutStatus { rollout, .. } in rollouts {
+        let facts = match agent.daemon.request(async |client| client.release(*rollout).await) {
+            Err(error) if error.code == Code::NotFound => continue,
+            facts => facts?,
+        };
         releases.extend(facts.into_iter().find_map(|fact| PastRelease::of(fact, &fleet)));
     }
     Ok(releases)
+}
+
+/// Returns the further processes that a definition lists, by their components.
+pub(crate) fn listed_processes(
+    application: &ComponentName,
+    definition: &Definition,
+) -> Result<BTreeMap<ComponentName, Process>, Problem> {
+    let mut processes = BTreeMap::new();
+    for (name, process) in &definition.processes {
+        let component = ComponentName::new(&format!("{application}-{name}")).map_err(|why| {
+            Problem::bad_input(
+                format!("cannot name the process {application}-{name}"),
+                why.to_string(),
+                "shorten it",
+            )
+        })?;
+        processes.insert(component, process.clone());
+    }
+    Ok(processes)
+}
+
+/// Whether these machines have the component as something else than a process of the application.
+pub(crate) fn is_taken(
+    component: &ComponentName,
+    application: &ComponentName,
+    audience: &Select,
+    agent: Agent<'_>,
+) -> Result<bool, CliError> {
+    let is_foreign = |release: &PastRelease| {
+        !is_removal(&release.manifest) && application_of(&release.manifest).as_ref() != Some(application)
+    };
+    Ok(present_releases(component, audience, agent)?.iter().any(is_foreign))
 }
 
 /// Returns the application, if the release is that of a further process.

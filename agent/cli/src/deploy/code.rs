@@ -21,6 +21,8 @@ use groundswell_terminal::progress::ProgressDisplay;
 
 use super::changes::Changes;
 use super::parts::{Part, Parts};
+use super::processes::Processes;
+use crate::applications::listed_processes;
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::released_files::{LocalFiles, ReleasedFiles, chunks_of, digest_of, files_by_digest};
 use crate::release::build::report::report_progress;
@@ -37,6 +39,7 @@ pub(super) struct ChangedCode<'a> {
     /// Each of `args.trees` has its index here.
     indexes: Vec<Tree>,
     before: Predecessors<'a>,
+    processes: Processes,
 }
 
 impl ChangedCode<'_> {
@@ -66,11 +69,11 @@ impl<'a> Parts<'a> {
     ) -> Result<(), CliError> {
         let BuildOutput { set_aside, borrowed, built, warnings, trees, image } = output;
         let text = read_text(&trees[0].path.join(DEFINITION_FILE))?;
-        if let Ok(definition) = Definition::parse(&text) {
-            self.refuse_taken_port(component, &definition)?;
-            self.warn_of_unmounted(component, &definition);
-        }
-        let Some(mut code) = self.scan_code(component, trees)? else {
+        // The build says what is wrong with one that cannot be read.
+        let definition = Definition::parse(&text).unwrap_or_default();
+        self.refuse_taken(component, &definition)?;
+        self.warn_of_unmounted(component, &definition);
+        let Some(mut code) = self.scan_code(component, &definition, trees)? else {
             // A file that was left out may be the reason that nothing has changed.
             if image.is_none() {
                 self.warnings.extend(warnings);
@@ -93,12 +96,6 @@ impl<'a> Parts<'a> {
             None => self.choose_version(component, commit, code.digest()),
         };
 
-        // An encrypted release is built from other files than those that were indexed.
-        if !code.args.encrypt {
-            for (tree, index) in code.args.trees.iter().zip(&code.indexes) {
-                code.args.scratch_trees.push(ScratchTree { path: tree.path.clone(), index: index.clone() });
-            }
-        }
         let part = self.build_code(code)?;
         part.built = built;
         part.image = image.map(|image| (image.name, image.origin));
@@ -156,6 +153,7 @@ impl<'a> Parts<'a> {
     pub(super) fn scan_code(
         &mut self,
         component: &ComponentName,
+        definition: &Definition,
         mut trees: Vec<PlatformTree>,
     ) -> Result<Option<ChangedCode<'a>>, CliError> {
         let session = self.session;
@@ -178,19 +176,35 @@ impl<'a> Parts<'a> {
         let has_all_builds = |manifest: &Manifest| {
             trees.iter().zip(&indexes).all(|(tree, index)| has_build(manifest, &tree.platform, index))
         };
-        if !self.args.force && self.fleet_already_has(component, &before, has_all_builds) {
+        let processes = listed_processes(component, definition)?;
+        // A rollback finds the processes of a version in its bundle, so all are released or none.
+        let has_processes = processes.keys().all(|process| {
+            self.fleet_already_has(process, &session.predecessors(process, &self.audience), has_all_builds)
+        });
+        if !self.args.force && has_processes && self.fleet_already_has(component, &before, has_all_builds) {
             self.mark_unchanged(component);
+            for process in processes.keys() {
+                self.mark_unchanged(process);
+            }
+            self.end_dropped(component, &processes)?;
             return Ok(None);
         }
 
         let mut args = self.build_args(component, String::new(), &trees[0].path, &before);
         args.trees = trees;
-        Ok(Some(ChangedCode { args, indexes, before }))
+        Ok(Some(ChangedCode { args, indexes, before, processes }))
     }
 
     /// Fetches the version before as the base of a delta, where that pays, and builds the release.
     pub(super) fn build_code(&mut self, code: ChangedCode<'_>) -> Result<&mut Part, CliError> {
-        let ChangedCode { mut args, indexes, before } = code;
+        let ChangedCode { mut args, indexes, before, processes } = code;
+        // An encrypted release is built from other files than those that were indexed.
+        if !args.encrypt {
+            for (tree, index) in args.trees.iter().zip(&indexes) {
+                args.scratch_trees.push(ScratchTree { path: tree.path.clone(), index: index.clone() });
+            }
+        }
+
         // The overview shows these for one build, the first that has them.
         let mut changes = None;
         let mut new_bytes = None;
@@ -226,7 +240,10 @@ impl<'a> Parts<'a> {
             }
         }
 
-        let part = self.build(&args, &before)?;
+        let position = self.built.len();
+        self.build(&args, &before)?;
+        self.add_processes(&args, &processes)?;
+        let part = &mut self.built[position];
         part.changes = changes;
         part.new_bytes = new_bytes;
         Ok(part)

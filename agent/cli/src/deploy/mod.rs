@@ -9,6 +9,7 @@ mod code;
 mod compose;
 mod overview;
 mod parts;
+mod processes;
 mod publication;
 pub(crate) mod removal;
 mod same_as;
@@ -183,7 +184,7 @@ impl DeployArgs {
             return parts.add_settings(&settings);
         }
 
-        parts.refuse_taken_port(name, &project.definition)?;
+        parts.refuse_taken(name, &project.definition)?;
         let targets = if project.needs_platforms() {
             session.targets(name, &parts.audience)?
         } else {

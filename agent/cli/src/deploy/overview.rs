@@ -23,6 +23,7 @@ use serde::Serialize;
 
 use super::parts::Part;
 use super::session::Session;
+use crate::applications::application_of;
 use crate::catalog::{definition_of, title_of};
 use crate::following::{Followed, estimate_for};
 use crate::release::{render_unwatched, render_warnings};
@@ -80,9 +81,16 @@ impl<'a> ReleaseReport<'a> {
 /// Returns the overview: each release with its machines, and then the warnings.
 pub(super) fn describe(set: &ReleaseSet, report: &Report<'_>, session: &Session) -> String {
     let screen = session.context.screen;
-    let Some(last) = set.manifests().last() else { return String::new() };
+    let main = set.manifests().filter(|manifest| application_of(manifest).is_none()).last();
+    let Some(last) = main.or(set.manifests().last()) else { return String::new() };
     let mut text = String::new();
     for (manifest, release) in set.manifests().zip(&report.releases) {
+        if application_of(manifest).is_some() && !manifest.removes {
+            let _ =
+                writeln!(text, "process {}, from the same files", screen.strong(manifest.component.as_str()));
+            text += &describe_machines(manifest, session);
+            continue;
+        }
         text += &describe_release(manifest, release, screen);
         if is_service(manifest) || manifest.component == last.component {
             text += &describe_machines(manifest, session);
@@ -149,6 +157,9 @@ fn describe_release(manifest: &Manifest, release: &ReleaseReport<'_>, screen: Sc
     let serves_in_turn = !definition.ports.is_empty() && definition.switch_mode() != SwitchMode::Overlap;
     if serves_in_turn && part.before.is_some() {
         text += "back    if it fails, the old version must start again, since the two cannot overlap\n";
+    }
+    if definition.state.is_some() && !definition.processes.is_empty() {
+        text += "state   is not shared with its other processes\n";
     }
     if manifest.migrates {
         text += "first   its migration runs, on one machine\n";

@@ -1,6 +1,7 @@
 //! Gathers the releases that a deployment needs, each only if it has changed.
 //!
-//! This file has what all parts share. `code.rs`, `settings.rs`, `values.rs` and `same_as.rs` each add one kind of part.
+//! This file has what all parts share. `code.rs`, `processes.rs`, `settings.rs`, `values.rs`, `same_as.rs` and
+//! `removal.rs` each add one kind of part.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

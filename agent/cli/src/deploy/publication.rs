@@ -139,10 +139,14 @@ fn follow_and_report(
         screen.print(&CommandOutput::new(text + "\n", &()))?;
     }
     let mut followed = publisher.follow(context.daemon()?, rollouts)?;
-    if parts.built.iter().any(serves_nothing) {
+    if !parts.built.iter().any(has_process) && parts.built.iter().any(serves_nothing) {
         followed = followed.without_rules();
     }
     followed.print(String::new(), &Report { result: Some(&followed), ..report }, context)
+}
+
+fn has_process(part: &Part) -> bool {
+    definition_of(part.release.manifest()).is_some_and(|definition| definition.has_process())
 }
 
 fn serves_nothing(part: &Part) -> bool {

@@ -1,7 +1,7 @@
 //! `swell component remove`: releases a version that installs and runs nothing.
 
+use std::collections::BTreeSet;
 use std::fs;
-use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -19,6 +19,7 @@ use super::FleetArgs;
 use super::parts::Parts;
 use super::publication::roll_out;
 use super::session::{ScratchLocation, Session};
+use crate::applications::{application_of, processes_of};
 use crate::catalog::{definition_of, is_removal};
 use crate::context::Context;
 use crate::release::build_args::{BuildArgs, Purpose};
@@ -34,7 +35,7 @@ EXAMPLES:
   swell component remove web --ring staging --purge"
 )]
 pub struct RemoveArgs {
-    /// The component
+    /// The component, or an application with all its processes
     #[arg(value_parser = ComponentName::new)]
     component: ComponentName,
     /// Once it is done, delete the state, cache, logs and snapshots. That cannot be undone
@@ -51,26 +52,85 @@ pub(crate) fn run(args: &RemoveArgs, context: &Context) -> Result<ExitCode, CliE
         return Err(args.error(Code::NotFound, "the fleet has no release of it", "see `swell status`"));
     }
     let audience = session.audience(&args.fleet, name)?;
-    let before = session.predecessors(name, &audience);
-    args.check_removable(&before.in_force)?;
-    args.check_unneeded(&session, &audience)?;
+    let in_force = session.predecessors(name, &audience).in_force;
+    args.check_removable(&in_force)?;
 
-    let tree = session.new_tree();
-    args.write_tree(&tree).map_err(|error| Problem::writing(&tree, &error))?;
+    let mut processes = BTreeSet::new();
+    for release in processes_of(name, &audience, session.agent())? {
+        // A process that has ended still has its state.
+        if args.purge || !is_removal(&release.manifest) {
+            processes.insert(release.manifest.component.clone());
+        }
+    }
+    args.check_unneeded(&session, &audience, &processes)?;
 
     let secrets_key = SecretsKeyArgs::default();
     let mut parts = Parts::new(&session, &args.fleet, &secrets_key, audience);
-    let build = BuildArgs {
-        end_service: true,
-        kind: before.in_force.first().map(|release| release.manifest.kind),
+    let purges = args.purge;
+    for component in &processes {
+        parts.add_removal(&Removal { component, application: Some(name), purges, note: args.note() })?;
+    }
+    let application = in_force.iter().find_map(|release| application_of(&release.manifest));
+    parts.add_removal(&Removal {
+        component: name,
+        application: application.as_ref(),
+        purges,
         note: args.note(),
-        purpose: Purpose::Deploy { is_first: false },
-        ..parts.build_args(name, "removed".to_owned(), &tree, &before)
-    };
-    parts.build(&build, &before)?;
-    // The warnings only say what a removal is: that the service ends, and that no rule has data.
-    parts.warnings.clear();
+    })?;
     roll_out(&parts, name.as_str())
+}
+
+/// A release that takes a component off its machines.
+pub(crate) struct Removal<'a> {
+    component: &'a ComponentName,
+    application: Option<&'a ComponentName>,
+    purges: bool,
+    note: String,
+}
+
+impl<'a> Removal<'a> {
+    /// Ends a process that its application does not have any more.
+    pub(crate) fn of_process(component: &'a ComponentName, application: &'a ComponentName) -> Self {
+        let note = to_note(&format!("ends it, since {application} has no such process now; its state stays"));
+        Self { component, application: Some(application), purges: false, note }
+    }
+
+    /// Makes the tree of `args`, which has nothing but the definition, and returns the arguments to build it with.
+    pub(crate) fn prepare(&self, args: BuildArgs) -> Result<BuildArgs, Problem> {
+        let how = if self.purges { "purge" } else { "keep_state" };
+        // The time makes it unique: machines tell versions apart by their files, and each removal must purge.
+        let mut text = format!("# {}\nremoved = \"{how}\"\n", unix_ms());
+        if let Some(application) = self.application {
+            text += &format!("application = \"{application}\"\n");
+        }
+        let tree = args.tree();
+        fs::create_dir(tree)
+            .and_then(|()| fs::write(tree.join(DEFINITION_FILE), text))
+            .map_err(|error| Problem::writing(tree, &error))?;
+
+        Ok(BuildArgs {
+            release_version: "removed".to_owned(),
+            end_service: true,
+            note: self.note.clone(),
+            purpose: Purpose::Deploy { is_first: false },
+            ..args
+        })
+    }
+}
+
+impl Parts<'_> {
+    pub(super) fn add_removal(&mut self, removal: &Removal<'_>) -> Result<(), CliError> {
+        let session = self.session;
+        let before = session.predecessors(removal.component, &self.audience);
+        let mut args = self.build_args(removal.component, String::new(), &session.new_tree(), &before);
+        args.kind = before.in_force.first().map(|release| release.manifest.kind);
+
+        let warnings_before = self.warnings.len();
+        self.build(&removal.prepare(args)?, &before)?;
+        // The warnings only say what a removal is: that the service ends, and that no rule has data.
+        self.warnings.truncate(warnings_before);
+        Ok(())
+    }
 }
 
 impl RemoveArgs {
@@ -97,25 +157,22 @@ impl RemoveArgs {
         Ok(())
     }
 
-    fn check_unneeded(&self, session: &Session, audience: &Select) -> Result<(), CliError> {
-        for other in session.components() {
+    fn check_unneeded(
+        &self,
+        session: &Session,
+        audience: &Select,
+        processes: &BTreeSet<ComponentName>,
+    ) -> Result<(), CliError> {
+        let is_leaving = |name: &ComponentName| *name == self.component || processes.contains(name);
+        for other in session.components().into_iter().filter(|other| !is_leaving(other)) {
             let in_force = session.predecessors(other, audience).in_force;
             let mut needs = in_force.iter().flat_map(|release| needs_of(&release.manifest));
-            if needs.any(|need| need.component == self.component && !need.optional) {
+            if needs.any(|need| is_leaving(&need.component) && !need.optional) {
                 let todo = format!("remove {other} first, or deploy it without that need");
                 return Err(self.error(Code::Refused, &format!("{other} needs it"), &todo));
             }
         }
         Ok(())
-    }
-
-    /// Writes a tree that has nothing but the definition of a removal.
-    fn write_tree(&self, tree: &Path) -> io::Result<()> {
-        let how = if self.purge { "purge" } else { "keep_state" };
-        // The time makes it unique: machines tell versions apart by their files, and each removal must purge.
-        let text = format!("# {}\nremoved = \"{how}\"\n", unix_ms());
-        fs::create_dir(tree)?;
-        fs::write(tree.join(DEFINITION_FILE), text)
     }
 
     fn note(&self) -> String {

@@ -42,10 +42,16 @@ impl<'a> Parts<'a> {
         let trees = original.fetch(self.session)?;
         let manifest = &original.manifest;
         let definition = definition_of(manifest).unwrap_or_default();
-        self.refuse_taken_port(component, &definition)?;
+        if let Some(application) = &definition.application {
+            return Err(refused(
+                format!("{component} is a process of {application}"),
+                "deploy the whole application",
+            ));
+        }
+        self.refuse_taken(component, &definition)?;
         self.add_project_settings(&definition, args)?;
 
-        let Some(mut code) = self.scan_code(component, trees)? else { return Ok(()) };
+        let Some(mut code) = self.scan_code(component, &definition, trees)? else { return Ok(()) };
         if code.digest() != manifest.tree {
             let why = "this disk does not keep its files as they were";
             let todo = "set $TMPDIR to one that tells upper case from lower";
