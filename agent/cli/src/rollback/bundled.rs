@@ -1,5 +1,6 @@
 //! The other parts of a bundle that a rollback leaves.
 
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::rollback::PastRelease;
 use groundswell_terminal::failure::{CliError, Code};
 
@@ -19,9 +20,10 @@ pub(super) struct LeftBundle<'a> {
 }
 
 impl<'a> LeftBundle<'a> {
-    /// Returns `None` if what `named` leaves is no part of a bundle.
+    /// Returns `None` if what `named` leaves is no part of a bundle, or only of one with its own `processes`.
     pub(super) fn of(
         named: &Step<'a>,
+        processes: &[ComponentName],
         args: &'a RollbackArgs,
         fleet: &'a Fleet,
         daemon: &Daemon,
@@ -33,9 +35,15 @@ impl<'a> LeftBundle<'a> {
             return Ok(None);
         }
 
+        let mut names: Vec<_> = bundle.parts.iter().rev().map(|part| &part.component).collect();
+        names.retain(|name| !processes.contains(name));
+        if names.len() == 1 {
+            return Ok(None);
+        }
+
         let mut steps = Vec::new();
         let mut staying = Vec::new();
-        for name in bundle.parts.iter().rev().map(|part| &part.component) {
+        for name in names {
             if *name == named.component.name {
                 steps.push(named.clone());
                 continue;

@@ -5,10 +5,10 @@
 
 mod bundled;
 mod component;
+mod processes;
 mod secrets;
 mod step;
 
-use std::fmt;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -26,16 +26,18 @@ use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::losses::Loss;
 use groundswell_release::problem::Problem;
 use groundswell_release::release_set::{ReleaseSet, combine};
-use groundswell_release::review::{Review, SignatureReview};
+use groundswell_release::review::{Review, SignatureReview, review};
 use groundswell_release::rollback::PastRelease;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::prompt;
 use groundswell_terminal::screen::{CommandOutput, Screen};
-use groundswell_units::formatting::truncated_list;
+use groundswell_units::clock::unix_seconds;
+use groundswell_units::formatting::{count, truncated_list};
 use serde::Serialize;
 
 use self::bundled::LeftBundle;
 use self::component::Component;
+use self::processes::{Processes, draft_ending};
 use self::step::Step;
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::{Agent, check_agent_knows_all_releases};
@@ -67,7 +69,7 @@ EXAMPLES:
   swell rollback web 1.4.0 --key alice.key --out back.release"
 )]
 pub struct RollbackArgs {
-    /// The component
+    /// The component, or an application with all its processes
     #[arg(value_parser = ComponentName::new)]
     component: ComponentName,
     /// The version, or its rollout's id [default: the last that completed before the present one]
@@ -101,6 +103,9 @@ pub struct RollbackArgs {
     /// Say what would happen, and sign nothing
     #[arg(long, conflicts_with = "out")]
     dry_run: bool,
+    /// Show all that is signed
+    #[arg(long)]
+    all: bool,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -137,7 +142,7 @@ struct Report<'a> {
     restores_state: bool,
     #[serde(flatten)]
     outcome: Outcome,
-    /// With `--whole`, the parts are listed in the order in which they go back.
+    /// The parts of a bundle are listed in the order in which they go back.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     parts: Vec<PartReport>,
     /// Without it, this says where the other parts of the bundle would go.
@@ -167,6 +172,8 @@ struct Choice<'a> {
     /// This is the step of the component on the command line. It is among `steps` too.
     named: Step<'a>,
     steps: Vec<Step<'a>>,
+    /// Their steps are among `steps` too.
+    processes: Processes<'a>,
     rest: Vec<OtherPart>,
     warnings: Vec<String>,
 }
@@ -179,9 +186,15 @@ struct Preview {
     effects: Effects,
 }
 
-impl fmt::Display for Preview {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}\n{}", self.reviews, self.effects.lines.join("\n"))
+impl Preview {
+    fn describe(&self, args: &RollbackArgs) -> String {
+        let mut lines = self.effects.lines.clone();
+        if args.all {
+            lines.insert(0, self.reviews.clone());
+        } else {
+            lines.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
+        }
+        lines.join("\n")
     }
 }
 
@@ -210,14 +223,14 @@ pub(crate) fn run(args: &RollbackArgs, context: &Context) -> Result<CommandOutpu
         return Ok(choice.dry_run_output(publication.set(), preview));
     }
     if !context.screen.json || prompt::is_interactive() {
-        prompt::print_note(&preview.to_string());
+        prompt::print_note(&preview.describe(args));
     }
     if choice.needs_confirmation() {
         prompt::confirm(&format!("Go back to {}?", publication.set().name()), UNSIGNED)?;
     }
 
     publication.sign(&keys)?;
-    let review = choice.reviews(publication.set())?.swap_remove(choice.named_index());
+    let review = choice.reviews(publication.set())?.swap_remove(choice.named_index(publication.set()));
     let directory = args.directory_for(publication.set());
     if args.out.is_some() || !review.signatures.is_enough() {
         let text = save(publication.set(), &directory, &review.signatures, &fleet.context)?;
@@ -235,9 +248,17 @@ pub(crate) fn run(args: &RollbackArgs, context: &Context) -> Result<CommandOutpu
 impl<'a> Choice<'a> {
     fn make(args: &'a RollbackArgs, fleet: &'a Fleet, daemon: &Daemon) -> Result<Self, CliError> {
         let named = Component::read(&args.component, args, fleet, daemon)?.named_step()?;
-        let mut choice =
-            Self { args, fleet, steps: vec![named.clone()], named, rest: Vec::new(), warnings: Vec::new() };
-        match LeftBundle::of(&choice.named, args, fleet, daemon)? {
+        let processes = Processes::of(&named, daemon)?;
+        let mut choice = Self {
+            args,
+            fleet,
+            steps: vec![named.clone()],
+            named,
+            processes,
+            rest: Vec::new(),
+            warnings: Vec::new(),
+        };
+        match LeftBundle::of(&choice.named, &choice.processes.all, args, fleet, daemon)? {
             Some(bundle) if args.whole => {
                 choice.steps = bundle.steps;
                 choice.warnings = bundle.staying;
@@ -249,7 +270,10 @@ impl<'a> Choice<'a> {
                     choice.rest.push(OtherPart { component: step.component.name, version });
                 }
             }
-            None if args.whole && choice.named.already_there().is_none() => {
+            None if args.whole
+                && choice.processes.all.is_empty()
+                && choice.named.already_there().is_none() =>
+            {
                 let why = format!(
                     "the present release of {} did not come with a bundle, or is a rollback",
                     args.component
@@ -259,12 +283,19 @@ impl<'a> Choice<'a> {
             }
             None => {}
         }
+        // The main process has the clients, so it does not wait for workers to finish their jobs.
+        let main = choice.steps.iter().position(|step| step.component.name == args.component).unwrap_or(0);
+        let later = choice.steps.split_off(main + 1);
+        choice.steps.extend(choice.processes.steps.iter().cloned().chain(later));
         Ok(choice)
     }
 
     /// Returns the named component's present release, if there is nothing to do.
     fn already_there(&self) -> Option<&PastRelease> {
-        if self.args.force || self.steps.iter().any(|step| step.already_there().is_none()) {
+        if self.args.force
+            || !self.processes.ending.is_empty()
+            || self.steps.iter().any(|step| step.already_there().is_none())
+        {
             return None;
         }
         let present = self.named.already_there()?;
@@ -275,7 +306,7 @@ impl<'a> Choice<'a> {
         Some(present)
     }
 
-    /// Writes the unsigned rollback into `scratch`: a bundle if it has several steps, which then take its order.
+    /// Writes the unsigned rollback into `scratch`: a bundle if it has several steps.
     fn draft(&mut self, daemon: &Daemon, scratch: &Path) -> Result<ReleaseSet, CliError> {
         let mut releases = Vec::new();
         for (index, step) in self.steps.iter().enumerate() {
@@ -285,7 +316,7 @@ impl<'a> Choice<'a> {
                 .mode(0o700)
                 .create(&folder)
                 .map_err(|error| Problem::writing(&folder, &error))?;
-            let plain = step.draft(self.steps.len(), &folder)?;
+            let plain = step.draft(self.steps.len() + self.processes.ending.len(), &folder)?;
 
             let manifest = plain.manifest();
             let agent = Agent { daemon, node: &self.fleet.status.node };
@@ -296,16 +327,25 @@ impl<'a> Choice<'a> {
             releases.push(secrets::keep_newest(plain, step, &present, &folder, &mut self.warnings)?);
         }
 
+        for process in &self.processes.ending {
+            releases.push(draft_ending(process, &self.named, daemon, scratch)?);
+        }
+        // A process that was renamed ends before it returns under its old name.
+        releases.sort_by_key(|release| self.processes.returning.contains(&release.manifest().component));
+
         if releases.len() == 1 {
             return Ok(releases.remove(0).into());
         }
-        let set = combine(&releases, &[], &scratch.join("bundle"))?.bundle;
-        self.steps.sort_by_key(|step| set.manifests().position(|part| part.component == step.component.name));
-        Ok(set)
+        Ok(combine(&releases, &[], &scratch.join("bundle"))?.bundle)
     }
 
-    fn named_index(&self) -> usize {
-        self.steps.iter().position(|step| step.component.name == self.args.component).unwrap_or(0)
+    /// Returns `None` for a process that ends.
+    fn step_of(&self, manifest: &Manifest) -> Option<&Step<'a>> {
+        self.steps.iter().find(|step| step.component.name == manifest.component)
+    }
+
+    fn named_index(&self, set: &ReleaseSet) -> usize {
+        set.manifests().position(|part| part.component == self.args.component).unwrap_or(0)
     }
 
     fn restores_state(&self) -> bool {
@@ -317,30 +357,48 @@ impl<'a> Choice<'a> {
             return false;
         }
         // A script that names its version needs no --yes, unless data is replaced.
-        let names_all_versions = self.args.target.is_some() && self.steps.len() <= 1;
+        let names_all_versions =
+            self.args.target.is_some() && self.steps.len() == 1 + self.processes.steps.len();
         prompt::is_interactive() || !names_all_versions || self.restores_state()
     }
 
     /// Reviews each release. The warnings about the whole rollback go with the named component.
     fn reviews(&self, set: &ReleaseSet) -> Result<Vec<Review>, Problem> {
         let mut reviews = Vec::new();
-        for (step, release) in self.steps.iter().zip(set.releases()) {
-            reviews.push(step.review(release)?);
+        for release in set.releases() {
+            reviews.push(match self.step_of(release.manifest()) {
+                Some(step) => step.review(release)?,
+                None => review(release, &self.fleet.bundle, unix_seconds())?,
+            });
         }
-        reviews[self.named_index()].warnings.extend_from_slice(&self.warnings);
+        reviews[self.named_index(set)].warnings.extend_from_slice(&self.warnings);
         Ok(reviews)
     }
 
     fn preview(&self, set: &ReleaseSet, context: &Context) -> Result<Preview, Problem> {
         let reviews = self.reviews(set)?;
         let mut effects = Effects::default();
-        for (step, review) in self.steps.iter().zip(&reviews) {
-            step.add_effects(review, &mut effects);
+        for review in &reviews {
+            if !self.processes.all.contains(&review.manifest.component)
+                && let Some(step) = self.step_of(&review.manifest)
+            {
+                step.add_effects(review, &mut effects);
+            }
+        }
+        self.processes.add_effects(&mut effects);
+        let left_out = reviews[0].left_out.len() as u64;
+        if left_out > 0 {
+            effects.lines.push(format!("it leaves out {} with too old an agent", count(left_out, "machine")));
         }
 
         let screen = Screen { colour: false, ..context.screen };
         let text = render_reviews(set, &reviews, Signers::Hidden, screen, &context.names());
-        let warnings = reviews.into_iter().flat_map(|review| review.warnings).collect();
+        let mut warnings = Vec::new();
+        for warning in reviews.into_iter().flat_map(|review| review.warnings) {
+            if !warnings.contains(&warning) {
+                warnings.push(warning);
+            }
+        }
         Ok(Preview { reviews: text.trim_end().to_owned(), warnings, effects })
     }
 
@@ -363,7 +421,7 @@ impl<'a> Choice<'a> {
     }
 
     fn dry_run_output(&self, set: &ReleaseSet, preview: Preview) -> CommandOutput {
-        let text = format!("{preview}\n");
+        let text = preview.describe(self.args) + "\n";
         let outcome = Outcome::DryRun {
             target: self.named.target.rollout,
             downtime_effects: preview.effects.downtime_lines().to_vec(),
@@ -371,7 +429,7 @@ impl<'a> Choice<'a> {
             warnings: preview.warnings,
             text: preview.reviews,
         };
-        CommandOutput::new(text, &self.report(set.releases()[self.named_index()].rollout(), outcome))
+        CommandOutput::new(text, &self.report(set.releases()[self.named_index(set)].rollout(), outcome))
     }
 
     /// Reports a signed rollback, and says how the rest of its bundle can follow.
@@ -383,9 +441,9 @@ impl<'a> Choice<'a> {
                 text += &format!("  swell rollback {component} {version}{options}\n");
             }
         }
-        let mut report = self.report(set.releases()[self.named_index()].rollout(), outcome);
+        let mut report = self.report(set.releases()[self.named_index(set)].rollout(), outcome);
         report.rest = self.rest.clone();
-        if self.args.whole {
+        if self.args.whole || set.bundle().is_some() {
             report.parts = set.releases().iter().map(PartReport::of).collect();
         }
         CommandOutput::new(text, &report)

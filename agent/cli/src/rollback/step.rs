@@ -189,6 +189,20 @@ impl Step<'_> {
         let pace = if review.targets.len() > 1 { "in waves" } else { "all at once" };
         effects.lines.push(format!("{name} goes back to {version} on {machines}, {pace}"));
         add_downtime(&self.target.manifest, effects);
+        if self.component.present(&self.audience).iter().any(|release| release.manifest.migrates) {
+            effects.lines.push("no migration is undone".to_owned());
+        }
+    }
+
+    /// Adds what the clients of a further process notice, if it has any.
+    pub(super) fn add_downtime_of_process(&self, effects: &mut Effects) {
+        let definition = definition_of(&self.target.manifest).unwrap_or_default();
+        if !definition.ports.is_empty()
+            && let Some(downtime) = Downtime::of(&definition)
+            && downtime != Downtime::None
+        {
+            effects.push_downtime(format!("downtime of {}: {}", self.component.name, of_switch(downtime)));
+        }
     }
 }
 
@@ -206,6 +220,7 @@ fn add_downtime(manifest: &Manifest, effects: &mut Effects) {
         Some(downtime) => {
             effects.push_downtime(format!("downtime: on each machine, {}", of_switch(downtime)));
         }
+        None if !definition.processes.is_empty() => {}
         None => {
             let line = "the services that read its files reload or restart, as their definitions say";
             effects.lines.push(line.to_owned());
