@@ -1,5 +1,7 @@
 //! `swell component start`, `stop`, `restart` and `scale`: acts on this machine, or on others one after the other.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use groundswell_api::calls::permit::Order;
 use groundswell_api::calls::request;
@@ -11,13 +13,17 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::audiences;
 use groundswell_release::keys::AnySigner;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt;
 use groundswell_terminal::screen::CommandOutput;
+use groundswell_units::formatting::count;
 use serde_json::json;
 
+use crate::applications::{resolve, single_process};
+use crate::catalog::Agent;
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::{self, Machine};
@@ -26,7 +32,7 @@ use crate::orders;
 
 #[derive(Args, Debug)]
 pub struct Target {
-    /// The component
+    /// The component, or an application with all its processes; NAME-main is its main process alone
     #[arg(value_parser = ComponentName::new)]
     component: ComponentName,
     /// Other members by name or id, separated by commas; or `all` that have it. That needs the operator's key
@@ -119,6 +125,7 @@ pub(crate) fn choose(
     context: &Context,
 ) -> Result<(Vec<Machine>, Effects), CliError> {
     let ActionScope { action, component, machines: texts, audience } = scope;
+    let component = &single_process(component, &agent.node);
     let mut machines = orders::find_machines(texts, audience, component, agent, context)?;
     check_exists(component, &machines, agent)?;
 
@@ -181,15 +188,47 @@ struct ActionRequest<'a> {
 }
 
 impl ActionRequest<'_> {
+    /// Returns the components to act on. A number of instances is meant for one process.
+    fn components(&self, agent: Agent<'_>) -> Result<Vec<ComponentName>, CliError> {
+        if matches!(self.action, Action::Scale { .. } | Action::ScaleAuto) {
+            return Ok(vec![single_process(&self.target.component, agent.node)]);
+        }
+        resolve(&self.target.component, &self.target.audience.select(), agent)
+    }
+
+    /// Whether an action on a whole application concerns this process on this machine. A machine without a report is
+    /// tried, so that its silence is not taken for success.
+    fn concerns(&self, process: &ComponentName, node: &NodeId, agent: &AgentStatus) -> bool {
+        let Some(report) = agent.health.report_of(node) else { return true };
+        if *self.action == Action::Restart && is_stopped(report, process) {
+            return false;
+        }
+        report.component(process).is_some_and(|report| report.traits.downtime.is_some())
+    }
+
     /// Acts on the agent's own machine. This never asks for confirmation, since scripts have always used it.
     fn run_here(&self) -> Result<CommandOutput, CliError> {
-        let Self { target, action, label, context } = *self;
-        let component = &target.component;
+        let context = self.context;
         let daemon = context.machine_daemon().map_err(|error| CliError {
             todo: format!("choose a member with --machine NAME, or {}", error.todo),
             ..error
         })?;
+        let mut components = self.components(Agent { daemon: &daemon, node: &daemon.status()?.node })?;
+        if components.len() > 1 {
+            let agent = daemon.fleet_status(context.screen)?;
+            components.retain(|process| self.concerns(process, &agent.node.node, &agent));
+        }
 
+        // If no process is here, the agent says why.
+        let mut outcome = self.act_here(components.first().unwrap_or(&self.target.component), &daemon)?;
+        for process in components.iter().skip(1) {
+            outcome.what += &format!("\n{}", self.act_here(process, &daemon)?.what);
+        }
+        Ok(CommandOutput::new(format!("{}\n", outcome.what), &outcome))
+    }
+
+    fn act_here(&self, component: &ComponentName, daemon: &Daemon) -> Result<ActionOutcome, CliError> {
+        let Self { action, label, context, .. } = *self;
         if prompt::is_interactive() && !context.screen.json {
             let agent = daemon.fleet_status(context.screen)?;
             let node = agent.node.node;
@@ -199,24 +238,68 @@ impl ActionRequest<'_> {
         }
 
         let _spinner = spinner(label, context.screen);
-        let outcome = daemon.request(async |client| client.act(component, action).await)?;
-        Ok(CommandOutput::new(format!("{}\n", outcome.what), &outcome))
+        daemon.request(async |client| client.act(component, action).await)
+    }
+
+    /// Returns the turns in their order, and what will happen.
+    fn plan(&self, daemon: &Daemon, agent: &AgentStatus) -> Result<(Vec<Turn>, Effects), CliError> {
+        let Self { target, action, context, .. } = *self;
+        let audience = target.audience.select();
+        let components = self.components(Agent { daemon, node: &agent.node })?;
+        let mut wanted = Vec::new();
+        if components.len() > 1 {
+            for process in &components {
+                wanted.push((process, self.machines_for(process, agent)?));
+            }
+            wanted.retain(|(_, machines)| !machines.is_empty());
+        }
+        if wanted.is_empty() {
+            wanted.push((&components[0], target.machine.clone()));
+        }
+
+        let mut turns = Vec::new();
+        let mut all_effects = Effects::default();
+        for (component, texts) in wanted {
+            let scope = ActionScope { action, component, machines: &texts, audience: &audience };
+            let (machines, effects) = choose(scope, agent, context)?;
+            turns.extend(machines.into_iter().map(|machine| Turn { component: component.clone(), machine }));
+            all_effects.has_downtime |= effects.has_downtime;
+            all_effects.lines.extend(effects.lines);
+        }
+        Ok((turns, all_effects))
+    }
+
+    /// Returns those values of `--machine` that concern one process of an application.
+    fn machines_for(&self, process: &ComponentName, agent: &AgentStatus) -> Result<Vec<String>, CliError> {
+        let texts = &self.target.machine;
+        if orders::means_all(texts) {
+            let audience = self.target.audience.select();
+            let runs_somewhere = audiences::members(&agent.node, &audience).any(|member| {
+                agent.health.report_of(&member.node).is_some() && self.concerns(process, &member.node, agent)
+            });
+            return Ok(if runs_somewhere { texts.clone() } else { Vec::new() });
+        }
+        let mut concerned = Vec::new();
+        for text in texts.iter().filter(|text| !text.trim().is_empty()) {
+            if self.concerns(process, &orders::find_member(text, &agent.node, self.context)?.node, agent) {
+                concerned.push(text.clone());
+            }
+        }
+        Ok(concerned)
     }
 
     /// Acts on one machine after the other, and stops at the first failure.
     fn run_on_members(&self) -> Result<CommandOutput, CliError> {
         let Self { target, action, context, .. } = *self;
-        let component = &target.component;
-        let audience = target.audience.select();
         let daemon = context.daemon()?;
-        let agent = daemon.fleet_status(context.screen)?;
-        let scope = ActionScope { action, component, machines: &target.machine, audience: &audience };
-        let (machines, effects) = choose(scope, &agent, context)?;
+        let (turns, effects) = self.plan(&daemon, &daemon.fleet_status(context.screen)?)?;
         let keys = context.keys(RoleName::Operator)?;
         orders::confirm_downtime(&effects, target.yes, context)?;
 
         let mut outcomes = Vec::new();
-        for (index, machine) in machines.iter().enumerate() {
+        let mut reached = BTreeSet::new();
+        for (index, turn) in turns.iter().enumerate() {
+            let Turn { component, machine } = turn;
             // Somebody may have stopped it while the earlier machines took their turns.
             if index > 0 && *action == Action::Restart && orders::means_all(&target.machine) {
                 let answer = daemon.ask(machine.node, &request::Report);
@@ -226,33 +309,28 @@ impl ActionRequest<'_> {
                 }
             }
 
-            let outcome = match self.send(&daemon, machine, &keys) {
-                Ok(outcome) => outcome,
-                Err(error) => return Err(self.with_hints(error, machine, &machines[index + 1..])),
-            };
-            if machines.len() == 1 {
+            let outcome = self
+                .send(&daemon, turn, &keys)
+                .map_err(|error| turn.with_hints(error, &turns[index + 1..]))?;
+            if turns.len() == 1 {
                 return Ok(CommandOutput::new(format!("{}\n", outcome.what), &outcome));
             }
             if !context.screen.json {
-                let position = describe_position(index, machines.len());
+                let position = describe_position(index, turns.len());
                 prompt::print_note(&format!("{position}{machine}: {}", outcome.what));
             }
-            outcomes.push(json!({ "machine": machine, "what": outcome.what }));
+            outcomes.push(json!({ "machine": machine, "component": component, "what": outcome.what }));
+            reached.insert(machine.node);
         }
 
-        let text = format!("done on {} machines\n", outcomes.len());
+        let text = format!("done on {}\n", count(reached.len() as u64, "machine"));
         Ok(CommandOutput::new(text, &json!({ "machines": outcomes })))
     }
 
     /// Signs the order for one machine, and waits for its outcome.
-    fn send(
-        &self,
-        daemon: &Daemon,
-        machine: &Machine,
-        keys: &[AnySigner],
-    ) -> Result<ActionOutcome, CliError> {
+    fn send(&self, daemon: &Daemon, turn: &Turn, keys: &[AnySigner]) -> Result<ActionOutcome, CliError> {
         let Self { target, action, label, context } = *self;
-        let component = &target.component;
+        let Turn { component, machine } = turn;
         let what = format!("{label} {component} on {machine} failed");
         let order = Order::Act { component: component.clone(), action: action.clone() };
         let request = orders::explained_command(daemon, machine, order, &target.reason.reason, &what, keys)?;
@@ -260,15 +338,28 @@ impl ActionRequest<'_> {
         let _spinner = spinner(&format!("{label} on {machine}"), context.screen);
         daemon.ask(machine.node, &request).map_err(|error| orders::failure(&what, &error))
     }
+}
 
-    /// Adds where to look for the cause of a failure on `machine`, and which machines did not get their turn.
-    fn with_hints(&self, mut error: CliError, machine: &Machine, remaining: &[Machine]) -> CliError {
+/// The action on one component of one machine.
+struct Turn {
+    component: ComponentName,
+    machine: Machine,
+}
+
+impl Turn {
+    /// Adds where to look for the cause of this turn's failure, and who did not get a turn.
+    fn with_hints(&self, mut error: CliError, remaining: &[Self]) -> CliError {
+        let Self { component, machine } = self;
         if error.code == Code::Local {
-            let component = &self.target.component;
             error.todo = format!("`swell logs {component} --machine {machine}` may say more");
         }
-        if !remaining.is_empty() {
-            error.todo += &format!("; nothing was done on {}", members::list(remaining));
+        let own = remaining.iter().filter(|turn| turn.component == *component);
+        let machines: Vec<Machine> = own.map(|turn| turn.machine.clone()).collect();
+        if !machines.is_empty() {
+            error.todo += &format!("; nothing was done on {}", members::list(&machines));
+        }
+        if machines.len() < remaining.len() {
+            error.todo += "; nothing was done to the processes after it";
         }
         error
     }

@@ -28,6 +28,7 @@ use groundswell_release::nearest::nearest;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::spinner;
 
+use crate::applications::single_process;
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::options::AudienceArgs;
@@ -50,7 +51,7 @@ pub(crate) struct GroupArgs {
 impl GroupArgs {
     /// Finds the one group that the options mean.
     pub(crate) fn find<'a>(&self, status: &'a Status, what: &str) -> Result<&'a GroupStatus, CliError> {
-        let groups = groups_of(&self.component, status, what)?;
+        let groups = groups_of(&single_process(&self.component, status), status, what)?;
         if let Some(group) = group_for(&self.audience.select(), &groups) {
             return Ok(group);
         }

@@ -18,7 +18,7 @@ use groundswell_api::Client;
 use groundswell_api::calls::{CallError, CallErrorKind};
 use groundswell_api::logs::LogLine;
 use groundswell_api::messages::AgentStatus;
-use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::keys::AnySigner;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::ProgressDisplay;
@@ -30,14 +30,16 @@ use tokio::time::{interval, sleep};
 
 use super::machine::{Event, MachineReader, ReadError, no_answer};
 use super::merger::Merger;
-use super::source::Source;
-use super::{LINES_SINCE, LogsArgs, MachineColumn, Output, print_line, until_closed};
+use super::source::{Source, SourceId};
+use super::{LINES_SINCE, LogsArgs, MachineColumn, Output, name_process, print_line, until_closed};
+use crate::applications::resolve;
+use crate::catalog::Agent;
 use crate::context::Context;
 use crate::daemon::CALLS_AT_ONCE;
 use crate::members::{self, Machine};
 use crate::orders::{call_error_with_name, find_machines, means_all, reader_key};
 
-const PRINT_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const PRINT_INTERVAL: Duration = Duration::from_millis(100);
 /// How often `--follow` looks for machines that are back, or have got the component.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 const STREAMS_MAX: usize = 32;
@@ -50,6 +52,8 @@ const NOTES_MAX: usize = 8;
 pub(super) fn run(args: &LogsArgs, context: &Context) -> Result<ExitCode, CliError> {
     let daemon = context.daemon()?;
     let agent = daemon.fleet_status(context.screen)?;
+    let components =
+        resolve(&args.component, &args.audience.select(), Agent { daemon: &daemon, node: &agent.node })?;
     let key = reader_key(&daemon, context)?;
     let machines = if args.machine.is_empty() { vec!["all".to_owned()] } else { args.machine.clone() };
     let turns = Semaphore::new(CALLS_AT_ONCE);
@@ -58,6 +62,7 @@ pub(super) fn run(args: &LogsArgs, context: &Context) -> Result<ExitCode, CliErr
         let (sender, receiver) = mpsc::channel(2 * STREAMS_MAX);
         let mut reader = FleetReader {
             args,
+            components: &components,
             context,
             client,
             key: &key,
@@ -80,13 +85,14 @@ pub(super) fn run(args: &LogsArgs, context: &Context) -> Result<ExitCode, CliErr
 /// Collects, merges and prints the lines of all machines.
 struct FleetReader<'a> {
     args: &'a LogsArgs,
+    components: &'a [ComponentName],
     context: &'a Context,
     client: &'a Client,
     key: &'a AnySigner,
     /// The values of `--machine`, or `all`.
     machines: Vec<String>,
     began_unix_ms: u64,
-    sources: BTreeMap<NodeId, Source>,
+    sources: BTreeMap<SourceId, Source>,
     events: mpsc::Sender<Event>,
     tasks: FuturesUnordered<LocalBoxFuture<'a, ()>>,
     merger: Merger,
@@ -95,7 +101,7 @@ struct FleetReader<'a> {
     /// Counts the machines until the past lines are shown.
     progress: Option<ProgressDisplay>,
     /// The machines whose failure has had no note yet.
-    unreported: Vec<NodeId>,
+    unreported: Vec<SourceId>,
 }
 
 impl FleetReader<'_> {
@@ -149,22 +155,27 @@ impl FleetReader<'_> {
 
     fn handle(&mut self, event: Event) -> Result<(), CliError> {
         match event {
-            Event::Lines(node, lines) => {
-                if let Some(source) = self.sources.get_mut(&node) {
-                    self.merger.add(node, source.accept(lines), Instant::now());
+            Event::Lines(id, mut lines) => {
+                if self.components.len() > 1 {
+                    for line in &mut lines {
+                        name_process(line, &self.components[id.process]);
+                    }
+                }
+                if let Some(source) = self.sources.get_mut(&id) {
+                    self.merger.add(id, source.accept(lines), Instant::now());
                 }
             }
-            Event::CaughtUp(node) => {
-                if let Some(source) = self.sources.get_mut(&node) {
+            Event::CaughtUp(id) => {
+                if let Some(source) = self.sources.get_mut(&id) {
                     source.mark_caught_up();
                 }
             }
-            Event::Resumed(node) => {
-                if let Some(source) = self.sources.get_mut(&node) {
+            Event::Resumed(id) => {
+                if let Some(source) = self.sources.get_mut(&id) {
                     source.resume(self.began_unix_ms);
                 }
             }
-            Event::Ended(node, result) => self.handle_end(node, result)?,
+            Event::Ended(id, result) => self.handle_end(id, result)?,
             Event::Status(status) => {
                 let agent = (*status)?;
                 // Finding no machine is no error here: the component may be between two machines for a moment.
@@ -174,46 +185,63 @@ impl FleetReader<'_> {
         Ok(())
     }
 
-    fn handle_end(&mut self, node: NodeId, result: Result<(), ReadError>) -> Result<(), CliError> {
-        if let Some(source) = self.sources.get_mut(&node) {
+    fn handle_end(&mut self, id: SourceId, result: Result<(), ReadError>) -> Result<(), CliError> {
+        if let Some(source) = self.sources.get_mut(&id) {
             source.task = None;
         }
         let Err(error) = result else { return Ok(()) };
         match error {
             ReadError::Signing(problem) => return Err(problem.into()),
-            // It was only asked in case it once had a replica.
+            // It was only asked in case it once had a replica, or has this process.
             ReadError::Call(error)
-                if error.kind() == CallErrorKind::NotFound && means_all(&self.machines) => {}
-            ReadError::Call(error) => self.record_failure(node, &error),
+                if error.kind() == CallErrorKind::NotFound
+                    && (means_all(&self.machines) || self.components.len() > 1) => {}
+            ReadError::Call(error) => self.record_failure(id, &error),
         }
         Ok(())
     }
 
     /// Starts to read the wanted machines that are not being read, and stops reading those that do not answer.
     fn update_sources(&mut self, agent: &AgentStatus) -> Result<(), CliError> {
-        let machines = self.wanted_machines(agent)?;
-        self.add_sources(&machines, agent);
-        for Machine { node, .. } in machines {
-            let Some(source) = self.sources.get_mut(&node) else { continue };
-            if agent.health.is_unanswered(&node) {
+        let mut wanted = Vec::new();
+        let mut errors = Vec::new();
+        for (process, component) in self.components.iter().enumerate() {
+            match self.wanted_machines(component, agent) {
+                Ok(machines) => wanted.extend(
+                    machines.into_iter().map(|machine| (SourceId { node: machine.node, process }, machine)),
+                ),
+                Err(error) => errors.push(error),
+            }
+        }
+        // A process that runs nowhere must not hide the output of the others.
+        if errors.len() == self.components.len() {
+            return Err(errors.remove(0));
+        }
+
+        self.add_sources(&wanted, agent);
+        for (id, _) in wanted {
+            let Some(source) = self.sources.get_mut(&id) else { continue };
+            if agent.health.is_unanswered(&id.node) {
                 if let Some(task) = source.task.take() {
                     task.abort();
                 }
-                self.record_failure(node, &no_answer());
+                self.record_failure(id, &no_answer());
             } else if source.task.is_none() && !source.has_refused() {
-                self.start_reading(node);
+                self.start_reading(id);
             }
         }
         Ok(())
     }
 
-    fn add_sources(&mut self, machines: &[Machine], agent: &AgentStatus) {
+    fn add_sources(&mut self, wanted: &[(SourceId, Machine)], agent: &AgentStatus) {
         let mut wrong_clocks = Vec::new();
-        for machine in machines {
-            let Entry::Vacant(entry) = self.sources.entry(machine.node) else { continue };
+        let mut offsets = Vec::new();
+        for (id, machine) in wanted {
+            let Entry::Vacant(entry) = self.sources.entry(*id) else { continue };
             let source = entry.insert(Source::new(machine.clone(), agent));
-            if source.clock_ahead_ms != 0 {
+            if source.clock_ahead_ms != 0 && !wrong_clocks.contains(machine) {
                 wrong_clocks.push(machine.clone());
+                offsets.push(span(source.clock_ahead_ms.unsigned_abs()));
             }
         }
 
@@ -222,21 +250,23 @@ impl FleetReader<'_> {
             print_labelled_note(&format!("the clocks of {names} are off; their times are corrected"));
             return;
         }
-        for machine in wrong_clocks {
-            let offset = span(self.sources[&machine.node].clock_ahead_ms.unsigned_abs());
+        for (machine, offset) in wrong_clocks.iter().zip(offsets) {
             print_labelled_note(&format!("the clock of {machine} is {offset} off; its times are corrected"));
         }
     }
 
     /// Returns the machines to read. Those with a health report come first, since they are likely to answer.
-    fn wanted_machines(&self, agent: &AgentStatus) -> Result<Vec<Machine>, CliError> {
+    fn wanted_machines(
+        &self,
+        component: &ComponentName,
+        agent: &AgentStatus,
+    ) -> Result<Vec<Machine>, CliError> {
         let audience = self.args.audience.select();
-        let mut machines =
-            find_machines(&self.machines, &audience, &self.args.component, agent, self.context)?;
+        let mut machines = find_machines(&self.machines, &audience, component, agent, self.context)?;
         machines.sort_by_key(|machine| agent.health.report_of(&machine.node).is_none());
 
         if means_all(&self.machines) && !self.is_past_shown {
-            for machine in self.earlier_holders(agent) {
+            for machine in self.earlier_holders(component, agent) {
                 if !machines.contains(&machine) {
                     machines.push(machine);
                 }
@@ -246,7 +276,7 @@ impl FleetReader<'_> {
     }
 
     /// Returns the machines that answer and may have had a replica, whose output they still keep.
-    fn earlier_holders(&self, agent: &AgentStatus) -> Vec<Machine> {
+    fn earlier_holders(&self, component: &ComponentName, agent: &AgentStatus) -> Vec<Machine> {
         let names = self.context.wording(&agent.node).names;
         let audience = self.args.audience.select();
         let groups = &agent.node.placement.groups;
@@ -255,9 +285,8 @@ impl FleetReader<'_> {
         for member in &agent.node.members {
             let machine = &member.enrolment;
             let answers = agent.health.report_of(&machine.node).is_some();
-            let is_eligible = groups
-                .iter()
-                .any(|group| group.component == self.args.component && group.audience.selects(machine));
+            let is_eligible =
+                groups.iter().any(|group| group.component == *component && group.audience.selects(machine));
             if answers && is_eligible && audience.selects(machine) {
                 holders.push(Machine::of(machine.node, &names));
             }
@@ -265,9 +294,9 @@ impl FleetReader<'_> {
         holders
     }
 
-    fn start_reading(&mut self, node: NodeId) {
+    fn start_reading(&mut self, id: SourceId) {
         let pause = turn_pause(self.sources.len());
-        let Some(source) = self.sources.get_mut(&node) else { return };
+        let Some(source) = self.sources.get_mut(&id) else { return };
         let mut request = self.args.request();
         if self.is_past_shown {
             // Ask only for what was missed, with a margin. `Source::accept` drops what is repeated.
@@ -280,8 +309,8 @@ impl FleetReader<'_> {
         let reader = MachineReader {
             client: self.client,
             key: self.key,
-            node,
-            component: &self.args.component,
+            id,
+            component: &self.components[id.process],
             request,
             events: self.events.clone(),
             turns: self.turns,
@@ -294,21 +323,21 @@ impl FleetReader<'_> {
         }));
     }
 
-    fn record_failure(&mut self, node: NodeId, error: &CallError) {
+    fn record_failure(&mut self, id: SourceId, error: &CallError) {
         let is_single_machine = self.is_single_machine();
-        let Some(source) = self.sources.get_mut(&node) else { return };
+        let Some(source) = self.sources.get_mut(&id) else { return };
         let what = format!("cannot read the output on {}", source.machine);
         let error = call_error_with_name(&what, error, "it");
         if source.error.is_none() && !is_single_machine {
-            self.unreported.push(node);
+            self.unreported.push(id);
         }
         source.error = Some(error);
     }
 
     fn note_failures(&mut self) {
         let mut by_reason = BTreeMap::<&str, Vec<&Machine>>::new();
-        for node in std::mem::take(&mut self.unreported) {
-            if let Some(Source { machine, error: Some(error), .. }) = self.sources.get(&node) {
+        for id in std::mem::take(&mut self.unreported) {
+            if let Some(Source { machine, error: Some(error), .. }) = self.sources.get(&id) {
                 by_reason.entry(&error.why).or_default().push(machine);
             }
         }
@@ -319,13 +348,13 @@ impl FleetReader<'_> {
         }
     }
 
-    /// Returns whether just one machine was named, whose failure is then the command's.
+    /// Returns whether just one process on one machine was named, whose failure is then the command's.
     fn is_single_machine(&self) -> bool {
-        self.machines.len() == 1 && !means_all(&self.machines)
+        self.components.len() == 1 && self.machines.len() == 1 && !means_all(&self.machines)
     }
 
     /// Takes the lines to show first, or returns `None` while a machine is still sending past lines.
-    fn take_past(&mut self) -> Option<Vec<(NodeId, LogLine)>> {
+    fn take_past(&mut self) -> Option<Vec<(SourceId, LogLine)>> {
         let follows = self.args.follow;
         let limit = self.args.request().lines as usize;
         let new_from_ms = follows.then_some(self.began_unix_ms);
@@ -343,15 +372,14 @@ impl FleetReader<'_> {
         Some(self.merger.take_all())
     }
 
-    fn print(&self, lines: &[(NodeId, LogLine)]) -> Result<Output, CliError> {
+    fn print(&self, lines: &[(SourceId, LogLine)]) -> Result<Output, CliError> {
         if lines.is_empty() {
             return Ok(Output::Open);
         }
         let name_widths = self.sources.values().map(|source| source.machine.to_string().chars().count());
         let width = name_widths.max().unwrap_or(0);
-        for (node, line) in lines {
-            let column =
-                self.sources.get(node).map(|source| MachineColumn { machine: &source.machine, width });
+        for (id, line) in lines {
+            let column = self.sources.get(id).map(|source| MachineColumn { machine: &source.machine, width });
             if print_line(line, column, self.context.screen)? == Output::Closed {
                 return Ok(Output::Closed);
             }
@@ -392,6 +420,7 @@ fn turn_pause(machines: usize) -> Option<Duration> {
 fn describe_failures(machines: &[&Machine], why: &str) -> Vec<String> {
     let mut names: Vec<String> = machines.iter().map(ToString::to_string).collect();
     names.sort();
+    names.dedup();
     if names.len() <= NOTES_MAX {
         return names.iter().map(|name| format!("cannot read the output on {name}: {why}")).collect();
     }

@@ -9,7 +9,6 @@ use groundswell_api::calls::{AnswerStream, CallError, Caller, Incompatibility, R
 use groundswell_api::logs::{LogLine, LogRequest, pattern};
 use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
@@ -18,6 +17,7 @@ use groundswell_terminal::failure::CliError;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 
+use super::source::SourceId;
 use super::{LINES_SINCE, note_old_agent};
 use crate::orders::LogOrder;
 
@@ -27,12 +27,12 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(40);
 const TURN_OVERLAP: Duration = Duration::from_secs(REACH_WITHIN.as_secs() + 2);
 
 pub(super) enum Event {
-    Lines(NodeId, Vec<LogLine>),
+    Lines(SourceId, Vec<LogLine>),
     /// The machine has sent all its past lines.
-    CaughtUp(NodeId),
+    CaughtUp(SourceId),
     /// The lines that follow may repeat earlier ones.
-    Resumed(NodeId),
-    Ended(NodeId, Result<(), ReadError>),
+    Resumed(SourceId),
+    Ended(SourceId, Result<(), ReadError>),
     Status(Box<Result<AgentStatus, CliError>>),
 }
 
@@ -56,7 +56,7 @@ type Batch = Option<Vec<LogLine>>;
 pub(super) struct MachineReader<'a> {
     pub(super) client: &'a Client,
     pub(super) key: &'a AnySigner,
-    pub(super) node: NodeId,
+    pub(super) id: SourceId,
     pub(super) component: &'a ComponentName,
     pub(super) request: LogRequest,
     pub(super) events: mpsc::Sender<Event>,
@@ -73,7 +73,7 @@ impl MachineReader<'_> {
             Some(pause) => self.follow_in_turns(pause).await,
             None => self.follow().await,
         };
-        let _ = self.events.send(Event::Ended(self.node, result)).await;
+        let _ = self.events.send(Event::Ended(self.id, result)).await;
     }
 
     async fn follow(&self) -> Result<(), ReadError> {
@@ -86,10 +86,10 @@ impl MachineReader<'_> {
         let mut asked_at = Instant::now();
         loop {
             asked_at = self.read_past(request.clone(), asked_at).await?;
-            let _ = self.events.send(Event::CaughtUp(self.node)).await;
+            let _ = self.events.send(Event::CaughtUp(self.id)).await;
             sleep(pause).await;
 
-            let _ = self.events.send(Event::Resumed(self.node)).await;
+            let _ = self.events.send(Event::Resumed(self.id)).await;
             request.lines = LINES_SINCE;
             request.since_s = Some(seconds(TURN_OVERLAP));
         }
@@ -133,24 +133,24 @@ impl MachineReader<'_> {
             // An empty batch marks the end of the past.
             if lines.is_empty() && request.follow {
                 time_limit = Duration::MAX;
-                let _ = self.events.send(Event::CaughtUp(self.node)).await;
+                let _ = self.events.send(Event::CaughtUp(self.id)).await;
             }
             if let Some(pattern) = &local_grep {
                 lines.retain(|line| line.matches(pattern));
             }
-            let _ = self.events.send(Event::Lines(self.node, lines)).await;
+            let _ = self.events.send(Event::Lines(self.id, lines)).await;
             batch = next_batch(&mut answers, time_limit).await;
         }
         Ok(())
     }
 
     async fn challenge(&self) -> Result<Digest, CallError> {
-        self.client.ask(self.node, &request::Challenge).await
+        self.client.ask(self.id.node, &request::Challenge).await
     }
 
     /// Signs and sends an order.
     async fn send(&self, order: Order, challenge: Digest) -> Result<AnswerStream<Batch>, ReadError> {
-        let node = self.node;
+        let node = self.id.node;
         let permit =
             Signed::new(&Permit { node, challenge, order }, &[self.key]).map_err(ReadError::Signing)?;
         Ok(self.client.subscribe(node, &LogOrder::permitted(permit)).await?)

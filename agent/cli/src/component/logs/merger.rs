@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use groundswell_api::logs::LogLine;
-use groundswell_protocol::identity::NodeId;
+
+use super::source::SourceId;
 
 /// How long a new line waits for earlier ones from slower machines.
 const HELD_FOR: Duration = Duration::from_millis(400);
@@ -15,14 +16,14 @@ pub(super) struct Merger {
 }
 
 struct PendingLine {
-    node: NodeId,
+    id: SourceId,
     line: LogLine,
     arrived: Instant,
 }
 
 impl Merger {
-    pub(super) fn add(&mut self, node: NodeId, lines: Vec<LogLine>, now: Instant) {
-        self.pending.extend(lines.into_iter().map(|line| PendingLine { node, line, arrived: now }));
+    pub(super) fn add(&mut self, id: SourceId, lines: Vec<LogLine>, now: Instant) {
+        self.pending.extend(lines.into_iter().map(|line| PendingLine { id, line, arrived: now }));
     }
 
     /// Drops all past lines but the last `limit`. Lines from the time `new_from_ms` on are not past, and all stay.
@@ -43,7 +44,7 @@ impl Merger {
     }
 
     /// Takes the lines that have waited long enough, and all before them.
-    pub(super) fn take_due(&mut self, now: Instant) -> Vec<(NodeId, LogLine)> {
+    pub(super) fn take_due(&mut self, now: Instant) -> Vec<(SourceId, LogLine)> {
         self.sort();
         match self.pending.iter().rposition(|pending| now >= pending.arrived + HELD_FOR) {
             Some(last_due) => self.take_first(last_due + 1),
@@ -51,13 +52,13 @@ impl Merger {
         }
     }
 
-    pub(super) fn take_all(&mut self) -> Vec<(NodeId, LogLine)> {
+    pub(super) fn take_all(&mut self) -> Vec<(SourceId, LogLine)> {
         self.sort();
         self.take_first(self.pending.len())
     }
 
-    fn take_first(&mut self, count: usize) -> Vec<(NodeId, LogLine)> {
-        self.pending.drain(..count).map(|pending| (pending.node, pending.line)).collect()
+    fn take_first(&mut self, count: usize) -> Vec<(SourceId, LogLine)> {
+        self.pending.drain(..count).map(|pending| (pending.id, pending.line)).collect()
     }
 
     /// Sorts by time. Lines without a time come first, in the order of their arrival.
@@ -80,12 +81,12 @@ mod tests {
                 .map(|time| LogLine { source: String::new(), unix_ms: Some(*time), text: String::new() })
                 .collect()
         };
-        let times = |taken: Vec<(NodeId, LogLine)>| {
+        let times = |taken: Vec<(SourceId, LogLine)>| {
             taken.iter().filter_map(|(_, line)| line.unix_ms).collect::<Vec<_>>()
         };
         let mut merger = Merger::default();
         let now = Instant::now();
-        let [fast, slow] = [1, 2].map(|byte| PublicKey([byte; 32]));
+        let [fast, slow] = [1, 2].map(|byte| SourceId { node: PublicKey([byte; 32]), process: 0 });
         merger.add(fast, lines(&[1, 3, 20]), now);
         assert_eq!(times(merger.take_due(now)), [0; 0]);
         merger.add(slow, lines(&[2, 10, 30]), now + HELD_FOR / 2);

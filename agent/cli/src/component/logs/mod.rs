@@ -5,6 +5,7 @@
 mod fleet;
 mod machine;
 mod merger;
+mod processes;
 mod source;
 
 use std::io::{self, Write};
@@ -25,6 +26,8 @@ use groundswell_terminal::screen::{Screen, literal};
 use tokio::io::Interest;
 use tokio::net::unix::pipe;
 
+use crate::applications::resolve;
+use crate::catalog::Agent;
 use crate::context::Context;
 use crate::daemon::is_older_than;
 use crate::members::Machine;
@@ -45,7 +48,7 @@ EXAMPLES:
   swell logs web --machine all --since 10m --grep timeout -f
   swell logs web --json                            # one object a line")]
 pub struct LogsArgs {
-    /// The component
+    /// The component, or an application with all its processes; NAME-main is its main process alone
     #[arg(value_parser = ComponentName::new)]
     component: ComponentName,
     /// Keep showing new lines, across restarts and switches
@@ -109,7 +112,27 @@ pub(crate) fn run(args: &LogsArgs, context: &Context) -> Result<ExitCode, CliErr
         Err(_) if context.uses_remembered_agent() => return fleet::run(args, context),
         Err(error) => return Err(error),
     };
-    daemon.request(async |client| until_closed(print_local(client, args, context.screen)).await)
+    let node = daemon.status()?.node;
+    let components =
+        resolve(&args.component, &args.audience.select(), Agent { daemon: &daemon, node: &node })?;
+    daemon.request(async |client| match &components[..] {
+        [only] => until_closed(print_local(client, only, args, context.screen)).await,
+        several => until_closed(processes::print(client, node.node, several, args, context.screen)).await,
+    })
+}
+
+/// Says in a line's source which process of an application it is from.
+fn name_process(line: &mut LogLine, component: &ComponentName) {
+    line.source = format!("{component}/{}", line.source);
+}
+
+fn agent_stopped() -> CliError {
+    CliError::new(
+        Code::Unreachable,
+        "cannot follow the output",
+        "the agent has stopped",
+        "run this again once it is back",
+    )
 }
 
 /// Runs `printing` until it ends, or until nobody reads standard output any more.
@@ -148,9 +171,14 @@ fn print_line(line: &LogLine, column: Option<MachineColumn<'_>>, screen: Screen)
 }
 
 /// Prints the output on the agent's own machine.
-async fn print_local(client: &Client, args: &LogsArgs, screen: Screen) -> Result<ExitCode, CliError> {
+async fn print_local(
+    client: &Client,
+    component: &ComponentName,
+    args: &LogsArgs,
+    screen: Screen,
+) -> Result<ExitCode, CliError> {
     let request = args.request();
-    let mut reader = client.logs(&args.component, &request).await.map_err(|error| {
+    let mut reader = client.logs(component, &request).await.map_err(|error| {
         let mut error = CliError::from(error);
         if error.code == Code::NotFound {
             error.todo.push_str("; `--machine all` asks the other machines");
@@ -178,13 +206,7 @@ async fn print_local(client: &Client, args: &LogsArgs, screen: Screen) -> Result
     }
 
     if args.follow {
-        let todo = "run this again once it is back";
-        return Err(CliError::new(
-            Code::Unreachable,
-            "cannot follow the output",
-            "the agent has stopped",
-            todo,
-        ));
+        return Err(agent_stopped());
     }
     args.note_if_cut(shown);
     Ok(ExitCode::SUCCESS)

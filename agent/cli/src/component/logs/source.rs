@@ -5,11 +5,20 @@ use std::cmp::Ordering;
 use futures::future::AbortHandle;
 use groundswell_api::logs::LogLine;
 use groundswell_api::messages::AgentStatus;
+use groundswell_protocol::identity::NodeId;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt::print_labelled_note;
 use groundswell_units::clock::unix_ms;
 
 use crate::members::Machine;
+
+/// One process on one machine.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct SourceId {
+    pub(super) node: NodeId,
+    /// The index among the components that are read.
+    pub(super) process: usize,
+}
 
 /// How far one machine has been read. Times are on the clock of the machine that runs this command.
 pub(super) struct Source {
