@@ -1,0 +1,89 @@
+//! An application's processes are deployed, steered and taken back together.
+
+use super::project::begin;
+use crate::support::{Fleet, read, until};
+
+const DEPLOY: &str = "deploy shop --yes --plan quick.toml";
+/// It notes its start, and its end after a last job.
+const WORK: &str = r#"
+echo hello from $SWELL_COMPONENT
+echo start $SWELL_COMPONENT $SWELL_VERSION >> $LOG
+echo -n $SWELL_VERSION > $STATE_DIRECTORY/runs
+trap 'sleep 0.2; echo -n ended > $STATE_DIRECTORY/runs; exit' TERM
+while true; do sleep 600 & wait; done
+"#;
+const RUN: &str = "run = ['sh', 'work.sh']";
+
+fn write_shop(fleet: &Fleet, more: &str) {
+    let definition = format!(
+        "name = 'shop'\nenvironment.LOG = '{}'\n\
+         hooks.migrate = ['sh', '-c', 'sleep 1; echo migrate >> $LOG']\n{more}",
+        fleet.path("log").display()
+    );
+    fleet.write("shop/component.toml", &definition);
+    fleet.write("shop/work.sh", WORK);
+}
+
+fn runs(fleet: &Fleet, machine: usize, component: &str) -> String {
+    read(fleet.machine(machine).data(&format!("state/{component}/runs")))
+}
+
+#[test]
+fn a_rollback_brings_a_dropped_process_back_and_ends_an_added_one() {
+    let fleet = begin(1);
+    let all = || ["shop", "shop-mail", "shop-sms"].map(|component| runs(&fleet, 0, component));
+    write_shop(&fleet, &format!("{RUN}\nprocesses.mail.{RUN}"));
+    fleet.says(&format!("{DEPLOY} --release-version 1"), 0, &["process shop-mail"]);
+    assert_eq!(fleet.read("log"), "migrate\nstart shop 1\nstart shop-mail 1\n");
+    fleet.says(DEPLOY, 0, &["nothing has changed"]);
+    fleet.says(&format!("{DEPLOY} --component shop-mail"), 3, &["is a process of shop"]);
+
+    write_shop(&fleet, &format!("{RUN}\nprocesses.sms.{RUN}"));
+    fleet.exits(&format!("{DEPLOY} --release-version 2"), 0);
+    assert_eq!(all(), ["2", "ended", "2"]);
+
+    let preview = fleet.says("rollback shop --dry-run", 0, &["follow: shop-mail", "it ends shop-sms"]);
+    assert!(preview.lines().count() <= 5, "{preview}");
+    fleet.exits("rollback shop --yes", 0);
+    until("the processes of version 1", || all() == ["1", "1", "ended"]);
+}
+
+#[test]
+fn a_worker_that_fails_takes_the_application_back() {
+    let fleet = begin(1);
+    let all = || ["shop", "shop-mail"].map(|component| runs(&fleet, 0, component));
+    write_shop(&fleet, &format!("{RUN}\nprocesses.mail.{RUN}"));
+    fleet.exits(&format!("{DEPLOY} --release-version 1"), 0);
+
+    for command in ["logs shop", "logs shop --machine all"] {
+        fleet.says(command, 0, &["hello from shop\n", "hello from shop-mail\n"]);
+    }
+    assert!(!fleet.exits("logs shop-main", 0).contains("shop-mail"));
+    fleet.exits("component stop shop", 0);
+    assert_eq!(all(), ["ended", "ended"]);
+    fleet.exits("component start shop --machine all", 0);
+    until("both to run", || all() == ["1", "1"]);
+
+    write_shop(&fleet, &format!("{RUN}\nprocesses.mail.run = ['false']"));
+    fleet.exits(&format!("{DEPLOY} --release-version 2"), 1);
+    assert!(fleet.read("log").contains("start shop 2"));
+    until("both to go back", || all() == ["1", "1"]);
+}
+
+#[test]
+fn a_lone_worker_goes_to_its_label_and_ends_with_its_application() {
+    let fleet = begin(2);
+    fleet.exits(&format!("fleet enrol {} --labels role=jobs", fleet.machine(1).node()), 0);
+    fleet.write("db/component.toml", "name = 'shop-db'\nrun = ['sleep', '600']");
+    fleet.exits("deploy db --yes --plan quick.toml --detach", 0);
+    write_shop(&fleet, &format!("processes.db.{RUN}"));
+    fleet.says(DEPLOY, 3, &["shop-db that is no process of shop"]);
+
+    write_shop(&fleet, &format!("[processes.mail]\n{RUN}\nreplicas = 1\nplacement.require.role = 'jobs'"));
+    fleet.exits(&format!("{DEPLOY} --release-version 1"), 0);
+    assert_eq!(fleet.read("log"), "migrate\nstart shop-mail 1\n");
+    assert_eq!(runs(&fleet, 1, "shop-mail"), "1");
+
+    assert!(!fleet.exits("component remove shop --yes --plan quick.toml", 0).contains("shop-db"));
+    until("the worker to end", || runs(&fleet, 1, "shop-mail") == "ended");
+}
