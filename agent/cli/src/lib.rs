@@ -43,6 +43,7 @@
 //! |---|---|
 //! | [`context`] | the options of every command; the fleet directory, the agent and the keys |
 //! | [`daemon`], `remote` | blocking calls to an agent, on this machine or over ssh |
+//! | `applications` | the components that an application's name stands for |
 //! | `catalog` | the releases that exist already: their sequences, audiences and files |
 //! | `publishing` | the one path of a release into the fleet: check, sign, publish, follow |
 //! | `following` | a rollout's progress and outcome |
@@ -56,6 +57,7 @@
 //! releases in `release`, and output, questions and exit codes in `terminal`.
 
 mod agents;
+mod applications;
 mod busy;
 mod catalog;
 mod component;

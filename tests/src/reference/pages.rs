@@ -50,6 +50,7 @@ const COMPONENT: Page = Page {
         ("name = command", &["tasks"]),
         ("port or address", &["ports.NAME.address"]),
         ("name or number", &["metrics.port"]),
+        ("name = table", &["processes"]),
         ("integer or [table](#replicas)", &["replicas"]),
         ("table", &["scaling.queue", "placement.require", "placement.prefer"]),
         ("text or list", &["placement.beside", "placement.apart", "placement.tolerate"]),

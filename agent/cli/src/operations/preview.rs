@@ -7,6 +7,7 @@ use groundswell_explain::health::effects::{self, Effects};
 use groundswell_explain::health::operation::{Operation, Verb};
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::MAIN_PROCESS;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_web::operations::Preview;
@@ -82,6 +83,13 @@ fn resolve_machines(
     let names = context.wording(&agent.node).names;
     let arguments: Vec<String> = machines.iter().map(|machine| names.argument(&machine.node)).collect();
     operation.machines = arguments.join(",");
+
+    // An application's name would mean all its processes, and these effects are those of the main one.
+    let reports = machines.iter().filter_map(|machine| agent.health.report_of(&machine.node));
+    let mut running = reports.flat_map(|report| &report.components);
+    if running.any(|other| other.traits.application.as_ref() == Some(&component)) {
+        operation.component = format!("{component}-{MAIN_PROCESS}");
+    }
     Ok(effects)
 }
 

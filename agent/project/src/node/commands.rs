@@ -39,6 +39,9 @@ impl Commands {
         if let Runs::Program(words) = &definition.runs {
             lines.push(words.join(" "));
         }
+        for process in definition.processes.values() {
+            lines.extend(process.definition.runs.command().map(|words| words.join(" ")));
+        }
         lines.extend(definition.environment.get("NODE_OPTIONS").map(|options| format!("node {options}")));
 
         let mut seen = BTreeSet::new();

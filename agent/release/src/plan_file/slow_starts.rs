@@ -1,9 +1,11 @@
 //! Compares a plan's times with a component that starts slowly, because its probe is delayed or it needs a reboot.
 
-use groundswell_protocol::bounds::SILENCE;
+use groundswell_protocol::bounds::{SILENCE, SWITCH_TIMEOUT};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::trust::probe::Probe;
+
+use crate::definition::Definition;
 
 /// A time below this counts as too short for a reboot.
 const REBOOT_S: u32 = 120;
@@ -37,6 +39,26 @@ pub fn lengthen_trial_for_probe(
     Some(format!(
         "its trial lasts {needed} s instead of {before} s, to outlast the `delay` of {whose} [live] probe"
     ))
+}
+
+/// Fits an application's plan to a further process, which may take all its `grace` to finish a job.
+pub fn fit_to_process(plan: &mut Plan, process: &Definition) {
+    // These are written for the main process's ports and metrics.
+    plan.probes.clear();
+    plan.rules.clear();
+    plan.objective = None;
+    plan.traffic.clear();
+    plan.traffic_by = Plan::default().traffic_by;
+    plan.keep_old_s = None;
+    for ring in &mut plan.rings {
+        ring.check = None;
+    }
+
+    // Jurors give a machine twice its trial, and the time of a usual switch.
+    let extra_s = process.grace().as_secs().saturating_sub(SWITCH_TIMEOUT.0 / 1_000);
+    let extra_s = u32::try_from(extra_s).unwrap_or(u32::MAX);
+    plan.trial_s = plan.trial_s.max(extra_s / 2);
+    plan.hold_s = plan.hold_s.saturating_add(extra_s.saturating_mul(2));
 }
 
 /// Warns of times that are too short for a reboot.

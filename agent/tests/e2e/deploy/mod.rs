@@ -5,6 +5,7 @@ mod judging;
 mod labels;
 mod migrations;
 mod platforms;
+mod processes;
 mod project;
 mod recovering;
 mod registries;

@@ -169,13 +169,19 @@ fn check_definition(definition: &Definition, args: &BuildArgs, plan: Option<&Pla
     if definition.all_needs().iter().any(|need| need.component == args.component) {
         return refuse("its definition needs the component itself", "take that need out");
     }
+    if !definition.processes.is_empty() && !args.purpose.is_deploy() {
+        return refuse("its [processes] need a release each", "use `swell deploy`");
+    }
     if definition.installs.needs_reboot() && args.kind.is_some_and(|kind| kind != ComponentKind::Kernel) {
         return refuse(
             "with [boot], its kind is kernel or system",
             "leave --kind out; --lane critical makes it urgent",
         );
     }
-    if plan.is_some_and(|plan| !plan.traffic.is_empty()) && !definition.can_split_traffic() {
+    if definition.application.is_none()
+        && plan.is_some_and(|plan| !plan.traffic.is_empty())
+        && !definition.can_split_traffic()
+    {
         return refuse(
             "its plan has `traffic`, and its versions cannot run side by side",
             "let the agent open all ports and write switch = \"overlap\", or take `traffic` out",

@@ -128,6 +128,9 @@ fn allow_time_for_definition(
         warnings.extend(plan_file::lengthen_trial_for_probe(plan, probe, None));
     }
 
+    if definition.application.is_some() {
+        plan_file::fit_to_process(plan, definition);
+    }
     if definition.migrates() && inputs.plan_file.is_none() {
         // No machine advances while the migration runs.
         let timeout_s = u32::try_from(definition.hooks.migrate_timeout.as_secs()).unwrap_or(0);
