@@ -21,6 +21,8 @@ use crate::{Mistake, secret_files};
 
 /// Notes which release the folder was last published as.
 pub const PUBLISHED_FILE: &str = ".published";
+/// Has the plain variables of an application, as JSON. Without an extension, it is not rewritten on its way.
+pub(crate) const VARIABLES_FILE: &str = "application-variables";
 pub const FILE_BYTES_MAX: usize = 4 << 20;
 const FILES_MAX: usize = 20_000;
 /// How large all files may be together.

@@ -5,6 +5,8 @@
 //! 3. [`secrets::seal`] turns its secrets from the operators' form into one that only their machines can read.
 //! 4. On a machine, [`render::render`] makes the files that services read, and [`flags::FlagSet`] answers for flags.
 //!
+//! An application's [`variables`] are such a folder too.
+//!
 //! The crate is offline and blocking, and prints nothing.
 
 pub mod check;
@@ -21,6 +23,7 @@ pub mod secrets;
 pub mod set;
 #[cfg(test)]
 mod tests;
+pub mod variables;
 
 use serde::Serialize;
 

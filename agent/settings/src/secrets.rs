@@ -16,7 +16,7 @@ use groundswell_release::problem::Problem;
 use serde::{Deserialize, Serialize};
 
 use crate::Mistake;
-use crate::folder::{File, Folder};
+use crate::folder::{File, Folder, VARIABLES_FILE};
 use crate::formats::decode;
 use crate::render::render_with_doubts;
 pub use crate::secret_files::{VALUE_BYTES_MAX, name_of, path_of};
@@ -91,6 +91,13 @@ impl Stored {
             .ok_or_else(|| damaged(file))
     }
 
+    /// Turns a released secret back into the operators' form, if its key was kept for them.
+    pub(crate) fn from_sealed(file: &File) -> Option<Self> {
+        let envelope = Envelope::parse(&file.bytes)?;
+        let encrypted = BASE64.encode(envelope.content);
+        Some(Self { about: about(file).ok()?, key: envelope.binding.header.kept?, encrypted })
+    }
+
     pub fn to_bytes(&self) -> Vec<u8> {
         (serde_json::to_string_pretty(self).expect("BUG: a secret is plain data") + "\n").into_bytes()
     }
@@ -119,6 +126,8 @@ pub struct Sealing<'a> {
 /// Puts every secret into a release's form, and drops those of overlays that no machine has. Fails if a
 /// value does not fit where a file uses it, and returns the places where it may be misread.
 pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<Vec<Mistake>, Problem> {
+    // Nobody has a folder of an application's variables, so their next release is made from this one.
+    let keeps_keys = folder.files().any(|(_, name, _)| name == VARIABLES_FILE);
     let mut values = BTreeMap::new();
     for (overlay, files) in &mut folder.overlays {
         let audience =
@@ -143,7 +152,7 @@ pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<Vec<Mistake>, Prob
                 census: how.census.version,
                 audience: audience.clone(),
                 key_id: key.id(),
-                kept: None,
+                kept: if keeps_keys { Some(how.source.wrap(&key)?) } else { None },
                 about: serde_json::to_value(&stored.about).expect("BUG: plain data"),
             };
             file.bytes = Envelope::make(header, &key, how.census, &key.encrypt(PIECE, value), how.sealed);

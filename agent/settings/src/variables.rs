@@ -1,0 +1,148 @@
+//! An application's variables, as a folder of settings that only the fleet keeps.
+//!
+//! Those of `web` are the component `web.variables`, which its processes read without naming it. Plain values are in
+//! one file, and each secret is a secret of the variable's name.
+
+use std::collections::BTreeMap;
+
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::Definition;
+
+use crate::folder::{File, Folder, VARIABLES_FILE};
+use crate::overlay::Overlay;
+use crate::secrets::{self, Stored};
+
+const SUFFIX: &str = ".variables";
+/// A runner passes all plain values in one variable, for which the kernel takes 128 KiB.
+const VALUE_BYTES_MAX: usize = 32 << 10;
+
+pub type Variables = BTreeMap<String, Value>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Value {
+    Plain(String),
+    Secret(Stored),
+}
+
+/// Returns the component that holds an application's variables, unless its name would be too long.
+pub fn component_of(application: &ComponentName) -> Option<ComponentName> {
+    ComponentName::new(&format!("{application}{SUFFIX}")).ok()
+}
+
+/// Returns the application whose variables this component holds.
+pub fn application_of(component: &ComponentName) -> Option<&str> {
+    component.as_str().strip_suffix(SUFFIX)
+}
+
+/// Returns the variables that a release with this definition reads. An existing unit has its own environment.
+pub fn read_by(component: &ComponentName, definition: &Definition) -> Option<ComponentName> {
+    let starts_programs =
+        definition.has_process() || !definition.tasks.is_empty() || !definition.hooks.commands.is_empty();
+    if !starts_programs || definition.runs.existing_unit().is_some() {
+        return None;
+    }
+    component_of(definition.application.as_ref().unwrap_or(component))
+}
+
+/// Accepts the names that every definition could have in `[environment]`.
+pub fn check_name(name: &str) -> Result<(), String> {
+    let is_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    if !is_word || !name.starts_with(|first: char| !first.is_ascii_digit()) {
+        // It is not quoted, since it may be a misplaced password.
+        return Err("a variable's name has only letters, digits and _, and begins with no digit".to_owned());
+    }
+    if Definition::parse(&format!("run = ['true']\nenvironment.{name} = 'value'")).is_err() {
+        return Err(format!("the name {name} is reserved for the agent, or too long"));
+    }
+    Ok(())
+}
+
+pub fn check_value(name: &str, value: &str) -> Result<(), String> {
+    if value.contains('\0') {
+        return Err(format!("{name} has a NUL byte, which no variable can hold"));
+    }
+    if value.len() > VALUE_BYTES_MAX {
+        return Err(format!("{name} has more than {} KiB", VALUE_BYTES_MAX >> 10));
+    }
+    Ok(())
+}
+
+/// Makes the folder that a release is built from.
+pub fn to_folder(variables: &Variables) -> Folder {
+    let mut plain = BTreeMap::new();
+    let mut contents = Vec::new();
+    for (name, value) in variables {
+        match value {
+            Value::Plain(text) => {
+                plain.insert(name, text);
+            }
+            Value::Secret(stored) => contents.push((secrets::path_of(name), stored.to_bytes())),
+        }
+    }
+    let text = serde_json::to_string_pretty(&plain).expect("BUG: texts are plain data") + "\n";
+    // With JSON's own escape, nothing in a value is taken for a placeholder.
+    contents.push((VARIABLES_FILE.to_owned(), text.replace("${", "\\u0024{").into_bytes()));
+
+    let mut files = BTreeMap::new();
+    for (origin, bytes) in contents {
+        files.insert(origin.clone(), File { origin, bytes, is_executable: false });
+    }
+    Folder { overlays: [(Overlay::Base, files)].into() }
+}
+
+/// Reads the variables from a release's files. Secrets stay encrypted.
+pub fn from_released(folder: &Folder) -> Result<Variables, String> {
+    let foreign = || "it was not made by `swell env`".to_owned();
+    let files = folder.overlays.get(&Overlay::Base).ok_or_else(foreign)?;
+    let file = files.get(VARIABLES_FILE).ok_or_else(foreign)?;
+    let plain: BTreeMap<String, String> = serde_json::from_slice(&file.bytes).map_err(|_| foreign())?;
+
+    let mut variables: Variables = plain.into_iter().map(|(name, text)| (name, Value::Plain(text))).collect();
+    for (path, file) in files {
+        // A rollback keeps the newest secrets, so a name may be plain too. The secret wins.
+        if let Some(name) = secrets::name_of(path) {
+            variables.insert(name.to_owned(), Value::Secret(Stored::from_sealed(file).ok_or_else(foreign)?));
+        }
+    }
+    // The agent's own variables decide what a container mounts, so a machine checks the names too.
+    for name in variables.keys() {
+        check_name(name)?;
+    }
+    Ok(variables)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::check;
+
+    fn only(name: &str, value: &str) -> Variables {
+        [(name.to_owned(), Value::Plain(value.to_owned()))].into()
+    }
+
+    #[test]
+    fn no_value_is_taken_for_a_placeholder() {
+        let variables = only("TEXT", "'a' \"b\" $c ${secret:d} \\${value:e} $${machine:id}\r\n\\u0024\n");
+        let folder = to_folder(&variables);
+        let findings = check(&folder, &Definition::parse("kind = 'config'").unwrap(), None);
+        assert!(findings.mistakes.is_empty() && findings.doubts.is_empty(), "{findings:?}");
+        assert_eq!(from_released(&folder), Ok(variables));
+    }
+
+    #[test]
+    fn a_name_that_no_definition_may_have_is_refused_in_a_release_too() {
+        for name in ["", "1A", "A B", "A.B", "SWELL_CONFIG_X", "STATE_DIRECTORY", "LISTEN_FDS"] {
+            assert!(from_released(&to_folder(&only(name, ""))).is_err(), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_further_process_reads_the_variables_of_its_application() {
+        let name = |text: &str| ComponentName::new(text).unwrap();
+        let mut definition = Definition::parse("run = ['true']").unwrap();
+        assert_eq!(read_by(&name("web-worker"), &definition), Some(name("web-worker.variables")));
+        definition.application = Some(name("web"));
+        assert_eq!(read_by(&name("web-worker"), &definition), Some(name("web.variables")));
+        assert_eq!(read_by(&name("files"), &Definition::default()), None);
+    }
+}
