@@ -41,6 +41,11 @@ impl DeliveredSettings {
             note_secrets(installed, version, &offer, None, &secrets_from(&offer, version)).await;
             self.replace(version.tree, &offer);
         }
+
+        let Some(source) = &version.variables_source else { return Ok(()) };
+        let Some(offer) = installed.as_reader().offer_for(version.tree, source) else { return Ok(()) };
+        let names: Vec<&str> = version.application_variables.secrets.keys().map(String::as_str).collect();
+        note_secrets(installed, version, &offer, None, &names).await;
         Ok(())
     }
 }

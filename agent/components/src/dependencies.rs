@@ -8,6 +8,7 @@ use groundswell_protocol::node::Node;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, Need, find_cycle, needs_of};
+use groundswell_settings::variables::read_by;
 
 use crate::status::Statuses;
 
@@ -20,6 +21,7 @@ pub(crate) fn check(
     let earlier_parts = earlier_parts(manifest, node, statuses);
     let candidate = Candidate { manifest, definition, node, statuses, earlier_parts };
     candidate.check_settings()?;
+    candidate.check_variables()?;
     candidate.check_dependents()?;
     candidate.check_needs()
 }
@@ -45,6 +47,22 @@ impl Candidate<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Keeps an application from starting without its variables, or with those of another environment.
+    fn check_variables(&self) -> Result<(), String> {
+        let Some(source) = read_by(&self.manifest.component, self.definition) else { return Ok(()) };
+        let is_required = self.manifest.requires.iter().any(|required| required.component == source);
+        let is_missing = match self.node.installed(&source) {
+            // The core waits for a requirement only once it has taken that component.
+            None => is_required,
+            // A release that is older than the variables does not require them.
+            Some(installed) => !is_required && installed.active.is_none() && self.node.lacks(&source),
+        };
+        if is_missing {
+            return self.check_installed(&Need { component: source, min_version: None, optional: false });
+        }
+        self.label_mismatch(&source).map_or(Ok(()), Err)
     }
 
     fn label_mismatch(&self, settings: &ComponentName) -> Option<String> {

@@ -24,6 +24,7 @@ use crate::error::{WorkError, blocking};
 use crate::jobs::{Release, Report};
 use crate::keep::retained;
 use crate::links::{Reader, cannot_link};
+use crate::needs::wait_for_variables;
 use crate::offer::ReaderState;
 use crate::outbox::Outbox;
 use crate::permission::{Commands, Permitted, Verdict, check_version};
@@ -211,7 +212,21 @@ impl Installation {
         let released = parse_definition(text).map_err(WorkError::Failed)?;
         let verdict = Verdict::on(released, &self.config, &self.limits());
         let links = self.as_reader().links(tree, verdict.definition());
-        Version::load(slot, name, verdict, links, &self.config, self.data()).await
+        let mut version = Version::load(slot, name, verdict, links, &self.config, self.data()).await?;
+        let source = self.as_reader().variables_source(tree);
+        if let Some(source) = source {
+            wait_for_variables(&source, self.statuses()).await.map_err(WorkError::Blocked)?;
+            let variables = self.as_reader().variables(tree, &source);
+            version.add_application_variables(source, variables);
+        }
+        Ok(version)
+    }
+
+    /// Whether a loaded version has other variables than it should. During their switch, their driver sees to that.
+    pub(crate) fn has_stale_variables(&self, version: &Version) -> bool {
+        let Some(source) = &version.variables_source else { return false };
+        let is_settled = self.statuses().get(source).is_some_and(|status| !status.borrow().is_switching);
+        is_settled && self.as_reader().variables(version.tree, source) != version.application_variables
     }
 
     /// Runs `work` on the component's slots, on a thread that may block.
@@ -432,6 +447,7 @@ impl Installation {
             };
         }
 
+        let variables_source = current.and_then(|tree| self.as_reader().variables_source(tree));
         self.outbox.update(|status| {
             status.is_open = true;
             status.reader_state = reader_state;
@@ -442,6 +458,7 @@ impl Installation {
             status.history = latest_history(&self.record);
             status.needs = definition.all_needs();
             status.reads.clone_from(&definition.config);
+            status.reads.extend(variables_source);
             status.copies = definition.state.as_ref().map_or(0, |state| state.copies);
             status.state_folders = definition.state.iter().flat_map(|state| state.folders.clone()).collect();
             let reserves = current.is_some() && !definition.has_replicas();

@@ -73,10 +73,11 @@
 //! | commands | `lifecycle` | try a release, go back, start, stop, restart |
 //! | the switch | [`admission`], `dependencies`, `preflight` | checks before a release is fetched, and before its switch |
 //! | | `switch`, `state` | the recorded steps; snapshots and restores |
-//! | what runs | `processes`, `needs`, `exits`, [`memory`], `delivered_settings` | starts a version, and moves traffic to it |
+//! | what runs | `processes`, `exits`, [`memory`], `delivered_settings` | starts a version, and moves traffic to it |
 //! | | `probes`, `own_health`, `measuring_task` | judges its health, and has it measured |
 //! | kinds | `drivers` | all that differs between files, packages, settings, units, models and the others |
 //! | what is there | [`installation`], [`decryption`], `links` | slots and record; decrypted files; links to settings |
+//! | | `needs` | waits for other components |
 //! | | `version`, `permission` | a version's programs, and what they may do |
 //! | data | [`jobs`], [`outbox`], `error` | what is asked and answered |
 //! | | [`status`], `summary`, `warning`, [`listing`] | what is shown |

@@ -13,10 +13,11 @@ use groundswell_config::ComponentConfig;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Definition;
+use groundswell_settings::variables::read_by;
 use groundswell_storage::access::replace_link;
 
 use crate::error::WorkError;
-use crate::offer::Offer;
+use crate::offer::{Offer, OfferedVariables};
 use crate::record::ComponentRecord;
 use crate::status::Statuses;
 
@@ -140,6 +141,22 @@ impl Reader<'_> {
             }
         }
         status.offer.clone()
+    }
+
+    /// Returns the component that has the variables of this version's application, should there be any.
+    pub(crate) fn variables_source(&self, tree: Digest) -> Option<ComponentName> {
+        read_by(&self.config.name, &self.config.resolve(Some(&self.record.released(tree)?)))
+    }
+
+    /// Returns the variables that this version is to have from `source`. Those of `agent.toml` win over them.
+    pub(crate) fn variables(&self, tree: Digest, source: &ComponentName) -> OfferedVariables {
+        let offer = self.offer_for(tree, source);
+        let mut variables = offer.and_then(|offer| offer.variables.clone()).unwrap_or_default();
+        for name in self.config.environment.keys() {
+            variables.plain.remove(name);
+            variables.secrets.remove(name);
+        }
+        variables
     }
 
     /// Updates this version's own links. They stay as they are while the settings are not in place.

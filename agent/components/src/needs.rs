@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Need;
 use tokio::time::{Instant, sleep};
 
@@ -19,6 +20,22 @@ pub(crate) async fn wait_until_up(needs: &[Need], statuses: &Statuses) -> Result
         if !is_up && !need.optional {
             return Err(format!("it needs {}, which does not run", need.component));
         }
+    }
+    Ok(())
+}
+
+/// Waits until an application's variables are in place, if this machine has any. After a start of the agent, a service
+/// would otherwise be replaced by one without them.
+pub(crate) async fn wait_for_variables(source: &ComponentName, statuses: &Statuses) -> Result<(), String> {
+    let Some(status) = statuses.get(source) else { return Ok(()) };
+    let are_known =
+        |status: &ComponentStatus| status.is_open && (status.has_files || status.version.is_none());
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    while !are_known(&status.borrow()) {
+        if Instant::now() >= deadline {
+            return Err(format!("it waits for {source}"));
+        }
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

@@ -33,6 +33,22 @@ pub(crate) struct Offer {
     /// A file that holds a secret.
     pub(crate) private_file: Option<String>,
     pub(crate) flags: Option<Arc<FlagSet>>,
+    /// This is set if the settings are an application's variables.
+    pub(crate) variables: Option<OfferedVariables>,
+}
+
+/// An application's variables, by name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct OfferedVariables {
+    pub(crate) plain: BTreeMap<String, String>,
+    /// The files belong to one offer, so a program with other secrets is another program.
+    pub(crate) secrets: BTreeMap<String, PathBuf>,
+}
+
+impl OfferedVariables {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.plain.is_empty() && self.secrets.is_empty()
+    }
 }
 
 pub(crate) struct OfferedSecret {
@@ -54,8 +70,9 @@ impl Offer {
     }
 
     pub(crate) fn describe_old_labels(&self) -> String {
+        let command = if self.variables.is_some() { "env set --force" } else { "config publish" };
         format!(
-            "{self:?} was made for this machine's earlier labels: run `swell config publish` for its present ones"
+            "{self:?} was made for this machine's earlier labels: run `swell {command}` for its present ones"
         )
     }
 

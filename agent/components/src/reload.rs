@@ -57,7 +57,12 @@ async fn run_step(
 ) -> Result<(), WorkError> {
     let installed = component.installed();
     let version = installed.load(tree).await?;
+    let are_variables = version.variables_source.as_ref() == Some(&offer.component);
     match step {
+        HandoverStep::Check if are_variables => Ok(()),
+        HandoverStep::Take { purpose, .. } if are_variables => {
+            take_variables(component, &version, offer, purpose).await
+        }
         HandoverStep::Check => check(&mut component.site(), &version, offer).await,
         HandoverStep::Take { before, purpose } => {
             installed.as_reader().keep_links_of(&installed.trees_in_use(), &offer.component);
@@ -114,6 +119,36 @@ async fn take(
         component.restart_for_settings(version).await?;
     }
 
+    judge(component, version, offer, reloaded_by.as_deref().unwrap_or("a restart"), purpose).await
+}
+
+/// Restarts the service if its variables have changed, which no reload could give it.
+async fn take_variables(
+    component: &mut Lifecycle,
+    version: &Version,
+    offer: &Offer,
+    purpose: Purpose,
+) -> Result<(), WorkError> {
+    let processes = component.processes();
+    let wanted = &version.application_variables;
+    let given = processes.running().map(|running| running.application_variables.clone()).unwrap_or_default();
+    // After a start that has failed, older processes may serve with other variables.
+    let is_in_doubt = processes.is_start_due() && !wanted.is_empty();
+    if given == *wanted && !is_in_doubt {
+        return Ok(());
+    }
+    component.restart_for_settings(version).await?;
+    judge(component, version, offer, "a restart", purpose).await
+}
+
+/// Watches a service that has taken settings, and notes in the history `how` it did.
+async fn judge(
+    component: &mut Lifecycle,
+    version: &Version,
+    offer: &Offer,
+    how: &str,
+    purpose: Purpose,
+) -> Result<(), WorkError> {
     let watched = match purpose {
         Purpose::Attempt => watch(&component.site(), version).await,
         Purpose::Revert => Ok(()),
@@ -122,7 +157,6 @@ async fn take(
     component.judge_afresh();
     watched?;
 
-    let how = reloaded_by.as_deref().unwrap_or("a restart");
     component.installed_mut().note(ServiceStep::Reload, format!("took {offer:?} by {how}")).await;
     Ok(())
 }

@@ -382,6 +382,10 @@ impl Lifecycle {
 
     /// Tries again what is blocked.
     pub(crate) async fn retry(&mut self) {
+        // No handover tells of variables that were removed whole, or whose files were lost and made again.
+        if self.processes.running().is_some_and(|version| self.installed.has_stale_variables(version)) {
+            self.mark_outdated();
+        }
         if self.installed.current().is_none() {
             let held = self.processes.hold_ports(&self.installed.config().resolve(None)).await;
             self.installed.outbox().set_blocked(held.err().map(|error| error.to_string()));

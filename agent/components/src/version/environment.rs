@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use groundswell_config::ComponentConfig;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::variable_name;
 use groundswell_release::placeholders::secret_names;
 use groundswell_running::service::tool::SYSTEM_PATH;
@@ -12,6 +13,7 @@ use groundswell_running::service::{expand, port_variables};
 
 use super::Version;
 use crate::links::Links;
+use crate::offer::OfferedVariables;
 use crate::permission::Verdict;
 
 impl Version {
@@ -44,6 +46,25 @@ impl Version {
             }
         }
         self.base.environment = environment;
+    }
+
+    /// Adds what `swell env` has set, in place of the definition's values. Nothing in it is expanded.
+    pub(crate) fn add_application_variables(&mut self, source: ComponentName, variables: OfferedVariables) {
+        for name in variables.plain.keys().chain(variables.secrets.keys()) {
+            // A proxy would fill in the definition's value again.
+            self.definition.environment.remove(name);
+            self.base.environment.remove(name);
+            self.base.secret_variables.remove(name);
+        }
+        self.base.environment.extend(variables.plain.clone());
+        for (name, file) in &variables.secrets {
+            // The definition may have a secret of the same name.
+            let secret = format!("variable.{name}");
+            self.base.secret_variables.insert(name.clone(), format!("${{secret:{secret}}}"));
+            self.base.secrets.insert(secret, file.clone());
+        }
+        self.variables_source = Some(source);
+        self.application_variables = variables;
     }
 
     /// Returns the variables for the component's name and, outside a container, its folders.

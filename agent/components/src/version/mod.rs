@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use groundswell_config::ComponentConfig;
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use groundswell_release::definition::{Definition, Hook, OpenedBy, Port, Ready, SwitchMode};
 use groundswell_running::service::image::{Role, Setup};
@@ -27,6 +28,7 @@ use groundswell_storage::slots::Slot;
 pub(crate) use self::runner::{choose_runner, old_systemd_remark};
 use crate::error::{WorkError, blocking};
 use crate::links::Links;
+use crate::offer::OfferedVariables;
 use crate::permission::Verdict;
 
 /// How often state is saved by default. With the time to send it, and a backup every quarter of an hour, at most 30
@@ -46,6 +48,10 @@ pub(crate) struct Version {
     pub(crate) base: Program,
     /// The links to the settings that it reads.
     pub(crate) links: Links,
+    /// The component that would have its application's variables.
+    pub(crate) variables_source: Option<ComponentName>,
+    /// What `base` has got from there.
+    pub(crate) application_variables: OfferedVariables,
     /// What `${NAME}` may stand for.
     variables: BTreeMap<String, String>,
     folders: Folders,
@@ -112,6 +118,8 @@ impl Version {
             runner,
             base,
             links,
+            variables_source: None,
+            application_variables: OfferedVariables::default(),
             variables: BTreeMap::new(),
             folders,
         };

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use crate::error::WorkError;
 use crate::installation::Installation;
 use crate::jobs::Job;
-use crate::offer::{Handover, HandoverStep, KeptOffers, Offer};
+use crate::offer::{Handover, HandoverStep, KeptOffers, Offer, OfferedVariables};
 use crate::record::{KeptSettings, Purpose, StoppedBy};
 use crate::status::ComponentStatus;
 
@@ -81,9 +81,20 @@ pub(super) fn all(settings: &Installation) -> Vec<Reader> {
 
 /// Returns the readers that are meant to run with the current version.
 pub(super) fn of_current(settings: &Installation) -> Vec<Reader> {
+    if is_empty_beginning(settings) {
+        return Vec::new();
+    }
     let mut readers = all(settings);
     readers.retain(|reader| !reader.is_stopped() && !reader.is_kept_from(settings, settings.current()));
     readers
+}
+
+/// Whether these are the empty variables that go before an application's first ones. They change nothing, and must pass
+/// even if it is down for want of a variable.
+fn is_empty_beginning(settings: &Installation) -> bool {
+    let Some(offer) = settings.outbox().status().offer.clone() else { return false };
+    let is_first = settings.record().switch.is_some_and(|switch| switch.from.is_none());
+    is_first && offer.variables.as_ref().is_some_and(OfferedVariables::is_empty)
 }
 
 /// Returns the readers that have other settings than the current ones.

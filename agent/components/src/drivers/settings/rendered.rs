@@ -20,11 +20,12 @@ use groundswell_settings::folder::Folder;
 use groundswell_settings::overlay::{Machine, Overlay};
 use groundswell_settings::render::{self, Rendered, RenderedFile};
 use groundswell_settings::secrets::{self, About};
+use groundswell_settings::variables::{self, Value};
 
 use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
 use crate::links::make_folder;
-use crate::offer::{Offer, OfferedSecret};
+use crate::offer::{Offer, OfferedSecret, OfferedVariables};
 use crate::version::Version;
 
 const RENDERED: &str = "rendered";
@@ -105,6 +106,7 @@ impl Renderer {
             .write(&files)
             .map_err(|error| WorkError::Blocked(format!("its files cannot be written: {error}")))?;
 
+        let variables = self.variables(&paths).map_err(failed)?;
         let is_for_labels = |overlay: &Overlay| !matches!(overlay, Overlay::Base | Overlay::Machine(_));
         Ok(Offer {
             component: self.component,
@@ -118,7 +120,23 @@ impl Renderer {
             secrets: self.secrets.into_offered(&files),
             private_file: first_with_secret(&files).cloned(),
             flags,
+            variables,
         })
+    }
+
+    fn variables(&self, paths: &Paths) -> Result<Option<OfferedVariables>, String> {
+        if variables::application_of(&self.component).is_none() {
+            return Ok(None);
+        }
+        let mut offered = OfferedVariables::default();
+        for (name, value) in variables::from_released(&self.folder)? {
+            if let Value::Plain(text) = value {
+                offered.plain.insert(name, text);
+            } else if let Some(folder) = &paths.secrets {
+                offered.secrets.insert(name.clone(), folder.join(name));
+            }
+        }
+        Ok(Some(offered))
     }
 
     fn write(&self, files: &Rendered) -> io::Result<Paths> {
