@@ -6,4 +6,4 @@ pub(crate) mod folder;
 mod kill;
 pub(crate) mod publish;
 pub(crate) mod secret;
-mod secret_value;
+pub(crate) mod secret_value;

@@ -197,7 +197,7 @@ impl Edit {
 }
 
 /// Returns the description of a value that is set now.
-fn about(rotate_every_s: Option<u64>, is_generated: bool) -> Result<About, Problem> {
+pub(crate) fn about(rotate_every_s: Option<u64>, is_generated: bool) -> Result<About, Problem> {
     Ok(About {
         id: secrets::generate()?,
         set_unix_s: unix_seconds(),

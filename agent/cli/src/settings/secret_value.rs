@@ -16,10 +16,10 @@ const BYTE_ORDER_MARKS: [&[u8]; 3] = [&[0xEF, 0xBB, 0xBF], &[0xFF, 0xFE], &[0xFE
 
 #[derive(Args, Debug)]
 #[group(multiple = false)]
-pub(super) struct ValueArgs {
+pub(crate) struct ValueArgs {
     /// Make a random value of 48 hexadecimal digits
     #[arg(long)]
-    pub(super) generate: bool,
+    pub(crate) generate: bool,
     /// Read the value from this file; `-` is standard input
     #[arg(long, value_name = "FILE")]
     pub(super) file: Option<PathBuf>,
@@ -29,12 +29,12 @@ pub(super) struct ValueArgs {
 }
 
 impl ValueArgs {
-    pub(super) fn is_given(&self) -> bool {
+    pub(crate) fn is_given(&self) -> bool {
         self.generate || self.file.is_some() || self.from_command.is_some()
     }
 
     /// Reads the value of the secret `name`, without what `echo` and editors add to it.
-    pub(super) fn read_trimmed(&self, name: &str) -> Result<Vec<u8>, Problem> {
+    pub(crate) fn read_trimmed(&self, name: &str) -> Result<Vec<u8>, Problem> {
         not_empty(name, trimmed(self.read_raw(name)?))
     }
 

@@ -1,0 +1,106 @@
+//! Looks up an application's variables in the fleet, which is their only record.
+
+use groundswell_protocol::node::Status;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::trust::manifest::{Requirement, Select};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::definition::Definition;
+use groundswell_release::rollback::{Past, PastRelease};
+use groundswell_settings::folder::{File, Folder};
+use groundswell_settings::variables::{Variables, from_released, read_by};
+use groundswell_terminal::failure::{CliError, Code};
+
+use super::released_files::Holders;
+use super::{Agent, is_removal, rollouts_of, title_of};
+
+/// The releases of an application's variables that have completed.
+pub(crate) struct Record<'a> {
+    agent: Agent<'a>,
+    releases: Vec<PastRelease>,
+}
+
+impl<'a> Record<'a> {
+    /// Fails if the agent does not answer: whoever took that for "none" would remove them all.
+    pub(crate) fn read(
+        component: &ComponentName,
+        agent: Agent<'a>,
+        fleet: &FleetBundle,
+    ) -> Result<Self, CliError> {
+        let archived = match agent.daemon.request(async |client| client.releases(component).await) {
+            Err(error) if error.code == Code::NotFound => Vec::new(),
+            archived => archived?,
+        };
+        let mut releases = Past::verify(component, &archived, fleet).releases;
+        releases.retain(|release| release.completed);
+
+        // The archive is written in the background, so it may lack the newest.
+        for rollout in rollouts_of(agent.node, component) {
+            let is_archived = releases.iter().any(|release| release.rollout == rollout.rollout);
+            if is_archived || rollout.ending != Some(Ending::Done) {
+                continue;
+            }
+            let facts = agent.daemon.request(async |client| client.release(rollout.rollout).await)?;
+            let release = facts.into_iter().find_map(|fact| PastRelease::of(fact, fleet));
+            releases.push(release.ok_or_else(|| unavailable(component.as_str()))?);
+        }
+        Ok(Self { agent, releases })
+    }
+
+    /// Returns the release that has the variables of this environment. It may be for only some of its machines.
+    pub(crate) fn current(&self, environment: &Select) -> Option<&PastRelease> {
+        let there = self.releases.iter().filter(|release| release.manifest.select.overlaps(environment));
+        there.max_by_key(|release| release.manifest.order)
+    }
+
+    /// Fetches the variables of this environment from its machines.
+    pub(crate) fn variables(&self, environment: &Select) -> Result<Variables, CliError> {
+        let Some(release) = self.current(environment) else { return Ok(Variables::new()) };
+        if is_removal(&release.manifest) {
+            return Ok(Variables::new());
+        }
+        let title = title_of(&release.manifest);
+        let folder = self.fetch(release).ok_or_else(|| unavailable(&title))?;
+        from_released(&folder).map_err(|why| {
+            let todo = "take that component away with `swell component remove`";
+            CliError::new(Code::Refused, format!("cannot read {title}"), why, todo)
+        })
+    }
+
+    fn fetch(&self, release: &PastRelease) -> Option<Folder> {
+        let files = Holders { local: &[], agent: Some(self.agent) }.open(release)?;
+        let mut folder = Folder::default();
+        for entry in files.tree.entries() {
+            if let groundswell_delta::EntryKind::File { chunks, .. } = &entry.kind {
+                let origin = entry.path.as_str().to_owned();
+                folder
+                    .insert(File { origin, bytes: files.read_chunks(chunks)?, is_executable: false })
+                    .ok()?;
+            }
+        }
+        Some(folder)
+    }
+}
+
+fn unavailable(title: &str) -> CliError {
+    let todo = "start one that runs the application, or ask another agent with --agent";
+    CliError::new(Code::Unreachable, format!("cannot read {title}"), "no machine that answers has it", todo)
+}
+
+/// Returns what a new release must wait for, so that no machine migrates or starts it before it has the variables.
+pub(crate) fn requirement(
+    component: &ComponentName,
+    definition: &Definition,
+    audience: &Select,
+    node: &Status,
+) -> Option<Requirement> {
+    let component = read_by(component, definition)?;
+    let done = audiences::done(node, &component, audience);
+    // A machine that no variables are for would wait for ever.
+    if !audience.is_covered_by(done.iter().map(|rollout| &rollout.select)) {
+        return None;
+    }
+    let min_sequence = done.iter().map(|rollout| rollout.order.sequence).min()?;
+    Some(Requirement { component, min_sequence })
+}

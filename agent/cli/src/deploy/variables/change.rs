@@ -1,0 +1,177 @@
+//! What an operator wants changed: from the command line, a `.env` file or standard input.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use groundswell_project::compose::is_password;
+use groundswell_release::disk::read_bounded;
+use groundswell_release::problem::Problem;
+use groundswell_settings::folder::FILE_BYTES_MAX;
+use groundswell_settings::formats::{Format, decode};
+use groundswell_settings::secrets::Stored;
+use groundswell_settings::variables::{Value, Variables, check_name, check_value};
+
+use super::{UNCHANGED, describe};
+use crate::settings::secret_value::ValueArgs;
+
+/// So many letters and digits in a row are more likely a token than a word.
+const TOKEN_BYTES_MIN: usize = 20;
+/// These are no passwords under any name, and masking them would make the logs unreadable.
+const SWITCHES: [&str; 9] = ["", "0", "1", "true", "false", "yes", "no", "on", "off"];
+
+#[derive(Args, Debug)]
+pub(super) struct InputArgs {
+    /// NAME=VALUE, or the NAME of a secret
+    #[arg(value_name = "VARIABLE", required_unless_present = "env_file")]
+    variables: Vec<String>,
+    /// Also set the variables of this .env file
+    #[arg(long, value_name = "FILE")]
+    env_file: Option<PathBuf>,
+    /// Make all of them secrets
+    #[arg(long)]
+    secret: bool,
+    /// Make none of them a secret, so that the build gets them and every member can read them
+    #[arg(long, conflicts_with = "secret")]
+    plain: bool,
+    #[command(flatten)]
+    source: ValueArgs,
+}
+
+/// What is wanted for each name.
+#[derive(Default)]
+pub(super) struct Change(BTreeMap<String, Wanted>);
+
+enum Wanted {
+    Plain(String),
+    Secret(String),
+    /// It is a secret if it looks like one, or has been one so far.
+    Either(String),
+    Removed,
+}
+
+impl InputArgs {
+    pub(super) fn read(&self) -> Result<Change, Problem> {
+        let mut given = match &self.env_file {
+            Some(path) => read_env_file(path)?,
+            None => BTreeMap::new(),
+        };
+        let mut bare = Vec::new();
+        for word in &self.variables {
+            if let Some((name, value)) = word.split_once('=') {
+                given.insert(name.to_owned(), value.to_owned());
+            } else {
+                bare.push(word.clone());
+            }
+        }
+        self.check_bare(bare.len())?;
+        for name in given.keys().chain(&bare) {
+            check_name(name).map_err(bad_input)?;
+        }
+        for name in &bare {
+            let text = String::from_utf8(self.source.read_trimmed(name)?);
+            given.insert(name.clone(), text.map_err(|_| bad_input(format!("{name} is no text")))?);
+        }
+
+        let mut change = Change::default();
+        for (name, value) in given {
+            check_value(&name, &value).map_err(bad_input)?;
+            let wanted = if self.plain || value.is_empty() {
+                Wanted::Plain(value)
+            } else if self.secret || bare.contains(&name) {
+                Wanted::Secret(value)
+            } else {
+                Wanted::Either(value)
+            };
+            change.0.insert(name, wanted);
+        }
+        Ok(change)
+    }
+
+    /// Checks the number of names without a value against the source of their values.
+    fn check_bare(&self, count: usize) -> Result<(), Problem> {
+        if count == 0 && self.source.is_given() {
+            let why = "--generate, --file and --from-command give the value of a NAME that stands alone";
+            return Err(Problem::usage(UNCHANGED, why, "add that name; --env-file reads a .env file"));
+        }
+        if count > 1 && !self.source.generate {
+            let todo = "write NAME=VALUE without spaces, or use --env-file";
+            return Err(Problem::usage(
+                UNCHANGED,
+                "several names have no value, and only one can be read",
+                todo,
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn bad_input(why: String) -> Problem {
+    Problem::bad_input(UNCHANGED, why, "correct it")
+}
+
+fn read_env_file(path: &Path) -> Result<BTreeMap<String, String>, Problem> {
+    let unusable = |why: String| bad_input(format!("{}: {why}", path.display()));
+    let text = decode(&read_bounded(path, FILE_BYTES_MAX)?).map_err(unusable)?;
+    let document = Format::Env.parse(text).map_err(unusable)?;
+    serde_json::from_value(document.value).map_err(|_| unusable("write NAME=value".to_owned()))
+}
+
+fn looks_secret(name: &str, value: &str) -> bool {
+    if SWITCHES.iter().any(|word| value.eq_ignore_ascii_case(word)) {
+        return false;
+    }
+    let mut runs = value.split(|letter: char| !letter.is_ascii_alphanumeric());
+    is_password(name, value) || runs.any(|run| run.len() >= TOKEN_BYTES_MIN)
+}
+
+impl Change {
+    pub(super) fn removing(names: &[String]) -> Self {
+        Self(names.iter().map(|name| (name.clone(), Wanted::Removed)).collect())
+    }
+
+    /// Changes `variables`, and describes each difference. No description holds a secret.
+    pub(super) fn apply(
+        &self,
+        variables: &mut Variables,
+        encrypt: &dyn Fn(&str) -> Result<Stored, Problem>,
+    ) -> Result<Vec<String>, Problem> {
+        let mut lines = Vec::new();
+        for (name, wanted) in &self.0 {
+            let before = variables.remove(name);
+            let was_secret = matches!(before, Some(Value::Secret(_)));
+            let value = match wanted {
+                Wanted::Secret(text) => Value::Secret(encrypt(text)?),
+                Wanted::Either(text) if was_secret || looks_secret(name, text) => {
+                    Value::Secret(encrypt(text)?)
+                }
+                Wanted::Plain(text) | Wanted::Either(text) => Value::Plain(text.clone()),
+                Wanted::Removed => {
+                    if before.is_some() {
+                        lines.push(format!("{name} is removed"));
+                    }
+                    continue;
+                }
+            };
+            if before.as_ref() != Some(&value) {
+                lines.push(format!("{name} = {}", describe(&value)));
+            }
+            variables.insert(name.clone(), value);
+        }
+        Ok(lines)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_logins_and_tokens_look_secret() {
+        assert!(looks_secret("SECRET_KEY", "abc"));
+        assert!(looks_secret("DATABASE_URL", "postgres://shop:abc@db/shop"));
+        assert!(looks_secret("HOOK", "https://chat.example/a1b2c3d4e5f6g7h8i9j0k1"));
+        assert!(!looks_secret("AUTH_ENABLED", "True"));
+        assert!(!looks_secret("REDIS_URL", "redis://db:6379/0"));
+    }
+}

@@ -1,0 +1,202 @@
+//! `swell env`: sets, removes and lists the variables of an application.
+//!
+//! A change fetches the present variables from the fleet, and releases them again as settings. Each environment has one
+//! set of them, which goes to the machines that the application is for.
+//!
+//! | module | job |
+//! |---|---|
+//! | `change` | reads what the operator wants, and tells secrets from plain values |
+//! | `targets` | finds the environments and machines that a change is for |
+//! | `releasing` | builds, signs, publishes and follows one release |
+//! | `deployment` | what `swell deploy` does about variables |
+
+mod change;
+pub(super) mod deployment;
+mod releasing;
+mod targets;
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences;
+use groundswell_settings::variables::Value;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::{CommandOutput, literal, table};
+use serde_json::json;
+
+use self::change::{Change, InputArgs};
+use self::releasing::{Progress, ReleaseArgs, Releaser};
+use self::targets::{Target, environments, variables_component};
+use super::FleetArgs;
+use super::session::{ScratchLocation, Session};
+use crate::catalog::variables::Record;
+use crate::context::Context;
+
+const UNCHANGED: &str = "the variables were not changed";
+
+/// Sets, removes and lists an application's variables and secrets
+#[derive(Subcommand, Debug)]
+pub enum EnvVerb {
+    Set(Box<SetArgs>),
+    Unset(Box<UnsetArgs>),
+    List(ListArgs),
+}
+
+/// Sets variables, and restarts the application with them in waves
+#[derive(Args, Debug)]
+#[command(after_help = "A NAME alone is a secret, whose value is asked for, or read from standard input.
+A value that looks like a password becomes a secret too.
+
+EXAMPLES:
+  swell env set web LOG_LEVEL=debug WORKERS=4
+  swell env set web --env-file .env --ring staging
+  swell env set web API_TOKEN
+  swell env set db,web PASSWORD --generate")]
+pub struct SetArgs {
+    /// The application, or several with commas
+    application: String,
+    #[command(flatten)]
+    input: InputArgs,
+    #[command(flatten)]
+    scope: ScopeArgs,
+    #[command(flatten)]
+    how: ReleaseArgs,
+}
+
+/// Removes variables, and restarts the application without them in waves
+#[derive(Args, Debug)]
+#[command(after_help = "EXAMPLES:
+  swell env unset web LOG_LEVEL
+  swell env unset web API_TOKEN --ring staging")]
+pub struct UnsetArgs {
+    /// The application, or several with commas
+    application: String,
+    /// The variables
+    #[arg(value_name = "NAME", required = true)]
+    names: Vec<String>,
+    #[command(flatten)]
+    scope: ScopeArgs,
+    #[command(flatten)]
+    how: ReleaseArgs,
+}
+
+/// Lists the variables, without the values of secrets
+#[derive(Args, Debug)]
+#[command(after_help = "EXAMPLES:
+  swell env list web
+  swell env list web --ring staging --json")]
+pub struct ListArgs {
+    /// The application
+    #[arg(value_parser = ComponentName::new)]
+    application: ComponentName,
+    /// Only those of this environment; may be repeated
+    #[arg(long, visible_alias = "environment", alias = "env", value_name = "RING")]
+    ring: Vec<String>,
+}
+
+/// The environments that a change is for.
+#[derive(Args, Debug)]
+struct ScopeArgs {
+    /// Only in this environment; may be repeated
+    #[arg(long, visible_alias = "environment", alias = "env", value_name = "RING")]
+    ring: Vec<String>,
+    /// In all environments
+    #[arg(long, conflicts_with = "ring")]
+    everywhere: bool,
+}
+
+pub(crate) fn run(verb: &EnvVerb, context: &Context) -> Result<ExitCode, CliError> {
+    let session = Session::open(&FleetArgs::default(), Path::new("."), ScratchLocation::Temporary, context)
+        .map_err(|error| CliError { what: "cannot read the variables".to_owned(), ..error })?;
+    match verb {
+        EnvVerb::Set(args) => {
+            let targets = targets::choose(&args.application, &args.scope, &session)?;
+            apply(&args.input.read()?, &targets, &args.how, &session)
+        }
+        EnvVerb::Unset(args) => {
+            let targets = targets::choose(&args.application, &args.scope, &session)?;
+            refuse_unknown(&args.names, &targets, &session)?;
+            apply(&Change::removing(&args.names), &targets, &args.how, &session)
+        }
+        EnvVerb::List(args) => context.screen.print(&list(args, &session)?),
+    }
+}
+
+/// Changes one target after the other, and ends at the first that does not take it.
+fn apply(
+    change: &Change,
+    targets: &[Target],
+    how: &ReleaseArgs,
+    session: &Session,
+) -> Result<ExitCode, CliError> {
+    let mut releaser = Releaser::new(session, how);
+    let mut remaining = targets.iter();
+    let mut failure = None;
+    for target in remaining.by_ref() {
+        match releaser.change(target, change)? {
+            Progress::Done => {}
+            // The others are prepared too, since a generated value exists only now.
+            Progress::Unsigned => failure = Some(Code::Waiting),
+            Progress::Halted(code) => {
+                failure = Some(code);
+                break;
+            }
+        }
+    }
+
+    let untried: Vec<String> = remaining.map(ToString::to_string).collect();
+    let text =
+        if untried.is_empty() { String::new() } else { format!("not changed: {}\n", untried.join(", ")) };
+    let report = json!({ "releases": releaser.reports, "not_changed": untried });
+    session.context.screen.print(&CommandOutput::new(text, &report).with_failure(failure))
+}
+
+/// Refuses to remove what is set nowhere, since a typing error must not look like a removal.
+fn refuse_unknown(names: &[String], targets: &[Target], session: &Session) -> Result<(), CliError> {
+    let mut known = Vec::new();
+    for target in targets {
+        let record = Record::read(&target.component, session.agent(), &session.fleet)?;
+        known.extend(record.variables(&target.environment)?.into_keys());
+    }
+    let Some(name) = names.iter().find(|name| !known.contains(*name)) else { return Ok(()) };
+    let todo = "see `swell env list`; one of the definition goes when you deploy without it";
+    Err(CliError::new(Code::NotFound, UNCHANGED, format!("{} is not set", literal(name)), todo))
+}
+
+fn list(args: &ListArgs, session: &Session) -> Result<CommandOutput, CliError> {
+    let component = variables_component(&args.application, session)?;
+    let record = Record::read(&component, session.agent(), &session.fleet)?;
+    targets::check_rings(&args.ring, session)?;
+    let scope = Select { rings: args.ring.clone(), ..Select::default() };
+
+    let mut rows = Vec::new();
+    let mut reports = Vec::new();
+    for environment in environments(&scope, &session.node) {
+        let ring = environment.rings.concat();
+        for (name, value) in record.variables(&environment)? {
+            let plain = if let Value::Plain(text) = &value { Some(text) } else { None };
+            reports.push(
+                json!({ "environment": ring, "name": name, "secret": plain.is_none(), "value": plain }),
+            );
+            rows.push([ring.clone(), name, describe(&value)]);
+        }
+    }
+
+    let text = if rows.is_empty() {
+        format!("{}{} has no variables\n", args.application, audiences::suffix(&scope))
+    } else {
+        table(session.context.screen, ["ENVIRONMENT", "NAME", "VALUE"], &rows)
+    };
+    Ok(CommandOutput::new(text, &json!({ "variables": reports })))
+}
+
+/// Shows a value on one line.
+fn describe(value: &Value) -> String {
+    match value {
+        Value::Plain(text) => format!("{text:?}"),
+        Value::Secret(_) => "(secret)".to_owned(),
+    }
+}

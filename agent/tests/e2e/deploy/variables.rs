@@ -1,0 +1,84 @@
+//! `swell env`: variables reach an application exactly, before it starts, and go back if they are bad.
+
+use std::fs::File;
+
+use super::project::{SERVER, begin};
+use crate::support::{Fleet, until};
+
+const AWKWARD: &str = "it's \"so\" $HOME ${secret:x} ${SWELL_VERSION} \\n\nsecond line\n";
+
+#[track_caller]
+fn until_served(fleet: &Fleet, text: &str) {
+    for machine in fleet.all() {
+        until(text, || fleet.get(machine, "/").is_ok_and(|body| body == text));
+    }
+}
+
+#[test]
+fn they_come_before_the_first_deployment_and_outlast_a_restart() {
+    let mut fleet = begin(1);
+    fleet.write_all(&[(".env", "export GREETING='hello '\nAPI_TOKEN=first-token\n"), ("input", AWKWARD)]);
+    fleet.says("env set web SWELL_SLOT=x", 3, &["reserved"]);
+    fleet.says("env set web A=1 --ring nowhere", 4, &["no environment nowhere"]);
+    let mut set = fleet.command("env set web,db SECRET --env-file .env");
+    let output = set.stdin(File::open(fleet.path("input")).unwrap()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let listed = fleet.says("env list db", 0, &["hello", "API_TOKEN", "(secret)"]);
+    assert!(!listed.contains("first-token") && !listed.contains("second line"), "{listed}");
+
+    // The build writes the text that is served, and must not see the token.
+    let definition = format!(
+        "{SERVER}build.command = 'printf %s \"$GREETING$API_TOKEN\" > text'\n\
+         hooks.migrate = ['sh', '-c', 'test \"$API_TOKEN\" = first-token']"
+    );
+    fleet.write("web/component.toml", definition);
+    fleet.exits("deploy web --yes --plan quick.toml --release-version 1", 0);
+    until_served(&fleet, &format!("hello {AWKWARD}"));
+
+    // The other secret is sealed anew from what the fleet has.
+    fleet.says("env unset web API_TOKN", 4, &["API_TOKN is not set"]);
+    fleet.exits("env unset web API_TOKEN --plan quick.toml", 0);
+    fleet.crash_and_restart(0);
+    until_served(&fleet, &format!("hello {AWKWARD}"));
+}
+
+#[test]
+fn a_bad_first_one_goes_back_and_a_good_one_outlasts_changes_of_the_code() {
+    let fleet = begin(1);
+    fleet.write("web/component.toml", format!("{SERVER}environment.SECRET = ' default'"));
+    fleet.write("web/text", "one");
+    fleet.exits("deploy web --yes --plan quick.toml --release-version 1", 0);
+
+    let clients = fleet.clients();
+    fleet.exits("env set web PYTHONIOENCODING=nonsense", 1);
+    fleet.says("env list web", 0, &["has no variables"]);
+    until_served(&fleet, "one default");
+    let output = fleet.command("env set web --plain").arg(format!("SECRET={AWKWARD}")).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    until_served(&fleet, &format!("one{AWKWARD}"));
+    assert_eq!(clients.take_failures(), Vec::<String>::new());
+    drop(clients);
+
+    fleet.write("web/text", "two");
+    fleet.exits("deploy web --yes --plan quick.toml --release-version 2", 0);
+    until_served(&fleet, &format!("two{AWKWARD}"));
+    fleet.exits("rollback web --yes", 0);
+    fleet.exits("rollout wait web", 0);
+    until_served(&fleet, &format!("one{AWKWARD}"));
+    fleet.exits("rollback web.variables --yes", 0);
+    until_served(&fleet, "one default");
+}
+
+#[test]
+#[ignore = "long"]
+fn three_machines_change_one_without_a_failed_request() {
+    let fleet = begin(3);
+    fleet.write("web/text", "");
+    fleet.exits("deploy web --yes --plan quick.toml --release-version 1", 0);
+    let clients = fleet.clients();
+    for value in ["first", "second"] {
+        println!("{}", fleet.exits(&format!("env set web SECRET={value}"), 0));
+        until_served(&fleet, value);
+    }
+    assert_eq!(clients.take_failures(), Vec::<String>::new());
+}
