@@ -35,11 +35,11 @@ EXAMPLES:
   swell delta diff app-1.0 app-1.1                 # a delta, without any fleet";
 
 /// The daily commands, which get a line each in the overview.
-const DAILY: [&str; 8] = ["init", "deploy", "status", "rollout", "rollback", "config", "logs", "fleet"];
+const DAILY: [&str; 8] = ["init", "deploy", "status", "rollout", "rollback", "env", "logs", "fleet"];
 /// The other commands, which the overview only names under a heading.
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Set up", &["demo", "join", "leave", "agent", "identity", "default-config"]),
-    ("Steer", &["release", "pin", "unpin", "pins", "flag", "secret", "console", "web"]),
+    ("Steer", &["release", "pin", "unpin", "pins", "config", "flag", "secret", "console", "web"]),
     ("One machine", &["component", "snapshot", "maintenance", "notifications", "reload", "busy"]),
     ("Check", &["doctor", "history", "incident"]),
     ("Tools", &["delta", "bench", "completions", "manual"]),

@@ -126,6 +126,8 @@ pub enum Verb {
     Secret(settings::secret::SecretVerb),
     #[command(subcommand)]
     Flag(settings::flag::FlagVerb),
+    #[command(subcommand)]
+    Env(deploy::variables::EnvVerb),
     Logs(component::logs::LogsArgs),
     Reload(reload::ReloadArgs),
     Busy(busy::BusyArgs),
@@ -157,6 +159,7 @@ pub fn run(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
         Verb::Config(verb) => settings::config::run(verb, context)?,
         Verb::Secret(verb) => settings::secret::run(verb, context)?,
         Verb::Flag(verb) => settings::flag::run(verb, context)?,
+        Verb::Env(verb) => return deploy::variables::run(&verb, context),
         Verb::Identity(args) => identity::run(&args, context)?,
         Verb::Busy(args) => busy::run(&args, context)?,
         Verb::Reload(_) => reload::run(context)?,

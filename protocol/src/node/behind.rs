@@ -28,6 +28,11 @@ struct Heard<'a> {
 }
 
 impl Node {
+    /// Whether a done release of a component that this machine takes has yet to pass its trial here.
+    pub fn lacks(&self, name: &ComponentName) -> bool {
+        self.lacking_of(name).is_some()
+    }
+
     /// The newest done release that is for this machine, unless that or a later one has passed its trial here.
     pub(super) fn lacking_of(&self, name: &ComponentName) -> Option<&Rollout> {
         self.components.get(name)?;

@@ -7,6 +7,7 @@ pub(crate) mod envelopes;
 pub(crate) mod predecessors;
 pub(crate) mod released_files;
 pub(crate) mod surroundings;
+pub(crate) mod variables;
 
 use std::collections::BTreeSet;
 

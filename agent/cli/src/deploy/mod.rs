@@ -16,6 +16,7 @@ mod same_as;
 mod session;
 mod settings;
 mod values;
+pub(crate) mod variables;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -74,7 +75,7 @@ pub struct DeployArgs {
 }
 
 /// Where a release goes, and how.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 struct FleetArgs {
     #[command(flatten)]
     audience: AudienceArgs,
@@ -125,7 +126,7 @@ pub(crate) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
         return compose::run(args, context);
     }
 
-    let project = args.open_project()?;
+    let mut project = args.open_project()?;
     let name = args.component_name(project.as_ref())?;
     let uses_cache = project.as_ref().is_some_and(Project::uses_cache);
     let scratch = if uses_cache { ScratchLocation::Cache } else { ScratchLocation::Temporary };
@@ -135,7 +136,8 @@ pub(crate) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
     let mut parts = Parts::new(&session, &args.fleet, &args.secrets_key, audience);
     if let Some(environment) = &args.same_as {
         parts.add_same(&name, environment, args)?;
-    } else if let Some(project) = &project {
+    } else if let Some(project) = &mut project {
+        variables::deployment::add_to_build(&mut project.definition, &name, &parts.audience, &session)?;
         args.add_project(&mut parts, &name, project)?;
     }
     roll_out(&parts, name.as_str())

@@ -15,6 +15,7 @@ use groundswell_terminal::screen::{CommandOutput, Screen};
 use super::UNDEPLOYED;
 use super::overview::{self, ReleaseReport, Report, State};
 use super::parts::{Part, Parts};
+use super::variables::deployment::send_ahead;
 use crate::catalog::{definition_of, file_stem};
 use crate::context::path_word;
 use crate::publishing::{Publication, PublishError, Publisher, Signatures, procedure};
@@ -62,6 +63,7 @@ pub(super) fn roll_out(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliErr
         prompt::confirm("Sign it and roll it out?", UNDEPLOYED)?;
     }
 
+    send_ahead(publication.set(), parts.secrets_key, session)?;
     if let Signatures::Lacking(signatures) = publication.sign(&publisher.keys()?)? {
         return save_for_signers(publication.set(), &signatures, report, screen);
     }

@@ -124,6 +124,8 @@ pub struct BuildArgs {
 pub(crate) enum Purpose {
     #[default]
     Release,
+    /// Settings that change nothing for any service that runs.
+    UnreadSettings,
     Deploy {
         /// No machine runs a version that could be protected.
         is_first: bool,
@@ -138,7 +140,7 @@ impl Purpose {
     /// Says how this command's user ends a service on purpose.
     pub(super) fn how_to_end_service(self) -> &'static str {
         match self {
-            Self::Release => END_SERVICE_OPTION,
+            Self::Release | Self::UnreadSettings => END_SERVICE_OPTION,
             Self::Deploy { .. } => "use `swell component remove`",
         }
     }

@@ -45,7 +45,7 @@ use serde_json::Value;
 
 use self::keys::{Findings, Keys, Remark, Remarks};
 use self::placement::Placement;
-pub use self::sealing::Sealed;
+pub use self::sealing::{Sealed, is_password};
 use self::source_files::SourceFiles;
 use self::tool::Tool;
 use super::UNBUILT;

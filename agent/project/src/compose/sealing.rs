@@ -32,7 +32,8 @@ pub(super) struct Sealing<'a> {
     pub(super) values: BTreeMap<String, Sealed>,
 }
 
-fn is_password(key: &str, value: &str) -> bool {
+/// Whether a variable has the name of a password, or a URL with a login as its value.
+pub fn is_password(key: &str, value: &str) -> bool {
     let key = key.to_uppercase();
     let has_password_name = !key.ends_with("_FILE") && PASSWORD_WORDS.iter().any(|word| key.contains(word));
     has_password_name || is_url_with_login(value)

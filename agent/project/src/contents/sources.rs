@@ -158,7 +158,7 @@ impl Sources {
             }
             if credentials::stays_here(path) {
                 output.warnings.push(format!(
-                    "{} stays here, since every machine could read it: use [environment], or `swell secret set`",
+                    "{} stays here, since every machine could read it: use `swell env set`, or `swell secret set`",
                     self.show(path, project)
                 ));
             }

@@ -103,6 +103,16 @@ pub fn default_settings_plan(fleet: &Fleet) -> Plan {
     plan
 }
 
+/// Returns the plan for settings that change nothing for any service that runs, so that no trial could find a fault.
+pub fn unread_settings_plan(fleet: &Fleet) -> Plan {
+    let mut plan = Plan { trial_s: 1, bake_s: 0, whole_waves: true, ..default_settings_plan(fleet) };
+    if fleet.limits.ladder.is_empty() {
+        plan.ladder = vec![ALL_MACHINES];
+    }
+    lengthen_to_limits(&mut plan, &fleet.limits);
+    plan
+}
+
 /// Returns the default of `swell deploy`, in which a trial ends as soon as it has served enough requests.
 /// `is_first` says that no machine runs a version that could be protected.
 pub fn default_deploy_plan(fleet: &Fleet, is_first: bool) -> Plan {

@@ -11,3 +11,4 @@ mod recovering;
 mod registries;
 mod replicas;
 mod switches;
+mod variables;

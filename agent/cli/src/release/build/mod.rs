@@ -29,6 +29,7 @@ use self::rollout_plan::ChosenPlan;
 use super::build_args::{BuildArgs, Purpose, Required};
 use crate::agents::OutdatedAgents;
 use crate::catalog::surroundings::Surroundings;
+use crate::catalog::variables;
 use crate::context::{AgentSource, Context};
 use crate::daemon::Daemon;
 use crate::replicas;
@@ -60,7 +61,12 @@ pub(crate) fn build_release(
     let mut warnings = Vec::new();
     let inputs = Inputs::read(args, daemon, context, &mut warnings)?;
     let surroundings = inputs.surroundings();
-    let requires = resolve_requirements(&inputs, &surroundings)?;
+    let mut requires = resolve_requirements(&inputs, &surroundings)?;
+    if let Some(node) = &inputs.node
+        && let Some(definition) = inputs.definition()
+    {
+        requires.extend(variables::requirement(&args.component, definition, &inputs.select, node));
+    }
     let known_sequence = inputs.highest_sequence()?;
 
     // Decide who takes part, and at what pace.

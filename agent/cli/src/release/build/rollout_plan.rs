@@ -80,6 +80,7 @@ fn written_or_default(inputs: &Inputs<'_>, members: &Fleet) -> Plan {
             plan_file::default_removal_plan(members)
         }
         Purpose::Deploy { is_first } => plan_file::default_deploy_plan(members, is_first),
+        Purpose::UnreadSettings => plan_file::unread_settings_plan(members),
         Purpose::Release if inputs.is_settings() => plan_file::default_settings_plan(members),
         Purpose::Release => plan_file::default_plan(members, is_measured),
     }

@@ -106,10 +106,7 @@ impl Django {
             &self.settings,
         );
         if !required.is_empty() {
-            found.note(format!(
-                "its settings read {}: give them in [environment], or as secrets",
-                required.join(", ")
-            ));
+            found.note(format!("its settings read {}: give them with `swell env set`", required.join(", ")));
         }
     }
 
