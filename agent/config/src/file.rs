@@ -20,7 +20,7 @@ use crate::logging::{LogFormat, check_level};
 use crate::values::Short;
 use crate::warnings::ListenSetting;
 use crate::{
-    Allow, ComponentConfig, Config, DeviceConfig, Dns, LogConfig, LogReader, TransferConfig, keys,
+    Allow, ComponentConfig, Config, DeviceConfig, Dns, KeyHolder, LogConfig, TransferConfig, keys,
     maintenance, prometheus, receivers, transfer, warnings, web,
 };
 
@@ -63,7 +63,11 @@ pub(crate) struct ConfigFile {
     /// Who may read the output of this machine's components from elsewhere: `"operator"` for any operator key, or a
     /// person's public key. Default: nobody; the installed file has `["operator"]`.
     #[serde(default)]
-    log_readers: Vec<LogReader>,
+    log_readers: Vec<KeyHolder>,
+    /// Who may use `swell run` and `swell forward` on this machine, if the policy allows: `"operator"` for that role, or a
+    /// person's public key. Default: nobody.
+    #[serde(default)]
+    run_keys: Vec<KeyHolder>,
     /// The key for which copies of this machine's state are encrypted. Default: the one that came with the join token.
     recovery_key: Option<keys::Key>,
     /// The most space that this machine gives to copies of other machines' state. Default: `"8 GiB"`.
@@ -185,6 +189,7 @@ impl ConfigFile {
             relay: self.relay.unwrap_or(!has_caps),
             links_max: self.links_max.map_or(DEFAULT_LINKS_MAX, |most| most.get().into()),
             log_readers: self.log_readers,
+            run_keys: self.run_keys,
             recovery_key: self.recovery_key.map(|key| key.0),
             copies_bytes_max: self.copies_bytes_max.map_or(DEFAULT_BYTES_MAX, |size| size.0),
             metrics: self.metrics.map(Spanned::into_inner),

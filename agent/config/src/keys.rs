@@ -1,4 +1,4 @@
-//! The settings that hold public keys: `recovery_key` and `log_readers`.
+//! The settings that hold public keys: `recovery_key`, `log_readers` and `run_keys`.
 
 use groundswell_protocol::identity::PublicKey;
 use serde::Deserialize;
@@ -20,16 +20,16 @@ impl TryFrom<String> for Key {
     }
 }
 
-/// Who may read the output of this machine's components through another agent.
+/// Somebody whom this machine gives a right.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
-pub enum LogReader {
-    /// Any one key of the operator role.
+pub enum KeyHolder {
+    /// The operator role. Any one of its keys reads output, and a command needs its threshold.
     Operator,
     Key(PublicKey),
 }
 
-impl TryFrom<String> for LogReader {
+impl TryFrom<String> for KeyHolder {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
@@ -38,6 +38,6 @@ impl TryFrom<String> for LogReader {
         }
         Key::try_from(text)
             .map(|key| Self::Key(key.0))
-            .map_err(|why| format!("a reader is \"operator\" or a public key, and {why}"))
+            .map_err(|why| format!("an entry is \"operator\" or a public key, and {why}"))
     }
 }

@@ -41,7 +41,7 @@ pub use device::DeviceConfig;
 pub use dns::Dns;
 pub use groundswell_release::diagnostics::Diagnostic;
 use groundswell_release::diagnostics::Diagnostics;
-pub use keys::LogReader;
+pub use keys::KeyHolder;
 pub use maintenance::{FreeSpace, JobCommand, JobConfig, JobKind};
 pub use transfer::TransferConfig;
 
@@ -79,7 +79,9 @@ pub struct Config {
     /// Carry links between peers that cannot reach each other.
     pub relay: bool,
     pub links_max: u32,
-    pub log_readers: Vec<LogReader>,
+    pub log_readers: Vec<KeyHolder>,
+    /// Who may run commands and forward ports here.
+    pub run_keys: Vec<KeyHolder>,
     /// What copies of state are encrypted for, in place of the key in the join token.
     pub recovery_key: Option<PublicKey>,
     /// Limit on the copies that this machine keeps for others.

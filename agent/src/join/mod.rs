@@ -65,6 +65,7 @@ EXAMPLES:
   swell join TOKEN
   swell join TOKEN --component web,db
   swell join TOKEN --allow containers
+  swell join --allow run                           # later, for `swell run`
   HTTPS_PROXY=http://user:pass@proxy:3128 swell join TOKEN --device
   swell join TOKEN --labels zone=rack-7,ring=production --peer web-1
   swell join --token-file token --no-start         # in an image to be cloned
@@ -80,7 +81,7 @@ pub(crate) struct JoinArgs {
     #[arg(long, alias = "components", value_name = "NAME,...", value_parser = |text: &str| parse_list(text, ComponentName::new))]
     component: Vec<List<ComponentName>>,
     /// Let releases have: containers; for those also privileged, engine-socket, gpus, host-network, host-pid, a path,
-    /// a device or a capability
+    /// a device or a capability. `run` lets operators use `swell run` and `swell forward` here, and `run=KEY` one person
     #[arg(long, value_name = "WHAT,...", value_parser = |text: &str| parse_list(text, permissions::parse))]
     allow: Vec<List<permissions::Permission>>,
     /// The labels to ask for

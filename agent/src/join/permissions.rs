@@ -1,11 +1,13 @@
 //! `swell join --allow`: writes permissions into `agent.toml`.
 
+use groundswell_config::KeyHolder;
 use groundswell_release::definition::values::Capability;
 use groundswell_release::nearest::nearest;
 use toml_edit::{Array, DocumentMut, InlineTable, Item, TableLike};
 
 /// The words of `--allow`, besides paths, devices and capabilities.
-const WORDS: [&str; 9] = [
+const WORDS: [&str; 10] = [
+    "run",
     "containers",
     "privileged",
     "engine-socket",
@@ -17,20 +19,27 @@ const WORDS: [&str; 9] = [
     "host-cgroup",
 ];
 
-/// One change to an `allow` table.
+/// One change to an `allow` table, or to `run_keys`.
 #[derive(Clone, Debug)]
 pub(super) enum Permission {
     /// Sets this key to `true`.
     Flag(&'static str),
     /// Adds `item` to the list under `key`.
     ListItem { key: &'static str, item: String },
+    /// Adds this entry to `run_keys`, at the top of the file.
+    Run(String),
 }
 
 /// Parses one value of `--allow`.
 pub(super) fn parse(text: &str) -> Result<Permission, String> {
     let word = text.to_lowercase().replace('_', "-");
     let list_item = |key, item: &str| Permission::ListItem { key, item: item.to_owned() };
+    if let Some(holder) = word.strip_prefix("run=") {
+        KeyHolder::try_from(holder.to_owned())?;
+        return Ok(Permission::Run(holder.to_owned()));
+    }
     Ok(match word.as_str() {
+        "run" => Permission::Run("operator".to_owned()),
         "containers" | "container" | "images" | "docker" | "podman" => Permission::Flag("images"),
         "privileged" => Permission::Flag("privileged"),
         "engine-socket" => Permission::Flag("engine_socket"),
@@ -61,12 +70,23 @@ pub(super) fn add(text: &str, permissions: &[Permission]) -> Result<String, Stri
     }
     let mut file: DocumentMut =
         text.parse().map_err(|error: toml_edit::TomlError| error.message().to_owned())?;
+    let mut for_releases = Vec::new();
+    for permission in permissions {
+        match permission {
+            Permission::Run(_) => permission.add_to(file.as_table_mut()),
+            _ => for_releases.push(permission),
+        }
+    }
+    if for_releases.is_empty() {
+        return Ok(file.to_string());
+    }
+
     let sections = allow_tables(&mut file);
     if sections.is_empty() {
         return Err("it has neither [allow] nor a [[component]] that could be allowed anything".to_owned());
     }
     for allow in sections.into_iter().filter_map(Item::as_table_like_mut) {
-        for permission in permissions {
+        for permission in &for_releases {
             permission.add_to(allow);
         }
     }
@@ -104,6 +124,7 @@ impl Permission {
                     allow.insert(key, true.into());
                 }
             }
+            Self::Run(holder) => Self::ListItem { key: "run_keys", item: holder.clone() }.add_to(allow),
             Self::ListItem { key, item } => {
                 let Some(list) = allow.entry(key).or_insert(Array::new().into()).as_array_mut() else {
                     return;
@@ -120,6 +141,17 @@ impl Permission {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_for_commands_go_to_the_top_of_the_file() {
+        let key = "ab".repeat(32);
+        let both = [parse("run").unwrap(), parse(&format!("run={key}")).unwrap()];
+        let after = add("[[component]]\nname = 'web'\n", &both).unwrap();
+        assert_eq!(add(&after, &both).unwrap(), after);
+        let read: toml::Table = after.parse().unwrap();
+        assert_eq!(read["run_keys"], toml::Value::from(vec!["operator", key.as_str()]));
+        assert!(parse("run=anna").is_err());
+    }
 
     #[test]
     fn permissions_are_added_once_where_they_count() {

@@ -34,6 +34,12 @@ pub(super) fn notes(config: &Config, path: &Path, user: &str) -> Vec<String> {
         notes.push("it runs no containers; `swell join --allow containers` lets it".to_owned());
     }
 
+    if !config.run_keys.is_empty() {
+        notes.push(format!(
+            "the keys of `run_keys` in {path} may run any command as its applications, with their secrets"
+        ));
+    }
+
     for component in config.components.iter().filter(|component| component.agent) {
         notes.push(format!(
             "any signed release of {} replaces this agent, and so runs as {user}; to forbid that, take the [[component]] \

@@ -29,6 +29,11 @@ pub struct ReleaseLimits {
     pub users: Vec<String>,
     /// Signatures that every release needs besides those of the release role.
     pub approvals: Vec<Approval>,
+    /// Whether machines may allow `swell run` and `swell forward`. Default: `true`, but `false` if there are approvals or
+    /// a role's threshold is above 1. Needs agent 0.4.0.
+    #[wincode(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub run: Option<bool>,
     /// The limits for releases in the critical lane. Without an emergency role there are no such releases.
     #[wincode(skip)]
     #[serde(skip_serializing_if = "Option::is_none")]

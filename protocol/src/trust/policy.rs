@@ -151,6 +151,18 @@ impl Policy {
         self.limits.as_ref()?.emergency.as_ref()
     }
 
+    /// What the limits say of commands that no release key has signed, if anything.
+    pub fn run_limit(&self) -> Option<bool> {
+        self.limits.as_ref()?.run
+    }
+
+    /// Whether machines may allow such commands. They get around every second signature, so a policy that asks for one
+    /// must allow them expressly.
+    pub fn allows_run(&self) -> bool {
+        let has_threshold = RoleName::ALL.iter().any(|role| self.role(*role).threshold > 1);
+        self.run_limit().unwrap_or(!has_threshold && self.approvals().is_empty())
+    }
+
     /// Whether a release may use this lane. `is_signed` checks a role's threshold.
     pub fn allows_lane(&self, lane: Lane, is_signed: impl Fn(&Role) -> bool) -> bool {
         swappable!(allows_lane());

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::status::Status;
+use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::policy::{Policy, RoleName};
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
@@ -49,6 +50,7 @@ no machine starts a release outside them, even one signed earlier, unless an ope
   bake_s = 600                                   # the shortest bake
   kinds = [\"service\", \"application\"]          # the kinds that may be released
   users = [\"www-data\"]                         # whom released programs may run as
+  run = false                                    # no `swell run` or `forward`
 
   [[approvals]]                                  # who else must `release sign`
   name = \"scan\"
@@ -122,7 +124,7 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
     let mut signers = context.all_keys(args.places.root_keys.as_deref())?;
 
     let old_policy = bundle.newest_policy().clone();
-    let needs_agent = args.needs_agent(&old_policy, &handover, context)?;
+    let needs_agent = args.needs_agent(&old_policy, limits.as_ref(), &handover, context)?;
     let status = handover.member_status()?.map(|status| status.node);
     // A removed key's signatures become void, so the policy records how rollouts had ended.
     let ended_rollouts = PolicyEndings::for_rotation(
@@ -179,15 +181,19 @@ impl RotateArgs {
     fn needs_agent(
         &self,
         old_policy: &Policy,
+        limits: Option<&ReleaseLimits>,
         handover: &Handover,
         context: &Context,
     ) -> Result<AgentVersion, CliError> {
         let adds_emergency_key = self.new.contains(&KeyRole::Emergency)
             || self.add.iter().any(|(role, _)| *role == KeyRole::Emergency);
         let mut least_agent = self.least_agent;
-        if self.limits.is_some() || adds_emergency_key {
+        if limits.is_some() || adds_emergency_key {
             // Agents that cannot read limits could not enforce the policy.
-            least_agent = least_agent.at_least(AgentVersion::EXTENSIBLE);
+            least_agent = least_agent.at_least(AgentVersion::EXTENSIBLE.max(old_policy.needs_agent));
+        }
+        if limits.is_some_and(|limits| limits.run.is_some()) {
+            least_agent = least_agent.at_least(AgentVersion::UNRELEASED);
         }
         least_agent.resolve(old_policy.needs_agent, handover, &[], &context.names())
     }

@@ -169,6 +169,10 @@ fn render_policy(report: &FleetReport, screen: Screen) -> String {
         if !described.is_empty() {
             let _ = writeln!(text, "limits  for every release: {described}");
         }
+        if let Some(is_allowed) = limits.run {
+            let who = if is_allowed { "each machine decides" } else { "forbidden" };
+            let _ = writeln!(text, "limits  for `swell run` and `swell forward`: {who}");
+        }
         if let Some(emergency) = &limits.emergency {
             let _ = writeln!(text, "limits  for critical releases: {}", describe_emergency(emergency));
         }

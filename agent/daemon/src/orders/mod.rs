@@ -20,7 +20,7 @@ use groundswell_api::components::{Action, ActionError};
 use groundswell_api::logs::LogRequest;
 use groundswell_api::output::without_output;
 use groundswell_components::status::Statuses;
-use groundswell_config::LogReader;
+use groundswell_config::KeyHolder;
 use groundswell_http::budget::Budget;
 use groundswell_network::transfer::PieceStream;
 use groundswell_protocol::digest::Digest;
@@ -172,9 +172,9 @@ impl Orders {
         let config = self.mailbox.ask(Request::Config).await?;
         let Some(bundle) = self.membership.bundle() else { return Ok(false) };
         let operators = bundle.newest_policy().role(RoleName::Operator);
-        let has_signed = |reader: &LogReader| match reader {
-            LogReader::Operator => operators.keys.iter().any(|key| signers.include(key)),
-            LogReader::Key(key) => signers.include(key),
+        let has_signed = |reader: &KeyHolder| match reader {
+            KeyHolder::Operator => operators.keys.iter().any(|key| signers.include(key)),
+            KeyHolder::Key(key) => signers.include(key),
         };
         Ok(config.log_readers.iter().any(has_signed))
     }
