@@ -433,6 +433,20 @@ impl Request for Challenge {
     }
 }
 
+/// Adds a command or a forward on another machine to the history. An agent takes this only on its own socket.
+pub struct RecordAccess {
+    pub permit: Signed,
+}
+
+impl Request for RecordAccess {
+    type Answer = ();
+    const TIME_LIMIT: Duration = SHORT_TIME_LIMIT;
+
+    fn to_call(&self) -> Call {
+        Call::RecordAccess { permit: self.permit.clone() }
+    }
+}
+
 /// Gives an order. `A` is the type of its answers, which each variant of [`Order`] names.
 pub struct Obey<A> {
     call: Call,

@@ -56,6 +56,7 @@ fn requests_have_the_json_that_released_agents_read() {
         &crate::jury::ViewRequest { rollout, known: vec![DIGEST] },
         r#"{"call":"juror_view","rollout":"DIGEST","known":["DIGEST"]}"#,
     );
+    assert_json(&request::RecordAccess { permit: signed() }, r#"{"call":"record_access","permit":SIGNED}"#);
     assert_json(&request::Copies, r#"{"call":"copies"}"#);
     assert_json(
         &request::MoveCopy { head: signed(), step: CopyStep::Put, bytes: Vec::new() },

@@ -19,6 +19,7 @@ pub const BATCH_BYTES: usize = 2 << 20;
 pub const BATCH_ITEMS: usize = 1_024;
 
 /// A request as it travels. The types in [`request`](super::request) say what each means and how it is answered.
+/// `Wire` has none: after an empty answer, its stream is a [`Wire`](crate::access::Wire) to the callee or to its device.
 ///
 /// Agents of different versions call each other: add variants and fields with defaults, and change none.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -52,6 +53,8 @@ pub enum Call {
     Past { component: ComponentName, period: Period },
     Direct { order: permit::Order },
     AddHistory { records: Vec<RolloutRecord> },
+    Wire { to: NodeId },
+    RecordAccess { permit: Signed },
 }
 
 impl Call {
