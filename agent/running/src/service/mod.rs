@@ -14,9 +14,11 @@
 //! | what a program is given | `account`, [`own_user`], `folders`, `ownership`, `environment`, `variables` |
 //! | containers and packages | [`image`], [`package`] |
 //! | deadlines that hold without the agent | [`lease`], [`watcher`] |
+//! | an operator's command | [`attached`] |
 //! | the machine | [`proc`], `identity`, [`tool`], `own_copy` |
 
 mod account;
+pub mod attached;
 mod backoff;
 mod binding;
 mod deployment;

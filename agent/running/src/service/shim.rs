@@ -9,7 +9,7 @@ use super::account::{ACCOUNT_VARIABLE, Rights};
 use super::keeper::run_keeper;
 use super::record::record_self;
 use super::sandbox::Confinement;
-use super::{image, lease, package, watcher};
+use super::{attached, image, lease, package, watcher};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
@@ -26,6 +26,10 @@ pub const SHIM_COMMAND: &str = "exec-service";
 pub(super) const KEEP_FLAG: &str = "--keep";
 /// Runs a command until a deadline that the agent moves.
 pub(super) const WATCH_FLAG: &str = "--watch";
+/// Connects a command to an operator.
+pub(super) const ATTEND_FLAG: &str = "--attend";
+/// Becomes that command, in control of its terminal.
+pub(super) const LEAD_FLAG: &str = "--lead";
 /// Runs a service that must end with its lease.
 pub(super) const LEASED_FLAG: &str = "--leased";
 /// Watches that lease.
@@ -71,6 +75,8 @@ pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
     let flags = [
         KEEP_FLAG,
         WATCH_FLAG,
+        ATTEND_FLAG,
+        LEAD_FLAG,
         LEASED_FLAG,
         GUARD_FLAG,
         INSTALL_FLAG,
@@ -87,6 +93,8 @@ pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
     let ended = match flag {
         Some(KEEP_FLAG) => run_keeper(&argv),
         Some(WATCH_FLAG) => block_on(watcher::run(&argv)),
+        Some(ATTEND_FLAG) => block_on(attached::attend(&argv)),
+        Some(LEAD_FLAG) => attached::lead(program, arguments).map(|never| match never {}),
         Some(LEASED_FLAG) => Err(lease::run_leased(&argv)),
         Some(GUARD_FLAG) => block_on(lease::run_guard(&argv)),
         Some(INSTALL_FLAG) => Ok(install(&argv)),

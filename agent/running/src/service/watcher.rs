@@ -75,6 +75,20 @@ impl Watch {
         [&swell.display().to_string(), SHIM_COMMAND, WATCH_FLAG, &self.name].map(str::to_owned)
     }
 
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Waits for a process of `user`. Anybody can connect to an abstract socket.
+    pub(super) async fn accept(&self, user: u32) -> io::Result<tokio::net::UnixStream> {
+        loop {
+            let (stream, _) = self.listener.accept().await?;
+            if stream.peer_cred()?.uid() == user {
+                return Ok(stream);
+            }
+        }
+    }
+
     /// Sends each `deadline` to the watcher that runs as `user`, and passes its output to `lines` until that ends.
     pub async fn serve(
         self,
@@ -82,12 +96,7 @@ impl Watch {
         mut deadline: watch::Receiver<Deadline>,
         lines: Option<mpsc::Sender<String>>,
     ) -> io::Result<()> {
-        let (reader, mut writer) = loop {
-            let (stream, _) = self.listener.accept().await?;
-            if stream.peer_cred()?.uid() == user {
-                break stream.into_split();
-            }
-        };
+        let (reader, mut writer) = self.accept(user).await?.into_split();
 
         let send = async {
             loop {

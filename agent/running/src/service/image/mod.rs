@@ -14,7 +14,7 @@
 //! | `container` | the wrapper |
 //! | `readiness`, `proxy_channel` | waits until a container can serve; tells the proxy so |
 //! | `killed_note` | tells the agent that a container had to be killed |
-//! | `inside` | runs a command in a container that serves |
+//! | `serving`, `inside` | finds the container that serves; runs a probe in it |
 //! | `volumes`, `network`, `links` | its folders; its networks; addresses that outlast an update |
 
 mod container;
@@ -27,6 +27,7 @@ mod network;
 mod options;
 mod proxy_channel;
 mod readiness;
+mod serving;
 mod setup;
 mod volumes;
 
@@ -46,6 +47,7 @@ pub use killed_note::take_killed_note;
 pub use links::can_steer;
 pub use loading::LoadError;
 pub use proxy_channel::News;
+pub use serving::ServingContainer;
 pub use setup::{Role, Serving, Setup};
 
 /// Passes the container's [`Program`] as data, so that its variables do not act on the engine, which runs as root.

@@ -14,6 +14,8 @@ use crate::service::runner::Program;
 use crate::service::sandbox::config_folders;
 use crate::service::sandbox::secrets::{self, PrivateFolder, Reader};
 
+/// Only a service's container has this label, and not that of a hook.
+pub(super) const SERVES_LABEL: &str = "swell.serves";
 const SECRETS_INSIDE: &str = "/run/swell/secrets";
 const NOTIFY_INSIDE: &str = "/run/swell/notify";
 /// The engines read lines of up to 64 KiB from a file of variables.
@@ -24,7 +26,7 @@ const CLIENT_VARIABLE_PREFIXES: [&str; 8] =
 
 /// Returns the label by which probes find the container that serves a version.
 pub(super) fn version_label(program: &Program) -> String {
-    format!("swell.serves={}", program.slot.file_name().unwrap_or_default().display())
+    format!("{SERVES_LABEL}={}", program.slot.file_name().unwrap_or_default().display())
 }
 
 /// Replaces each `${secret:NAME}` in the words by that secret.
