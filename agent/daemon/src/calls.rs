@@ -19,6 +19,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use crate::access::Access;
 use crate::blobs::Blobs;
 use crate::copies::Copies;
 use crate::datagrams::Inbox;
@@ -49,6 +50,7 @@ pub(crate) struct CallServer {
     pub(crate) peers: Peers,
     pub(crate) mailbox: Mailbox,
     pub(crate) membership: Arc<Membership>,
+    pub(crate) access: Access,
     pub(crate) blobs: Blobs,
     pub(crate) copies: Arc<Copies>,
     pub(crate) discovery: Discovery,
@@ -126,6 +128,11 @@ impl CallServer {
             tokio::spawn(self.discovery.clone().serve_watcher(components, stream));
             return;
         }
+        if let Ok(Ok((Call::Wire { to }, _))) = read {
+            // The caller sees any failure as the end of its stream.
+            let _ = self.access.clone().answer(caller, to, stream).await;
+            return;
+        }
 
         let answering = async {
             let (call, bytes) = read??;
@@ -154,7 +161,7 @@ impl CallServer {
     ) -> io::Result<Vec<u8>> {
         let is_local = caller == self.peers.own_node();
         match call {
-            Call::Direct { .. } | Call::AddHistory { .. } if !is_local => {
+            Call::Direct { .. } | Call::AddHistory { .. } | Call::RecordAccess { .. } if !is_local => {
                 Err(refusal("this is only for the machine's own socket"))
             }
 
@@ -255,6 +262,11 @@ impl CallServer {
             Call::Challenge => request::Challenge::answer(&self.orders.challenge(caller)?),
             Call::Permitted { permit } => self.orders.obey_permit(caller, &permit, stream).await,
             Call::Direct { order } => self.orders.obey_local(order, stream).await,
+            Call::RecordAccess { permit } => {
+                self.access.record_passed_on(&permit).await?;
+                request::RecordAccess::answer(&())
+            }
+            Call::Wire { .. } => Err(io::Error::other("BUG: a wire takes its stream over")),
         }
     }
 }

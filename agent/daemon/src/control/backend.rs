@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use axum::body::Bytes;
 use futures::stream::BoxStream;
+use groundswell_api::access::Wire;
 use groundswell_api::calls::Answers;
 use groundswell_api::components::{Action, ActionError, ActionOutcome};
 use groundswell_api::discovery::Instances;
@@ -108,6 +109,11 @@ pub trait Backend: Send + Sync {
 
     /// Delivers a call to a node, which may be this one.
     async fn forward(&self, _: NodeId, _message: Vec<u8>) -> std::io::Result<Answers> {
+        Err(std::io::ErrorKind::Unsupported.into())
+    }
+
+    /// Opens a wire to a node, which may be this one.
+    async fn wire(&self, _: NodeId) -> std::io::Result<Wire> {
         Err(std::io::ErrorKind::Unsupported.into())
     }
 

@@ -13,6 +13,7 @@ mod instances;
 mod maintenance;
 mod settings;
 mod stored;
+mod wires;
 
 use std::sync::Arc;
 
@@ -39,6 +40,7 @@ pub(super) fn control(backend: Arc<dyn Backend>, stop: CancellationToken) -> Rou
         .route("/v1/events", get(agent::events))
         .route("/v1/reload", post(agent::reload))
         .route("/v1/calls/{node}", post(agent::call))
+        .route("/v1/wires/{node}", get(wires::open))
         .route("/v1/maintenance/{job}/run", post(maintenance::run))
         .route("/metrics", get(agent::metrics_text))
         // Publishing.

@@ -48,6 +48,8 @@ pub enum Kind {
     Switch,
     /// Something else was done to a service on this machine.
     Service,
+    /// Somebody has used `swell run` or `swell forward`.
+    Access,
     Alarm,
     /// The agent started.
     Start,
@@ -79,6 +81,7 @@ impl Kind {
             Self::Superseded => "superseded",
             Self::Switch => "switch",
             Self::Service => "service",
+            Self::Access => "access",
             Self::Alarm => "alarm",
             Self::Start => "start",
             Self::Gap => "gap",
