@@ -1,0 +1,86 @@
+//! `swell run` and `swell forward`: reach into a component on one machine, over the fleet's own links.
+//!
+//! `target` finds the machine, and [`connect`] gets an encrypted wire to it. [`run`] and [`forward`] then use that.
+
+pub(crate) mod forward;
+pub(crate) mod run;
+mod target;
+mod terminal;
+
+use std::io;
+use std::time::Duration;
+
+use groundswell_api::access::{AccessPermit, Failure, FailureKind, Message, Purpose, Wire};
+use groundswell_api::calls::Caller as _;
+use groundswell_api::calls::request::RecordAccess;
+use groundswell_api::client::{ClientError, ClientErrorKind};
+use groundswell_protocol::trust::policy::RoleName;
+use groundswell_protocol::wire::codec;
+use groundswell_release::signed::Signed;
+use groundswell_release::signers::choose_signers;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::screen::literal;
+
+use self::target::Target;
+
+/// The machine itself gives up sooner, and says why.
+const READY_WITHIN: Duration = Duration::from_secs(90);
+
+/// A wire whose permit the machine has accepted.
+struct Accepted {
+    wire: Wire,
+    /// The number of a forwarded port.
+    port: Option<u16>,
+}
+
+/// Makes sure who is at the other end, and only then signs. `what` is the headline of any error.
+async fn connect(target: &Target, purpose: Purpose, what: &str) -> Result<Accepted, CliError> {
+    let signers = match choose_signers(&target.policy, RoleName::Operator, &target.keys, what) {
+        Ok(operators) => operators,
+        // The machine may name a person's key.
+        Err(_) if !target.keys.is_empty() && target.are_keys_named => target.keys.iter().collect(),
+        Err(problem) => return Err(problem.into()),
+    };
+    let node = target.machine.node;
+    let broken = |error: io::Error| unreachable(what, &error.to_string());
+    let mut wire = target.client.wire(node).await.map_err(|error| no_wire(what, &error))?;
+    let handshake = wire.encrypt_to(&node).await.map_err(broken)?;
+
+    let component = target.component.clone();
+    let permit = AccessPermit { node, handshake, component, purpose, reason: target.reason.clone() };
+    let permit = Signed::new(&permit, &signers)?;
+    wire.send(&codec::encode(&permit)).await.map_err(broken)?;
+    let answer = wire.receive(READY_WITHIN).await.map_err(broken)?;
+    let port = match Message::from_frame(&answer).map_err(broken)? {
+        Message::Ready { port } => port,
+        Message::Failed(failure) => return Err(failed(what, &failure)),
+        _ => return Err(unreachable(what, "its answer makes no sense")),
+    };
+
+    if node != target.agent {
+        // The entry that counts is the machine's own, which it has made already.
+        let _ = target.client.ask(target.agent, &RecordAccess { permit }).await;
+    }
+    Ok(Accepted { wire, port })
+}
+
+fn no_wire(what: &str, error: &ClientError) -> CliError {
+    if error.kind != ClientErrorKind::NotFound {
+        return unreachable(what, &error.why);
+    }
+    let why = "its agent, or one on the way, is older than 0.4.0";
+    CliError::new(Code::Refused, what, why, "update the agents")
+}
+
+fn unreachable(what: &str, why: &str) -> CliError {
+    CliError::new(Code::Unreachable, what, literal(why), "`swell status --links` shows who reaches whom")
+}
+
+fn failed(what: &str, failure: &Failure) -> CliError {
+    let code = match failure.kind {
+        FailureKind::Refused => Code::Refused,
+        FailureKind::NotFound => Code::NotFound,
+        FailureKind::Local => Code::Local,
+    };
+    CliError::new(code, what, literal(&failure.why), literal(&failure.todo))
+}

@@ -1,0 +1,171 @@
+//! Finds the machine for a command or a port. Its key, name and labels come from signed documents, and the agent's word
+//! only chooses among the members that fit.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use clap::Args;
+use groundswell_api::Client;
+use groundswell_api::messages::AgentStatus;
+use groundswell_api::silence::lacks_beacons;
+use groundswell_explain::health::components::{Installation, installations};
+use groundswell_protocol::identity::{NodeId, PublicKey};
+use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::policy::{Policy, RoleName};
+use groundswell_protocol::version::AgentVersion;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::keys::{AnySigner, Signer};
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_units::formatting::truncated_list;
+
+use crate::applications::single_process;
+use crate::context::Context;
+use crate::local_bundle::LocalBundleArgs;
+use crate::members::{Machine, find, may_answer};
+use crate::options::{AudienceArgs, ReasonArgs};
+use crate::orders::no_such_component;
+
+/// Where a command or a port is wanted.
+#[derive(Args, Debug)]
+pub(super) struct TargetArgs {
+    /// The application, or one of its processes
+    #[arg(value_parser = ComponentName::new)]
+    component: ComponentName,
+    /// Which machine, by name or id [default: one that runs it, devices apart]
+    #[arg(long, alias = "on", value_name = "MACHINE", conflicts_with_all = ["zone", "ring", "class", "label"])]
+    machine: Option<String>,
+    #[command(flatten)]
+    audience: AudienceArgs,
+    #[command(flatten)]
+    reason: ReasonArgs,
+    #[command(flatten)]
+    own: LocalBundleArgs,
+}
+
+/// A component on a machine, and all that it takes to ask for it.
+pub(super) struct Target {
+    pub(super) machine: Machine,
+    pub(super) component: ComponentName,
+    pub(super) reason: String,
+    pub(super) client: Client,
+    /// The member that `client` talks to.
+    pub(super) agent: NodeId,
+    pub(super) policy: Arc<Policy>,
+    pub(super) keys: Vec<AnySigner>,
+    pub(super) are_keys_named: bool,
+}
+
+impl TargetArgs {
+    pub(super) fn find(&self, context: &Context) -> Result<Target, CliError> {
+        let daemon = context.daemon()?;
+        let keys = context.keys(RoleName::Operator)?;
+        let bundle = self.verify(daemon.bundle()?, &keys, context)?;
+        let inventory = bundle.inventory().map(|(inventory, _)| inventory);
+        let members = bundle.census().map(|census| census.joined(inventory).enrolments()).unwrap_or_default();
+        let names = context.names().with_names_of(&members);
+
+        let mut status = daemon.status()?;
+        let component = single_process(&self.component, &status.node);
+        let machine = if let Some(text) = &self.machine {
+            find(text, members.iter().map(|member| Machine::of(member.node, &names)), "member")?
+        } else {
+            // Asking every machine takes time, so it is done only where beacons do not tell.
+            if lacks_beacons(&status.node) || installations_of(&component, &status).is_empty() {
+                status = daemon.fleet_status(context.screen)?;
+            }
+            Machine::of(self.choose(&component, &members, &status)?, &names)
+        };
+        Ok(Target {
+            machine,
+            component,
+            reason: self.reason.reason.clone(),
+            client: context.client()?,
+            agent: status.node.node,
+            policy: Arc::clone(bundle.newest_policy()),
+            keys,
+            are_keys_named: context.has_named_keys(),
+        })
+    }
+
+    /// Returns the newest documents that follow from the operator's own. An agent could make up a whole fleet.
+    fn verify(
+        &self,
+        of_agent: FleetBundle,
+        keys: &[AnySigner],
+        context: &Context,
+    ) -> Result<FleetBundle, CliError> {
+        if self.own.trusts_agent() {
+            return Ok(of_agent);
+        }
+        let what = "cannot verify the machine's key";
+        let keys: Vec<PublicKey> = keys.iter().map(Signer::public).collect();
+        let Some(local) = self.own.read(&keys, of_agent.fleet(), context)? else {
+            let todo =
+                "name your fleet directory with --dir, or put a copy of its fleet.bundle beside your key";
+            return Err(CliError::new(Code::NotFound, what, "no fleet bundle is here", todo));
+        };
+        local.bundle.newer_of(&of_agent).map_err(|why| {
+            let why = format!("your fleet bundle and the agent's differ: {why}");
+            CliError::new(Code::Refused, what, why, "name another --agent or --dir")
+        })
+    }
+
+    /// Chooses a machine that answers, the healthiest and nearest first. It never guesses among environments.
+    fn choose(
+        &self,
+        component: &ComponentName,
+        members: &[Enrolment],
+        agent: &AgentStatus,
+    ) -> Result<NodeId, CliError> {
+        let mut candidates = installations_of(component, agent);
+        if candidates.is_empty() {
+            return Err(no_such_component(component.as_str(), agent));
+        }
+        let select = self.audience.select();
+        let holders: BTreeSet<NodeId> = candidates.iter().map(Installation::node).collect();
+        let mut fitting = BTreeSet::new();
+        let mut rings = BTreeSet::new();
+        for member in members {
+            if holders.contains(&member.node) && select.selects(member) && !member.is_device() {
+                fitting.insert(member.node);
+                rings.insert(member.ring.as_str());
+            }
+        }
+
+        let what = "cannot choose a machine";
+        if rings.len() > 1 {
+            let rings = truncated_list(&Vec::from_iter(rings), 8);
+            let why = format!("{component} is in several environments: {rings}");
+            return Err(CliError::new(Code::Usage, what, why, "name one with --environment, or a --machine"));
+        }
+
+        let status = &agent.node;
+        let groups = status.placement.groups.iter().filter(|group| group.component == *component);
+        let replicas: Vec<NodeId> =
+            groups.flat_map(|group| &group.replicas).map(|replica| replica.node).collect();
+        candidates
+            .retain(|candidate| fitting.contains(&candidate.node()) && may_answer(candidate.member, status));
+        let best = candidates.iter().max_by_key(|candidate| {
+            let node = candidate.node();
+            let is_new_enough = candidate.member.agent.is_none_or(|version| version > AgentVersion::DEPLOY);
+            (
+                replicas.contains(&node),
+                is_new_enough,
+                candidate.standing,
+                node == status.node,
+                candidate.member.linked,
+            )
+        });
+        best.map(Installation::node).ok_or_else(|| {
+            let why = format!("none that fits and answers has {component}, devices apart");
+            CliError::new(Code::NotFound, what, why, "see `swell status`, or name a --machine")
+        })
+    }
+}
+
+fn installations_of<'a>(component: &ComponentName, agent: &'a AgentStatus) -> Vec<Installation<'a>> {
+    let mut found = installations(agent, &[]);
+    found.retain(|installation| installation.component == component);
+    found
+}
