@@ -37,11 +37,12 @@ EXAMPLES:
 /// The daily commands, which get a line each in the overview.
 const DAILY: [&str; 8] = ["init", "deploy", "status", "rollout", "rollback", "env", "logs", "fleet"];
 /// The other commands, which the overview only names under a heading.
-const GROUPS: [(&str, &[&str]); 5] = [
+const GROUPS: [(&str, &[&str]); 6] = [
     ("Set up", &["demo", "join", "leave", "agent", "identity", "default-config"]),
     ("Steer", &["release", "pin", "unpin", "pins", "config", "flag", "secret", "console", "web"]),
     ("One machine", &["component", "snapshot", "maintenance", "notifications", "reload", "busy"]),
     ("Check", &["doctor", "history", "incident"]),
+    ("Reach in", &["run", "forward"]),
     ("Tools", &["delta", "bench", "completions", "manual"]),
 ];
 

@@ -3,6 +3,7 @@
 //! This file sends requests, and has those about the agent and its rollouts. `socket` connects, `lines` reads streamed
 //! answers, and `error` says what went wrong. Each other module adds the requests of one topic to [`Client`].
 
+mod access;
 mod blobs;
 mod calls;
 mod components;
@@ -27,7 +28,7 @@ use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::{BUNDLE_MAX, decode_facts};
 use hyper::body::Bytes;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HOST, HeaderValue};
-use hyper::{Method, Request};
+use hyper::{Method, Request, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::DuplexStream;
@@ -177,7 +178,7 @@ impl Client {
                 .map_err(|error| ClientError::interrupted(&error))?;
 
             let status = answer.status();
-            if status.is_success() {
+            if status.is_success() || status == StatusCode::SWITCHING_PROTOCOLS {
                 return Ok(answer);
             }
             let body = read_body(answer, ERROR_MAX).await?;

@@ -2,8 +2,9 @@
 //!
 //! HTTP/1.1 with JSON over a Unix socket, whose mode restricts access to its owner. [`messages`] lists the requests, and
 //! [`Client`] makes them. The agent holds no operator's key: clients sign ([`command`], [`approval`], [`promotion`]).
-//! [`calls`] go through the agent to any other member. The other modules are plain data, by topic.
+//! [`calls`] and [`access`] go through the agent to any other member. The other modules are plain data, by topic.
 
+pub mod access;
 pub mod approval;
 pub mod batch;
 pub mod calls;

@@ -25,6 +25,7 @@
 //! | `POST /v1/busy` with a [`BusyRequest`] | `null` |
 //! | `POST /v1/reload` | [`ReloadOutcome`]; 422 if the configuration has mistakes |
 //! | `POST /v1/maintenance/{job}/run` with a [`RunRequest`](crate::maintenance::RunRequest) | [`RunAnswer`](crate::maintenance::RunAnswer), when the run has ended; 409 during a trial or another run |
+//! | `GET /v1/wires/{64 hex digits}` with `Upgrade` | 101, and then a [`Wire`](crate::access::Wire) to that member |
 //! | `GET /metrics` | OpenMetrics text |
 //!
 //! Every other response carries an [`ErrorAnswer`]. Fields may be added within version 1; readers ignore unknown ones.

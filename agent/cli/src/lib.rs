@@ -34,6 +34,7 @@
 //! | `init`, `deploy`, `release`, `rollback`, `settings` | releases of code, configuration, secrets and flags |
 //! | `rollout`, `pin` | steering and holding rollouts |
 //! | `component`, `replicas`, `snapshot` | what runs, where, and its state |
+//! | `access` | a command or a port where a component runs |
 //! | `maintenance`, `busy`, `reload`, `identity` | one machine |
 //! | [`fleet`] | members, keys, the policy, and recovery |
 //! | [`status`], `doctor`, `history`, `incident`, `notifications` | what goes on, and what has happened |
@@ -56,6 +57,7 @@
 //! Nothing here runs an agent or decides a rollout. Building a project is in the crate `project`, the formats of
 //! releases in `release`, and output, questions and exit codes in `terminal`.
 
+mod access;
 mod agents;
 mod applications;
 mod busy;
@@ -129,6 +131,8 @@ pub enum Verb {
     #[command(subcommand)]
     Env(deploy::variables::EnvVerb),
     Logs(component::logs::LogsArgs),
+    Run(access::run::RunCommandArgs),
+    Forward(access::forward::ForwardArgs),
     Reload(reload::ReloadArgs),
     Busy(busy::BusyArgs),
     #[command(subcommand)]
@@ -176,6 +180,8 @@ pub fn run(verb: Verb, context: &Context) -> Result<ExitCode, CliError> {
         Verb::Notifications(args) => notifications::run(&args, context)?,
         Verb::Incident(args) => incident::run(&args, context)?,
         Verb::Logs(args) => return component::logs::run(&args, context),
+        Verb::Run(args) => return access::run::run(&args, context),
+        Verb::Forward(args) => return access::forward::run(&args, context),
         Verb::ControlBridge => return remote::bridge::run(&context::local_socket(context)),
         Verb::Component(verb) => return component::run(verb, context),
         Verb::Web(args) => return web::run(&args, context),

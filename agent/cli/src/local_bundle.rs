@@ -36,6 +36,10 @@ impl LocalBundle {
 }
 
 impl LocalBundleArgs {
+    pub(crate) fn trusts_agent(&self) -> bool {
+        self.trust_agent
+    }
+
     /// Reads the bundle in `--dir`, else the one next to `--key`, else the usual one. Returns `None` if there is none,
     /// or with `--trust-agent`.
     pub(crate) fn read(

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use groundswell_api::access::Failure;
 use groundswell_api::components::{Action, ActionError, ActionOutcome};
 use groundswell_config::ComponentConfig;
 use groundswell_protocol::digest::Digest;
@@ -21,6 +22,7 @@ use groundswell_storage::snapshots::Snapshot;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::entrance::Entrance;
 use crate::offer::Handover;
 
 /// A version that the core asks for.
@@ -70,6 +72,8 @@ pub enum Job {
     Drain { stops: bool, done: oneshot::Sender<()> },
     /// Performs an operator's command.
     Act(Action, oneshot::Sender<Result<ActionOutcome, ActionError>>),
+    /// Opens the version that runs for `swell run` or `swell forward`.
+    Enter(oneshot::Sender<Result<Entrance, Failure>>),
     /// Ends the task.
     ShutDown {
         /// The processes are left to the next agent.

@@ -70,6 +70,7 @@
 //! | | `backup` | routine snapshots |
 //! | | `reload` | takes new settings |
 //! | | `ring_check`, `one_offs` | runs a ring's check, migrations and tasks beside the service |
+//! | | `entering`, [`entrance`] | leads `swell run` and `swell forward` to the version that runs |
 //! | commands | `lifecycle` | try a release, go back, start, stop, restart |
 //! | the switch | [`admission`], `dependencies`, `preflight` | checks before a release is fetched, and before its switch |
 //! | | `switch`, `state` | the recorded steps; snapshots and restores |
@@ -96,6 +97,8 @@ mod delivered_settings;
 mod dependencies;
 pub mod diff;
 mod drivers;
+mod entering;
+pub mod entrance;
 mod error;
 mod exits;
 pub mod flags;

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use groundswell_api::access::Failure;
 use groundswell_api::components::{Action, ActionError, ActionOutcome};
 use groundswell_config::ComponentConfig;
 use groundswell_measuring::{Demand, Machine};
@@ -21,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::autoscaler::Autoscaler;
 use crate::backup::{self, Schedule};
 use crate::drivers::{self, Drivers};
+use crate::entering::enter;
 use crate::error::WorkError;
 use crate::flags::Flags;
 use crate::healer::Healer;
@@ -98,6 +100,7 @@ async fn refuse(job: Job, error: &WorkError, outbox: &Outbox) {
         }
         Job::Run(_, answer) => reply(answer, Err(OneOffError::NotStarted(error.to_string()))),
         Job::Act(_, answer) => reply(answer, Err(ActionError::Failed(error.to_string()))),
+        Job::Enter(answer) => reply(answer, Err(Failure::local(error.to_string()))),
         Job::BackUp(_, answer) => reply(answer, BackupOutcome::Failed(error.to_string())),
         Job::Settings(_, answer) => reply(answer, Err(error.to_string())),
         Job::Confirm { .. }
@@ -226,6 +229,7 @@ impl Task {
                 self.report_activation(None, outcome).await;
             }
             Job::Act(action, answer) => reply(answer, self.act(action).await),
+            Job::Enter(answer) => reply(answer, enter(&mut self.component).await),
             Job::BackUp(request, answer) => reply(answer, self.back_up(request).await),
             Job::Settings(handover, answer) => {
                 let outcome = reload::answer(&mut self.component, handover).await;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use futures::stream::BoxStream;
+use groundswell_api::access::Wire;
 use groundswell_api::calls::{Answers, Transport as _};
 use groundswell_api::components::{Action, ActionError, ActionOutcome};
 use groundswell_api::discovery::Instances;
@@ -27,6 +28,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_running::service::RunAs;
 use tokio::io::AsyncRead;
 
+use crate::access::reaching;
 use crate::blobs::Blobs;
 use crate::control::stored::Storage;
 use crate::control::{Backend, EventStream, ImportError};
@@ -176,6 +178,10 @@ impl Backend for AgentBackend {
         self.orders.record_forwarded(node, &message).await;
         self.health.expect_change(node);
         self.peers.deliver(node, message).await
+    }
+
+    async fn wire(&self, node: NodeId) -> io::Result<Wire> {
+        reaching::open(&self.peers, node).await
     }
 
     fn timeline(&self, rollout: RolloutId, skipped: usize) -> Vec<Step> {

@@ -86,6 +86,7 @@
 //! | `replicas`, `discovery` | room for replicas and where they are; finding instances, also by DNS |
 //! | `devices` | a device's check-ins and budget, and what a hub keeps for devices |
 //! | `orders` | operators' signed commands to this machine |
+//! | `access` | `swell run` and `swell forward`: permission, and the way to a machine |
 //!
 //! # What must stay true
 //! - **No part sees the loop's state or the backend.** It gets what it needs when it is made, and asks the loop through
@@ -98,6 +99,7 @@
 
 #![cfg(target_os = "linux")]
 
+mod access;
 mod agent_backend;
 mod blobs;
 mod busy;

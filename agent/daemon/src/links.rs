@@ -191,6 +191,10 @@ impl Transport for LinkNetwork {
 }
 
 impl Network for LinkNetwork {
+    fn open(&self, node: NodeId) -> BoxFuture<'_, io::Result<PieceStream>> {
+        Box::pin(self.open_stream(node))
+    }
+
     fn linked(&self) -> Vec<NodeId> {
         self.link.connected()
     }

@@ -24,6 +24,8 @@ pub(crate) const MESSAGE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// What [`Peers`] runs on: the agent's links, or a network in memory.
 pub(crate) trait Network: Transport {
+    /// Opens the stream of a call in which both ends go on writing.
+    fn open(&self, node: NodeId) -> BoxFuture<'_, io::Result<PieceStream>>;
     /// Returns the nodes to which there is a link, sorted.
     fn linked(&self) -> Vec<NodeId>;
     fn routes(&self) -> Vec<Route>;
@@ -80,6 +82,11 @@ impl Peers {
     /// Whether the member has no link by design, so that the lack of one says nothing about it.
     pub(crate) fn has_tunnel_to(&self, node: &NodeId) -> bool {
         self.tunnels.as_ref().is_some_and(|tunnels| tunnels.lead_to(node))
+    }
+
+    /// Opens a stream in both directions. That takes a link, since a tunnel carries only one request.
+    pub(crate) async fn open_stream(&self, node: NodeId) -> io::Result<PieceStream> {
+        self.network.open(node).await
     }
 
     pub(crate) fn routes(&self) -> Vec<Route> {

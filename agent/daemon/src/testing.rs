@@ -8,6 +8,7 @@ use groundswell_api::calls::memory::{MemoryNetwork, MemoryTransport};
 use groundswell_api::calls::{Answers, Transport};
 use groundswell_api::network::Route;
 use groundswell_config::Config;
+use groundswell_network::transfer::PieceStream;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, Statement};
 use groundswell_protocol::identity::{KeyPair, NodeId};
@@ -108,6 +109,10 @@ impl Transport for TestNetwork {
 }
 
 impl Network for TestNetwork {
+    fn open(&self, _: NodeId) -> BoxFuture<'_, io::Result<PieceStream>> {
+        Box::pin(async { Err(io::ErrorKind::NotConnected.into()) })
+    }
+
     fn linked(&self) -> Vec<NodeId> {
         self.linked.clone()
     }

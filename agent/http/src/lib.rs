@@ -7,6 +7,7 @@
 //! | [`post`], [`tls`], [`secret`] | a request to a configured URL, with its proxy, authorities and secrets |
 //! | [`proxy`] | a tunnel through an HTTP proxy |
 //! | [`server`] | accepts connections, answers them within limits, and ends them in order |
+//! | [`upgrade`] | takes a connection over for another protocol |
 //! | [`budget`] | the memory that a listener may give to requests and answers |
 //!
 //! Streams, bodies, handlers and futures are boxed at this boundary. Otherwise hyper's connection code, which is large
@@ -20,6 +21,7 @@ pub mod proxy;
 pub mod secret;
 pub mod server;
 pub mod tls;
+pub mod upgrade;
 
 pub use axum_core::body::Body;
 use tokio::io::{AsyncRead, AsyncWrite};

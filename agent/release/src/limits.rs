@@ -30,7 +30,7 @@ use crate::text;
 const FILE_BYTES_MAX: usize = 64 << 10;
 /// Total keys over all approvals and the emergency role. Leaves space in the policy for what later rotations add.
 const APPROVERS_MAX: usize = 32;
-const FIELDS: [&str; 7] = ["ladder", "trial_s", "bake_s", "kinds", "users", "approvals", "emergency"];
+const FIELDS: [&str; 8] = ["ladder", "trial_s", "bake_s", "kinds", "users", "approvals", "emergency", "run"];
 const EMERGENCY_FIELDS: [&str; 3] = ["outside_windows", "trial_s", "bake_s"];
 
 /// Reads and validates a limits file. Unknown fields are errors.

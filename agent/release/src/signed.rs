@@ -55,6 +55,10 @@ impl Signed {
 }
 
 impl Signers {
+    pub fn keys(&self) -> &[PublicKey] {
+        &self.0
+    }
+
     pub fn include(&self, key: &PublicKey) -> bool {
         self.0.contains(key)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::extension::{
     BEHIND, BUILD, BUILDS, BUNDLE, BUSY, BY_OLD, CHANGES, CHECK, CLOCK, DEFINITION, DEVICES, EMERGENCY,
     ENDED, ENOUGH, Extension, LANE, LARGE_FLEET, LEAST_AGENT, LEFT_OUT, LIMITS, MIGRATES, OWN_LABELS,
-    PLACEMENT, READINGS, REMOVES, RESTS, RINGS, ROLLS_BACK, RULES, SCHEDULE, TRAFFIC, UNAVAILABLE, USES,
+    PLACEMENT, READINGS, REMOVES, RESTS, RINGS, ROLLS_BACK, RULES, RUN, SCHEDULE, TRAFFIC, UNAVAILABLE, USES,
     WHOLE_WAVES, min_agent_extension, min_agent_of, since,
 };
 use super::fact::{BadFact, Statement};
@@ -135,10 +135,9 @@ impl Statement {
             Self::Policy(x) => {
                 let ended = x.ended.as_ref().map(codec::encode);
                 let limits = x.limits.as_ref().map(codec::encode);
-                (
-                    x.needs_agent,
-                    vec![(ENDED, ended), (LIMITS, limits), (EMERGENCY, x.emergency().map(codec::encode))],
-                )
+                let emergency = x.emergency().map(codec::encode);
+                let run = x.run_limit().map(|is_allowed| codec::encode(&is_allowed));
+                (x.needs_agent, vec![(ENDED, ended), (LIMITS, limits), (EMERGENCY, emergency), (RUN, run)])
             }
             Self::Census(x) => (x.needs_agent, Vec::new()),
             Self::Manifest(x) => (x.needs_agent, manifest_values(x)),
@@ -218,6 +217,9 @@ impl Statement {
             (CLOCK, Self::Beacon(beacon)) => beacon.clock = Some(codec::decode(value)?),
             (ENDED, Self::Policy(policy)) => Arc::make_mut(policy).ended = Some(codec::decode(value)?),
             (LIMITS, Self::Policy(policy)) => Arc::make_mut(policy).limits = Some(codec::decode(value)?),
+            (RUN, Self::Policy(policy)) => {
+                Arc::make_mut(policy).limits.get_or_insert_default().run = Some(codec::decode(value)?);
+            }
             (EMERGENCY, Self::Policy(policy)) => {
                 Arc::make_mut(policy).limits.get_or_insert_default().emergency = Some(codec::decode(value)?);
             }

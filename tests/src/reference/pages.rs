@@ -14,7 +14,7 @@ pub(super) const WORDS: &[(&str, &[&str])] = &[
     ("size", &["Size", "Budget"]),
     ("share or size", &["FreeSpace"]),
     ("rate", &["Rate"]),
-    ("text", &["String", "Capability", "Volume", "LogReader", "Dns"]),
+    ("text", &["String", "Capability", "Volume", "KeyHolder", "Dns"]),
     ("text or list", &["Texts"]),
     ("path", &["PathBuf"]),
     ("command", &["command_line", "Words"]),

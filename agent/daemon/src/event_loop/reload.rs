@@ -48,6 +48,7 @@ impl Agent {
                 // Later steps of the reload apply these.
                 "receiver" | "notifications" | "traces" => {}
                 "allow" if both_take_all(&self.config, new) => {}
+                "run_keys" => self.config.run_keys.clone_from(&new.run_keys),
                 "transfer"
                 | "upload_bytes_per_second"
                 | "download_bytes_per_second"

@@ -20,6 +20,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::{Agent, BackgroundTasks, Inboxes, SharedParts};
+use crate::access::Access;
 use crate::agent_backend::{AgentBackend, fallback_from};
 use crate::blobs::Blobs;
 use crate::busy::Busy;
@@ -248,6 +249,12 @@ impl Spawner<'_> {
             peers: links.peers.clone(),
             mailbox: self.backend.mailbox.clone(),
             membership: Arc::clone(&shared.membership),
+            access: Access {
+                peers: links.peers.clone(),
+                mailbox: self.backend.mailbox.clone(),
+                membership: Arc::clone(&shared.membership),
+                statuses: self.agent.components.statuses().clone(),
+            },
             blobs: self.backend.blobs.clone(),
             copies: Arc::clone(&shared.copies),
             discovery: shared.discovery.clone(),

@@ -1,6 +1,7 @@
 //! A fleet from its founding to its loss, on real agents and only through the command line.
 
 mod absent_machines;
+mod access;
 mod approvals_and_pins;
 mod at_a_glance;
 mod devices;

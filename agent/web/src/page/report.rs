@@ -67,6 +67,7 @@ impl Report<'_> {
                 (titled_table("Delivery figures (DORA)", &Figures::HEADINGS, self.dora.iter().map(|month| month.cells().map(cell))))
                 (titled_table("Releases", &["Time", "Release", "Result", "What happened"], self.releases()))
                 (self.entry_table("Keys, members and pins", &[Kind::Policy, Kind::Census, Kind::Inventory, Kind::Pin, Kind::Flag]))
+                (self.entry_table("Commands and forwarded ports", &[Kind::Access]))
                 (self.entry_table("Alarms and gaps", &[Kind::Alarm, Kind::Gap]))
                 (titled_table(&format!("Who may sign under policy {}", policy.version), &["Role", "Keys needed", "Keys"], roles))
             }
