@@ -5,6 +5,7 @@
 //! | a lease on | is granted by | needs | its rules are in |
 //! |---|---|---|---|
 //! | a duty, such as a migration | [`DutyGrantors`] | a majority | [`duty`] |
+//! | a run of a scheduled task | [`DutyGrantors`] | a majority, and once that of earlier grantors | [`scheduled`] |
 //! | a place in a budget of unavailable machines | [`BudgetGrantors`] | a quorum, since grantors may lie | [`budget`] |
 //! | a replica's seat | [`SeatGrantors`] | a majority | [`crate::placement`] |
 //! | sending a notification | [`Witnesses`] | the first that answers, since twice is better than never | the agent |
@@ -19,6 +20,7 @@
 
 pub mod budget;
 pub mod duty;
+pub mod scheduled;
 mod table;
 
 pub use budget::{Answer, Claim, Place};

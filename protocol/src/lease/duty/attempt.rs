@@ -119,6 +119,11 @@ impl Attempt {
         Self { grantors, phase: Phase::Looking, poll: None, asks_at: now, gives_up_at, token: seed, seed }
     }
 
+    /// Begins an attempt that claims the lease at once and only once, for a machine that has looked by itself.
+    pub(crate) fn single_claim(now: Time, grantors: Vec<NodeId>, token: u64) -> Self {
+        Self { phase: Phase::Acquiring, gives_up_at: now, ..Self::new(now, grantors, token) }
+    }
+
     /// Returns when it needs [`Input::Wake`], unless it is over.
     pub fn next_deadline(&self) -> Option<Time> {
         if matches!(self.phase, Phase::Finished) {
