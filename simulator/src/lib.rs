@@ -14,6 +14,7 @@
 //! - `swarm` runs many seeds, `determinism` compares two runs, `shrink` minimises a failing scenario.
 //! - `whatif` predicts a plan's effect; `spread` simulates the production transfer; `bench` measures speed.
 //! - `health` measures how well rules judge releases; `devices` plays a rollout to machines that come and go.
+//! - `schedules` plays a scheduled task under faults, while its grantors change.
 //!
 //! A run uses no threads, real clocks, sockets, files or hash maps. Only the checkers reimplement protocol rules. Only
 //! `report::page` writes a file, after the run.
@@ -31,6 +32,7 @@ pub mod health;
 pub mod machine;
 pub mod report;
 pub mod scenario;
+pub mod schedules;
 pub mod shrink;
 pub mod spread;
 pub mod swarm;

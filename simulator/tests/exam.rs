@@ -6,8 +6,10 @@ use groundswell_protocol::marks::Mark;
 use groundswell_protocol::mutations::{Mutation, with};
 use groundswell_simulator::exam::coverage::{SEEDS, measure_coverage, unreached};
 use groundswell_simulator::exam::{
-    ExamOptions, Finding, SEEDS_MAX, large_fleets, play, run_exam, scenario_for, scenarios, table,
+    ExamOptions, Finding, OF_SCHEDULES, SEEDS_MAX, large_fleets, of_scenarios, play, run_exam, scenario_for,
+    scenarios, table,
 };
+use groundswell_simulator::schedules;
 use groundswell_simulator::swarm::{self, Extras, RunResult, SeedBatch};
 
 #[test]
@@ -37,13 +39,13 @@ fn stored_seed(mutation: Mutation) -> Option<u64> {
 
 #[test]
 fn every_mutation_has_a_stored_seed() {
-    let missing: Vec<_> = Mutation::ALL.iter().filter(|mutation| stored_seed(**mutation).is_none()).collect();
+    let missing: Vec<_> = of_scenarios().filter(|mutation| stored_seed(**mutation).is_none()).collect();
     assert!(missing.is_empty(), "not in EXAM.md: {missing:?}");
 }
 
 #[test]
 fn every_safety_property_has_a_mutation_that_only_it_may_catch() {
-    for property in (1..=19).map(|number| format!("S{number}")) {
+    for property in (1..=20).map(|number| format!("S{number}")) {
         assert!(Mutation::ALL.iter().any(|mutation| mutation.caught_by() == [&property]), "{property}");
     }
 }
@@ -61,13 +63,22 @@ fn is_caught(mutation: Mutation, seed: u64) -> bool {
 fn every_mutation_is_caught_by_an_expected_property() {
     let caught =
         |mutation: &&Mutation| stored_seed(**mutation).is_some_and(|seed| is_caught(**mutation, seed));
-    let (known, others): (Vec<&Mutation>, Vec<&Mutation>) = Mutation::ALL.iter().partition(caught);
+    let (known, others): (Vec<&Mutation>, Vec<&Mutation>) = of_scenarios().partition(caught);
     println!("{} are caught by their stored seeds, to search for: {others:?}", known.len());
     let others: Vec<Mutation> = others.into_iter().copied().collect();
     let options = ExamOptions { seeds: SEEDS_MAX, shrink: None, nodes: scenarios::SIZES };
     let findings = run_exam(&others, options, &mut |_| {});
     let missed: Vec<&Finding> = findings.iter().filter(|finding| finding.detection.is_none()).collect();
     assert!(missed.is_empty(), "{missed:#?}\n{}", table(&findings));
+}
+
+#[test]
+fn every_mutation_of_schedules_is_caught() {
+    for mutation in OF_SCHEDULES {
+        // With odd seeds only S20 is checked.
+        let mut seeds = (1..=2 * SEEDS_MAX).step_by(2);
+        assert!(seeds.any(|seed| !with(Some(mutation), || schedules::play(seed)).is_empty()), "{mutation:?}");
+    }
 }
 
 #[test]

@@ -8,7 +8,9 @@ use std::time::Duration;
 use clap::Parser;
 use groundswell_protocol::mutations::Mutation;
 use groundswell_simulator::exam::coverage::{measure_coverage, unreached};
-use groundswell_simulator::exam::{ExamOptions, Finding, SEEDS_MAX, fault_count, run_exam, scenarios, table};
+use groundswell_simulator::exam::{
+    ExamOptions, Finding, SEEDS_MAX, fault_count, of_scenarios, run_exam, scenarios, table,
+};
 use groundswell_simulator::world::World;
 
 const TABLE_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/EXAM.md");
@@ -48,7 +50,7 @@ fn main() -> ExitCode {
         return print_marks(seeds);
     }
     let wanted = |m: &&Mutation| cli.only.is_empty() || cli.only.iter().any(|name| name == m.name());
-    let mutations: Vec<Mutation> = Mutation::ALL.iter().filter(wanted).copied().collect();
+    let mutations: Vec<Mutation> = of_scenarios().filter(wanted).copied().collect();
     let nodes = (cli.nodes[0].max(1), cli.nodes[1].max(cli.nodes[0]));
     let options = ExamOptions { seeds: cli.seeds, shrink: cli.shrink.map(Duration::from_secs), nodes };
     let findings = run_exam(&mutations, options, &mut print_finding);

@@ -28,6 +28,14 @@ pub use table::table;
 /// Every mutation must be caught within this many seeds.
 pub const SEEDS_MAX: u64 = 500;
 
+/// The mutations that [`crate::schedules`] must catch. No scenario has a scheduled task.
+pub const OF_SCHEDULES: [Mutation; 2] = [Mutation::InterruptedRunForgotten, Mutation::EarlierGrantorsIgnored];
+
+/// The mutations that scenarios must catch.
+pub fn of_scenarios() -> impl Iterator<Item = &'static Mutation> {
+    Mutation::ALL.iter().filter(|mutation| !OF_SCHEDULES.contains(*mutation))
+}
+
 /// The result for one mutation.
 #[derive(Clone, Debug)]
 pub struct Finding {
