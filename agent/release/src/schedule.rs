@@ -1,0 +1,164 @@
+//! When a task runs: a cron expression in a time zone.
+
+use std::cmp::Ordering;
+use std::fmt;
+use std::time::Duration;
+
+use croner::parser::{CronParser, FixedTimeRule, Seconds};
+use croner::{CivilDateTime, Cron, CronDateTime, CronError, Resolution, Weekday};
+use groundswell_protocol::time::UnixSeconds;
+use jiff::civil::DateTime;
+use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::{SignedDuration, Timestamp, Zoned};
+
+/// How long a task may take, unless it says otherwise.
+pub const TASK_TIMEOUT: Duration = Duration::from_secs(86_400);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Schedule {
+    pub times: Times,
+    pub is_on_every_machine: bool,
+    pub makes_up: bool,
+    pub timeout: Duration,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Times {
+    written: String,
+    cron: Box<Cron>,
+    zone: TimeZone,
+}
+
+impl Times {
+    pub fn parse(text: &str, zone: TimeZone) -> Result<Self, String> {
+        // As in cron, "30 2,14 * * *" names times of day, which a change of the clocks neither skips nor doubles.
+        let parser =
+            CronParser::builder().seconds(Seconds::Disallowed).fixed_time_rule(FixedTimeRule::NoWildcard);
+        let cron = parser.build().parse(text).map_err(|error| {
+            format!(
+                "{text:?} is no schedule: write minute, hour, day, month and weekday, as in \"0 3 * * *\" ({})",
+                error.to_string().trim_end_matches('.')
+            )
+        })?;
+        let written = Vec::from_iter(text.split_whitespace()).join(" ");
+        let times = Self { written, cron: Box::new(cron), zone };
+        // The search begins at a fixed date, so that a definition is valid whatever a machine's clock says.
+        if times.next_after(0).is_none() {
+            return Err(format!("the schedule {text:?} never comes due: none of its months has such a day"));
+        }
+        Ok(times)
+    }
+
+    pub fn next_after(&self, time: UnixSeconds) -> Option<UnixSeconds> {
+        let LocalTime(next) = self.cron.find_next_occurrence(&LocalTime(self.local(time)?), false).ok()?;
+        next.timestamp().as_second().try_into().ok()
+    }
+
+    /// Formats a time in the schedule's zone, as `2027-01-04 03:00 CET`.
+    pub fn date(&self, time: UnixSeconds) -> String {
+        match self.local(time) {
+            Some(local) => local.strftime("%F %R %Z").to_string(),
+            None => "the far future".to_owned(),
+        }
+    }
+
+    /// Returns a number that is the same on all machines, and tells these times from others.
+    pub fn fingerprint(&self) -> u64 {
+        let mut bytes = [0; 8];
+        bytes.copy_from_slice(&blake3::hash(self.to_string().as_bytes()).as_bytes()[..8]);
+        u64::from_le_bytes(bytes)
+    }
+
+    fn local(&self, time: UnixSeconds) -> Option<Zoned> {
+        let instant = Timestamp::from_second(time.try_into().ok()?).ok()?;
+        Some(instant.to_zoned(self.zone.clone()))
+    }
+}
+
+impl fmt::Display for Times {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.written, self.zone.iana_name().unwrap_or("UTC"))
+    }
+}
+
+/// Lets croner search in our `jiff`. Its own feature for that would bring a second version of the library.
+#[derive(Clone)]
+struct LocalTime(Zoned);
+
+impl CronDateTime for LocalTime {
+    fn to_civil(&self) -> CivilDateTime {
+        let time = &self.0;
+        let parts = [time.month(), time.day(), time.hour(), time.minute(), time.second()];
+        let [month, day, hour, minute, second] = parts.map(|part| u32::from(part.unsigned_abs()));
+        CivilDateTime::new(
+            croner::CivilDate::from_parts_unchecked(time.year().into(), month, day),
+            croner::CivilTime::from_parts_unchecked(hour, minute, second),
+        )
+    }
+
+    fn civil_weekday(&self) -> Weekday {
+        Weekday::from_days_from_sunday(self.0.weekday().to_sunday_zero_offset().unsigned_abs().into())
+    }
+
+    fn resolve_civil(&self, civil: CivilDateTime) -> Result<Resolution<Self>, CronError> {
+        let time = self.0.time_zone().to_ambiguous_zoned(to_jiff(civil).ok_or(CronError::InvalidDate)?);
+        let checked = |found: Result<Zoned, jiff::Error>| found.map(Self).map_err(|_| CronError::InvalidTime);
+        Ok(match time.offset() {
+            AmbiguousOffset::Unambiguous { .. } => Resolution::Single(checked(time.earlier())?),
+            AmbiguousOffset::Fold { .. } => {
+                Resolution::Ambiguous(checked(time.clone().earlier())?, checked(time.later())?)
+            }
+            AmbiguousOffset::Gap { .. } => Resolution::Gap,
+        })
+    }
+
+    fn checked_add_seconds(&self, seconds: i64) -> Option<Self> {
+        self.0.checked_add(SignedDuration::from_secs(seconds)).ok().map(Self)
+    }
+
+    fn cmp_instant(&self, other: &Self) -> Ordering {
+        self.0.timestamp().cmp(&other.0.timestamp())
+    }
+}
+
+fn to_jiff(civil: CivilDateTime) -> Option<DateTime> {
+    let parts = [civil.month(), civil.day(), civil.hour(), civil.minute(), civil.second()];
+    let [month, day, hour, minute, second] = parts.map(|part| i8::try_from(part).ok());
+    DateTime::new(civil.year().try_into().ok()?, month?, day?, hour?, minute?, second?, 0).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn next_two(schedule: &str, after: &str) -> [String; 2] {
+        let times = Times::parse(schedule, TimeZone::get("Europe/Berlin").unwrap()).unwrap();
+        let after = after.parse::<Timestamp>().unwrap().as_second().unsigned_abs();
+        let first = times.next_after(after).unwrap();
+        [times.date(first), times.date(times.next_after(first).unwrap())]
+    }
+
+    #[test]
+    fn a_time_of_day_comes_once_when_the_clocks_change() {
+        assert_eq!(
+            next_two("30 2 * * *", "2027-03-27T12:00Z"),
+            ["2027-03-28 03:00 CEST", "2027-03-29 02:30 CEST"]
+        );
+        assert_eq!(
+            next_two("30 2 * * *", "2027-10-30T12:00Z"),
+            ["2027-10-31 02:30 CEST", "2027-11-01 02:30 CET"]
+        );
+    }
+
+    #[test]
+    fn an_interval_keeps_its_pace_when_the_clocks_change() {
+        assert_eq!(
+            next_two("30 * * * *", "2027-03-28T00:00Z"),
+            ["2027-03-28 01:30 CET", "2027-03-28 03:30 CEST"]
+        );
+        assert_eq!(
+            next_two("30 * * * *", "2027-10-31T00:00Z"),
+            ["2027-10-31 02:30 CEST", "2027-10-31 02:30 CET"]
+        );
+    }
+}
