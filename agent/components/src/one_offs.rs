@@ -1,4 +1,4 @@
-//! Runs a release's migration and an operator's tasks, beside the component's other jobs.
+//! Runs a release's migration and its tasks, beside the component's other jobs.
 
 use std::path::Path;
 use std::pin::pin;
@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::Hook;
+use groundswell_release::schedule::TASK_TIMEOUT;
 use groundswell_running::service::runner::{Program, Runner};
 use groundswell_running::service::watcher::{Deadline, Watch};
 use groundswell_running::service::{Account, OWN_BINARY, image, own_copy};
@@ -15,11 +16,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::WorkError;
 use crate::installation::Installation;
-use crate::jobs::{OneOff, OneOffError, Release};
+use crate::jobs::{OneOff, OneOffError, Release, ScheduledRun};
 use crate::lifecycle::Lifecycle;
 use crate::version::Version;
 
-const TASK_TIMEOUT: Duration = Duration::from_secs(86_400);
 /// How long a reader gets to take the output that is left when the command has ended.
 const OUTPUT_WAIT: Duration = Duration::from_secs(10);
 
@@ -76,6 +76,8 @@ impl Command {
 /// A command that has ended, and has yet to be reported.
 pub(crate) struct Ended {
     name: String,
+    /// A schedule has started it.
+    is_routine: bool,
     outcome: Result<Duration, WorkError>,
     answer: Answer,
 }
@@ -91,6 +93,7 @@ pub(crate) struct OneOffs {
 impl OneOffs {
     /// Starts the command in the background, or answers at once why it cannot start.
     pub(crate) async fn start(&mut self, component: &mut Lifecycle, wanted: OneOff, answer: Answer) {
+        let is_routine = matches!(wanted, OneOff::Scheduled(ScheduledRun { output: None, .. }));
         let (command, watch) = match self.prepare(component, wanted).await {
             Ok(ready) => ready,
             Err(error) => {
@@ -107,7 +110,7 @@ impl OneOffs {
         self.names.push(name.clone());
         self.running.spawn(async move {
             let outcome = command.run(runner.as_ref(), watch, stop).await;
-            Ended { name, outcome, answer }
+            Ended { name, is_routine, outcome, answer }
         });
     }
 
@@ -120,7 +123,10 @@ impl OneOffs {
             OneOff::Migration { release, deadline } => {
                 migration_command(component, &release, deadline).await?
             }
-            OneOff::Task { name, output } => task_command(component.installed(), &name, output).await?,
+            OneOff::Task { name, output } => {
+                unscheduled_command(component.installed(), &name, output).await?
+            }
+            OneOff::Scheduled(run) => scheduled_command(component.installed(), run).await?,
         };
         if self.names.contains(&command.name) {
             return Err(WorkError::Blocked(format!("{} runs there already", command.name)));
@@ -152,10 +158,12 @@ impl OneOffs {
     pub(crate) async fn report(
         &mut self,
         installed: &mut Installation,
-        Ended { name, outcome, answer }: Ended,
+        Ended { name, is_routine, outcome, answer }: Ended,
     ) {
         self.names.retain(|running| *running != name);
         match &outcome {
+            // A task for each minute would push all else out of the history.
+            Ok(_) if is_routine => {}
             Ok(took) => {
                 installed.note(ServiceStep::Hook, format!("{name} took {:.1} s", took.as_secs_f64())).await;
             }
@@ -213,10 +221,35 @@ async fn migration_command(
     })
 }
 
-async fn task_command(
+async fn unscheduled_command(
     installed: &Installation,
     name: &str,
     output: mpsc::Sender<String>,
+) -> Result<Command, WorkError> {
+    let command = task_command(installed, name, Some(output)).await?;
+    // Without the lease it could overlap a run on another machine.
+    if command.version.definition.schedules.contains_key(name) {
+        let why =
+            "that machine does not follow the task's schedule; unless it is a device, try again in a moment";
+        return Err(WorkError::Blocked(why.to_owned()));
+    }
+    Ok(command)
+}
+
+async fn scheduled_command(installed: &Installation, run: ScheduledRun) -> Result<Command, WorkError> {
+    // It may have waited behind a switch. Nothing has started yet, so the run can still be made up.
+    if run.deadline.borrow().has_passed() || run.unwanted.is_cancelled() {
+        return Err(WorkError::Blocked("its component was busy, or was stopped".to_owned()));
+    }
+    let mut command = task_command(installed, &run.name, run.output).await?;
+    command.program.environment.insert("SWELL_SCHEDULED_AT".to_owned(), run.due.to_string());
+    Ok(Command { timeout: run.timeout, deadline: run.deadline, unwanted: run.unwanted, ..command })
+}
+
+async fn task_command(
+    installed: &Installation,
+    name: &str,
+    output: Option<mpsc::Sender<String>>,
 ) -> Result<Command, WorkError> {
     let tree = installed.current().ok_or_else(|| WorkError::Blocked("it has no version there".to_owned()))?;
     let version = installed.load(tree).await?;
@@ -236,7 +269,7 @@ async fn task_command(
         timeout: TASK_TIMEOUT,
         version,
         deadline: watch::channel(Deadline::NEVER).1,
-        output: Some(output),
+        output,
         unwanted: CancellationToken::new(),
     })
 }

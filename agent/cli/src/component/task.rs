@@ -29,6 +29,7 @@ use crate::orders;
 #[derive(Args, Debug)]
 #[command(after_help = "It needs the operator's key, and goes into that machine's history.
 Exits with 1 if the task fails. After Ctrl-C the task goes on, and `swell logs` has its output.
+A task with a schedule is refused while another run of it goes on.
 
 EXAMPLES:
   swell component task web reindex

@@ -70,6 +70,6 @@ async fn ask(job: &impl Job, request: Request) -> Input {
 }
 
 /// Reads the clock by which the job is killed. It goes on while the machine is suspended.
-fn now() -> Time {
+pub(crate) fn now() -> Time {
     Time(Deadline::after(Duration::ZERO).milliseconds())
 }

@@ -7,4 +7,4 @@ mod grantor;
 mod holder;
 
 pub(crate) use self::grantor::Grantor;
-pub(crate) use self::holder::{Job, Lease, attempt};
+pub(crate) use self::holder::{Job, Lease, attempt, now};
