@@ -1,0 +1,24 @@
+//! The table of scheduled tasks in `swell status`.
+
+use groundswell_explain::model::FleetModel;
+use groundswell_explain::schedules;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_terminal::screen::{Screen, literal, table};
+
+/// Lists the last and the next run of each task whose component `is_wanted`. Returns nothing if there is none.
+pub(super) fn render(
+    fleet: &FleetModel<'_>,
+    is_wanted: impl Fn(&ComponentName) -> bool,
+    screen: Screen,
+) -> String {
+    let mut rows = Vec::new();
+    for row in schedules::rows(fleet.agent, fleet.wording) {
+        if is_wanted(&row.component) {
+            rows.push([row.name, row.last, row.next].map(|text| literal(&text)));
+        }
+    }
+    if rows.is_empty() {
+        return String::new();
+    }
+    table(screen, ["TASK", "LAST RUN", "NEXT RUN"], &rows)
+}
