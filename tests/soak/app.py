@@ -39,6 +39,16 @@ def migrate() -> None:
     sys.exit(1 if MODE == "badmigrate" else 0)
 
 
+def tick() -> None:
+    due = int(os.environ["SWELL_SCHEDULED_AT"])
+    record(f"run-begins {due}")
+    with lock("tick"):
+        # Faults should hit runs, and every seventh lasts until the next is due.
+        time.sleep(70 if due // 60 % 7 == 0 else 15)
+        record(f"run-ends {due}")
+    sys.exit(0)
+
+
 def read_setting() -> int:
     if NAME != "web":
         return 0
@@ -74,7 +84,8 @@ def shut_down(*_: object) -> None:
 def serve() -> None:
     record("starts")
     setting = read_setting()
-    if MODE == "crash" or setting < 0:
+    is_bad_worker = MODE == "badworker" and sys.argv[1] == "jobs-worker"
+    if MODE == "crash" or is_bad_worker or setting < 0 or os.environ.get("TOKEN") == "bad":
         sys.exit("this version cannot start")
     seat = lock("seat") if NAME == "cron" else None
     signal.signal(signal.SIGTERM, shut_down)
@@ -87,4 +98,6 @@ def serve() -> None:
 
 if sys.argv[1] == "migrate":
     migrate()
+if sys.argv[1] == "tick":
+    tick()
 serve()

@@ -17,7 +17,7 @@ SLOW_S = 45
 DESCRIPTORS_GAINED_MAX = 60
 MEMORY_GAINED_MIB_MAX = 100
 DISK_MIB_MAX = 400
-PROCESSES_MAX = 30
+PROCESSES_MAX = 45
 # By their kind, the details of what is not as it should be.
 Troubles = dict[str, str]
 
@@ -105,7 +105,8 @@ class Checks:
         attention = json.loads(output)["attention"]
         for item in attention:
             self.retry_if_asked(item)
-        return [f"{item['title']}: {item['why']}" for item in attention]
+        # A run that a fault has hit needs attention until a later one succeeds. `minutes` checks those.
+        return [f"{item['title']}: {item['why']}" for item in attention if item["kind"] != "task"]
 
     def retry_if_asked(self, item: Json) -> None:
         """A release with a migration is tried again only by an operator, so this does what the status advises."""
@@ -149,13 +150,20 @@ class Checks:
         # With no version before it, one that refuses everything may pass. Its deployment has judged that.
         usual = 404 if version.endswith("refuses") else 200
         serving = {number: body.split() for number, (status, body) in answers.items() if status == usual}
-        wanted = {"web": [len(answers)], "api": [fleet.replicas] if fleet.replicas else [2, 3], "cron": [1]}[name]
+        replicas = {"api": [fleet.replicas] if fleet.replicas else [2, 3], "cron": [1]}
+        wanted = replicas.get(name, [len(answers)])
         if len(serving) not in ([0] if version == "removed" else wanted):
             found[f"wrong number of {name}"] = f"{version} is wanted on {wanted}: {answers}"
         if any(words[0] != version for words in serving.values()):
             found[f"wrong version of {name}"] = f"{version} is current: {serving}"
-        if name != "web" and fleet.drained & set(serving):
+        if name in replicas and fleet.drained & set(serving):
             found["replica on a drained machine"] = f"{name}: {serving}, while {fleet.drained} are drained"
+        if name.startswith("jobs") and fleet.variable and any(words[2] != fleet.variable for words in serving.values()):
+            found["wrong variable"] = f"{fleet.variable} is current in {name}: {serving}"
+        if name == "jobs-worker" and "jobs" in done:
+            main = done["jobs"]["version"]
+            if version != ("removed" if main.endswith("noworker") else main):
+                found["processes differ"] = f"jobs has {main}, and its worker {version}"
         if name == "web" and serving:
             expected = set(re.findall(r"^is (\S+) (\S+)", done.get("site", {}).get("note", "")))
             values = {tuple(words[1:]) for words in serving.values()}

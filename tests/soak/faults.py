@@ -73,5 +73,5 @@ def harm(fleet: Fleet, kind: str, machine: Machine, seconds: int) -> None:
 
 def kill_services(machine: Machine) -> None:
     for pid, line in machine.processes().items():
-        if line.startswith(PYTHON) and not line.endswith("migrate"):
+        if line.startswith(PYTHON) and not line.endswith(("migrate", "tick")):
             send(pid, signal.SIGKILL)

@@ -9,10 +9,11 @@ import traceback
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from machines import Machine
 
-PORTS = {"web": 8080, "api": 8081, "cron": 8082}
+PORTS = {"web": 8080, "api": 8081, "cron": 8082, "jobs": 8083, "jobs-worker": 8084}
 # With the weights by which they are drawn.
 FAULTS = {
     "kill": 4, "power": 5, "freeze": 3, "split": 3, "cut": 3, "full": 3, "reboot": 2, "hup": 1, "crash": 1,
@@ -74,7 +75,10 @@ class Fleet:
         self.counts: dict[str, Counter[str]] = defaultdict(Counter)
         # None after a command whose effect is not known.
         self.replicas: int | None = 2
+        self.variable: str | None = "-"
         self.drained: set[int] = set()
+        # Those of retired machines too.
+        self.logs: list[Path] = []
 
     def all(self) -> list[Machine]:
         return list(self.machines.values())
@@ -90,7 +94,8 @@ class Fleet:
     def swell(self, *words: str, via: Machine | None = None, text: str = "", timeout: int = 300) -> tuple[int, str]:
         """Returns the exit code and the output."""
         machine = via or self.any_machine()
-        command = [self.program, *words, "--agent", machine.socket]
+        end = words.index("--") if "--" in words else len(words)
+        command = [self.program, *words[:end], "--agent", machine.socket, *words[end:]]
         began = time.time()
         try:
             done = subprocess.run(command, input=text, text=True, capture_output=True, timeout=timeout, check=False)

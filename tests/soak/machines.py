@@ -17,7 +17,8 @@ from typing import Any
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 DISK = "600m"
-COMPONENTS = "web,site,api,cron"
+COMPONENTS = "web,site,api,cron,jobs,jobs-worker,jobs.variables"
+JOIN_OPTIONS = ["--allow", "run", "--no-start"]
 Json = Any
 
 
@@ -198,7 +199,7 @@ class BareMachine(Machine):
         return ["nsenter", "-t", str(self.init), "--net", "--mount", "--uts", "--pid", "--wd", self.swell, *words]
 
     def join(self, token: str, peers: list[str]) -> None:
-        words = ["--config", str(self.config), "--name", self.name, "--component", COMPONENTS, "--no-start", *peers]
+        words = ["--config", str(self.config), "--name", self.name, "--component", COMPONENTS, *JOIN_OPTIONS, *peers]
         subprocess.run(self.inside("join", token, *words), check=True, capture_output=True)
         assert not re.search(r"^dns", self.config.read_text(), re.MULTILINE), "it would change this host's resolv.conf"
 
@@ -265,7 +266,7 @@ class SystemdMachine(Machine):
         self.call("machine_stop")
 
     def join(self, token: str, peers: list[str]) -> None:
-        words = ["--name", self.name, "--component", COMPONENTS, "--no-start", *peers]
+        words = ["--name", self.name, "--component", COMPONENTS, *JOIN_OPTIONS, *peers]
         self.call("machine_run", "swell", "join", token, *words)
 
     def start_agent(self) -> None:

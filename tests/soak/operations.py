@@ -12,7 +12,7 @@ from fleet import PORTS, Claim, Fleet
 from machines import Machine
 
 PYTHON = "/usr/bin/python3"
-GOOD_MODES = ("good", "both", "migrate")
+GOOD_MODES = ("good", "both", "migrate", "noworker")
 # The probes of web pass in these modes.
 MODES_SEEN_IN_REQUESTS = ("errors", "refuses", "hangs")
 BAD_INPUT, REFUSED = 4, 6
@@ -28,7 +28,17 @@ ports.http = { address = 8081, opened_by = "proxy" }
     "cron": """exclusive = true
 ports.http = { address = 8082, opened_by = "program" }
 """,
+    "jobs": f"""ports.http = {{ address = 8083, opened_by = "proxy" }}
+tasks.tick = {{ run = ["{PYTHON}", "-IS", "app.py", "tick"], schedule = "* * * * *" }}
+""",
 }
+# It has a port only so that the checks can ask it for its version and its variable.
+WORKER = f"""[processes.worker]
+run = ["{PYTHON}", "-IS", "app.py", "jobs-worker"]
+grace = "3s"
+ports.http = {{ address = 8084, opened_by = "proxy" }}
+ready = {{ http = "/ready", within = "30s", timeout = "5s", period = "300ms" }}
+"""
 
 
 def write_plan(path: str, trial_s: int, has_whole_waves: bool, more: str = "") -> None:
@@ -48,11 +58,12 @@ def write_project(name: str, version: str, mode: str) -> None:
     release = {"name": name, "version": version, "mode": mode, "shared": str(Path("shared").absolute())}
     (folder / "release.json").write_text(json.dumps(release))
     hook = f'hooks.migrate = ["{PYTHON}", "-IS", "app.py", "migrate"]\n' if "migrate" in mode else ""
+    worker = WORKER if name == "jobs" and mode != "noworker" else ""
     (folder / "component.toml").write_text(f"""name = "{name}"
 run = ["{PYTHON}", "-IS", "app.py", "{name}"]
 grace = "3s"
 ready = {{ http = "/ready", within = "30s", timeout = "5s", period = "300ms" }}
-{DEFINITIONS[name]}{hook}""")
+{DEFINITIONS[name]}{hook}{worker}""")
 
 
 class Operations:
@@ -63,7 +74,7 @@ class Operations:
         self._serial = itertools.count(1)
         self._setting = 0
         self._secret = ""
-        for folder in ("web/site", "api", "cron", "shared"):
+        for folder in ("web/site", "api", "cron", "jobs", "shared"):
             Path(folder).mkdir(parents=True)
         Path("web/site/component.toml").write_text('kind = "config"\n')
         write_plan("plan.toml", 2, has_whole_waves)
@@ -96,6 +107,34 @@ class Operations:
             self._write_settings(is_good=mode != "bad", has_new_secret=mode == "secret")
             words = ["config", "publish", "--tree", "web/site", "--replace", "--wait", "--plan", "plan.toml"]
             self._ship(f"site {self._note()}", mode != "bad", [*words, "--note", self._note()])
+
+    def variable(self, mode: str) -> None:
+        fleet = self._fleet
+        value = "bad" if mode == "bad" else f"$'\"{next(self._serial)}"
+        secrecy = "--secret" if mode == "secret" else "--plain"
+        with self._folders["jobs"]:
+            code, _ = fleet.swell("env", "set", "jobs", f"TOKEN={value}", secrecy, "--plan", "plan.toml")
+            if mode == "bad":
+                if code == 0:
+                    fleet.report("violation", "bad release passes", "a variable of jobs")
+                return
+            fleet.variable = value if code == 0 else None
+            if code not in (0, REFUSED):
+                group = "violation" if fleet.round.is_calm() else "note"
+                fleet.report(group, "good release fails", f"a variable of jobs exits with {code}")
+
+    def console(self, number: str) -> None:
+        """Whatever breaks, the command's own exit code comes only with all of its output."""
+        fleet = self._fleet
+        text = "".join(f"{line}\n" for line in range(2000))
+        command = ["sh", "-c", "sleep 3; cat; exit 42"]
+        code, output = fleet.swell("run", "jobs", "--machine", f"m{number}", "--", *command, text=text)
+        details = f"m{number} exits with {code} after {len(output)} of {len(text)} bytes"
+        if code == 0 or code == 42 and output != text:
+            fleet.report("violation", "exit code is untrue", details)
+        elif code != 42:
+            has_hung = code == 124
+            fleet.report("violation" if has_hung or len(fleet.round.steps) == 1 else "note", "run fails", details)
 
     def rollback(self, name: str) -> None:
         fleet = self._fleet
@@ -160,6 +199,7 @@ class Operations:
         if fleet.links_max:
             machine.config.write_text(f"links_max = {fleet.links_max}\n{machine.config.read_text()}")
         machine.start_agent()
+        fleet.logs.append(machine.log)
         fleet.round.faults[machine.number].add("new")
         fleet.machines[machine.number] = machine
         return machine

@@ -3,12 +3,12 @@ from random import Random
 
 from fleet import FAULTS, Fleet
 
-EVERYTHING = "0:deploy:web:both 0:deploy:api:good 0:deploy:cron:good"
+EVERYTHING = "0:deploy:web:both 0:deploy:api:good 0:deploy:cron:good 0:deploy:jobs:good"
 
 
 def draw(dice: Random, fleet: Fleet) -> str:
     members = sorted(fleet.machines)
-    parts = dice.sample(["web", "api", "cron", "fleet"], dice.choice([1, 2, 2, 3]), counts=[4, 2, 2, 1])
+    parts = dice.sample(["web", "api", "cron", "jobs", "fleet"], dice.choice([1, 2, 2, 3]), counts=[4, 2, 2, 3, 1])
     steps = []
     for part in parts:
         second = dice.randrange(6)
@@ -32,6 +32,12 @@ def of_component(dice: Random, members: list[int], name: str) -> list[str]:
         modes += ["both", "both", "migrate", "migrate", "badmigrate", "refuses", "hangs"]
         where = dice.choice(["all", f"m{dice.choice(members)}"])
         others += ["setting:good", "setting:secret", "setting:bad", "rollback:site", f"restart:web:{where}"]
+    if name == "jobs":
+        # Its task is due in every minute of the test.
+        others.remove("remove:jobs")
+        modes += ["noworker", "badworker"]
+        others += ["variable:plain", "variable:secret", "variable:bad", "restart:jobs:all"]
+        others += [f"console:{dice.choice(members)}"] * 3
     return [f"deploy:{name}:{mode}" for mode in modes] + others
 
 

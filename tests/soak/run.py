@@ -22,6 +22,7 @@ from pathlib import Path
 from random import Random
 
 import faults
+import minutes
 import rounds
 from checks import Checks, be_client, watch_agent
 from fleet import FAULTS, PORTS, Fleet, Round, Step, say
@@ -66,8 +67,8 @@ class Soak:
                 for watch in (be_client, watch_agent):
                     threading.Thread(target=watch, args=(self.fleet, machine), daemon=True).start()
 
-    def random_rounds(self, minutes: float) -> Iterator[str]:
-        end = time.time() + minutes * 60
+    def random_rounds(self, length_min: float) -> Iterator[str]:
+        end = time.time() + length_min * 60
         while time.time() < end:
             yield rounds.draw(self.dice, self.fleet)
         yield rounds.EVERYTHING
@@ -79,7 +80,8 @@ class Soak:
         for text in options.play.split(";") if options.play else self.random_rounds(options.minutes):
             if not self.play(text) and not self.play(rounds.EVERYTHING):
                 say("New releases did not mend it.")
-                return
+                break
+        minutes.audit(self.fleet)
 
 
 def parse_options() -> argparse.Namespace:
