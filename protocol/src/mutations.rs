@@ -188,6 +188,10 @@ mutations! {
     RollNotCalled: ["S13"];
     /// A machine closes no link to make room for others.
     FullNodeKeepsLinks: ["S7", "L1", "L2"];
+    /// A scheduled run whose lease has ended counts as never started.
+    InterruptedRunForgotten: ["S20"];
+    /// New grantors give a scheduled run without asking the earlier ones.
+    EarlierGrantorsIgnored: ["S20"];
 }
 
 #[cfg(feature = "mutations")]

@@ -24,6 +24,7 @@ pub mod promotion;
 pub mod receivers;
 pub mod reports;
 pub mod rollouts;
+pub mod schedules;
 pub mod settings;
 pub mod silence;
 pub mod snapshots;

@@ -17,6 +17,7 @@ use crate::causes::Obstacle;
 use crate::components::{ComponentState, HistoryEntry};
 use crate::maintenance::DiskView;
 use crate::network::Route;
+use crate::schedules::ScheduleReport;
 
 /// What one agent knows of the fleet's health.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,6 +97,8 @@ pub enum TroubleKind {
     Unsent,
     ReplicaMissing,
     RolloutHeld,
+    /// A scheduled run has failed, or was interrupted or missed. Its machine may report that for another.
+    Task,
     Disk,
     /// It lacks a done release, and does not get it by itself.
     Behind,
@@ -111,7 +114,7 @@ pub enum TroubleKind {
 impl TroubleKind {
     /// Whether its machine tells the others unasked.
     pub fn is_urgent(self) -> bool {
-        matches!(self, Self::Unhealthy | Self::Disk | Self::Behind)
+        matches!(self, Self::Unhealthy | Self::Task | Self::Disk | Self::Behind)
     }
 }
 
@@ -174,6 +177,8 @@ pub struct MachineReport {
     pub warnings: Vec<String>,
     /// The names of its receivers of notifications.
     pub receivers: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub schedules: Vec<ScheduleReport>,
 }
 
 impl MachineReport {

@@ -455,6 +455,7 @@ impl Installation {
             status.is_removed = definition.is_removal();
             status.version = current.map(|tree| (tree, self.record.version_name(tree)));
             status.traits = traits(&definition, &self.config);
+            status.schedules.clone_from(&definition.schedules);
             status.history = latest_history(&self.record);
             status.needs = definition.all_needs();
             status.reads.clone_from(&definition.config);

@@ -1,6 +1,6 @@
 //! The messages between the daemon and a component's task: a [`Job`] goes in, and a [`Report`] comes out.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use groundswell_api::access::Failure;
 use groundswell_api::components::{Action, ActionError, ActionOutcome};
@@ -95,6 +95,20 @@ pub enum OneOff {
     Migration { release: Box<Release>, deadline: watch::Receiver<Deadline> },
     /// One of the current version's `[tasks]`.
     Task { name: String, output: mpsc::Sender<String> },
+    /// A task with a schedule, for which this machine has the lease.
+    Scheduled(ScheduledRun),
+}
+
+pub struct ScheduledRun {
+    pub name: String,
+    /// In Unix seconds.
+    pub due: u64,
+    pub timeout: Duration,
+    /// It is killed at this time, which renewals of the lease move.
+    pub deadline: watch::Receiver<Deadline>,
+    pub unwanted: CancellationToken,
+    /// Takes its lines, if an operator has asked for the run.
+    pub output: Option<mpsc::Sender<String>>,
 }
 
 /// Why a [`OneOff`] did not succeed. The whole fleet may read it, so it lacks the command's output.

@@ -13,6 +13,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::Resources;
 use groundswell_release::definition::Need;
+use groundswell_release::schedule::Schedule;
 use groundswell_running::service::{Overview, ServiceState, ServiceStatus, WatchedInstance};
 use tokio::sync::{mpsc, watch};
 
@@ -66,6 +67,8 @@ pub struct ComponentStatus {
     /// What its current version takes of the machine, unless it has replicas.
     pub reservation: Resources,
     pub traits: Traits,
+    /// Those of its current version's tasks, by name.
+    pub schedules: BTreeMap<String, Schedule>,
     /// The end of its history, the latest last.
     pub history: Vec<HistoryEntry>,
     pub listing: Listing,

@@ -62,13 +62,14 @@ pub enum EventKind {
     ReplicaMissing,
     MachineBehind,
     DiskLow,
+    TaskFailed,
     /// Somebody ran `swell notifications test`.
     Test,
 }
 
 impl EventKind {
     /// The events that a receiver can choose from.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Started,
         Self::Finished,
         Self::RolledBack,
@@ -80,6 +81,7 @@ impl EventKind {
         Self::ReplicaMissing,
         Self::MachineBehind,
         Self::DiskLow,
+        Self::TaskFailed,
     ];
 
     pub fn as_str(self) -> &'static str {
@@ -95,13 +97,17 @@ impl EventKind {
             Self::ReplicaMissing => "replica_missing",
             Self::MachineBehind => "machine_behind",
             Self::DiskLow => "disk_low",
+            Self::TaskFailed => "task_failed",
             Self::Test => "test",
         }
     }
 
     /// Whether it is about what runs, rather than about a rollout or the fleet's members and keys.
     pub fn is_trouble(self) -> bool {
-        matches!(self, Self::Unhealthy | Self::ReplicaMissing | Self::MachineBehind | Self::DiskLow)
+        matches!(
+            self,
+            Self::Unhealthy | Self::ReplicaMissing | Self::MachineBehind | Self::DiskLow | Self::TaskFailed
+        )
     }
 
     /// Whether it stays open until its cause ends.
@@ -204,9 +210,11 @@ impl Receiver {
             EventKind::Started | EventKind::Finished => {
                 self.severity > Severity::Info || !self.after.is_zero()
             }
-            EventKind::Held | EventKind::ApprovalWanted | EventKind::MachineBehind | EventKind::DiskLow => {
-                self.severity > Severity::Warning
-            }
+            EventKind::Held
+            | EventKind::ApprovalWanted
+            | EventKind::MachineBehind
+            | EventKind::DiskLow
+            | EventKind::TaskFailed => self.severity > Severity::Warning,
             _ => false,
         }
     }
@@ -286,7 +294,7 @@ pub(super) struct ReceiverFile {
     /// The least severity that it gets: `"info"`, `"warning"` or `"critical"`. Default: `"info"`, but `"warning"` for
     /// PagerDuty without `events`.
     severity: Option<String>,
-    /// The events that it gets: `unhealthy`, `replica_missing`, `machine_behind`, `disk_low`, `machine_lost`, `started`,
+    /// The events that it gets: `unhealthy`, `replica_missing`, `machine_behind`, `disk_low`, `task_failed`, `machine_lost`, `started`,
     /// `finished`, `rolled_back`, `held`, `approval_wanted` or `policy_expires`. Default: all.
     events: Option<Texts>,
     /// It gets only the events of these components, and those that concern no component. Default: all.

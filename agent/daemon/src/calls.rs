@@ -31,6 +31,7 @@ use crate::migrations::Migrations;
 use crate::orders::Orders;
 use crate::peers::{MESSAGE_TIMEOUT, Peers, write_message};
 use crate::platform;
+use crate::schedules::RunGrantor;
 use crate::tunnels::Tunnels;
 
 /// How many calls of other members are served at once.
@@ -56,6 +57,7 @@ pub(crate) struct CallServer {
     pub(crate) discovery: Discovery,
     pub(crate) health: Exchange,
     pub(crate) migrations: Migrations,
+    pub(crate) runs: Arc<RunGrantor>,
     pub(crate) notifier: Notifier,
     pub(crate) orders: Arc<Orders>,
 }
@@ -206,6 +208,9 @@ impl CallServer {
             Call::AddHistory { records } => {
                 let _ = self.mailbox.ask(|done| Request::AddHistory(records, done)).await;
                 request::AddHistory::answer(&())
+            }
+            Call::Scheduled { task, question } => {
+                request::Scheduled::answer(&Arc::clone(&self.runs).answer(caller, task, question).await?)
             }
             Call::Migration { migration, token, step } => {
                 let request = request::Migration { migration, token, step };

@@ -82,6 +82,7 @@
 //! | `health` | this machine's troubles, and those of the fleet |
 //! | `claims` | which machine sends a notification |
 //! | `duties`, `migrations` | a job that one machine of the fleet does; a migration as such a job |
+//! | `schedules` | tasks that run at set times, at most once |
 //! | `copies` | encrypted copies of state on other members |
 //! | `replicas`, `discovery` | room for replicas and where they are; finding instances, also by DNS |
 //! | `devices` | a device's check-ins and budget, and what a hub keeps for devices |
@@ -129,6 +130,7 @@ mod process;
 mod replicas;
 mod reporting;
 mod retention;
+mod schedules;
 mod staging;
 mod startup;
 #[cfg(test)]

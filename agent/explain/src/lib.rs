@@ -32,6 +32,7 @@ pub mod past;
 pub mod replicas;
 pub mod rings;
 pub mod rules;
+pub mod schedules;
 mod severity;
 #[cfg(test)]
 mod tests;

@@ -63,6 +63,7 @@ pub mod restores;
 pub mod review;
 pub mod roles;
 pub mod rollback;
+pub mod schedule;
 pub mod sign;
 pub mod signed;
 pub mod signers;

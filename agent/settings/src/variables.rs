@@ -36,8 +36,10 @@ pub fn application_of(component: &ComponentName) -> Option<&str> {
 
 /// Returns the variables that a release with this definition reads. An existing unit has its own environment.
 pub fn read_by(component: &ComponentName, definition: &Definition) -> Option<ComponentName> {
-    let starts_programs =
-        definition.has_process() || !definition.tasks.is_empty() || !definition.hooks.commands.is_empty();
+    let starts_programs = definition.has_process()
+        || !definition.processes.is_empty()
+        || !definition.tasks.is_empty()
+        || !definition.hooks.commands.is_empty();
     if !starts_programs || definition.runs.existing_unit().is_some() {
         return None;
     }

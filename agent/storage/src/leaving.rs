@@ -18,7 +18,7 @@ const EARLIER: &str = "earlier";
 /// The entries that hold services' data, which outlasts a membership.
 const OF_SERVICES: [&str; 4] = ["state", "cache", "logs", "snapshots"];
 /// The entries that belong to one membership of a fleet.
-const OF_MEMBERSHIP: [&str; 29] = [
+const OF_MEMBERSHIP: [&str; 30] = [
     "agent.json",
     "agent.sock",
     "agent.sock.switching",
@@ -44,6 +44,7 @@ const OF_MEMBERSHIP: [&str; 29] = [
     "neighbours",
     "notifications.json",
     "releases",
+    "schedules",
     "services",
     "sightings",
     "stock.json",

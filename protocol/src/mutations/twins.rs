@@ -106,6 +106,8 @@ twins! {
     restore_duties() -> () { DutiesForgotten => () }
     duty_hold_time() -> Span { DutyOutlivesLease => Span::seconds(86_400) }
     abort_duty() -> () { AbortIgnored => () }
+    record_interruption() -> () { InterruptedRunForgotten => () }
+    add_earlier_grantors() -> () { EarlierGrantorsIgnored => () }
 
     // Large fleets
     was_accepted() -> bool { LetterReplayed => false }

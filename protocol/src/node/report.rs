@@ -21,6 +21,7 @@ use crate::measure::panel::Summary;
 use crate::rollout::derived::{Derived, ballot_of};
 use crate::time::Time;
 use crate::transfer::locality::SITE_MEMBERS_MAX;
+use crate::trust::census::Census;
 use crate::trust::lane::Lane;
 use crate::trust::limits::{OutsideLimits, ReleaseLimits};
 use crate::trust::manifest::{Manifest, Requirement};
@@ -111,6 +112,11 @@ impl Node {
         ];
         let facts = keys.iter().flatten().filter_map(|key| self.registers.get(key));
         facts.map(|fact| fact.signed.clone()).collect()
+    }
+
+    /// The census that a rollout's manifest pins.
+    pub fn census_of(&self, rollout: RolloutId) -> Option<&Census> {
+        self.trust.census(self.rollouts.get(rollout)?.manifest.census).map(AsRef::as_ref)
     }
 
     /// The facts that prove to another node how a rollout ended, in the order in which it can accept them.

@@ -47,7 +47,6 @@ const COMPONENT: Page = Page {
                 "hooks.after_rollback",
             ],
         ),
-        ("name = command", &["tasks"]),
         ("port or address", &["ports.NAME.address"]),
         ("name or number", &["metrics.port"]),
         ("name = table", &["processes"]),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::lease::duty;
+use groundswell_protocol::lease::{duty, scheduled};
 use groundswell_protocol::placement::fit;
 use groundswell_protocol::placement::status::PlacementStatus;
 use groundswell_protocol::trust::names::ComponentName;
@@ -218,6 +218,21 @@ impl Request for Migration {
 
     fn to_call(&self) -> Call {
         Call::Migration { migration: self.migration.clone(), token: self.token, step: self.step.clone() }
+    }
+}
+
+/// Asks a grantor about a scheduled task. The answer is `None` if its ledger is lost or cannot be written.
+pub struct Scheduled {
+    pub task: scheduled::TaskId,
+    pub question: scheduled::Question,
+}
+
+impl Request for Scheduled {
+    type Answer = Option<scheduled::Answer>;
+    const TIME_LIMIT: Duration = Duration::from_millis(duty::ANSWER_TIMEOUT.0);
+
+    fn to_call(&self) -> Call {
+        Call::Scheduled { task: self.task.clone(), question: self.question.clone() }
     }
 }
 

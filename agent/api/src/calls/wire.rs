@@ -3,7 +3,7 @@
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
-use groundswell_protocol::lease::duty;
+use groundswell_protocol::lease::{duty, scheduled};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::signed::Signed;
 use serde::{Deserialize, Serialize};
@@ -40,6 +40,7 @@ pub enum Call {
     Witness { step: receivers::Step, items: Vec<(receivers::Item, u64)> },
     Key { header: String, sealed: Option<String> },
     Migration { migration: duty::Migration, token: u64, step: duty::Step },
+    Scheduled { task: scheduled::TaskId, question: scheduled::Question },
     Platform,
     Accepts { component: ComponentName, definition: Option<String>, platforms: Vec<String> },
     Offer,

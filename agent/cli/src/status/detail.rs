@@ -59,6 +59,8 @@ fn of_component(
     };
     let heading = if has_several { "PROCESS" } else { "MACHINE" };
     sheet.add_table("machines", Rank::Headline, &installation_table(heading, name, installations, screen));
+    let tasks = super::schedules::render(fleet, |name| rows.iter().any(|row| row.component == *name), screen);
+    sheet.add_table("schedules", Rank::Headline, &tasks);
 
     let lacks_reports = installations.iter().any(|installation| installation.report.is_none());
     if lacks_reports && let Some(coverage) = coverage(fleet.agent) {

@@ -17,6 +17,7 @@ mod notices;
 mod pins;
 mod replicas;
 pub mod rollouts;
+mod schedules;
 mod sheet;
 mod swarm;
 #[cfg(test)]
@@ -131,6 +132,7 @@ fn render(sheet: &mut Sheet, fleet: &FleetModel<'_>, last_lines: &LastLines) {
 
     let most = verbosity.limit(ITEMS_SHOWN);
     sheet.add_list("rollouts", &rollouts::render(status, wording, most, screen));
+    sheet.add_table("schedules", Rank::Detail, &schedules::render(fleet, |_| true, screen));
     let notes = [
         notices::render(agent, wording, most, screen),
         components::render(fleet, last_lines, verbosity, screen),

@@ -57,6 +57,7 @@ use crate::process::{Process, Shutdown, stop_signals};
 use crate::replicas::MachineCapacity;
 use crate::reporting::Reporting;
 use crate::retention::Retention;
+use crate::schedules::Schedules;
 use crate::staging::{Staged, Staging};
 use crate::startup::system_error;
 pub use crate::startup::{AgentError, AgentOptions};
@@ -127,6 +128,7 @@ struct SharedParts {
     discovery: Discovery,
     imports: Imports,
     migrations: Migrations,
+    schedules: Schedules,
 }
 
 /// The channels that the loop receives from.
@@ -204,7 +206,13 @@ impl Agent {
                     self.update_busy();
                     self.update_device();
                 }
-                _ = health_review.tick() => self.health.review(&self.observe_machine()),
+                _ = health_review.tick() => {
+                    // A drill's copy of an application must not do the real one's jobs.
+                    if !self.process.is_drill {
+                        self.shared.schedules.update(&self.node, self.components.statuses());
+                    }
+                    self.health.review(&self.observe_machine());
+                }
                 _ = housekeeping.tick() => self.run_housekeeping(),
                 _ = heartbeat.tick(), if self.process.launcher.is_some() => self.send_heartbeat(),
             }

@@ -64,7 +64,9 @@ impl Agent {
                 self.feed(Input::Vacate(component));
             }
             Request::Act(component, action, answer) => self.act(component, action, answer),
-            Request::Run(component, wanted, answer) => self.components.run(&component, wanted, answer),
+            Request::Run(component, wanted, answer) => {
+                self.shared.schedules.run(&self.components, &component, wanted, answer);
+            }
             Request::Migrate { rollout, component, lease, answer } => {
                 self.components.migrate(&self.node, rollout, &component, lease, answer);
             }
@@ -212,6 +214,7 @@ impl Agent {
             &self.node,
             self.components.statuses(),
             self.maintenance.view(),
+            self.shared.schedules.reports(),
             self.reporting.outputs.notifier.views(),
         )
     }

@@ -47,6 +47,7 @@ use crate::process::Process;
 use crate::replicas::MachineCapacity;
 use crate::reporting::{Outputs, Reporting};
 use crate::retention::Retention;
+use crate::schedules::Schedules;
 use crate::staging::{Content, Staging};
 use crate::startup::{self, AgentError, AgentOptions, Listeners, Restored, system_error};
 use crate::tunnels::Tunnels;
@@ -135,6 +136,7 @@ pub(super) async fn start(
             peers.clone(),
             mailbox.clone(),
         ),
+        schedules: Schedules::open(data, peers.clone(), mailbox.clone()),
         discovery: Discovery::new(statuses.clone(), peers, mailbox.clone()),
         imports: Imports::new(data, mailbox.clone()),
         migrations,
@@ -260,6 +262,7 @@ impl Spawner<'_> {
             discovery: shared.discovery.clone(),
             health: health.exchange.clone(),
             migrations: shared.migrations.clone(),
+            runs: Arc::clone(&shared.schedules.grantor),
             notifier: reporting.outputs.notifier.clone(),
             orders: Arc::clone(&self.backend.orders),
         });

@@ -4,6 +4,7 @@ use groundswell_api::components::{ComponentView, HistoryEntry};
 use groundswell_api::maintenance::MaintenanceView;
 use groundswell_api::receivers::ReceiverView;
 use groundswell_api::reports::Traits;
+use groundswell_api::schedules::ScheduleReport;
 use groundswell_components::status::Statuses;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::identity::NodeId;
@@ -20,6 +21,7 @@ pub(crate) struct Observation {
     pub(crate) components: Vec<ObservedComponent>,
     pub(crate) behind: Vec<BehindStatus>,
     pub(crate) maintenance: MaintenanceView,
+    pub(crate) schedules: Vec<ScheduleReport>,
     pub(crate) failing_receivers: Vec<String>,
     pub(crate) unix_ms: u64,
     /// The seconds since the agent's start.
@@ -32,6 +34,7 @@ impl Observation {
         node: &LocalNode,
         statuses: &Statuses,
         maintenance: MaintenanceView,
+        schedules: Vec<ScheduleReport>,
         receivers: Vec<ReceiverView>,
     ) -> Self {
         let now = node.now();
@@ -42,6 +45,7 @@ impl Observation {
             components: components.filter_map(|status| ObservedComponent::of(status, statuses)).collect(),
             behind: node.own_behind(now),
             maintenance,
+            schedules,
             failing_receivers: failing.map(|receiver| receiver.name).collect(),
             unix_ms: unix_ms(),
             running_s: now.0 / 1000,

@@ -134,6 +134,7 @@ fn find_symptoms(observation: &Observation, before: &WatchList) -> Vec<Symptom> 
     for observed in &observation.components {
         let trouble = ongoing(before, observed).map(|watched| &watched.trouble);
         found.extend(symptoms::malfunction(observed, trouble));
+        found.extend(symptoms::failed_tasks(&observed.view.component, &observation.schedules));
     }
     found.extend(observation.behind.iter().filter_map(symptoms::lag));
     found.extend(symptoms::full_disks(&observation.maintenance));
@@ -247,6 +248,7 @@ mod tests {
             components,
             behind: Vec::new(),
             maintenance,
+            schedules: Vec::new(),
             failing_receivers: Vec::new(),
             unix_ms: 100_000,
             running_s: 0,

@@ -55,6 +55,7 @@ pub(super) fn machine_report(
         warnings: warnings(&observation.maintenance, &details),
         routes: details.routes,
         receivers: details.receivers,
+        schedules: observation.schedules,
         resources: MachineResources {
             cores: details.resources.cpu_milli / 1000,
             load_milli: load_milli(),

@@ -4,6 +4,7 @@ use groundswell_api::components::ComponentState;
 use groundswell_api::maintenance::{MaintenanceView, Resource, Warning};
 use groundswell_api::output::{pointing_to_logs, without_output};
 use groundswell_api::reports::{Trouble, TroubleKind};
+use groundswell_api::schedules::ScheduleReport;
 use groundswell_explain::behind;
 use groundswell_protocol::facts::BehindReason;
 use groundswell_protocol::facts::health::Health;
@@ -120,6 +121,15 @@ pub(super) fn lag(status: &BehindStatus) -> Option<Symptom> {
     let status = BehindStatus { note: pointing_to_logs(&status.note), ..status.clone() };
     let why = format!("it {}", behind::cause(&status));
     Some(Symptom::of_component(TroubleKind::Behind, &status.component, &why).after(patience_s))
+}
+
+pub(super) fn failed_tasks(component: &ComponentName, schedules: &[ScheduleReport]) -> Option<Symptom> {
+    let own = schedules.iter().filter(|report| report.task.component == *component);
+    let troubles: Vec<&str> = own.filter_map(|report| report.trouble.as_deref()).collect();
+    if troubles.is_empty() {
+        return None;
+    }
+    Some(Symptom::of_component(TroubleKind::Task, component, &troubles.join("; ")))
 }
 
 pub(super) fn full_disks(maintenance: &MaintenanceView) -> Option<Symptom> {

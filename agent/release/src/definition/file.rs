@@ -22,6 +22,7 @@ use super::ports::PortsFile;
 use super::probes::{DefaultReady, LIVE_PERIOD_MS, ProbeFile, ReadyFile, find_port};
 use super::reload::Reload;
 use super::replicas::{PlacementRules, ReplicaCount};
+use super::tasks::{self, WrittenTask};
 use super::types::*;
 use super::values::{Capability, Count, ResourcesFile, Time, command_line, name_or_number, unit_name};
 
@@ -122,7 +123,8 @@ pub(super) struct DefinitionFile {
     /// Commands that run around a switch of versions.
     hooks: HooksFile,
     /// Commands that an operator can run with `swell component task`, as in `reindex = ["./server", "reindex"]`.
-    tasks: BTreeMap<String, Vec<String>>,
+    /// A task that also runs by a schedule is a table.
+    tasks: BTreeMap<String, WrittenTask>,
     /// What the agent does when the service keeps failing.
     heal: HealFile,
     /// Where the service offers Prometheus metrics. Default: the agent looks for `/metrics` on likely ports.
@@ -235,7 +237,8 @@ impl DefinitionFile {
             application: self.application,
             processes: BTreeMap::new(),
             build: self.build,
-            tasks: self.tasks,
+            schedules: tasks::schedules(&self.tasks, mistakes),
+            tasks: tasks::commands(self.tasks),
             kind,
             installs,
             runs,

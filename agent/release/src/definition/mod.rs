@@ -24,6 +24,7 @@ mod proxy;
 mod reload;
 mod replicas;
 mod rules;
+mod tasks;
 pub mod template;
 #[cfg(test)]
 mod tests;

@@ -16,6 +16,7 @@ use super::{
     Runs, Scaling,
 };
 use crate::placeholders::secret_names;
+use crate::schedule::Schedule;
 
 /// How a component is installed and run: its `component.toml`, with the defaults filled in.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,6 +67,8 @@ pub struct Definition {
     pub hooks: Hooks,
     /// Commands that run on an operator's request, by name.
     pub tasks: BTreeMap<String, Vec<String>>,
+    /// When some of the tasks run by themselves, by name.
+    pub schedules: BTreeMap<String, Schedule>,
     /// `None`: restart without limit.
     pub heal: Option<Heal>,
     /// `None`: the agent looks for one on the ports that speak HTTP.
@@ -107,7 +110,8 @@ impl Definition {
     pub fn min_agent(&self) -> AgentVersion {
         let has_headers =
             self.own_probe().into_iter().chain(&self.live).any(|probe| !probe.headers.is_empty());
-        if self.retries_on_old || has_headers || self.application.is_some() || !self.processes.is_empty() {
+        let has_processes = self.application.is_some() || !self.processes.is_empty();
+        if self.retries_on_old || has_headers || has_processes || !self.schedules.is_empty() {
             return AgentVersion::UNRELEASED;
         }
         let is_newer = self.name.is_some()

@@ -78,6 +78,7 @@ fn text(message: &Message) -> &str {
         EventKind::Unhealthy => "It is healthy again, or was stopped or removed.",
         EventKind::ReplicaMissing => "The replicas that are wanted are there.",
         EventKind::MachineBehind => "The machines have caught up, or were pinned or retired.",
+        EventKind::TaskFailed => "It runs again, or is no longer scheduled.",
         EventKind::DiskLow => "There is room again.",
         EventKind::Started | EventKind::Finished | EventKind::Test => "It is over.",
     }

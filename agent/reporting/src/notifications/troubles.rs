@@ -42,6 +42,7 @@ impl Troubles {
                 TroubleKind::Unhealthy => (EventKind::Unhealthy, Severity::Critical, UNHEALTHY_FOR),
                 TroubleKind::ReplicaMissing => (EventKind::ReplicaMissing, Severity::Critical, MISSING_FOR),
                 TroubleKind::Behind => (EventKind::MachineBehind, Severity::Warning, lost_after),
+                TroubleKind::Task => (EventKind::TaskFailed, Severity::Warning, Duration::ZERO),
                 TroubleKind::Disk => (EventKind::DiskLow, Severity::Warning, UNHEALTHY_FOR),
                 _ => continue,
             };

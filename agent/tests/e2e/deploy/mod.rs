@@ -10,5 +10,6 @@ mod project;
 mod recovering;
 mod registries;
 mod replicas;
+mod schedules;
 mod switches;
 mod variables;

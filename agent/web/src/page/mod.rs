@@ -12,6 +12,7 @@ mod overview;
 mod parts;
 pub mod report;
 mod rollout;
+mod schedules;
 #[cfg(test)]
 mod tests;
 mod trends;

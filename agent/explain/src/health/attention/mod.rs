@@ -165,7 +165,7 @@ impl Item {
 
         let operation = Operation::new(Verb::Silence).with("1h");
         let operation = match (&self.component, &self.machines[..]) {
-            (Some(component), [node]) if self.kind.is_urgent() => {
+            (Some(component), [node]) if self.kind.is_urgent() && self.kind != TroubleKind::Task => {
                 operation.of(component).on(&wording.names.argument(node))
             }
             (Some(component), _) => operation.of(component),

@@ -37,6 +37,10 @@ impl Survey<'_> {
             .collect();
         let operation = |verb| self.on_troubled_machines(verb, item, peers.len()).of(component);
         match item.kind {
+            // The machine that reports a run need not be the one that had it.
+            TroubleKind::Task => {
+                return vec![Operation::new(Verb::Logs).of(component).on("all").within(&item.environment)];
+            }
             TroubleKind::Stopped => return vec![operation(Verb::Start)],
             TroubleKind::Behind => return vec![operation(Verb::Start), operation(Verb::Logs)],
             _ => {}

@@ -416,6 +416,7 @@ impl<'a> Survey<'a> {
             TroubleKind::Unhealthy => format!("{component} is unhealthy on {names}"),
             TroubleKind::Stopped => format!("{component} is stopped on {names}"),
             TroubleKind::Behind => format!("{names} {is} behind with {component}"),
+            TroubleKind::Task => format!("a scheduled task of {component} has failed or was missed"),
             TroubleKind::Unsent => format!("{names} cannot send notifications"),
             TroubleKind::Disk => format!("{names} {is} short of disk space"),
             _ => format!("{component} has a warning on {names}"),
