@@ -83,7 +83,7 @@ impl Ledger {
         if self.leases.get(task).is_none()
             && let Some(run) = entry.running.take()
         {
-            entry.record_interruption(run);
+            entry.record_interruption(&run);
         }
 
         let answer = match question {
@@ -144,9 +144,9 @@ impl Entry {
         self.grantors.push(newest.clone());
     }
 
-    fn record_interruption(&mut self, run: Run) {
+    fn record_interruption(&mut self, run: &Run) {
         swappable!(record_interruption());
-        self.past.record(Run { state: RunState::Interrupted, ..run });
+        self.past.record(Run { state: RunState::Interrupted, ..*run });
     }
 
     fn view(&self, clock: UnixSeconds, newest: &Grantors, is_reporter: bool) -> View {

@@ -5,7 +5,7 @@ use groundswell_protocol::trust::names::ComponentName;
 
 use super::Item;
 use super::survey::Survey;
-use crate::health::components::Standing;
+use crate::health::components::{Installation, Standing};
 use crate::health::operation::Verb;
 
 impl Survey<'_> {
@@ -56,7 +56,7 @@ impl Survey<'_> {
         }
 
         // Other machines miss it only if it is ready nowhere. An environment that has its own uses no other's.
-        let (near, far): (Vec<_>, Vec<_>) = self
+        let (near, far): (Vec<&Installation>, Vec<&Installation>) = self
             .installations
             .iter()
             .filter(|installation| installation.component == used)
