@@ -24,12 +24,14 @@ const FILE_MAX: u64 = 512 * 1024;
 const UNWATCHED_MAX: u64 = 8 * FILE_MAX;
 /// Size of the tail that rotation saves.
 const ROTATED_BYTES: u64 = FILE_MAX / 2;
-/// How many files a component keeps. Each start creates one.
+/// How many files a component's service keeps. Each start creates one.
 const FILES_MAX: usize = 8;
+/// How many files its tasks and hooks share, besides those.
+const COMMAND_FILES_MAX: usize = 32;
 /// Files reserved for the first run of a version. A crash loop creates a file per restart, and the first says most
 /// about the cause.
 const FIRST_RUNS_MAX: usize = 3;
-const RESTART_SUFFIX: &str = ".again";
+const RESTART_MARK: &str = "again";
 const SIZE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// How much of the file's end is searched for last lines.
@@ -41,6 +43,21 @@ const TAIL_LINE_CHARACTERS: usize = 200;
 const RELAY_BYTES: usize = 64 * 1024;
 /// Reads that empty the largest pipe that a program can ask for. More would follow a process that still writes.
 const FLUSH_READS_MAX: usize = 16;
+
+/// Whose output a file holds.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Origin {
+    FirstRun,
+    Restart,
+    /// A task or a hook of this name.
+    Command(String),
+}
+
+impl Origin {
+    fn is_command(&self) -> bool {
+        matches!(self, Self::Command(_))
+    }
+}
 
 /// The directory of one component's output files.
 #[derive(Debug)]
@@ -59,7 +76,7 @@ impl OutputDirectory {
 
     /// Creates the file for a new process, and deletes the oldest beyond the limit, unless in use. Needs a tokio
     /// runtime.
-    pub(super) fn create_next(&self, is_restart: bool) -> io::Result<Output> {
+    pub(super) fn create_next(&self, origin: Origin) -> io::Result<Output> {
         // The folder may have been deleted to free space.
         groundswell_storage::access::create_private(&self.path)?;
         let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
@@ -68,15 +85,19 @@ impl OutputDirectory {
         let number = files.last().map_or(1, |last| last.number + 1);
 
         // Only files that are not in use count towards the limit, and may be deleted.
-        files.retain(|file| !in_use.iter().any(|(path, _)| *path == self.path_of(*file)));
-        while files.len() + 1 > FILES_MAX {
-            let Some(index) = next_to_delete(&files) else { break };
-            let old = self.path_of(files.remove(index));
+        files.retain(|file| !in_use.iter().any(|(path, _)| *path == self.path_of(file)));
+        files.retain(|file| file.origin.is_command() == origin.is_command());
+        let limit = if origin.is_command() { COMMAND_FILES_MAX } else { FILES_MAX };
+        while files.len() >= limit {
+            let index =
+                if origin.is_command() { oldest_of_most_frequent(&files) } else { next_to_delete(&files) };
+            let Some(index) = index else { break };
+            let old = self.path_of(&files.remove(index));
             fs::remove_file(&old)?;
             let _ = fs::remove_file(rotated_path(&old));
         }
 
-        let output = Output::create(self.path_of(LogFile { number, is_restart }))?;
+        let output = Output::create(self.path_of(&LogFile { number, origin }))?;
         in_use.push((output.path.clone(), Arc::downgrade(&output.file)));
         Ok(output)
     }
@@ -90,8 +111,12 @@ impl OutputDirectory {
         Ok(output)
     }
 
-    fn path_of(&self, file: LogFile) -> PathBuf {
-        let mark = if file.is_restart { RESTART_SUFFIX } else { "" };
+    fn path_of(&self, file: &LogFile) -> PathBuf {
+        let mark = match &file.origin {
+            Origin::FirstRun => String::new(),
+            Origin::Restart => format!(".{RESTART_MARK}"),
+            Origin::Command(name) => format!(".{name}"),
+        };
         self.path.join(format!("{:06}{mark}.log", file.number))
     }
 
@@ -101,9 +126,15 @@ impl OutputDirectory {
         for entry in fs::read_dir(&self.path)? {
             let name = entry?.file_name();
             let Some(stem) = name.to_str().and_then(|name| name.strip_suffix(".log")) else { continue };
-            let Ok(number) = stem.strip_suffix(RESTART_SUFFIX).unwrap_or(stem).parse() else { continue };
+            let mut parts = stem.splitn(2, '.');
+            let Some(Ok(number)) = parts.next().map(str::parse::<u32>) else { continue };
+            let origin = match parts.next() {
+                None => Origin::FirstRun,
+                Some(RESTART_MARK) => Origin::Restart,
+                Some(command) => Origin::Command(command.to_owned()),
+            };
             if number < u32::MAX {
-                files.push(LogFile { number, is_restart: stem.ends_with(RESTART_SUFFIX) });
+                files.push(LogFile { number, origin });
             }
         }
         files.sort_unstable();
@@ -112,20 +143,27 @@ impl OutputDirectory {
 }
 
 /// The parsed name of an output file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct LogFile {
     number: u32,
-    is_restart: bool,
+    origin: Origin,
+}
+
+/// Returns the index of the oldest file of the command that has most, so that a frequent one displaces only itself.
+fn oldest_of_most_frequent(files: &[LogFile]) -> Option<usize> {
+    let runs = |file: &LogFile| files.iter().filter(|other| other.origin == file.origin).count();
+    let most = files.iter().map(runs).max()?;
+    files.iter().position(|file| runs(file) == most)
 }
 
 /// Returns the index of the oldest file of a restart. If there is none, or first runs have more than their reserved
 /// number, it is the oldest of a first run.
 fn next_to_delete(files: &[LogFile]) -> Option<usize> {
-    let first_runs = files.iter().filter(|file| !file.is_restart).count();
+    let first_runs = files.iter().filter(|file| file.origin == Origin::FirstRun).count();
     if first_runs > FIRST_RUNS_MAX || first_runs == files.len() {
-        files.iter().position(|file| !file.is_restart)
+        files.iter().position(|file| file.origin == Origin::FirstRun)
     } else {
-        files.iter().position(|file| file.is_restart)
+        files.iter().position(|file| file.origin == Origin::Restart)
     }
 }
 
@@ -325,7 +363,7 @@ mod tests {
     async fn a_chatty_process_fills_neither_a_file_nor_the_directory() {
         let state = tempfile::tempdir().expect("temporary directory");
         let directory = OutputDirectory::open(state.path()).expect("directory");
-        let first = directory.create_next(false).expect("file");
+        let first = directory.create_next(Origin::FirstRun).expect("file");
         let mut writer = first.descriptor().expect("descriptor");
         writer.write_all(&vec![b'a'; 700_000]).expect("write");
         writer.write_all(b"\nlast\n").expect("write");
@@ -335,10 +373,26 @@ mod tests {
         assert_eq!(first.last_lines(), ["after"], "the writer goes on at the new end");
 
         let others: Vec<PathBuf> =
-            (0..20).map(|_| directory.create_next(false).expect("file").path.clone()).collect();
+            (0..20).map(|_| directory.create_next(Origin::FirstRun).expect("file").path.clone()).collect();
         assert!(directory.files().expect("files").len() <= FILES_MAX + 1);
         assert!(first.path().exists(), "the file in use stays");
         assert!(others.last().expect("files").exists());
+    }
+
+    #[tokio::test]
+    async fn a_frequent_task_displaces_only_its_own_output() {
+        let state = tempfile::tempdir().expect("temporary directory");
+        let directory = OutputDirectory::open(state.path()).expect("directory");
+        let create = |origin| directory.create_next(origin).expect("file").path.clone();
+        let service = create(Origin::FirstRun);
+        let rare = create(Origin::Command("task-nightly".to_owned()));
+        let frequent: Vec<PathBuf> =
+            (0..99).map(|_| create(Origin::Command("task-poll".to_owned()))).collect();
+        for _ in 0..99 {
+            create(Origin::Restart);
+        }
+        assert!(service.exists() && rare.exists() && frequent[98].exists() && !frequent[0].exists());
+        assert_eq!(directory.files().expect("files").len(), FILES_MAX + COMMAND_FILES_MAX);
     }
 
     #[test]
@@ -363,10 +417,10 @@ mod tests {
         let state = tempfile::tempdir().expect("temporary directory");
         let directory = OutputDirectory::open(state.path()).expect("directory");
         let before: Vec<PathBuf> =
-            (0..10).map(|_| directory.create_next(false).expect("file").path.clone()).collect();
-        let first = directory.create_next(false).expect("file").path.clone();
+            (0..10).map(|_| directory.create_next(Origin::FirstRun).expect("file").path.clone()).collect();
+        let first = directory.create_next(Origin::FirstRun).expect("file").path.clone();
         let restarts: Vec<PathBuf> =
-            (0..50).map(|_| directory.create_next(true).expect("file").path.clone()).collect();
+            (0..50).map(|_| directory.create_next(Origin::Restart).expect("file").path.clone()).collect();
         assert!(first.exists() && before[9].exists() && !before[0].exists());
         assert!(restarts[45..].iter().all(|instance| instance.exists()) && !restarts[44].exists());
         assert_eq!(directory.files().expect("files").len(), FILES_MAX);
