@@ -1,5 +1,6 @@
 //! Scheduled tasks: what a machine reports of them.
 
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::lease::scheduled::{Run, TaskId};
 use groundswell_protocol::time::UnixSeconds;
 use serde::{Deserialize, Serialize};
@@ -14,4 +15,6 @@ pub struct ScheduleReport {
     pub next: Option<UnixSeconds>,
     /// What is wrong, if this machine is the one to say so.
     pub trouble: Option<String>,
+    /// If that is a failed run, the machine that has its output.
+    pub failed_on: Option<NodeId>,
 }

@@ -10,9 +10,10 @@ use groundswell_api::Client;
 use groundswell_api::calls::Caller as _;
 use groundswell_api::calls::permit::{Order, Permit};
 use groundswell_api::calls::request::{Challenge, Obey};
-use groundswell_explain::health::last_lines::{LastLines, SOURCES_MAX, Source, condense};
+use groundswell_explain::health::last_lines::{LastLines, SOURCES_MAX, Source, Writer, condense};
 use groundswell_protocol::bounds::SIGNATURES_MAX;
 use groundswell_protocol::identity::{KeyPair, NodeId};
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::keys::{self, Passphrases};
 use groundswell_release::signed::Signed;
@@ -63,11 +64,16 @@ impl LineReader {
     async fn read_source(&self, source: &Source) -> Option<Vec<String>> {
         let node = source.node;
         let component = source.component.clone();
-        if source.of_failed_version {
-            let request: Obey<Vec<String>> = self.request(node, Order::LastLines { component }).await?;
-            return self.client.ask(node, &request).await.ok();
-        }
+        let order = match &source.writer {
+            Writer::Any => return self.read_logs(node, component).await,
+            Writer::FailedVersion => Order::LastLines { component },
+            Writer::FailedTask(name) => Order::TaskLines { component, name: name.clone() },
+        };
+        let request: Obey<Vec<String>> = self.request(node, order).await?;
+        self.client.ask(node, &request).await.ok()
+    }
 
+    async fn read_logs(&self, node: NodeId, component: ComponentName) -> Option<Vec<String>> {
         let order = Order::Logs { component, lines: LINES_READ, follow: false };
         let request: LogOrder = self.request(node, order).await?;
         let mut answers = self.client.subscribe(node, &request).await.ok()?;

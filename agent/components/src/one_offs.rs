@@ -1,5 +1,6 @@
 //! Runs a release's migration and its tasks, beside the component's other jobs.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -22,6 +23,8 @@ use crate::version::Version;
 
 /// How long a reader gets to take the output that is left when the command has ended.
 const OUTPUT_WAIT: Duration = Duration::from_secs(10);
+/// The history gets one failure of a scheduled task in this time.
+const FAILURE_NOTE_INTERVAL: Duration = Duration::from_secs(3_600);
 
 type Answer = oneshot::Sender<Result<(), OneOffError>>;
 
@@ -29,8 +32,8 @@ type Answer = oneshot::Sender<Result<(), OneOffError>>;
 struct Command {
     /// What messages call it, such as "the task reindex". No two with one name run together.
     name: String,
-    /// Its name for the runner.
-    role: &'static str,
+    /// Its key in `[tasks]`, or `None` for a migration.
+    task: Option<String>,
     version: Version,
     program: Program,
     timeout: Duration,
@@ -55,7 +58,11 @@ impl Command {
         let mut serving = JoinSet::new();
         serving.spawn(watch.serve(user, self.deadline, self.output));
 
-        let mut running = pin!(runner.run_until(self.role, self.program, self.timeout, stop.clone()));
+        let role = match &self.task {
+            Some(task) => format!("task-{task}"),
+            None => Hook::Migrate.name().to_owned(),
+        };
+        let mut running = pin!(runner.run_until(&role, self.program, self.timeout, stop.clone()));
         let outcome = tokio::select! {
             outcome = &mut running => outcome,
             () = self.unwanted.cancelled() => {
@@ -76,6 +83,7 @@ impl Command {
 /// A command that has ended, and has yet to be reported.
 pub(crate) struct Ended {
     name: String,
+    task: Option<String>,
     /// A schedule has started it.
     is_routine: bool,
     outcome: Result<Duration, WorkError>,
@@ -86,6 +94,8 @@ pub(crate) struct Ended {
 #[derive(Default)]
 pub(crate) struct OneOffs {
     names: Vec<String>,
+    /// When the history last got a failure of each.
+    failures_noted: BTreeMap<String, Instant>,
     running: JoinSet<Ended>,
     stop: CancellationToken,
 }
@@ -104,13 +114,17 @@ impl OneOffs {
         };
 
         let name = command.name.clone();
+        let task = command.task.clone();
+        // It may outlast several releases.
+        let hold = component.installed().slots().hold(command.version.tree);
         let runner = component.processes().supervisor().runner(command.version.runner);
         let stop = self.stop.child_token();
         component.installed().outbox().show_activity(format!("{name} runs"));
         self.names.push(name.clone());
         self.running.spawn(async move {
             let outcome = command.run(runner.as_ref(), watch, stop).await;
-            Ended { name, is_routine, outcome, answer }
+            drop(hold);
+            Ended { name, task, is_routine, outcome, answer }
         });
     }
 
@@ -158,7 +172,7 @@ impl OneOffs {
     pub(crate) async fn report(
         &mut self,
         installed: &mut Installation,
-        Ended { name, is_routine, outcome, answer }: Ended,
+        Ended { name, task, is_routine, outcome, answer }: Ended,
     ) {
         self.names.retain(|running| *running != name);
         match &outcome {
@@ -168,8 +182,13 @@ impl OneOffs {
                 installed.note(ServiceStep::Hook, format!("{name} took {:.1} s", took.as_secs_f64())).await;
             }
             Err(error) => {
-                installed.outbox().show(|status| &mut status.last_lines, error.last_lines().to_vec());
-                installed.note(ServiceStep::Failure, error.to_string()).await;
+                show_last_lines(installed, task, error.last_lines().to_vec());
+                let was_just_noted =
+                    self.failures_noted.get(&name).is_some_and(|time| time.elapsed() < FAILURE_NOTE_INTERVAL);
+                if !is_routine || !was_just_noted {
+                    self.failures_noted.insert(name, Instant::now());
+                    installed.note(ServiceStep::Failure, error.to_string()).await;
+                }
             }
         }
         installed.publish();
@@ -186,6 +205,17 @@ impl OneOffs {
         self.stop.cancel();
         while self.running.join_next().await.is_some() {}
     }
+}
+
+/// Keeps a task's lines apart, so that they are not taken for those of a failed version.
+fn show_last_lines(installed: &Installation, task: Option<String>, lines: Vec<String>) {
+    installed.outbox().update(|status| {
+        if let Some(task) = task {
+            status.task_lines.insert(task, lines);
+        } else {
+            status.last_lines = lines;
+        }
+    });
 }
 
 async fn migration_command(
@@ -211,7 +241,7 @@ async fn migration_command(
     };
     Ok(Command {
         name: format!("`migrate` of {}", version.name),
-        role: Hook::Migrate.name(),
+        task: None,
         program,
         timeout: version.definition.hooks.migrate_timeout,
         version,
@@ -264,7 +294,7 @@ async fn task_command(
     };
     Ok(Command {
         name: format!("the task {name}"),
-        role: "task",
+        task: Some(name.to_owned()),
         program: version.program(command),
         timeout: TASK_TIMEOUT,
         version,

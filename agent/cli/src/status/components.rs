@@ -5,7 +5,7 @@ use std::fmt::Write;
 use groundswell_api::components::{ComponentState, ComponentView, InstanceState};
 use groundswell_api::messages::{AgentStatus, WrittenView};
 use groundswell_explain::describe_error;
-use groundswell_explain::health::last_lines::{LastLines, Source};
+use groundswell_explain::health::last_lines::{LastLines, Source, Writer};
 use groundswell_explain::model::FleetModel;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::node::record::SlotRecord;
@@ -45,7 +45,7 @@ pub(super) fn render(
 
 /// Whether its note would repeat a trouble: that the program has ended, and its last line.
 fn is_told_above(view: &ComponentView, status: &Status, last_lines: &LastLines) -> bool {
-    let source = Source { component: view.component.clone(), node: status.node, of_failed_version: false };
+    let source = Source { component: view.component.clone(), node: status.node, writer: Writer::Any };
     view.state == ComponentState::Waiting
         && view.instances.iter().any(|instance| instance.state == InstanceState::Waiting)
         && last_lines.contains_key(&source)

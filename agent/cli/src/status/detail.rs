@@ -165,7 +165,7 @@ fn sheet_with_items(
     verbosity: Verbosity,
     context: &Context,
 ) -> Sheet {
-    let last_lines = fetch_last_lines(items.iter().copied(), &fleet.agent.node, context);
+    let last_lines = fetch_last_lines(items.iter().copied(), fleet.agent, context);
     let mut sheet = Sheet::for_stdout(verbosity, context.screen);
     add_items(&mut sheet, items.iter().copied(), fleet, &last_lines);
     sheet

@@ -1,12 +1,12 @@
 //! The top of `swell status`: what needs attention, and a row for each component and environment.
 
+use groundswell_api::messages::AgentStatus;
 use groundswell_explain::Severity;
 use groundswell_explain::health::attention::{FactKind, Item, verdict};
 use groundswell_explain::health::components::{Row, coverage};
 use groundswell_explain::health::last_lines::{LastLines, Source};
 use groundswell_explain::health::silences;
 use groundswell_explain::model::FleetModel;
-use groundswell_protocol::node::status::Status;
 use groundswell_terminal::screen::{Screen, literal, table};
 
 use super::layout::Verbosity;
@@ -24,7 +24,7 @@ const LOG_LINES_SHOWN: usize = 4;
 
 pub(super) fn fetch_last_lines<'a>(
     items: impl Iterator<Item = &'a Item>,
-    status: &Status,
+    agent: &AgentStatus,
     context: &Context,
 ) -> LastLines {
     // JSON is polled, and passed on to those who may not read logs.
@@ -32,8 +32,9 @@ pub(super) fn fetch_last_lines<'a>(
         return LastLines::new();
     }
     let Ok(daemon) = context.daemon() else { return LastLines::new() };
-    let sources: Vec<Source> = items.filter_map(|item| Source::of(item, status.node)).collect();
+    let sources: Vec<Source> = items.filter_map(|item| Source::of(item, agent)).collect();
 
+    let status = &agent.node;
     let mut keys = Vec::new();
     let needs_keys = sources.iter().any(|source| source.node != status.node);
     if needs_keys && context.check_fleet(status).is_ok() {
@@ -122,7 +123,7 @@ fn add_explanation(
         let is_needed = matches!(fact.kind, FactKind::Why | FactKind::Silenced);
         add(if is_needed { rank } else { background }, fact.kind.label(), &fact.text);
     }
-    if let Some(source) = Source::of(item, fleet.agent.node.node)
+    if let Some(source) = Source::of(item, fleet.agent)
         && let Some(lines) = last_lines.get(&source)
     {
         let machine = fleet.wording.machine(&source.node);

@@ -107,7 +107,7 @@ pub fn run(args: &StatusArgs, context: &Context) -> Result<CommandOutput, CliErr
         return detail::of_component_or_machine(name, &fleet, verbosity, context);
     }
 
-    let last_lines = health::fetch_last_lines(fleet.attention.iter(), &agent.node, context);
+    let last_lines = health::fetch_last_lines(fleet.attention.iter(), fleet.agent, context);
     let mut sheet = Sheet::for_stdout(verbosity, screen);
     render(&mut sheet, &fleet, &last_lines);
     if let Some(why) = differing_directory(&agent.node, context) {

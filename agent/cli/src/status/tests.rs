@@ -138,7 +138,7 @@ fn a_hundred_machines_with_nine_troubles_fit_one_screen() {
     }
     let wording = Wording::sample();
     let fleet = FleetModel::new(&agent, &[], &wording);
-    let source = Source::of(&fleet.attention[0], agent.node.node).unwrap();
+    let source = Source::of(&fleet.attention[0], &agent).unwrap();
     let last_lines = LastLines::from([(source, vec!["/long".repeat(30) + " redis-server: not found"])]);
     let draw = |verbosity, columns| {
         let mut sheet = Sheet::new(verbosity, Screen::new(true), columns);

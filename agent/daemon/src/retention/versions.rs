@@ -1,4 +1,4 @@
-//! Removes the slots that neither the core, a rollout nor the component's rule keeps, and says why.
+//! Removes the slots that neither the core, a rollout, a task nor the component's rule keeps, and says why.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -55,7 +55,7 @@ impl GarbageCollector {
             Err(error) => return Err(format!("its component.json cannot be read, so all stay: {error}")),
         };
 
-        let mut keep: Vec<Digest> = record.still_needed().collect();
+        let mut keep: Vec<Digest> = record.still_needed().chain(slots.held_trees()).collect();
         let mut versions = by_rule(&self.data, &slots, record, &plan.installed[component], &self.request);
         // Without a plan for the component, one of its manifests is unknown, and all versions stay.
         let planned = plan.slots.get(component);
@@ -70,7 +70,7 @@ impl GarbageCollector {
             }
         }
 
-        // A version that stays although the rule lets it go is reported as needed by a rollout.
+        // A version that stays although the rule lets it go is reported as needed by a rollout or a task.
         for version in versions.iter_mut().filter(|version| !version.reason.stays()) {
             version.removed =
                 if self.request.dry_run { !keep.contains(&version.tree) } else { !slots.has(&version.tree) };

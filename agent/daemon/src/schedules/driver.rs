@@ -10,7 +10,7 @@ use groundswell_explain::schedules::TaskWords;
 use groundswell_history::audit::{Entry, Kind};
 use groundswell_protocol::lease::duty::JobEnd;
 use groundswell_protocol::lease::scheduled::{
-    Effect, Grantors, Input, Readiness, Scheduler, Situation, TaskId, Trouble,
+    Effect, Grantors, Input, Readiness, RunState, Scheduler, Situation, TaskId, Trouble,
 };
 use groundswell_protocol::time::{Time, UnixSeconds};
 use groundswell_release::disk::{read_json, write_json};
@@ -287,12 +287,17 @@ impl Driver {
     }
 
     fn show(&self, scheduler: &Scheduler) {
+        let failed_on = match scheduler.trouble() {
+            Some(Trouble::Ended(run)) if matches!(run.state, RunState::Failed(_)) => Some(run.holder.node),
+            _ => None,
+        };
         self.report.send_replace(Some(ScheduleReport {
             task: self.task.clone(),
             schedule: self.schedule.times.to_string(),
             last: scheduler.last_run().cloned(),
             next: scheduler.next_run(),
             trouble: scheduler.trouble().map(|trouble| self.words().trouble(trouble)),
+            failed_on,
         }));
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::TroubleKind;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
@@ -20,26 +21,53 @@ const END_LETTERS: usize = 100;
 pub struct Source {
     pub component: ComponentName,
     pub node: NodeId,
-    /// It is that of the version that failed last, and not of the one that runs.
-    pub of_failed_version: bool,
+    pub writer: Writer,
+}
+
+/// Which of a component's programs has written the lines.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Writer {
+    Any,
+    FailedVersion,
+    FailedTask(String),
 }
 
 /// The lines of those sources that have answered with any, the latest last.
 pub type LastLines = BTreeMap<Source, Vec<String>>;
 
 impl Source {
-    /// Returns `None` for a trouble that no program's output explains. The reader's agent is on `nearest`.
-    pub fn of(item: &Item, nearest: NodeId) -> Option<Self> {
+    /// Returns `None` for a trouble that no program's output explains.
+    pub fn of(item: &Item, agent: &AgentStatus) -> Option<Self> {
+        if item.kind == TroubleKind::Task {
+            return Self::of_failed_run(item, agent);
+        }
         let is_of_service =
             matches!(item.kind, TroubleKind::Unhealthy | TroubleKind::Warning | TroubleKind::Behind);
         if !is_of_service || !item.remedies.iter().any(|remedy| remedy.verb == Verb::Logs) {
             return None;
         }
+        let nearest = agent.node.node;
         let node = if item.machines.contains(&nearest) { nearest } else { *item.machines.first()? };
         Some(Self {
             component: item.component.clone()?,
             node,
-            of_failed_version: item.kind == TroubleKind::Behind,
+            writer: if item.kind == TroubleKind::Behind { Writer::FailedVersion } else { Writer::Any },
+        })
+    }
+
+    /// The machine that reports a run need not be the one that had it.
+    fn of_failed_run(item: &Item, agent: &AgentStatus) -> Option<Self> {
+        let component = item.component.clone()?;
+        let reporter = item.machines.first()?;
+        let machine = agent.health.reports.iter().find(|machine| machine.node == *reporter)?;
+        let failed = machine
+            .schedules
+            .iter()
+            .find(|report| report.task.component == component && report.failed_on.is_some())?;
+        Some(Self {
+            component,
+            node: failed.failed_on?,
+            writer: Writer::FailedTask(failed.task.name.clone()),
         })
     }
 }

@@ -29,7 +29,7 @@ use groundswell_release::definition::MAIN_PROCESS;
 
 use crate::health::attention::{self, Item};
 use crate::health::components::{self, Installation, Row, Standing};
-use crate::health::last_lines::Source;
+use crate::health::last_lines::{Source, Writer};
 use crate::health::member;
 use crate::past::release_names;
 use crate::{Wording, behind};
@@ -75,7 +75,7 @@ impl ComponentDetail<'_> {
         let mut sources = Vec::new();
         for installation in running {
             let component = installation.component.clone();
-            sources.push(Source { component, node: installation.node(), of_failed_version: false });
+            sources.push(Source { component, node: installation.node(), writer: Writer::Any });
         }
         sources
     }

@@ -51,6 +51,7 @@ fn a_missed_run_is_made_up_once_and_its_failure_needs_attention_until_an_operato
     }
     std::fs::remove_file(fleet.path("log.hold")).unwrap();
     fleet.until_prints("status", "a scheduled task of jobs");
+    fleet.until_prints("status", "| no mail server");
     assert_eq!(fleet.read("log"), format!("{due}\n"));
     let logs = fleet
         .machines()
@@ -61,6 +62,54 @@ fn a_missed_run_is_made_up_once_and_its_failure_needs_attention_until_an_operato
     fleet.write("log.mended", "");
     fleet.says("component task jobs mail", 0, &["no mail server"]);
     fleet.until_output("status", |status| !status.contains("a scheduled task of jobs"));
+}
+
+#[test]
+fn a_run_that_hangs_is_ended_at_its_timeout_and_a_receiver_hears_of_it_without_its_output() {
+    let fleet = begin(1);
+    fleet.machine(0).append(&format!(
+        "[[receiver]]\nrun = ['sh', '-c', 'printenv SWELL_MESSAGE_TEXT >> {}']\nevents = 'task_failed'",
+        fleet.path("said").display()
+    ));
+    fleet.ok("reload");
+    fleet.write(
+        "jobs/component.toml",
+        "name = 'jobs'\nrun = ['sleep', '600']\n[tasks.mail]\nschedule = '0 0 29 2 *'\ntimeout = '3s'\n\
+         run = ['sh', '-c', 'echo dialling; sleep 600']",
+    );
+    fleet.exits("deploy jobs --yes --plan quick.toml", 0);
+    fleet.until_prints("status jobs", "none yet");
+
+    assert!(!fleet.run("component task jobs mail").status.success());
+    until("the message", || fleet.read("said").contains("did not end within 3s"));
+    assert!(!fleet.read("said").contains("dialling"));
+    fleet.until_prints("status", "| dialling");
+}
+
+#[test]
+fn a_run_keeps_its_files_through_further_releases_and_a_clean_up() {
+    let fleet = begin(1);
+    let definition = format!(
+        "name = 'jobs'\nrun = ['sleep', '600']\nenvironment.LOG = '{}'\n\
+         tasks.report = ['sh', '-c', 'cat edition >> $LOG; while test -e $LOG.hold; do sleep 0.1; done; cat edition >> $LOG']",
+        fleet.path("log").display()
+    );
+    fleet.write("jobs/component.toml", &definition);
+    fleet.write("log.hold", "");
+    let release = |edition: &str| {
+        fleet.write("jobs/edition", edition);
+        fleet.exits("deploy jobs --yes --plan quick.toml", 0);
+    };
+    release("1");
+    let mut task = fleet.command("component task jobs report").spawn().unwrap();
+    until("the run", || fleet.read("log") == "1");
+
+    release("2");
+    release("3");
+    fleet.says("component clean jobs --versions 0", 0, &["needs it"]);
+    std::fs::remove_file(fleet.path("log.hold")).unwrap();
+    assert!(task.wait().unwrap().success());
+    assert_eq!(fleet.read("log"), "11");
 }
 
 #[test]

@@ -76,7 +76,7 @@ pub(super) fn items<'a>(
 }
 
 fn card(view: &View<'_>, item: &Item, last_lines: &LastLines) -> Markup {
-    let source = Source::of(item, view.snapshot.agent.node.node);
+    let source = Source::of(item, &view.snapshot.agent);
     let output = source.and_then(|source| last_lines.get_key_value(&source));
     let mut linked = Vec::from_iter(item.machines.iter().take(MACHINES_LINKED));
     linked.sort_by_cached_key(|node| view.wording.machine(node));

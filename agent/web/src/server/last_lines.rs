@@ -18,13 +18,13 @@ pub(super) fn sources(address: &Address, snapshot: &Snapshot) -> Vec<Source> {
     let wording = Wording::of(&agent.node);
     let fleet = FleetModel::new(agent, &snapshot.records, &wording);
     if shows_troubles {
-        return fleet.attention.iter().filter_map(|item| Source::of(item, agent.node.node)).collect();
+        return fleet.attention.iter().filter_map(|item| Source::of(item, agent)).collect();
     }
 
     let Some(name) = address.component() else { return Vec::new() };
     let Some(component) = fleet.component(name.as_str()) else { return Vec::new() };
     let mut sources = component.sources();
-    sources.extend(component.attention.iter().filter_map(|item| Source::of(item, agent.node.node)));
+    sources.extend(component.attention.iter().filter_map(|item| Source::of(item, agent)));
     sources.sort();
     sources.dedup();
     sources
