@@ -57,7 +57,7 @@ pub enum Reason {
     Active,
     /// The version to go back to.
     Fallback,
-    /// A rollout needs it, or builds from its files.
+    /// A rollout needs it or builds from its files, or a task still runs from them.
     Rollout,
     /// The component's `keep` rule covers it.
     WithinRule,

@@ -240,7 +240,7 @@ impl Installation {
 
     /// Returns the versions that may still run, or be gone back to.
     pub(crate) fn trees_in_use(&self) -> Vec<Digest> {
-        self.linked_trees().into_iter().chain(self.current()).collect()
+        self.linked_trees().into_iter().chain(self.current()).chain(self.slots().held_trees()).collect()
     }
 }
 

@@ -99,6 +99,8 @@ pub struct ComponentStatus {
     pub demand: Option<watch::Receiver<Demand>>,
     /// What the version that failed last had printed.
     pub last_lines: Vec<String>,
+    /// What each task had printed when it last failed here.
+    pub task_lines: BTreeMap<String, Vec<String>>,
     /// Its current version is a removal.
     pub(crate) is_removed: bool,
     /// The components whose files it reads.

@@ -83,6 +83,8 @@ pub enum Order {
     SearchLogs { component: ComponentName, request: LogRequest },
     /// Removes old versions, and is answered with a [`crate::versions::CleanReport`].
     Clean { request: CleanRequest },
+    /// Answered with what a task had printed when it last failed.
+    TaskLines { component: ComponentName, name: String },
 }
 
 /// The challenges that this node has given out, the newest first.

@@ -119,7 +119,7 @@ fn row(cleaned: &CleanedVersion, dry_run: bool) -> [String; 6] {
     let why = match cleaned.reason {
         Reason::Active => "the active one",
         Reason::Fallback => "the one to go back to",
-        Reason::Rollout => "a rollout needs it",
+        Reason::Rollout => "a task or a rollout needs it",
         Reason::WithinRule => "within the limits",
         Reason::TooMany => "over the limit on versions",
         Reason::TooOld => "over the limit on age",

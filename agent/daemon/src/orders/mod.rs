@@ -149,6 +149,7 @@ impl Orders {
             Order::Logs { .. }
             | Order::SearchLogs { .. }
             | Order::RedactedLogs { .. }
+            | Order::TaskLines { .. }
             | Order::LastLines { .. } => {
                 if self.is_log_reader(signers).await? {
                     return Ok(());
@@ -217,6 +218,11 @@ impl Orders {
             Order::LastLines { component } => {
                 let status = self.statuses.get(&component).ok_or_else(|| not_configured(&component))?;
                 let lines = status.borrow().last_lines.clone();
+                message::answer(lines, &[])
+            }
+            Order::TaskLines { component, name } => {
+                let status = self.statuses.get(&component).ok_or_else(|| not_configured(&component))?;
+                let lines = status.borrow().task_lines.get(&name).cloned().unwrap_or_default();
                 message::answer(lines, &[])
             }
             Order::Act { component, action } => self.act(component, action, recipient).await,

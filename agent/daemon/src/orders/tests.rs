@@ -45,6 +45,7 @@ async fn an_order_that_its_signer_may_not_give_has_no_effect() {
     let orders = start(&members, mailbox);
     for (order, key) in [
         (Order::Vacate { component: web() }, &members.keys.release),
+        (Order::TaskLines { component: web(), name: "mail".to_owned() }, &members.keys.release),
         (Order::LastLines { component: web() }, &members.keys.release),
         (Order::Act { component: web(), action: Action::Restore { snapshot: 1 } }, &members.keys.operator),
     ] {

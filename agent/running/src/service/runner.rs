@@ -204,10 +204,10 @@ pub trait Runner: Debug + Send + Sync {
         self.run_until(name, program, timeout, CancellationToken::new())
     }
 
-    /// Like [`Self::run_once`], but `stop` ends it early, which counts as a failure.
+    /// Like [`Self::run_once`], but `stop` ends it early, which counts as a failure. `name` goes into a file's name.
     fn run_until(
         &self,
-        name: &'static str,
+        name: &str,
         program: Program,
         timeout: Duration,
         stop: CancellationToken,

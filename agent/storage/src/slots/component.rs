@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
 
 use groundswell_delta::{ChunkRef, EntryKind, TREE_ENCODING_BYTES_MAX, Tree, verify};
@@ -50,6 +50,8 @@ pub(super) struct SlotsState {
     pub(super) in_use: Option<Digest>,
     /// The active slot, if repaired files are waiting for its next activation.
     pub(super) prepared: Option<Digest>,
+    /// The slots from which commands run.
+    pub(super) held: Vec<Weak<Digest>>,
 }
 
 impl Component {
@@ -151,7 +153,23 @@ impl Component {
         self.set_link(SlotLink::Anchor, tree)
     }
 
-    /// Removes unused slots and returns the bytes freed. Spares those that are linked, in `keep`, staged after
+    /// Keeps a slot from being removed, for as long as the returned value lives.
+    #[must_use]
+    pub fn hold(&self, tree: Digest) -> Arc<Digest> {
+        let hold = Arc::new(tree);
+        let mut state = self.lock();
+        state.held.retain(|earlier| earlier.strong_count() > 0);
+        state.held.push(Arc::downgrade(&hold));
+        hold
+    }
+
+    /// The trees that [`Self::hold`] keeps at present.
+    #[must_use]
+    pub fn held_trees(&self) -> Vec<Digest> {
+        self.lock().held_trees()
+    }
+
+    /// Removes unused slots and returns the bytes freed. Spares those that are linked, held, in `keep`, staged after
     /// `listed_at` (when `keep` was computed), or the base of a running delta. After a failure, the next open removes
     /// the remains.
     pub fn remove_unused(&self, keep: &[Digest], listed_at: Instant) -> Result<u64, SlotError> {
@@ -182,6 +200,7 @@ impl Component {
 
     fn unused_slots(&self, state: &SlotsState, keep: &[Digest], listed_at: Instant) -> Vec<Arc<Inventory>> {
         let mut kept: BTreeSet<String> = keep.iter().chain(&state.in_use).map(short_name).collect();
+        kept.extend(state.held_trees().iter().map(short_name));
         kept.extend(SlotLink::ALL.into_iter().filter_map(|link| self.0.layout.read_link(link)));
         let complete = state.complete.iter();
         let unused = complete.filter(|(short, slot)| !kept.contains(*short) && slot.since <= listed_at);
@@ -317,6 +336,10 @@ impl Component {
 }
 
 impl SlotsState {
+    fn held_trees(&self) -> Vec<Digest> {
+        self.held.iter().filter_map(Weak::upgrade).map(|tree| *tree).collect()
+    }
+
     fn get(&self, tree: &Digest) -> Option<&Arc<Inventory>> {
         self.complete.get(&short_name(tree)).filter(|inventory| inventory.tree == *tree)
     }

@@ -5,7 +5,7 @@ use crate::service::error::ServiceError;
 use crate::service::group::{kill_members, start_keeper};
 use crate::service::handle::{FIRST_SOCKET, ProcessHandle};
 use crate::service::keeper::{KeeperReport, KillReason};
-use crate::service::output::{Output, OutputDirectory};
+use crate::service::output::{Origin, Output, OutputDirectory};
 use crate::service::record::Records;
 use crate::service::runner::{Program, Socket};
 use crate::service::sandbox::keeper_command;
@@ -73,11 +73,11 @@ impl Launcher {
         &self,
         program: &Program,
         sockets: &[Arc<Socket>],
-        is_restart: bool,
+        origin: Origin,
     ) -> Result<Process, ServiceError> {
         let state_error = |source| ServiceError::StateDirectory { path: self.directory.clone(), source };
         std::fs::create_dir_all(self.records.directory()).map_err(state_error)?;
-        let output = self.outputs.create_next(is_restart).map_err(state_error)?;
+        let output = self.outputs.create_next(origin).map_err(state_error)?;
 
         let mut command = keeper_command(&self.shim, program, &self.directory)?;
         command.env(RECORDS_VARIABLE, self.records.directory());

@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use super::child::{Launcher, Process, ProcessExit};
 use super::record::InstanceRecord;
 use crate::service::backoff::Backoff;
+use crate::service::output::Origin;
 use crate::service::runner::{Instance, InstanceCommand, InstanceState, InstanceStatus, Program, Socket};
 
 /// The instance was stopped, or its handle was dropped, so its task ends.
@@ -60,7 +61,7 @@ impl InstanceTask {
                 }
             });
             self.pause(if gives_up { Duration::MAX } else { pause }).await?;
-            exit = match self.launcher.start(&self.program, &self.sockets, true) {
+            exit = match self.launcher.start(&self.program, &self.sockets, Origin::Restart) {
                 Ok(process) => {
                     self.record(&process);
                     self.status.send_modify(|status| status.state = InstanceState::Starting);

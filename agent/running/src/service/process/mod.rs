@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use self::child::{Launcher, Process, ProcessExit};
 use self::record::InstanceRecord;
 use super::handle::ProcessHandle;
-use super::output::{Output, OutputDirectory};
+use super::output::{Origin, Output, OutputDirectory};
 use super::port_owner::find_owner;
 use super::readiness::remove_leftovers;
 use super::record::Records;
@@ -156,7 +156,7 @@ impl Runner for ProcessRunner {
         sockets: Vec<Arc<Socket>>,
     ) -> BoxFuture<'_, Result<Instance, ServiceError>> {
         Box::pin(async move {
-            let process = self.launcher.start(&program, &sockets, false)?;
+            let process = self.launcher.start(&program, &sockets, Origin::FirstRun)?;
             let InstanceRecord { keeper, started_ticks, .. } = process.record();
             let id = format!("{keeper}-{started_ticks}");
             Ok(instance::spawn(
@@ -201,16 +201,17 @@ impl Runner for ProcessRunner {
 
     fn run_until(
         &self,
-        _name: &'static str,
+        name: &str,
         program: Program,
         timeout: Duration,
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<(), CommandFailure>> {
         let program = super::image::on_machine(program);
+        let origin = Origin::Command(name.to_owned());
         Box::pin(async move {
             let process = self
                 .launcher
-                .start(&program, &[], false)
+                .start(&program, &[], origin)
                 .map_err(|error| CommandFailure::without_code(error.to_string()))?;
             let cut_short = tokio::select! {
                 biased;

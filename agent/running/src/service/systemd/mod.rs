@@ -215,12 +215,13 @@ impl Runner for SystemdRunner {
 
     fn run_until(
         &self,
-        name: &'static str,
+        name: &str,
         program: Program,
         timeout: Duration,
         stop: CancellationToken,
     ) -> BoxFuture<'_, Result<(), CommandFailure>> {
         let program = super::image::on_machine(program);
-        Box::pin(async move { hook::run(&self.units, name, &program, timeout, &stop).await })
+        let name = name.to_owned();
+        Box::pin(async move { hook::run(&self.units, &name, &program, timeout, &stop).await })
     }
 }
