@@ -71,7 +71,7 @@ pub(crate) fn processes_of(
     for component in components.into_iter().filter(|component| component.as_str().starts_with(&prefix)) {
         let mut rollouts = audiences::present(agent.node, component, audience);
         if rollouts.is_empty() {
-            // A first release that was stopped runs on where it has passed its trial.
+            // A first release that was stopped stays installed, and keeps its room, until it is removed.
             rollouts = audiences::newest_for_members(agent.node, component, audience, |_| true);
         }
         releases.extend(releases_of(rollouts, agent)?);

@@ -46,7 +46,7 @@ pub enum Job {
     Activate { release: Release },
     /// Goes back to this release. `None` undoes the first release.
     Revert(Option<Release>),
-    /// Stops the component, since this machine no longer has a replica of it.
+    /// Stops the component, since this machine no longer has a replica of it, or its application went back without it.
     EndReplica,
     /// Removes old versions, since the fleet has completed the rollout of `tree`.
     Confirm {

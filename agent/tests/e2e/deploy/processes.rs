@@ -71,6 +71,25 @@ fn a_worker_that_fails_takes_the_application_back() {
 }
 
 #[test]
+fn a_new_process_ends_when_the_application_goes_back() {
+    let fleet = begin(1);
+    let all = || ["shop", "shop-mail"].map(|component| runs(&fleet, 0, component));
+    write_shop(&fleet, RUN);
+    let mut said = fleet.exits(&format!("{DEPLOY} --release-version 1"), 0);
+
+    write_shop(&fleet, &format!("{RUN}\nprocesses.mail.{RUN}\nprocesses.sms.run = ['false']"));
+    said += &fleet.exits(&format!("{DEPLOY} --release-version 2"), 1);
+    until("the new process to end", || all() == ["1", "ended"]);
+
+    write_shop(&fleet, &format!("{RUN}\nprocesses.mail.{RUN}"));
+    said += &fleet.exits(&format!("{DEPLOY} --release-version 3"), 0);
+    said += &fleet.exits("env set shop COLOUR=red", 0);
+    assert_eq!(all(), ["3", "3"]);
+    assert_eq!(fleet.read("log").matches("start shop-mail 3").count(), 2);
+    assert!(["epoch", "census", "juror", "‰"].iter().all(|word| !said.contains(word)), "{said}");
+}
+
+#[test]
 fn a_lone_worker_goes_to_its_label_and_ends_with_its_application() {
     let fleet = begin(2);
     fleet.exits(&format!("fleet enrol {} --labels role=jobs", fleet.machine(1).node()), 0);
