@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use futures::future::join_all;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_running::service::ServiceError;
+use groundswell_settings::variables::application_of;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
@@ -104,30 +106,72 @@ pub(super) fn keepers(settings: &Installation) -> Vec<Reader> {
     readers
 }
 
-/// Gives each reader in turn what `handover_for` returns for it. Going forward, it ends at the first reader that fails.
-/// Going back, it reaches them all.
+/// Gives each reader what `handover_for` returns for it. Going forward, it ends with the first turn that fails. Going
+/// back, it reaches them all.
 pub(super) async fn hand_over(
     settings: &Installation,
     shutdown: &CancellationToken,
     handover_for: &(dyn Fn(&Reader) -> Option<Handover> + Sync),
 ) -> Result<(), WorkError> {
-    let mut outcome = Ok(());
+    let mut due = Vec::new();
+    let mut is_revert = false;
     for reader in all(settings) {
         if reader.is_stopped() {
             continue;
         }
         let Some(handover) = handover_for(&reader) else { continue };
-        let is_revert = matches!(handover.step, HandoverStep::Take { purpose: Purpose::Revert, .. });
+        is_revert |= matches!(handover.step, HandoverStep::Take { purpose: Purpose::Revert, .. });
+        due.push((reader, handover));
+    }
 
-        let Some(Some(answer)) = shutdown.run_until_cancelled(reader.ask(handover)).await else {
-            return Err(ServiceError::Closed.into());
-        };
-        if let Err(why) = answer {
-            outcome = Err(WorkError::Failed(format!("{} did not take it: {why}", reader.name)));
-            if !is_revert {
-                break;
+    let mut outcome = Ok(());
+    for turn in into_turns(due, &settings.config().name, is_revert) {
+        let mut questions = Vec::new();
+        for (reader, handover) in &turn {
+            questions.push(reader.ask(handover.clone()));
+        }
+        let answers = shutdown.run_until_cancelled(join_all(questions)).await.ok_or(ServiceError::Closed)?;
+        for ((reader, _), answer) in turn.iter().zip(answers) {
+            if let Err(why) = answer.ok_or(ServiceError::Closed)? {
+                outcome = Err(WorkError::Failed(format!("{} did not take it: {why}", reader.name)));
             }
+        }
+        if outcome.is_err() && !is_revert {
+            break;
         }
     }
     outcome
+}
+
+/// Groups the readers that are asked at the same time. Those of usual settings go one by one.
+///
+/// An application's workers finish their jobs side by side. Its main process takes new variables last: their trial
+/// begins once all have them, and clients would meet them unjudged for a worker's whole `grace`.
+fn into_turns<T>(due: Vec<(Reader, T)>, settings: &ComponentName, is_revert: bool) -> Vec<Vec<(Reader, T)>> {
+    let Some(application) = application_of(settings) else {
+        return due.into_iter().map(|entry| vec![entry]).collect();
+    };
+    if is_revert {
+        return vec![due];
+    }
+    let (main, others) = due.into_iter().partition(|(reader, _)| reader.name.as_str() == application);
+    vec![others, main]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_main_process_takes_variables_last_and_goes_back_at_once() {
+        let name = |text: &str| ComponentName::new(text).unwrap();
+        let sizes = |settings, is_revert| -> Vec<usize> {
+            let due = ["shop", "shop-mail", "shop-sms"]
+                .map(|text| (Reader { name: name(text), status: ComponentStatus::default() }, ()));
+            into_turns(Vec::from(due), &name(settings), is_revert).iter().map(Vec::len).collect()
+        };
+        assert_eq!(sizes("shop.variables", false), [2, 1]);
+        assert_eq!(sizes("shop.variables", true), [3]);
+        assert_eq!(sizes("settings", false), [1, 1, 1]);
+    }
 }
