@@ -90,11 +90,12 @@ impl Parts<'_> {
             .map_err(|error| Problem::writing(&file, &error))?;
 
         let before = session.predecessors(component, &self.audience);
+        let built = self.built.iter().find(|part| part.release.manifest().component == main.component);
         let args = BuildArgs {
             definition: Some(file),
             trees: main.trees.clone(),
             scratch_trees: main.scratch_trees.clone(),
-            from_by_platform: main.from_by_platform.clone(),
+            same_files: built.map(|part| Box::new(part.release.clone())),
             encrypt: main.encrypt,
             note: main.note.clone(),
             ..self.build_args(component, main.release_version.clone(), main.tree(), &before)
