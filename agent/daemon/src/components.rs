@@ -39,6 +39,7 @@ use crate::mailbox::respond;
 use crate::membership::Membership;
 use crate::node::find_manifest;
 use crate::process::Shutdown;
+use crate::stopped_processes::{is_in_force, stopped_release, wanted_slot};
 use crate::vitals::Vitals;
 
 /// Capacity of a task's queue. The core has only a few jobs in flight.
@@ -77,6 +78,8 @@ pub(crate) struct Components {
     pub(crate) shared: Shared,
     /// Each component's latest trial, with the means to end its switch early.
     trials: BTreeMap<ComponentName, (RolloutId, CancellationToken)>,
+    /// The processes that were ended, each with its stopped release.
+    ended: BTreeMap<ComponentName, RolloutId>,
 }
 
 impl Components {
@@ -113,8 +116,15 @@ impl Components {
             limits: shared.limits.subscribe(),
         };
         let (reports, receiver) = mpsc::channel(REPORTS_MAX);
-        let mut components =
-            Self { handles: BTreeMap::new(), host, reports, launched, shared, trials: BTreeMap::new() };
+        let mut components = Self {
+            handles: BTreeMap::new(),
+            host,
+            reports,
+            launched,
+            shared,
+            trials: BTreeMap::new(),
+            ended: BTreeMap::new(),
+        };
 
         components.open_new(node, config);
         tokio::spawn(stop_unconfigured(components.statuses().clone(), config.data.clone()));
@@ -168,6 +178,10 @@ impl Components {
 
     /// Tells the component's task to switch to `tree`.
     pub(crate) fn activate(&mut self, node: &Node, component: &ComponentName, tree: Digest, now: Time) {
+        if self.end_if_stopped(node, component) {
+            return;
+        }
+        self.ended.remove(component);
         self.update_limits(node);
         let mut release = release_to_activate(node, component, tree);
         if let Some(trial) = node.installed(component).and_then(|installed| installed.trial.as_ref()) {
@@ -176,6 +190,30 @@ impl Components {
         }
         self.update_demand(node, component);
         self.enqueue(component, Job::Activate { release });
+    }
+
+    /// Ends each new process whose release was stopped, and starts it again if that stop is taken back.
+    pub(crate) fn follow_stops(&mut self, node: &Node, now: Time) {
+        for component in node.components() {
+            if !self.handles.contains_key(component) || self.end_if_stopped(node, component) {
+                continue;
+            }
+            if let Some(slot) = wanted_slot(node, component)
+                && self.ended.get(component) == Some(&slot.rollout)
+                && is_in_force(node, slot.rollout)
+            {
+                self.activate(node, component, slot.tree, now);
+            }
+        }
+    }
+
+    /// Returns whether the component is a process that must not run.
+    fn end_if_stopped(&mut self, node: &Node, component: &ComponentName) -> bool {
+        let Some(rollout) = stopped_release(node, component) else { return false };
+        if self.ended.insert(component.clone(), rollout) != Some(rollout) {
+            self.end_replica(component);
+        }
+        true
     }
 
     /// Tells the component's tasks what the core wants measured, and whether a trial runs.

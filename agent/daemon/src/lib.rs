@@ -72,6 +72,7 @@
 //! | `links`, `uplink` | connections to peers; limits on the transfer of files |
 //! | `blobs`, `staging`, `retention` | take uploads; fetch and build versions; remove old ones |
 //! | `components`, `busy`, `platform` | a task for each component; programs that put a switch off; what a build must know |
+//! | `stopped_processes` | new processes that end when their application goes back |
 //! | `imports` | releases that come from a file |
 //! | [`maintenance`] | routine jobs, and warnings before something runs out |
 //! | `reporting` | history, audit log, metrics, events, notifications and traces |
@@ -133,6 +134,7 @@ mod retention;
 mod schedules;
 mod staging;
 mod startup;
+mod stopped_processes;
 #[cfg(test)]
 mod testing;
 mod tunnels;

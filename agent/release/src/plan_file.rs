@@ -39,7 +39,7 @@ pub use defaults::{
 pub use estimate::{estimate, fitting_expiry};
 pub(crate) use field_names::check_ladder_fields;
 pub use fleet::Fleet;
-pub use slow_starts::{boot_warnings, fit_to_process, lengthen_trial_for_probe};
+pub use slow_starts::{allow_for_grace, boot_warnings, fit_to_process, lengthen_trial_for_probe};
 
 const PLAN_FILE_BYTES_MAX: usize = 64 << 10;
 

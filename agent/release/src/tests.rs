@@ -62,6 +62,7 @@ impl Fixture {
             other_trees: &[],
             from_by_platform: &[],
             scratch_trees: &[],
+            same_files: None,
             delta_times: [std::time::Duration::MAX; 2],
             fleet: &self.fleet,
             component: ComponentName::new("web").expect("name"),
@@ -388,6 +389,18 @@ fn absolute_symlink_is_rejected_with_a_hint() {
             build(&fixture.request(&tree, &[], &fixture.path("out")), &|_| {}).expect_err("absolute");
         assert!(refused.todo.contains(remedy), "{refused}");
     }
+}
+
+#[test]
+fn a_release_of_the_same_files_takes_over_the_deltas() {
+    let fixture = Fixture::new();
+    let trees = ["old", "new"].map(|name| fixture.tree(name));
+    let main = fixture.build("new", &trees[..1]).release;
+    let out = fixture.path("worker");
+    let request = BuildRequest { same_files: Some(&main), ..fixture.request(&trees[1], &[], &out) };
+    let worker = build(&request, &|_| {}).unwrap().release;
+    assert_eq!(worker.manifest().deltas, main.manifest().deltas);
+    assert!(worker.blob_path(&main.manifest().deltas[0].blob).exists());
 }
 
 #[test]

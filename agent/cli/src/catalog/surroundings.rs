@@ -8,15 +8,15 @@ use groundswell_protocol::facts::{RolloutId, Statement};
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::manifest::{ComponentKind, Manifest, Requirement, Select};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_protocol::trust::probe::Probe;
 use groundswell_release::audiences;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::definition::Need;
+use groundswell_release::definition::{Definition, Need};
 use groundswell_release::dependencies::{self, Finding, KnownRelease, Standing};
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::disk::parent;
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::rollback::{Past, PastRelease};
+use groundswell_settings::variables::read_by;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::audience::{describe_missing_delta, is_overtaken};
@@ -213,12 +213,12 @@ impl<'a> Surroundings<'a> {
         ))
     }
 
-    /// Returns the liveness probes of the services that read these settings on some machine of the audience.
-    pub(crate) fn live_probes_of_readers(
+    /// Returns the definitions of the services that read these settings on some machine of the audience.
+    pub(crate) fn readers_of(
         &self,
         settings: &ComponentName,
         audience: &Select,
-    ) -> Vec<(ComponentName, Probe)> {
+    ) -> Vec<(ComponentName, Definition)> {
         let Some(Agent { node, .. }) = self.agent else { return Vec::new() };
         let services: BTreeSet<_> = self
             .rollouts()
@@ -226,21 +226,23 @@ impl<'a> Surroundings<'a> {
             .map(|rollout| &rollout.component)
             .collect();
 
-        let mut probes = Vec::new();
+        let mut readers = Vec::new();
         for service in services {
             let mut running = audiences::present(node, service, audience);
             running.extend(audiences::done(node, service, audience));
             for release in self.archived(service) {
                 let is_running = running.iter().any(|rollout| rollout.rollout == release.rollout);
-                if !is_running || !release.manifest.uses.contains(settings) {
+                if !is_running {
                     continue;
                 }
-                if let Some(probe) = definition_of(&release.manifest).and_then(|definition| definition.live) {
-                    probes.push((service.clone(), probe));
+                let Some(definition) = definition_of(&release.manifest) else { continue };
+                let are_its_variables = read_by(service, &definition).as_ref() == Some(settings);
+                if are_its_variables || release.manifest.uses.contains(settings) {
+                    readers.push((service.clone(), definition));
                 }
             }
         }
-        probes
+        readers
     }
 
     /// Warns if the release's deltas start from releases of other audiences.

@@ -10,6 +10,7 @@ use groundswell_protocol::trust::names::{ComponentName, is_label};
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::build::{PlatformTree, ScratchTree};
 use groundswell_release::definition::Need;
+use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::nearest::nearest;
 use groundswell_release::platforms;
 
@@ -116,6 +117,8 @@ pub struct BuildArgs {
     #[arg(skip)]
     pub(crate) scratch_trees: Vec<ScratchTree>,
     #[arg(skip)]
+    pub(crate) same_files: Option<Box<ReleaseDirectory>>,
+    #[arg(skip)]
     pub(crate) purpose: Purpose,
 }
 
@@ -155,6 +158,7 @@ impl BuildArgs {
             trees: vec![PlatformTree { platform: String::new(), path: tree }],
             from_by_platform: Vec::new(),
             scratch_trees: Vec::new(),
+            same_files: None,
             definition: None,
             no_definition: false,
             end_service: false,

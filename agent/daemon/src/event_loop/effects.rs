@@ -46,6 +46,9 @@ impl Agent {
         self.journal.flush();
 
         if changes_status {
+            if !self.process.is_drill {
+                self.components.follow_stops(&self.node, self.node.now());
+            }
             self.components.update_demands(&self.node);
             self.reporting.take_snapshot_soon(&self.node);
         }

@@ -14,6 +14,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_units::clock::unix_ms;
 
 use crate::node::LocalNode;
+use crate::stopped_processes::stopped_release;
 
 /// This machine at one moment.
 pub(crate) struct Observation {
@@ -39,6 +40,8 @@ impl Observation {
     ) -> Self {
         let now = node.now();
         let components = node.component_statuses(now).into_iter();
+        // The core still lists a new process that has ended with its stopped release.
+        let components = components.filter(|status| stopped_release(node, &status.component).is_none());
         let failing = receivers.into_iter().filter(|receiver| receiver.warning().is_some());
         Self {
             node: own_node,

@@ -122,7 +122,7 @@ pub(super) fn after_ending(status: &Status, rollout: &RolloutStatus, ending: End
     let advice = match ending {
         Ending::Done => return after_done(status, rollout),
         Ending::Stopped if rollout.my_stage == Stage::Stuck => {
-            "This node keeps running it, since it has no version to go back to: release a fix with a higher sequence."
+            "This node has no version to go back to, so it keeps running it, unless it is an application's further process: release a fix with a higher sequence."
         }
         Ending::Stopped => {
             "Nodes on it go back to the version before, the failing ones at once; a fixed release with a higher sequence may follow."

@@ -68,6 +68,7 @@ pub fn build_unsigned(fleet: &FleetDirectory, draft: &Draft) -> Result<ReleaseDi
         other_trees: &[],
         from_by_platform: &[],
         scratch_trees: &[],
+        same_files: None,
         fleet: &bundle,
         component: draft.component.clone(),
         kind: draft.kind,

@@ -106,6 +106,24 @@ fn part_of_bundle(path: &Path, component: &ComponentName) -> Result<Option<Relea
     })
 }
 
+/// Copies the deltas of `release` that lead to this very tree, and returns their offers.
+pub(super) fn copy_deltas(
+    release: &ReleaseDirectory,
+    platform: &str,
+    tree: Digest,
+    paths: &ReleasePaths<'_>,
+) -> Result<Vec<DeltaOffer>, Problem> {
+    let mut builds = release.manifest().all_builds().into_iter();
+    let Some(build) = builds.find(|build| build.platform == platform && build.tree == tree) else {
+        return Ok(Vec::new());
+    };
+    for offer in &build.deltas {
+        let path = paths.blob(&offer.blob);
+        fs::copy(release.blob_path(&offer.blob), &path).map_err(|error| Problem::writing(&path, &error))?;
+    }
+    Ok(build.deltas)
+}
+
 /// Writes a delta from each earlier version. Returns the offers for the manifest, and an account of each version for
 /// the builder. A delta is offered only if it is smaller than the files themselves.
 pub(super) fn write_deltas(

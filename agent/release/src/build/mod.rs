@@ -34,7 +34,7 @@ use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 
-use self::earlier::{open_earlier, open_releases, write_deltas};
+use self::earlier::{copy_deltas, open_earlier, open_releases, write_deltas};
 use self::min_agent::min_agent_for_release;
 pub use self::min_agent::{min_agent_for, min_agent_for_tree};
 pub use self::source::scan_tree;
@@ -79,6 +79,8 @@ pub struct BuildRequest<'a> {
     /// Those of the new and earlier trees that are the caller's own copies. A release of such files is as short-lived
     /// as they are, and is not synced to disk.
     pub scratch_trees: &'a [ScratchTree],
+    /// A release that was just built of the same files. This one offers its deltas too.
+    pub same_files: Option<&'a ReleaseDirectory>,
     /// Position in the component's release order. Defaults to the highest known sequence plus one.
     pub sequence: Option<u64>,
     /// The component's highest sequence known from another source, such as an agent.
@@ -335,8 +337,11 @@ fn write_build(
     } else {
         write_chunks(paths, &new, path, &files, report)?
     };
-    let (deltas, built) = write_deltas(paths, &earlier, &new, &files, request.delta_times, report)?;
+    let (mut deltas, built) = write_deltas(paths, &earlier, &new, &files, request.delta_times, report)?;
     totals.deltas.extend(built);
+    if let Some(release) = request.same_files {
+        deltas.extend(copy_deltas(release, platform, tree, paths)?);
+    }
     totals.private += new.entries().iter().filter(|entry| entry.private.is_some()).count();
 
     let platform = platform.to_owned();
@@ -404,9 +409,8 @@ fn check_selection_not_empty(
     Err(Problem::refused(
         CANNOT_BUILD,
         format!(
-            "none of the {} nodes of census {} is in {}",
+            "none of the {} nodes of the fleet is in {}",
             census.members.len(),
-            census.version,
             audiences::describe(&request.select)
         ),
         "see the nodes' labels with `swell fleet show`",

@@ -1,5 +1,7 @@
 //! Compares a plan's times with a component that starts slowly, because its probe is delayed or it needs a reboot.
 
+use std::time::Duration;
+
 use groundswell_protocol::bounds::{SILENCE, SWITCH_TIMEOUT};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
@@ -53,9 +55,13 @@ pub fn fit_to_process(plan: &mut Plan, process: &Definition) {
     for ring in &mut plan.rings {
         ring.check = None;
     }
+    allow_for_grace(plan, process.grace());
+}
 
+/// Lengthens a plan whose switch may wait so long for a process to end.
+pub fn allow_for_grace(plan: &mut Plan, grace: Duration) {
     // Jurors give a machine twice its trial, and the time of a usual switch.
-    let extra_s = process.grace().as_secs().saturating_sub(SWITCH_TIMEOUT.0 / 1_000);
+    let extra_s = grace.as_secs().saturating_sub(SWITCH_TIMEOUT.0 / 1_000);
     let extra_s = u32::try_from(extra_s).unwrap_or(u32::MAX);
     plan.trial_s = plan.trial_s.max(extra_s / 2);
     plan.hold_s = plan.hold_s.saturating_add(extra_s.saturating_mul(2));

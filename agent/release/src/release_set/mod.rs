@@ -129,7 +129,7 @@ fn mismatch(release: &ReleaseDirectory, other: &ReleaseDirectory) -> Option<Stri
     if release.fleet() != other.fleet() {
         Some(format!("{a} and {b} belong to different fleets"))
     } else if first.census != second.census {
-        Some(format!("{a} and {b} pin different censuses: the members changed between the two builds"))
+        Some(format!("{a} and {b} are for different machines: the members changed between the two builds"))
     } else if rings(first) != rings(second) {
         Some(format!("{a} has the rings {:?}, and {b} has {:?}", rings(first), rings(second)))
     } else if first.plan.lane != second.plan.lane {

@@ -32,10 +32,12 @@ use groundswell_protocol::wire::codec;
 
 use crate::audiences::{self, members_of};
 use crate::bundle::FleetBundle;
+use crate::definition::Definition;
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::{read_bounded, write_new};
 use crate::lanes::short_trial_s;
 use crate::limits;
+use crate::plan_file::allow_for_grace;
 use crate::problem::Problem;
 use crate::restores::next_sequence;
 use note::RollbackNote;
@@ -164,6 +166,11 @@ impl Rollback<'_> {
         if self.for_bundle {
             plan.rings.clear();
         }
+        // The version that is left has a job to finish, and its `grace` may be longer than the target's.
+        let texts = self.leaving.iter().filter_map(|release| release.manifest.definition.as_deref());
+        let definitions = texts.filter_map(|text| Definition::parse(text).ok());
+        let processes = definitions.filter(|definition| definition.application.is_some());
+        allow_for_grace(&mut plan, processes.map(|process| process.grace()).max().unwrap_or_default());
         plan
     }
 

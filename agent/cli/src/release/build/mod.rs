@@ -95,6 +95,7 @@ pub(crate) fn build_release(
         other_trees: &prepared.trees[1..],
         from_by_platform: &args.from_by_platform,
         scratch_trees: &args.scratch_trees,
+        same_files: args.same_files.as_deref(),
         from: &args.from,
         sequence: args.sequence,
         known_sequence,

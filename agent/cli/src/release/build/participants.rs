@@ -155,7 +155,7 @@ pub(crate) fn check_jury(
         Code::Refused,
         "cannot build the release",
         format!(
-            "{} of its jurors must run agent {needs} or later, and the agent that was asked knows only {} that do; it does not know \
+            "{} of its voting machines must run agent {needs} or later, and the agent that was asked knows only {} that do; it does not know \
              what runs on {}",
             quorum.quorum,
             able.len(),

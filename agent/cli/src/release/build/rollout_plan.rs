@@ -113,6 +113,27 @@ fn move_to_lane(
     Ok(())
 }
 
+/// Lengthens the times of settings for their readers' liveness probes, and for the jobs that workers must finish.
+fn allow_time_for_readers(
+    plan: &mut Plan,
+    inputs: &Inputs<'_>,
+    surroundings: &Surroundings<'_>,
+    warnings: &mut Vec<String>,
+) {
+    if matches!(inputs.args.purpose, Purpose::UnreadSettings) {
+        return;
+    }
+    let settings = &inputs.args.component;
+    for (name, reader) in surroundings.readers_of(settings, &inputs.select) {
+        if let Some(probe) = &reader.live {
+            warnings.extend(plan_file::lengthen_trial_for_probe(plan, probe, Some(&name)));
+        }
+        if reader.application.is_some() {
+            plan_file::allow_for_grace(plan, reader.grace());
+        }
+    }
+}
+
 /// Lengthens the plan's times for liveness probes and for a migration.
 fn allow_time_for_definition(
     plan: &mut Plan,
@@ -122,9 +143,7 @@ fn allow_time_for_definition(
 ) {
     let Some(definition) = inputs.definition() else { return };
     if definition.is_settings() {
-        for (reader, probe) in surroundings.live_probes_of_readers(&inputs.args.component, &inputs.select) {
-            warnings.extend(plan_file::lengthen_trial_for_probe(plan, &probe, Some(&reader)));
-        }
+        allow_time_for_readers(plan, inputs, surroundings, warnings);
     } else if let Some(probe) = &definition.live {
         warnings.extend(plan_file::lengthen_trial_for_probe(plan, probe, None));
     }

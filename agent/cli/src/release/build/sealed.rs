@@ -186,7 +186,7 @@ impl Sealer<'_> {
             .iter()
             .find(|header| header.census == self.census.version && header.audience == *audience);
         let Some(wrapped) = same.and_then(|header| header.kept.as_ref()) else {
-            return Err("the census or the audience has changed".to_owned());
+            return Err("the members or the audience have changed".to_owned());
         };
         source.unwrap(wrapped).map_err(|problem| problem.why)
     }
