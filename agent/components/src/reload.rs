@@ -57,7 +57,8 @@ async fn run_step(
 ) -> Result<(), WorkError> {
     let installed = component.installed();
     let version = installed.load(tree).await?;
-    let are_variables = version.variables_source.as_ref() == Some(&offer.component);
+    let are_variables =
+        offer.variables.is_some() && version.variables_source.as_ref() == Some(&offer.component);
     match step {
         HandoverStep::Check if are_variables => Ok(()),
         HandoverStep::Take { purpose, .. } if are_variables => {

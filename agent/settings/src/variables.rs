@@ -34,6 +34,13 @@ pub fn application_of(component: &ComponentName) -> Option<&str> {
     component.as_str().strip_suffix(SUFFIX)
 }
 
+/// Whether these settings were made by `swell env`. Ordinary ones may have had such a name before it existed.
+pub fn are_variables(component: &ComponentName, folder: &Folder) -> bool {
+    let has_file =
+        folder.overlays.get(&Overlay::Base).is_some_and(|files| files.contains_key(VARIABLES_FILE));
+    has_file && application_of(component).is_some()
+}
+
 /// Returns the variables that a release with this definition reads. An existing unit has its own environment.
 pub fn read_by(component: &ComponentName, definition: &Definition) -> Option<ComponentName> {
     let starts_programs = definition.has_process()

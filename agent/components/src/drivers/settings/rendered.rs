@@ -125,7 +125,7 @@ impl Renderer {
     }
 
     fn variables(&self, paths: &Paths) -> Result<Option<OfferedVariables>, String> {
-        if variables::application_of(&self.component).is_none() {
+        if !variables::are_variables(&self.component, &self.folder) {
             return Ok(None);
         }
         let mut offered = OfferedVariables::default();
