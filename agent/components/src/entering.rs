@@ -39,6 +39,7 @@ pub(crate) async fn enter(component: &mut Lifecycle) -> Result<Entrance, Failure
     Ok(Entrance {
         component: name,
         data: installed.data().to_owned(),
+        hold: installed.slots().hold(tree),
         runner: component.processes().supervisor().runner(version.runner),
         program: version.program(&[]),
         definition: version.definition,

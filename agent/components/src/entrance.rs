@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use groundswell_api::access::{Failure, Invocation, Wire};
+use groundswell_protocol::digest::Digest;
 use groundswell_release::definition::Definition;
 use groundswell_running::service::attached::{self, Surroundings};
 use groundswell_running::service::image::ServingContainer;
@@ -21,6 +22,8 @@ pub struct Entrance {
     pub(crate) definition: Definition,
     pub(crate) program: Program,
     pub(crate) runner: Arc<dyn Runner>,
+    /// The version stays on the disk for as long as a clone of this lives.
+    pub hold: Arc<Digest>,
 }
 
 /// A port that a version declares.

@@ -64,6 +64,7 @@ struct FarEnd {
     wire: Wire,
     port: Option<u16>,
     _command: Option<DropGuard>,
+    _version: Option<Arc<Digest>>,
 }
 
 impl Access {
@@ -213,13 +214,14 @@ impl Access {
         let entrance = self.enter(&permit.component).await?;
         match &permit.purpose {
             Purpose::Run(invocation) => {
+                let hold = Arc::clone(&entrance.hold);
                 let (wire, command) = entrance.run(invocation.clone()).await?;
-                Ok(FarEnd { wire, port: None, _command: Some(command) })
+                Ok(FarEnd { wire, port: None, _command: Some(command), _version: Some(hold) })
             }
             Purpose::Forward(wanted) => {
                 let port = entrance.port(wanted)?;
                 let number = port.number();
-                Ok(FarEnd { wire: ports::start(port), port: Some(number), _command: None })
+                Ok(FarEnd { wire: ports::start(port), port: Some(number), _command: None, _version: None })
             }
         }
     }
