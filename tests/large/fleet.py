@@ -84,7 +84,9 @@ class Fleet:
     def configure(self, machine: Machine, token: str) -> None:
         options = self.options
         command = [machine.program, "join", token, "--config", str(machine.config), "--name", machine.name]
-        command += ["--listen", machine.address, "--component", "web,pool,assets,local", "--no-start"]
+        command += ["--listen", machine.address, "--component", "web,pool,assets,local,jobs", "--no-start"]
+        if machine.program == options.swell:
+            command += ["--allow", "run"]
         if machine.zone:
             command += ["--labels", f"zone={machine.zone}"]
         if options.electors and machine.number > options.electors:

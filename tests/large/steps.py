@@ -12,7 +12,7 @@ from machines import Failure, Json, Machine
 
 NEED_SITES = ["sites", "audiences", "budget"]
 NAMES = ["rest", "first", "good", "bad", "back", "commands", "tenth", "leader", "restart", "replicas", "guest"]
-NAMES += NEED_SITES
+NAMES += ["run", "schedule", *NEED_SITES]
 # The default trials would take hours on a slowed clock.
 GOOD_PLAN = 'trial = "10 s"\nbake = "10 s"\n'
 SHORT_PLAN = 'waves = ["1", "25%", "100%"]\ntrial = "5 s"\nbake = "5 s"\nstage = "20 s"\n'
@@ -158,6 +158,28 @@ class Steps:
             self._note_time("commands: the empty logs of all", began)
             return
         self._restart_services("commands", "web", self.fleet.machines)
+
+    def run(self) -> None:
+        """`swell run` must reach every tenth machine. Most of them have no link to the operator's."""
+        seconds = []
+        for machine in self.fleet.machines[::-10]:
+            began = self.fleet.clock.now()
+            version = self.fleet.swell(f"run web --machine {machine.name} -- cat version")
+            seconds.append(self.fleet.clock.now() - began)
+            self._expect(version == self._installed, f"a command on {machine.name} has printed {version}")
+        self.note("run: milliseconds", spread([1000 * taken for taken in seconds]))
+
+    def schedule(self) -> None:
+        """A task that all machines have must run once in each of two minutes."""
+        runs = Path("runs").absolute()
+        runs.touch()
+        task = f'run = ["sh", "-c", "echo $SWELL_SCHEDULED_AT >> {runs}"]\nschedule = "* * * * *"\n'
+        release = self._publish("jobs", f"[tasks.note]\n{task}", "")
+        self.fleet.finish(release.command, more_seconds=release.own_waits())
+        self.fleet.rolling = None
+        self.fleet.until("two runs", lambda: len(runs.read_text().split()) >= 2)
+        first, second = map(int, runs.read_text().split()[:2])
+        self._expect(second - first == 60, f"the runs were for {first} and {second}")
 
     def tenth(self) -> None:
         """A tenth dies: `swell status` must show that within 30 s, and a release must complete."""
