@@ -1,7 +1,7 @@
 //! Installs all that a project needs for one target, and keeps for the next time what cannot have changed by then.
 
 use std::os::unix::fs::symlink;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use groundswell_release::problem::Problem;
 use groundswell_terminal::failure::CliError;
@@ -47,7 +47,8 @@ impl Packages<'_> {
     }
 
     fn install_locked(&self, site: &Path) -> Result<Vec<String>, CliError> {
-        let folder = cache::folder("python", &self.key(), |folder| {
+        let spare = scratch()?;
+        let folder = self.filled_folder(&self.key(), spare.path(), |folder| {
             let list = exports::requirements(self.listing, self.installer)?;
             self.install_then_add(&list, &folder.join("site"))?;
             let file = folder.join("remainder.json");
@@ -72,11 +73,23 @@ impl Packages<'_> {
         Ok(remainder.warnings)
     }
 
+    /// Returns the cache's entry for `key`. A local path in `add` changes without the key, so then `spare` is filled.
+    fn filled_folder(
+        &self,
+        key: &Key,
+        spare: &Path,
+        fill: impl FnOnce(&Path) -> Result<(), CliError>,
+    ) -> Result<PathBuf, CliError> {
+        if !self.added().has_local_paths() {
+            return cache::folder("python", key, fill);
+        }
+        fill(spare)?;
+        Ok(spare.to_owned())
+    }
+
     fn install_listed(&self, site: &Path) -> Result<(), CliError> {
-        let mut list = exports::requirements(self.listing, self.installer)?;
-        if !list.is_pinned() {
-            let scratch = scratch()?;
-            list.packages.extend(self.local_lines(&list.local, scratch.path())?);
+        let list = exports::requirements(self.listing, self.installer)?;
+        if !list.is_pinned() || self.added().has_local_paths() {
             return self.install_with_add(list, site);
         }
 
@@ -89,10 +102,15 @@ impl Packages<'_> {
 
     /// Resolves `add` together with a list, so that versions which the list leaves open suit both.
     fn install_with_add(&self, mut list: Requirements, site: &Path) -> Result<(), CliError> {
+        let scratch = scratch()?;
         if list.has_hashes() {
+            list.packages.extend(self.local_lines(&list.local, scratch.path())?);
             return self.install_then_add(&list, site);
         }
-        list.packages.extend_from_slice(self.add);
+        let added = self.added();
+        list.local.extend(added.local);
+        list.packages.extend(added.packages);
+        list.packages.extend(self.local_lines(&list.local, scratch.path())?);
         self.installer.install(&list, site)
     }
 
@@ -103,16 +121,21 @@ impl Packages<'_> {
         self.installer
             .install(list, site)
             .map_err(|error| CliError { why: format!("{name}: {}", error.why), ..error })?;
-        let added = Requirements {
-            packages: self.add.to_vec(),
+        let scratch = scratch()?;
+        let mut added = Requirements {
             constraints: layout::pins(site),
             indexes: list.indexes.without_required_hashes(),
-            ..Requirements::default()
+            ..self.added()
         };
+        added.packages.extend(self.local_lines(&added.local, scratch.path())?);
         let todo = format!(
             "correct `add` in [build], which must fit the versions of {name}, or lock those packages too"
         );
         self.installer.install(&added, site).map_err(|error| CliError { todo, ..error })
+    }
+
+    fn added(&self) -> Requirements {
+        Requirements::of_add(self.add, &self.listing.project)
     }
 
     /// Returns a requirement for each local package. It is built in a copy below `scratch`, since what earlier builds

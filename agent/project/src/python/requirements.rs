@@ -46,6 +46,25 @@ impl Requirements {
         Ok(list)
     }
 
+    /// Reads the `add` of a definition in the folder `project`.
+    pub(super) fn of_add(add: &[String], project: &Path) -> Self {
+        let mut list = Self::default();
+        for entry in add {
+            let is_archive = [".whl", ".tar.gz", ".zip"].iter().any(|ending| entry.ends_with(ending));
+            if is_archive && !entry.contains(['/', ':', '@']) {
+                list.add_package(&format!("./{entry}"), project);
+            } else {
+                list.add_package(entry, project);
+            }
+        }
+        list
+    }
+
+    /// Whether it names a folder or a file of this computer.
+    pub(super) fn has_local_paths(&self) -> bool {
+        !self.local.is_empty() || self.packages.iter().any(|line| line.contains("file://"))
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.packages.is_empty() && self.pyproject.is_none() && self.pylock.is_none()
     }

@@ -32,6 +32,18 @@ for name, version, needs in wheels:
         wheel.writestr(f"{info}/entry_points.txt", f"[console_scripts]\n{name} = {name}:main\n")
         wheel.writestr(f"{info}/RECORD", "")
 "#;
+/// A build backend for the package `extra`, which needs nothing from an index.
+const BACKEND: &str = r#"
+import zipfile
+def build_wheel(folder, *others):
+    name = "extra-1-py3-none-any.whl"
+    with zipfile.ZipFile(f"{folder}/{name}", "w") as wheel:
+        wheel.write("extra.py")
+        wheel.writestr("extra-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: extra\nVersion: 1\n")
+        wheel.writestr("extra-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
+        wheel.writestr("extra-1.dist-info/RECORD", "")
+    return name
+"#;
 const OFFLINE: &str = "--no-index\n--find-links wheels\n";
 const PROJECT: &str =
     "[project]\nname = 'shop'\nversion = '1'\nrequires-python = '>=3.8'\ndependencies = ['tiny<2']\n";
@@ -51,6 +63,25 @@ impl Project {
         let project = Self::new();
         project.run(Command::new("python3").args(["-c", MAKE_WHEELS]));
         project
+    }
+
+    /// Fills `folder` with new wheels, whose modules end with `statement`.
+    fn build_wheels(&self, folder: &str, statement: &str) {
+        let _ = fs::remove_dir_all(self.folder.join(folder));
+        let script = MAKE_WHEELS.replace("wheels", folder).replace("pass", statement);
+        self.run(Command::new("python3").arg("-c").arg(script));
+    }
+
+    fn lock_with_uv(&self, wheels: &str) {
+        self.write(
+            "pyproject.toml",
+            &format!("{PROJECT}[tool.uv]\nno-index = true\nfind-links = ['{wheels}']"),
+        );
+        self.run(Command::new("uv").args(["lock", "--offline"]));
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.folder.join(name)).unwrap()
     }
 
     fn write(&self, name: &str, text: &str) {
@@ -174,8 +205,7 @@ fn conditions_and_hashes_of_python_packages_hold_for_other_machines() {
 #[ignore = "needs package managers"]
 fn a_uv_lock_holds_against_add_and_is_installed_once() {
     let project = Project::with_wheels();
-    project.write("pyproject.toml", &format!("{PROJECT}[tool.uv]\nno-index = true\nfind-links = ['wheels']"));
-    project.run(Command::new("uv").args(["lock", "--offline"]));
+    project.lock_with_uv("wheels");
     assert_eq!(project.install(Some("aarch64"), &["server"]).unwrap(), "base==1 server==1 tiny==1");
     assert!(project.install(Some("aarch64"), &["server==2"]).is_err());
     fs::remove_dir_all(project.folder.join("wheels")).unwrap();
@@ -231,8 +261,7 @@ fn a_wheel_that_is_built_again_under_its_name_is_installed_again() {
     project.write("requirements.txt", &format!("{OFFLINE}base==1"));
     project.install(Some("aarch64"), &[]).unwrap();
 
-    fs::remove_dir_all(project.folder.join("wheels")).unwrap();
-    project.run(Command::new("python3").arg("-c").arg(MAKE_WHEELS.replace("pass", "return 2")));
+    project.build_wheels("wheels", "return 2");
     project.write("wheels/my notes-1.txt", "");
     project.install(Some("aarch64"), &[]).unwrap();
     assert_eq!(fs::read_to_string(project.folder.join("site/base.py")).unwrap(), "def main(): return 2");
@@ -245,5 +274,42 @@ fn packages_are_chosen_for_an_early_patch_level_unless_the_project_excludes_it()
         project.write("pyproject.toml", &PROJECT.replace(">=3.8", range));
         let wishes = Wishes::read(&Listing::find(&project.folder).unwrap()).unwrap();
         assert_eq!(wishes.complete(3, 11), [3, 11, patch], "{range}");
+    }
+}
+
+#[test]
+fn a_name_in_add_is_no_local_path_even_beside_a_folder_of_that_name() {
+    let project = Project::new();
+    project.write("lib/setup.py", "");
+    project.write("lib-1.tar.gz", "");
+    let is_local = |entry: &str| Requirements::of_add(&[entry.to_owned()], &project.folder).has_local_paths();
+    for entry in ["./lib", "./lib[fast]", "lib @ ./lib", "lib-1.tar.gz", "./lib-1.tar.gz"] {
+        assert!(is_local(entry), "{entry}");
+    }
+    for entry in ["lib", "lib[fast]==1", "https://a.test/lib-1.tar.gz"] {
+        assert!(!is_local(entry), "{entry}");
+    }
+}
+
+#[test]
+#[ignore = "needs package managers"]
+fn a_change_to_a_local_path_in_add_is_installed() {
+    let listed = Project::with_wheels();
+    listed.write("requirements.txt", "tiny==1");
+    let locked = Project::with_wheels();
+    locked.lock_with_uv("wheels");
+    for project in [listed, locked] {
+        let manifest = "build-system = { requires = [], build-backend = 'backend', backend-path = ['.'] }";
+        project.write("extra/pyproject.toml", manifest);
+        project.write("extra/backend.py", BACKEND);
+        for statement in ["print(1)", "print(2)"] {
+            project.write("extra/extra.py", statement);
+            project.install(Some("aarch64"), &["./extra"]).unwrap();
+            assert_eq!(project.read("site/extra.py"), statement);
+
+            project.build_wheels("vendor", statement);
+            project.install(Some("aarch64"), &["vendor/server-1-py3-none-any.whl"]).unwrap();
+            assert!(project.read("site/server.py").ends_with(statement));
+        }
     }
 }
