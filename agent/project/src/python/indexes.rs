@@ -172,7 +172,11 @@ impl Indexes {
     pub(super) fn add_to(&self, key: &mut Key) {
         key.add(self.lines().join("\n"));
         key.add(format!("{:?}", self.variables));
-        // A wheel in a folder may be built again under the same name.
+        self.add_local_files_to(key);
+    }
+
+    /// A wheel in a folder may be built again under the same name, so its time counts too.
+    pub(super) fn add_local_files_to(&self, key: &mut Key) {
         for entry in self.local_files() {
             let changed = entry.metadata().and_then(|metadata| metadata.modified()).ok();
             key.add(format!("{} {changed:?}", entry.path().display()));

@@ -9,6 +9,7 @@ use super::indexes::Indexes;
 use super::programs::{Interpreter, Programs};
 use super::requirements::Requirements;
 use super::target::Target;
+use super::uv_settings::UvSettings;
 use super::{layout, pip, scratch};
 use crate::files;
 
@@ -55,9 +56,10 @@ impl Installer<'_> {
 
     /// uv's cache knows a file in a folder of wheels by its name, so it misses that one was built again.
     fn refresh_local_packages(&self, list: &Requirements, uv: &mut Command) {
+        let settings = UvSettings::read(self.programs.project);
         // uv refuses to refresh when it is offline, but reads the file again to reinstall it.
-        let verb = if std::env::var_os("UV_OFFLINE").is_some() { "reinstall" } else { "refresh" };
-        for name in list.indexes.over(&self.programs.pip_settings).local_packages() {
+        let verb = if settings.is_offline { "reinstall" } else { "refresh" };
+        for name in list.indexes.over(&self.programs.pip_settings).over(&settings.wheels).local_packages() {
             uv.arg(format!("--{verb}-package={name}"));
         }
     }

@@ -9,6 +9,7 @@
 //! | `exports` | has a lock file's own tool say what is in it |
 //! | `plain_lock` | the versions of a simple lock file, where that tool cannot |
 //! | `requirements`, `indexes` | a list of packages; where they come from |
+//! | `uv_settings` | the folders of wheels that uv finds by itself |
 //! | `programs`, `target` | Python, uv and the exporters on this computer; whom packages are for |
 //! | `packages`, `own_package` | what is installed in which order, and what is kept for the next time |
 //! | `installer`, `pip` | runs uv; runs pip where uv cannot help |
@@ -28,6 +29,7 @@ mod requirements;
 mod target;
 #[cfg(test)]
 mod tests;
+mod uv_settings;
 mod versions;
 
 use std::fs::Permissions;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::installer::Installer;
 use super::listing::{Listing, read, unreadable};
 use super::requirements::{LocalPackage, Requirements, file_url};
+use super::uv_settings::UvSettings;
 use super::{exports, layout, own_package, scratch};
 use crate::cache::{self, Key};
 use crate::files;
@@ -172,6 +173,11 @@ impl Packages<'_> {
         key.add(env!("CARGO_PKG_VERSION"));
         key.add(format!("{} {target:?} {python:?} {:?}", self.listing.project.display(), self.add));
         self.listing.add_to(&mut key);
+        // uv.lock has no hashes for a folder's wheels, and neither has `add`.
+        UvSettings::read(programs.project).wheels.add_local_files_to(&mut key);
+        if !self.add.is_empty() {
+            programs.pip_settings.add_local_files_to(&mut key);
+        }
         if !self.listing.kind.is_lock() {
             // Without a lock file's hashes, the index decides what a name means.
             programs.pip_settings.add_to(&mut key);

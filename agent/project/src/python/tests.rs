@@ -14,6 +14,7 @@ use super::packages::Packages;
 use super::programs::Programs;
 use super::requirements::Requirements;
 use super::target::Target;
+use super::uv_settings::UvSettings;
 use super::versions::Wishes;
 use crate::cache;
 use crate::tools::Tools;
@@ -50,13 +51,14 @@ const PROJECT: &str =
 
 struct Project {
     folder: PathBuf,
+    uv: &'static str,
     _scratch: TempDir,
 }
 
 impl Project {
     fn new() -> Self {
         let scratch = tempfile::tempdir().unwrap();
-        Self { folder: scratch.path().canonicalize().unwrap(), _scratch: scratch }
+        Self { folder: scratch.path().canonicalize().unwrap(), uv: "uv", _scratch: scratch }
     }
 
     fn with_wheels() -> Self {
@@ -103,7 +105,7 @@ impl Project {
         programs.pip_settings = Requirements::parse(OFFLINE, &self.folder)?.indexes;
         let mut target = Target::this_computer(&programs.python);
         if let Some(processor) = processor {
-            programs.uv = Some("uv".into());
+            programs.uv = Some(self.uv.into());
             let machine =
                 Platform { processor: processor.into(), python: Some("3.13".into()), ..Platform::default() };
             target = Target::of_machines(&[machine], &Wishes::read(&listing)?)?.into_values().next().unwrap();
@@ -204,11 +206,11 @@ fn conditions_and_hashes_of_python_packages_hold_for_other_machines() {
 #[test]
 #[ignore = "needs package managers"]
 fn a_uv_lock_holds_against_add_and_is_installed_once() {
-    let project = Project::with_wheels();
+    let mut project = Project::with_wheels();
     project.lock_with_uv("wheels");
     assert_eq!(project.install(Some("aarch64"), &["server"]).unwrap(), "base==1 server==1 tiny==1");
     assert!(project.install(Some("aarch64"), &["server==2"]).is_err());
-    fs::remove_dir_all(project.folder.join("wheels")).unwrap();
+    project.uv = "false";
     assert!(project.install(Some("aarch64"), &["server"]).is_ok());
 }
 
@@ -311,5 +313,50 @@ fn a_change_to_a_local_path_in_add_is_installed() {
             project.install(Some("aarch64"), &["vendor/server-1-py3-none-any.whl"]).unwrap();
             assert!(project.read("site/server.py").ends_with(statement));
         }
+    }
+}
+
+#[test]
+fn folders_of_wheels_are_found_in_uvs_settings() {
+    for (name, text) in [
+        ("app/uv.toml", "find-links = ['../vendor']"),
+        ("uv.toml", "pip.find-links = ['vendor']"),
+        ("pyproject.toml", "tool.uv.index = [{ url = 'vendor', format = 'flat' }]"),
+    ] {
+        let project = Project::new();
+        project.write("vendor/base-1-py3-none-any.whl", "");
+        project.write(name, text);
+        let settings = UvSettings::read(&project.folder.join("app"));
+        assert!(settings.wheels.local_packages().contains("base"), "{name}");
+    }
+}
+
+#[test]
+#[ignore = "needs package managers"]
+fn a_new_wheel_in_a_folder_of_uvs_settings_is_installed() {
+    let listed = Project::new();
+    listed.write("requirements.txt", "base==1");
+    listed.write("uv.toml", "offline = true\nfind-links = ['vendor']");
+    let locked = Project::new();
+    locked.build_wheels("vendor", "pass");
+    locked.lock_with_uv("vendor");
+    for project in [listed, locked] {
+        for statement in ["return 1", "return 2"] {
+            project.build_wheels("vendor", statement);
+            project.install(Some("aarch64"), &[]).unwrap();
+            assert!(project.read("site/base.py").ends_with(statement));
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs package managers"]
+fn a_new_wheel_for_add_is_installed_beside_an_unchanged_lock_file() {
+    let project = Project::new();
+    project.write("pylock.toml", "lock-version = '1.0'\ncreated-by = 'test'\npackages = []");
+    for statement in ["return 1", "return 2"] {
+        project.build_wheels("wheels", statement);
+        project.install(Some("aarch64"), &["base"]).unwrap();
+        assert!(project.read("site/base.py").ends_with(statement));
     }
 }
