@@ -36,7 +36,7 @@ fn a_rollback_brings_a_dropped_process_back_and_ends_an_added_one() {
     fleet.says(&format!("{DEPLOY} --release-version 1"), 0, &["process shop-mail"]);
     assert_eq!(fleet.read("log"), "migrate\nstart shop 1\nstart shop-mail 1\n");
     fleet.says(DEPLOY, 0, &["nothing has changed"]);
-    fleet.says(&format!("{DEPLOY} --component shop-mail"), 3, &["is a process of shop"]);
+    fleet.says(&format!("{DEPLOY} --component shop-mail"), 6, &["is a process of shop"]);
 
     write_shop(&fleet, &format!("{RUN}\nprocesses.sms.{RUN}"));
     fleet.exits(&format!("{DEPLOY} --release-version 2"), 0);
@@ -96,7 +96,7 @@ fn a_lone_worker_goes_to_its_label_and_ends_with_its_application() {
     fleet.write("db/component.toml", "name = 'shop-db'\nrun = ['sleep', '600']");
     fleet.exits("deploy db --yes --plan quick.toml --detach", 0);
     write_shop(&fleet, &format!("processes.db.{RUN}"));
-    fleet.says(DEPLOY, 3, &["shop-db that is no process of shop"]);
+    fleet.says(DEPLOY, 6, &["shop-db that is no process of shop"]);
 
     write_shop(&fleet, &format!("[processes.mail]\n{RUN}\nreplicas = 1\nplacement.require.role = 'jobs'"));
     fleet.exits(&format!("{DEPLOY} --release-version 1"), 0);

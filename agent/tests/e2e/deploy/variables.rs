@@ -57,7 +57,6 @@ fn a_bad_first_one_goes_back_and_a_good_one_outlasts_changes_of_the_code() {
     assert!(output.status.success(), "{output:?}");
     until_served(&fleet, &format!("one{AWKWARD}"));
     assert_eq!(clients.take_failures(), Vec::<String>::new());
-    drop(clients);
 
     fleet.write("web/text", "two");
     fleet.exits("deploy web --yes --plan quick.toml --release-version 2", 0);

@@ -4,11 +4,13 @@ use crate::support::{Fleet, SLEEPS};
 
 #[test]
 fn one_screen_has_the_cause_first_and_its_last_lines_for_those_who_may_read_them() {
-    let fleet = Fleet::joined(&["a", "b"]);
+    let mut fleet = Fleet::founded();
     for name in ["a", "b"] {
+        fleet.prepare(name, "");
         fleet.machine(name).append("[[component]]\nname = 'db'\nrunner = 'agent'");
-        fleet.ok(&format!("reload @{name}"));
+        fleet.start(name);
     }
+    fleet.admit(&["a", "b"]);
     let database = r#"while [ ! -e "$STATE_DIRECTORY/gone" ]; do sleep 0.2; done; exec no-such-database"#;
     fleet.release("db", "1", database, "");
     let application = r#"
