@@ -22,6 +22,7 @@ use self::progress::Progress;
 pub(crate) use self::report::{Followed, MACHINES_SHOWN};
 pub(crate) use self::verdict::{Outcome, has_only_failed, is_failing};
 use self::verdict::{Verdict, has_ended, has_version_before, judge};
+use crate::applications::application_of;
 use crate::catalog::tracked_rollout;
 use crate::context::Context;
 use crate::daemon::Daemon;
@@ -54,11 +55,21 @@ pub(crate) fn estimate_for(manifest: &Manifest, fleet: &FleetBundle) -> Option<E
     estimate(&manifest.plan, &machines, unix_seconds())
 }
 
-fn estimate_rollout(daemon: &Daemon, rollout: RolloutId) -> Option<Estimate> {
+/// What a rollout's manifest adds to its status.
+#[derive(Default)]
+struct Outline {
+    estimate: Option<Estimate>,
+    is_further_process: bool,
+}
+
+fn outline(daemon: &Daemon, rollout: RolloutId) -> Option<Outline> {
     let fleet = daemon.bundle().ok()?;
     let facts = daemon.request(async |client| client.release(rollout).await).ok()?;
     let release = facts.into_iter().find_map(|fact| PastRelease::of(fact, &fleet))?;
-    estimate_for(&release.manifest, &fleet)
+    Some(Outline {
+        estimate: estimate_for(&release.manifest, &fleet),
+        is_further_process: application_of(&release.manifest).is_some(),
+    })
 }
 
 /// Polls the agent and shows the progress, until there is an outcome. `rollouts` go live in this order.
@@ -68,8 +79,9 @@ pub(crate) fn follow(
     until: Until,
     context: &Context,
 ) -> Result<Followed, CliError> {
-    let expected = rollouts.last().and_then(|last| estimate_rollout(&daemon, *last));
-    let mut progress = Progress::new(expected, context.screen);
+    let outlines: Vec<_> = rollouts.iter().map(|id| outline(&daemon, *id).unwrap_or_default()).collect();
+    let main = outlines.iter().rposition(|part| !part.is_further_process);
+    let mut progress = Progress::new(outlines.into_iter().map(|part| part.estimate), context.screen);
     let mut debounce = Debounce { until, since: None };
     let mut names = None;
     let mut seen_at = Instant::now();
@@ -82,7 +94,13 @@ pub(crate) fn follow(
                 let names = names.get_or_insert_with(|| context.wording(node).names);
                 progress.show(&parts, node, names);
 
-                if let Some(verdict) = debounce.observe(judge(&parts, node), node) {
+                if let Some(mut verdict) = debounce.observe(judge(&parts, node), node) {
+                    // A success is the application's, whichever of its processes has ended last.
+                    if verdict.outcome == Outcome::Done
+                        && let Some(main) = main
+                    {
+                        verdict.part = parts[main];
+                    }
                     let mut followed = Followed::of(verdict, node, progress.seconds(), context);
                     drop(progress);
                     followed.add_last_lines(&daemon, context);

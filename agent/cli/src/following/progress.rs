@@ -43,7 +43,8 @@ pub(super) struct Progress {
     migration: Option<Instant>,
     open: BTreeMap<RolloutId, u32>,
     hold: Option<OngoingHold>,
-    countdown: Countdown,
+    /// One for each part.
+    countdowns: Vec<Countdown>,
 }
 
 struct OngoingHold {
@@ -53,7 +54,7 @@ struct OngoingHold {
 }
 
 impl Progress {
-    pub(super) fn new(estimate: Option<Estimate>, screen: Screen) -> Self {
+    pub(super) fn new(estimates: impl Iterator<Item = Option<Estimate>>, screen: Screen) -> Self {
         Self {
             screen,
             bar: spinner("rolling out", screen),
@@ -64,7 +65,7 @@ impl Progress {
             migration: None,
             open: BTreeMap::new(),
             hold: None,
-            countdown: Countdown::new(estimate),
+            countdowns: estimates.map(Countdown::new).collect(),
         }
     }
 
@@ -85,7 +86,7 @@ impl Progress {
     pub(super) fn show(&mut self, parts: &[&RolloutStatus], status: &Status, names: &Admitted) {
         let Some(last) = parts.last() else { return };
         let done = passed(last);
-        let time_left = match self.countdown.update(done).as_secs() {
+        let time_left = match self.time_left(parts).as_secs() {
             0 => String::new(),
             seconds => format!("; about {} left", span(seconds.next_multiple_of(5) * 1000)),
         };
@@ -103,6 +104,18 @@ impl Progress {
             let total = last.members;
             progress.set_message(format!("{} {done} of {total}{time_left}", bar(done, total, 20)));
         }
+    }
+
+    fn time_left(&mut self, parts: &[&RolloutStatus]) -> Duration {
+        let mut left = Duration::ZERO;
+        for (part, countdown) in parts.iter().zip(&mut self.countdowns) {
+            // The wait for earlier parts says nothing about the time of this one's steps.
+            if part.open == 0 {
+                countdown.finished = None;
+            }
+            left += countdown.update(passed(part));
+        }
+        left
     }
 
     fn note_wave(&mut self, part: &RolloutStatus, prefix: &str, time_left: &str) {
