@@ -94,6 +94,8 @@ impl Django {
 
         if self.value_of("ALLOWED_HOSTS").is_none_or(|hosts| hosts == "[]") {
             found.note("it answers only to localhost: add the names of your site to ALLOWED_HOSTS");
+        } else if let Some(name) = capture(r#"["']([A-Z_]*ALLOWED_HOSTS)["']"#, &self.settings) {
+            found.note(format!("it answers only to the names in {name}: give them with `swell env set`"));
         }
         if self.value_of("DEBUG").is_some_and(|debug| debug == "True") {
             found.note(format!(
