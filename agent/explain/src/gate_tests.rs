@@ -44,7 +44,7 @@ Rings: staging (complete), production (needs approval).
 The release expires on Sun 2027-02-14 09:00 CET (in 30 days); nothing opens after that.
 Votes of the open nodes: 3 healthy: 00000000, 01010101, 02020202.
 Not watched so far: errors, latency and memory (its plan has no rules).
-It would be stopped by 2 bad nodes (0 now), by no progress for 60 min (this timer is paused), by 4 jurors saying so, or by an operator.
+It would be stopped by 2 bad nodes (0 now), by no progress for 60 min (this timer is paused), by 4 voting machines saying so, or by an operator.
 An operator can approve it with `swell rollout approve web`, or abort it."
     );
 }

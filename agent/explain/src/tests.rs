@@ -41,10 +41,10 @@ fn waiting_for_health_is_explained_in_full() {
         explanation(&rollout),
         "web 1.2.0 (sequence 2) is in wave 2 of 3: 3 of 12 members open.
 This node has rank 2 in wave 2 (3 nodes open by then): open, on trial, 90 s left.
-It waits for health: 3 open, 2 good (healthy for the bake of 10 min and heard from), 3 needed to go on. 8 of 12 jurors must agree to open more.
+It waits for health: 3 open, 2 good (healthy for the bake of 10 min and heard from), 3 needed to go on. 8 of 12 voting machines must agree to open more.
 Votes of the open nodes: 2 healthy: 00000000, 01010101; 1 trying: 02020202.
 Not watched so far: errors, latency and memory (its plan has no rules).
-It would be stopped by 2 bad nodes (0 now), by no progress for 50 min more, by 4 jurors saying so, or by an operator.
+It would be stopped by 2 bad nodes (0 now), by no progress for 50 min more, by 4 voting machines saying so, or by an operator.
 An operator can wait, pause it, abort it, or promote it without a vote."
     );
 }

@@ -49,7 +49,7 @@ no machine starts a release outside them, even one signed earlier, unless an ope
   trial_s = 300                                  # the shortest trial
   bake_s = 600                                   # the shortest bake
   kinds = [\"service\", \"application\"]          # the kinds that may be released
-  users = [\"www-data\"]                         # whom released programs may run as
+  users = [\"www-data\"]                         # whom programs may run as
   run = false                                    # no `swell run` or `forward`
 
   [[approvals]]                                  # who else must `release sign`

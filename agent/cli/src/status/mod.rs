@@ -49,7 +49,7 @@ pub(crate) use self::rollouts::rollout_line;
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell status
-  swell status web                                 # an application, or one process
+  swell status web                                 # an application or a process
   swell status web-3                               # one machine
   swell status --links --agent ssh://web-1
   swell status --json
