@@ -14,7 +14,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf, Take};
 use tokio_util::io::ReaderStream;
 
 use super::{
-    ANSWER_TIMEOUT, Client, ClientError, ClientErrorKind, IMPORT_TIMEOUT, UPLOAD_CHUNK, json_request, request,
+    ANSWER_MAX, ANSWER_TIMEOUT, Client, ClientError, ClientErrorKind, IMPORT_TIMEOUT, UPLOAD_CHUNK, decode,
+    json_request, read_body, request,
 };
 use crate::batch;
 use crate::messages::{DIGESTS_MAX, DigestList, EgressRequest, MissingAnswer};
@@ -26,7 +27,9 @@ impl Client {
         for digests in digests.chunks(DIGESTS_MAX) {
             let question = DigestList { digests: digests.to_vec() };
             let request = json_request(Method::POST, "/v1/blobs/missing", &question)?;
-            let answer: MissingAnswer = self.json(request).await?;
+            // The agent first finishes a clean-up, which may have large versions to remove.
+            let response = self.send(request, IMPORT_TIMEOUT).await?;
+            let answer: MissingAnswer = decode(&read_body(response, ANSWER_MAX).await?)?;
             missing.extend(answer.missing);
         }
         Ok(missing)
