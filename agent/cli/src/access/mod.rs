@@ -8,23 +8,27 @@ mod target;
 mod terminal;
 
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use groundswell_api::access::{AccessPermit, Failure, FailureKind, Message, Purpose, Wire};
 use groundswell_api::calls::Caller as _;
 use groundswell_api::calls::request::RecordAccess;
 use groundswell_api::client::{ClientError, ClientErrorKind};
+use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::wire::codec;
 use groundswell_release::signed::Signed;
 use groundswell_release::signers::choose_signers;
 use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::prompt::print_note;
 use groundswell_terminal::screen::literal;
 
 use self::target::Target;
 
 /// The machine itself gives up sooner, and says why.
 const READY_WITHIN: Duration = Duration::from_secs(90);
+const RETRY_FOR: Duration = Duration::from_secs(15);
+const RETRY_EVERY: Duration = Duration::from_millis(500);
 
 /// A wire whose permit the machine has accepted.
 struct Accepted {
@@ -43,8 +47,7 @@ async fn connect(target: &Target, purpose: Purpose, what: &str) -> Result<Accept
     };
     let node = target.machine.node;
     let broken = |error: io::Error| unreachable(what, &error.to_string());
-    let mut wire = target.client.wire(node).await.map_err(|error| no_wire(what, &error))?;
-    let handshake = wire.encrypt_to(&node).await.map_err(broken)?;
+    let (mut wire, handshake) = reach(target, what).await?;
 
     let component = target.component.clone();
     let permit = AccessPermit { node, handshake, component, purpose, reason: target.reason.clone() };
@@ -62,6 +65,31 @@ async fn connect(target: &Target, purpose: Purpose, what: &str) -> Result<Accept
         let _ = target.client.ask(target.agent, &RecordAccess { permit }).await;
     }
     Ok(Accepted { wire, port })
+}
+
+/// Tries for a while, since the machine's agent may just have restarted. Nothing is signed yet, so nothing can run twice.
+async fn reach(target: &Target, what: &str) -> Result<(Wire, Digest), CliError> {
+    let mut deadline = None;
+    loop {
+        let error = match shake_hands(target, what).await {
+            Err(error) if error.code == Code::Unreachable => error,
+            outcome => return outcome,
+        };
+        if deadline.is_none() {
+            print_note(&format!("waiting for {}: {}", target.machine, error.why));
+        }
+        if Instant::now() >= *deadline.get_or_insert(Instant::now() + RETRY_FOR) {
+            return Err(error);
+        }
+        tokio::time::sleep(RETRY_EVERY).await;
+    }
+}
+
+async fn shake_hands(target: &Target, what: &str) -> Result<(Wire, Digest), CliError> {
+    let node = target.machine.node;
+    let mut wire = target.client.wire(node).await.map_err(|error| no_wire(what, &error))?;
+    let handshake = wire.encrypt_to(&node).await.map_err(|error| unreachable(what, &error.to_string()))?;
+    Ok((wire, handshake))
 }
 
 fn no_wire(what: &str, error: &ClientError) -> CliError {
