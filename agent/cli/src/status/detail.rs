@@ -16,6 +16,7 @@ use serde_json::json;
 
 use super::health::{add_items, fetch_last_lines, render_rows};
 use super::layout::Verbosity;
+use super::rollouts::rollout_line;
 use super::sheet::{Rank, Sheet};
 use crate::context::Context;
 use crate::orders::{find_member, no_such_component};
@@ -28,7 +29,7 @@ pub(super) fn of_component_or_machine(
 ) -> Result<CommandOutput, CliError> {
     let name = name.trim().to_lowercase();
     if let Some(component) = fleet.component(&name) {
-        return Ok(of_component(&component, fleet, verbosity, context));
+        return Ok(of_component(&name, &component, fleet, verbosity, context));
     }
     match of_machine(&name, fleet, verbosity, context) {
         Err(error) if error.code == Code::NotFound => Err(CliError::new(
@@ -42,6 +43,7 @@ pub(super) fn of_component_or_machine(
 }
 
 fn of_component(
+    name: &str,
     component: &ComponentDetail<'_>,
     fleet: &FleetModel<'_>,
     verbosity: Verbosity,
@@ -50,6 +52,14 @@ fn of_component(
     let screen = context.screen;
     let ComponentDetail { attention, rows, installations, report } = component;
     let mut sheet = sheet_with_items(attention, fleet, verbosity, context);
+    for rollout in &fleet.agent.node.rollouts {
+        let is_its_own =
+            rollout.component.as_str() == name || rows.iter().any(|row| row.component == rollout.component);
+        // While it runs nowhere, a rollout that has ended says why.
+        if is_its_own && (rollout.ending.is_none() || rows.is_empty()) {
+            sheet.add("rollouts", Rank::Headline, &rollout_line(rollout, screen));
+        }
+    }
     sheet.add_table("processes", Rank::Headline, &render_rows(rows.iter().copied(), screen));
 
     let has_several = component.has_several_processes();

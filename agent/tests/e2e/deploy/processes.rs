@@ -106,3 +106,15 @@ fn a_lone_worker_goes_to_its_label_and_ends_with_its_application() {
     assert!(!fleet.exits("component remove shop --yes --plan quick.toml", 0).contains("shop-db"));
     until("the worker to end", || runs(&fleet, 1, "shop-mail") == "ended");
 }
+
+#[test]
+fn status_and_logs_tell_of_a_first_release_that_runs_nowhere() {
+    let fleet = Fleet::joined(&["a"]);
+    fleet.write(
+        "web/component.toml",
+        "name = 'web'\nrun = ['sh', '-c', 'echo no database; exit 1']\nready.settle = '5s'",
+    );
+    fleet.exits("deploy web --yes --release-version 7 @a", 1);
+    fleet.says("logs web --machine all @a", 0, &["no database"]);
+    fleet.says("status web @a", 0, &["web 7", "stopped"]);
+}

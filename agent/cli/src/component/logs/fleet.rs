@@ -18,6 +18,7 @@ use groundswell_api::Client;
 use groundswell_api::calls::{CallError, CallErrorKind};
 use groundswell_api::logs::LogLine;
 use groundswell_api::messages::AgentStatus;
+use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::keys::AnySigner;
 use groundswell_terminal::failure::{CliError, Code};
@@ -262,31 +263,39 @@ impl FleetReader<'_> {
         agent: &AgentStatus,
     ) -> Result<Vec<Machine>, CliError> {
         let audience = self.args.audience.select();
-        let mut machines = find_machines(&self.machines, &audience, component, agent, self.context)?;
+        let asks_for_past = means_all(&self.machines) && !self.is_past_shown;
+        let earlier = if asks_for_past { self.earlier_holders(component, agent) } else { Vec::new() };
+        let mut machines = match find_machines(&self.machines, &audience, component, agent, self.context) {
+            Err(error) if error.code == Code::NotFound && !earlier.is_empty() => Vec::new(),
+            found => found?,
+        };
         machines.sort_by_key(|machine| agent.health.report_of(&machine.node).is_none());
 
-        if means_all(&self.machines) && !self.is_past_shown {
-            for machine in self.earlier_holders(component, agent) {
-                if !machines.contains(&machine) {
-                    machines.push(machine);
-                }
+        for machine in earlier {
+            if !machines.contains(&machine) {
+                machines.push(machine);
             }
         }
         Ok(machines)
     }
 
-    /// Returns the machines that answer and may have had a replica, whose output they still keep.
+    /// Returns the machines that answer and may have had a replica or a failed first release, whose output they still keep.
     fn earlier_holders(&self, component: &ComponentName, agent: &AgentStatus) -> Vec<Machine> {
         let names = self.context.wording(&agent.node).names;
         let audience = self.args.audience.select();
-        let groups = &agent.node.placement.groups;
+        let groups = agent.node.placement.groups.iter().filter(|group| group.component == *component);
+        let mut audiences: Vec<_> = groups.map(|group| &group.audience).collect();
+        for rollout in &agent.node.rollouts {
+            if rollout.component == *component && rollout.ending != Some(Ending::Done) {
+                audiences.push(&rollout.select);
+            }
+        }
 
         let mut holders = Vec::new();
         for member in &agent.node.members {
             let machine = &member.enrolment;
             let answers = agent.health.report_of(&machine.node).is_some();
-            let is_eligible =
-                groups.iter().any(|group| group.component == *component && group.audience.selects(machine));
+            let is_eligible = audiences.iter().any(|select| select.selects(machine));
             if answers && is_eligible && audience.selects(machine) {
                 holders.push(Machine::of(machine.node, &names));
             }
