@@ -15,18 +15,19 @@ use crate::schedule::{Schedule, TASK_TIMEOUT, Times};
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct TaskTable {
-    /// The program and its arguments.
+    /// The program and its arguments. Needs agent 0.4.0.
     #[serde(deserialize_with = "command_line")]
     run: Vec<String>,
     /// When it runs by itself: minute, hour, day, month and weekday as in cron, such as `"0 3 * * *"`. Needs agent 0.4.0.
     schedule: Option<String>,
-    /// The time zone of `schedule`, such as `"Europe/Berlin"`. Default: `"UTC"`.
+    /// The time zone of `schedule`, such as `"Europe/Berlin"`. Default: `"UTC"`. Needs agent 0.4.0.
     time_zone: Option<String>,
     /// Runs it on every machine that has the component, instead of once for each environment. Default: `false`.
+    /// Needs agent 0.4.0.
     every_machine: bool,
-    /// Starts the latest run late if it could not start on time. Default: `true`.
+    /// Starts the latest run late if it could not start on time. Default: `true`. Needs agent 0.4.0.
     make_up: Option<bool>,
-    /// A run that takes longer is ended, and has failed. At most a day, which is the default.
+    /// A run that takes longer is ended, and has failed. At most a day, which is the default. Needs agent 0.4.0.
     timeout: Option<Time>,
 }
 
