@@ -16,8 +16,8 @@ use super::behaviour::{Behaviour, BehaviourEvent};
 use super::memory::is_in_memory;
 use super::settings::{LinkError, ip_of, other_transport, port_of};
 
-/// Time for all listeners to report their first address.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for all listeners to report their first address. A machine that boots can be very slow.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Validity of libp2p's QUIC certificates in Unix seconds: 1975 to 4096. TCP with Noise ignores the clock.
 const QUIC_FROM: u64 = 157_766_400;
 const QUIC_UNTIL: u64 = 67_090_118_400;

@@ -234,7 +234,10 @@ pub async fn send_join_request(
 ) -> io::Result<(NodeId, Vec<u8>)> {
     let (peer, mut muxer) = connect(dialer, address, seed).await?;
     let answer = ask_to_join(&mut muxer, request).await.map_err(|_| {
-        io::Error::new(io::ErrorKind::Unsupported, "it takes no join requests, and may be older than 0.2")
+        io::Error::new(
+            io::ErrorKind::Unsupported,
+            "it gives no answer, and may be overloaded or older than 0.2",
+        )
     })?;
     let _ = timeout(CLOSE_TIMEOUT, muxer.close()).await;
     Ok((node_of(&peer).ok_or(io::ErrorKind::InvalidData)?, answer))
