@@ -40,6 +40,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const DEVICE_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The longest pause that a peer can ask for.
 const ADVISED_PAUSE_MAX: Duration = Duration::from_secs(45);
+/// With more candidates than this, those of the local network are asked only now and then while a named peer answers.
+/// Each request costs a handshake, and the machines of one host would keep it busy by asking each other.
+const CROWD: usize = 16;
+const CROWD_PAUSE: Duration = Duration::from_secs(10);
 const OTHER_FLEET_PAUSE: Duration = Duration::from_secs(120);
 const RESOLVE_EVERY: Duration = Duration::from_secs(5);
 /// How many problems the view lists before it leaves out further candidates.
@@ -73,6 +77,8 @@ pub struct Asking {
     /// Named peers go first in every other round, so that a crowded local network does not delay them.
     is_turn_of_named: bool,
     began: Instant,
+    /// When an agent of the local network was last asked.
+    discovered_asked_at: Instant,
     /// The addresses of the peers that were named.
     named: BTreeSet<Multiaddr>,
     /// A message for each name that could not be resolved.
@@ -103,6 +109,7 @@ impl Asking {
             isolation: Isolation::default(),
             is_turn_of_named: false,
             began: now,
+            discovered_asked_at: now,
             named: BTreeSet::new(),
             unresolved: Vec::new(),
             resolve_at: now,
@@ -160,15 +167,21 @@ impl Asking {
             });
         }
         self.is_turn_of_named = !self.is_turn_of_named;
+        let only_named =
+            now < self.discovered_asked_at + pause_between_discovered(&self.candidates, &self.named);
         let due = self
             .candidates
             .iter()
+            .filter(|(address, _)| !only_named || self.named.contains(address))
             .filter(|(address, candidate)| candidate.due <= now && !in_flight.contains(address));
-        due.min_by_key(|(address, candidate)| {
+        let (address, _) = due.min_by_key(|(address, candidate)| {
             let is_discovered = !self.named.contains(address);
             (self.is_turn_of_named && is_discovered, candidate.due, is_discovered)
-        })
-        .map(|(address, _)| address.clone())
+        })?;
+        if !self.named.contains(address) {
+            self.discovered_asked_at = now;
+        }
+        Some(address.clone())
     }
 
     /// Returns this machine's addresses, unless nobody is to dial it or the candidate is known not to read them.
@@ -309,6 +322,16 @@ impl Asking {
     }
 }
 
+fn pause_between_discovered(
+    candidates: &BTreeMap<Multiaddr, Candidate>,
+    named: &BTreeSet<Multiaddr>,
+) -> Duration {
+    let mut peers = named.iter().filter_map(|address| candidates.get(address));
+    let may_be_heard =
+        peers.any(|peer| matches!(peer.outcome, None | Some(Ok((_, Answer::Waiting { .. } | Answer::Busy)))));
+    if candidates.len() > CROWD && may_be_heard { CROWD_PAUSE } else { Duration::ZERO }
+}
+
 /// Sends one request, over TCP and a little later over QUIC. It uses a temporary key, so that the exchange is the same
 /// whether or not the peer knows this node by now.
 async fn ask(
@@ -370,4 +393,28 @@ fn with_jitter(pause: Duration) -> Duration {
 fn tcp_address(socket: std::net::SocketAddr) -> Multiaddr {
     let [_, tcp] = peer_addresses(socket);
     tcp
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::identity::PublicKey;
+
+    use super::*;
+
+    fn pause_among(count: u8, of_named: Outcome) -> Duration {
+        let address = |number| tcp_address(([127, 0, 0, number], 7946).into());
+        let candidate = |outcome| Candidate { due: Instant::now(), outcome, advised_pause: Duration::ZERO };
+        let mut candidates: BTreeMap<_, _> =
+            (2..=count).map(|number| (address(number), candidate(None))).collect();
+        candidates.insert(address(1), candidate(Some(of_named)));
+        pause_between_discovered(&candidates, &BTreeSet::from([address(1)]))
+    }
+
+    #[test]
+    fn a_crowded_local_network_is_seldom_asked_unless_the_named_peer_fails() {
+        let busy = || Ok((PublicKey([1; 32]), Answer::Busy));
+        assert_eq!(pause_among(70, busy()), CROWD_PAUSE);
+        assert_eq!(pause_among(5, busy()), Duration::ZERO);
+        assert_eq!(pause_among(70, Err(io::ErrorKind::ConnectionRefused.into())), Duration::ZERO);
+    }
 }
