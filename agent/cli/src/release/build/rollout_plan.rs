@@ -16,6 +16,9 @@ use super::inputs::Inputs;
 use crate::catalog::surroundings::Surroundings;
 use crate::release::build_args::Purpose;
 
+/// A slow probe lengthens the trial of settings at most to that of a first deployment.
+const PROBED_TRIAL_MAX_S: u32 = 10;
+
 pub(super) struct ChosenPlan {
     pub(super) plan: Plan,
     /// When the release expires, in Unix seconds.
@@ -127,6 +130,13 @@ fn allow_time_for_readers(
     for (name, reader) in surroundings.readers_of(settings, &inputs.select) {
         if let Some(probe) = &reader.live {
             warnings.extend(plan_file::lengthen_trial_for_probe(plan, probe, Some(&name)));
+        }
+        if inputs.plan_file.is_none()
+            && reader.container().is_some()
+            && let Some(probe) = reader.own_probe()
+        {
+            // A probe has twice the trial for its answer, and an engine may take seconds to start one.
+            plan.trial_s = plan.trial_s.max((probe.timeout_ms / 2_000).min(PROBED_TRIAL_MAX_S));
         }
         if reader.application.is_some() {
             plan_file::allow_for_grace(plan, reader.grace());
