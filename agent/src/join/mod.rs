@@ -65,7 +65,7 @@ EXAMPLES:
   swell join TOKEN
   swell join TOKEN --component web,db
   swell join TOKEN --allow containers
-  swell join --allow run                           # later, for `swell run`
+  swell join --allow run                           # later, for swell run
   HTTPS_PROXY=http://user:pass@proxy:3128 swell join TOKEN --device
   swell join TOKEN --labels zone=rack-7,ring=production --peer web-1
   swell join --token-file token --no-start         # in an image to be cloned
