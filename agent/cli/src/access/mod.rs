@@ -14,7 +14,6 @@ use groundswell_api::access::{AccessPermit, Failure, FailureKind, Message, Purpo
 use groundswell_api::calls::Caller as _;
 use groundswell_api::calls::request::RecordAccess;
 use groundswell_api::client::{ClientError, ClientErrorKind};
-use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::wire::codec;
 use groundswell_release::signed::Signed;
@@ -37,8 +36,27 @@ struct Accepted {
     port: Option<u16>,
 }
 
-/// Makes sure who is at the other end, and only then signs. `what` is the headline of any error.
+/// Tries for a while, since the machine's agent may just have restarted. A command begins only once its pipes are opened
+/// on the accepted wire, so none can run twice.
 async fn connect(target: &Target, purpose: Purpose, what: &str) -> Result<Accepted, CliError> {
+    let mut deadline = None;
+    loop {
+        let error = match connect_once(target, purpose.clone(), what).await {
+            Err(error) if error.code == Code::Unreachable => error,
+            outcome => return outcome,
+        };
+        if deadline.is_none() {
+            print_note(&format!("waiting for {}: {}", target.machine, error.why));
+        }
+        if Instant::now() >= *deadline.get_or_insert(Instant::now() + RETRY_FOR) {
+            return Err(error);
+        }
+        tokio::time::sleep(RETRY_EVERY).await;
+    }
+}
+
+/// Makes sure who is at the other end, and only then signs. `what` is the headline of any error.
+async fn connect_once(target: &Target, purpose: Purpose, what: &str) -> Result<Accepted, CliError> {
     let signers = match choose_signers(&target.policy, RoleName::Operator, &target.keys, what) {
         Ok(operators) => operators,
         // The machine may name a person's key.
@@ -47,7 +65,8 @@ async fn connect(target: &Target, purpose: Purpose, what: &str) -> Result<Accept
     };
     let node = target.machine.node;
     let broken = |error: io::Error| unreachable(what, &error.to_string());
-    let (mut wire, handshake) = reach(target, what).await?;
+    let mut wire = target.client.wire(node).await.map_err(|error| no_wire(what, &error))?;
+    let handshake = wire.encrypt_to(&node).await.map_err(broken)?;
 
     let component = target.component.clone();
     let permit = AccessPermit { node, handshake, component, purpose, reason: target.reason.clone() };
@@ -65,31 +84,6 @@ async fn connect(target: &Target, purpose: Purpose, what: &str) -> Result<Accept
         let _ = target.client.ask(target.agent, &RecordAccess { permit }).await;
     }
     Ok(Accepted { wire, port })
-}
-
-/// Tries for a while, since the machine's agent may just have restarted. Nothing is signed yet, so nothing can run twice.
-async fn reach(target: &Target, what: &str) -> Result<(Wire, Digest), CliError> {
-    let mut deadline = None;
-    loop {
-        let error = match shake_hands(target, what).await {
-            Err(error) if error.code == Code::Unreachable => error,
-            outcome => return outcome,
-        };
-        if deadline.is_none() {
-            print_note(&format!("waiting for {}: {}", target.machine, error.why));
-        }
-        if Instant::now() >= *deadline.get_or_insert(Instant::now() + RETRY_FOR) {
-            return Err(error);
-        }
-        tokio::time::sleep(RETRY_EVERY).await;
-    }
-}
-
-async fn shake_hands(target: &Target, what: &str) -> Result<(Wire, Digest), CliError> {
-    let node = target.machine.node;
-    let mut wire = target.client.wire(node).await.map_err(|error| no_wire(what, &error))?;
-    let handshake = wire.encrypt_to(&node).await.map_err(|error| unreachable(what, &error.to_string()))?;
-    Ok((wire, handshake))
 }
 
 fn no_wire(what: &str, error: &ClientError) -> CliError {
