@@ -63,7 +63,7 @@ fn mistakes_are_named_and_the_old_version_serves_on() {
     fleet.says("deploy web --yes --socket nowhere.sock", 5, &["nowhere.sock"]);
     fleet.write("web/component.toml", format!("{SERVER}build.command = 'echo no such crate; exit 3'"));
     fleet.says(DEPLOY, 3, &["| no such crate"]);
-    let deaf = SERVER.replace("'python3', 'server.py'", "'sleep', '600'") + "ready.within = '2s'";
+    let deaf = SERVER.replace("'python3', 'server.py'", "'sleep', '600'") + "ready.within = '6s'";
     fleet.write("web/component.toml", &deaf);
     fleet.says(DEPLOY, 1, &["PORT"]);
     assert_eq!(fleet.get(0, "/").as_deref(), Ok("1"));
