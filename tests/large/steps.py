@@ -164,7 +164,8 @@ class Steps:
         seconds = []
         for machine in self.fleet.machines[::-10]:
             began = self.fleet.clock.now()
-            version = self.fleet.swell(f"run web --machine {machine.name} -- cat version")
+            agent = self.fleet.desk.socket
+            version = self.fleet.swell(f"run web --agent {agent} --machine {machine.name} -- cat version")
             seconds.append(self.fleet.clock.now() - began)
             self._expect(version == self._installed, f"a command on {machine.name} has printed {version}")
         self.note("run: milliseconds", spread([1000 * taken for taken in seconds]))
