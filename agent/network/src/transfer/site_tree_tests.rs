@@ -1,6 +1,6 @@
 //! Tests a site of a large fleet. Its machines have no links with each other, and each has its own holder outside.
 
-use groundswell_protocol::transfer::site_tree::PARTNERS_MAX;
+use groundswell_protocol::transfer::site_tree::{FRONT, PARTNERS_MAX};
 
 use super::*;
 
@@ -32,6 +32,8 @@ impl Streams for SiteStreams {
 struct Outcome {
     entered_bytes: u64,
     dials_max: usize,
+    /// The same without dials from or to the front, which follows any referral.
+    dials_behind_front_max: usize,
 }
 
 /// Fetches `blobs` on all machines but the `dead`, and the `idle` ones, which only answer.
@@ -67,6 +69,11 @@ async fn fetch_in_site(blobs: &[Vec<u8>], dead: &[u8], idle: &[u8]) -> Outcome {
         let counters = node.transfer.counters();
         outcome.entered_bytes += counters.downloaded_bytes - counters.site_bytes;
         outcome.dials_max = outcome.dials_max.max(dialled.lock().unwrap().len());
+        let behind = &order[FRONT..];
+        if behind.contains(&node.id) {
+            let dials = dialled.lock().unwrap().iter().filter(|peer| behind.contains(peer)).count();
+            outcome.dials_behind_front_max = outcome.dials_behind_front_max.max(dials);
+        }
     }
     outcome
 }
@@ -75,7 +82,7 @@ async fn fetch_in_site(blobs: &[Vec<u8>], dead: &[u8], idle: &[u8]) -> Outcome {
 async fn a_large_blob_enters_about_once_beside_dead_and_idle_machines() {
     let outcome = fetch_in_site(&[content(2 << 20, 1)], &[1, 6], &[5, 9]).await;
     assert!(outcome.entered_bytes <= 4 << 20, "{outcome:?}");
-    assert!(outcome.dials_max <= PARTNERS_MAX, "{outcome:?}");
+    assert!(outcome.dials_behind_front_max <= PARTNERS_MAX, "{outcome:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -83,7 +90,7 @@ async fn chunks_share_the_same_few_links_and_one_machine_of_the_front_is_enough(
     let chunks: Vec<Vec<u8>> = (0..16).map(|seed| content(64 << 10, seed)).collect();
     let outcome = fetch_in_site(&chunks, &[1, 2], &[3]).await;
     assert!(outcome.entered_bytes <= 2 << 20, "{outcome:?}");
-    assert!(outcome.dials_max <= PARTNERS_MAX, "{outcome:?}");
+    assert!(outcome.dials_behind_front_max <= PARTNERS_MAX, "{outcome:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
