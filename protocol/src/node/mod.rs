@@ -296,6 +296,7 @@ impl Node {
             Input::LinkUp(node) => {
                 self.links.insert(node);
                 self.note_possible_holder();
+                self.tell_missed_news(now, node, out);
                 self.syncs.drop_session(&node);
                 self.begin_sync(now, node, out);
             }

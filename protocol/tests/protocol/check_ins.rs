@@ -158,3 +158,18 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn news_between_a_check_in_and_its_link_is_told_once_the_link_is_up() {
+    let mut fleet = Fleet::with_devices(1, 1, |_, _| {});
+    fleet.machines[1].line = Some(Line { every_s: 1800, ..LINE });
+    fleet.start(1);
+    fleet.advance(Span::seconds(5));
+    fleet.publish_to_devices(1, plan(), for_kiosks);
+    fleet.advance(Span::seconds(5));
+    assert!(fleet.runs(1, FIRST));
+
+    let device = fleet.fixtures.nodes[1].public();
+    fleet.input(0, Input::LinkUp(device));
+    assert!(fleet.run_until(MINUTE, |fleet| fleet.runs(1, "1")));
+}

@@ -298,9 +298,24 @@ impl Node {
         }
     }
 
+    /// A device gets its link some time after its check-in, and has heard no news in between.
+    pub(in crate::node) fn tell_missed_news(&mut self, now: Time, device: NodeId, out: &mut impl Outbox) {
+        let Some(silence) = self.silence_if_unmetered(&device, now) else { return };
+        let Some(hub) = &mut self.hub else { return };
+        if hub.told_all_at.is_some_and(|at| now.since(at) <= silence) {
+            send(device, Message::News, out);
+            return;
+        }
+        hub.waiting.insert(device);
+        self.note_news(now, false);
+    }
+
     pub(super) fn tell_news_if_due(&mut self, now: Time, out: &mut impl Outbox) {
         let Some(hub) = &mut self.hub else { return };
         let Some((_, is_for_all)) = hub.news.take_if(|(at, _)| *at <= now) else { return };
+        if is_for_all {
+            hub.told_all_at = Some(now);
+        }
         let waiting = std::mem::take(&mut hub.waiting);
         let linked: Vec<NodeId> = self.linked_devices().copied().collect();
         let ids: Vec<_> = self.rollouts.iter().map(|one| one.id).collect();

@@ -45,6 +45,8 @@ pub(super) struct Hub {
     waiting: SmallSet<NodeId>,
     /// When linked devices are told to check in, and whether all of them.
     news: Option<(Time, bool)>,
+    /// When all linked devices were last told.
+    told_all_at: Option<Time>,
 }
 
 fn send(to: NodeId, message: Message, out: &mut impl Outbox) {

@@ -61,6 +61,12 @@ impl Node {
         (!has_missed_news).then(|| seen.report.line.every())
     }
 
+    /// Returns the time since its last check-in. On a metered line it is told no news.
+    pub(super) fn silence_if_unmetered(&self, device: &NodeId, now: Time) -> Option<Span> {
+        let seen = self.seen(device).filter(|seen| !seen.report.line.metered)?;
+        Some(seen.ago(now))
+    }
+
     pub(super) fn record_check_in(&mut self, now: Time, device: NodeId, report: &Report) {
         self.record_seen(device, Seen { at: now, age: Span(0), report: report.clone() });
         let sightings = &mut self.hub.get_or_insert_default().sightings;
