@@ -145,14 +145,22 @@ pub fn read_text(path: &Path) -> Result<String, Problem> {
 /// Whether the file is TOML with none of a definition's keys, as another tool's may be.
 pub fn is_foreign(path: &Path) -> bool {
     let Ok(text) = read_text(path) else { return false };
+    let Ok(table) = text.parse::<toml::Table>() else { return false };
+    if table.keys().any(|key| key_hints::is_original_key(key)) || names_a_schedule(&table) {
+        return false;
+    }
+
     // The later keys are common words, so they count only in a valid definition that does something.
-    let acts = Definition::parse_for(&text, None).is_ok_and(|definition| {
-        definition.is_removal() || definition.has_process() || !definition.processes.is_empty()
-    });
-    !acts
-        && text
-            .parse::<toml::Table>()
-            .is_ok_and(|table| !table.keys().any(|key| key_hints::is_original_key(key)))
+    let Ok(definition) = Definition::parse_for(&text, None) else { return true };
+    let has_own_tasks = definition.name.is_some() && !definition.tasks.is_empty();
+    let runs = definition.has_process() || !definition.processes.is_empty() || has_own_tasks;
+    !runs && !definition.is_removal()
+}
+
+/// Even a mistyped schedule counts, since nobody would notice that its task never runs.
+fn names_a_schedule(table: &toml::Table) -> bool {
+    let Some(toml::Value::Table(tasks)) = table.get("tasks") else { return false };
+    tasks.values().any(|task| task.get("schedule").is_some())
 }
 
 fn unusable(path: &Path, why: String) -> Problem {

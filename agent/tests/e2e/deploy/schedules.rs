@@ -124,3 +124,11 @@ fn a_task_for_each_minute_runs_once_in_each() {
     let times: Vec<u64> = fleet.read("log").lines().map(|line| line.parse().unwrap()).collect();
     assert_eq!(times, [times[0], times[0] + 60]);
 }
+
+#[test]
+fn a_component_may_have_nothing_but_a_task() {
+    let fleet = begin(1);
+    fleet.write("jobs/component.toml", "name = 'jobs'\ntasks.mail = { run = ['true'], schedule = '@daily' }");
+    fleet.exits("deploy jobs --yes --plan quick.toml", 0);
+    fleet.until_prints("status jobs", "none yet");
+}
