@@ -18,6 +18,8 @@ use super::symptoms::{self, Symptom};
 const HEALING_GAP_MS: u64 = 120_000;
 /// A single crash of longer ago is no part of a crash loop.
 const CRASH_LOOP_MAX_MS: u64 = 30 * HEALING_GAP_MS;
+/// A trouble that begins so soon after a restart is the one that the restart was to mend.
+const RELAPSE_WITHIN_MS: u64 = 60_000;
 
 /// A symptom that is being followed.
 #[derive(Clone)]
@@ -106,6 +108,11 @@ impl Watched {
         self.trouble.obstacle = find_obstacle(&symptom, observation, self.trouble.obstacle);
         if let Some(affected) = affected_component(&symptom, observation) {
             self.trouble.uses.clone_from(&affected.traits.uses);
+            if self.trouble.obstacle.is_none() && was_restarted_in_vain(affected, self.trouble.since_unix_ms)
+            {
+                // The cause is not known, only that a restart does not remove it.
+                self.trouble.obstacle = Some(Obstacle::Other);
+            }
         }
         self.trouble.kind = symptom.kind;
         self.trouble.why = symptom.why;
@@ -127,6 +134,16 @@ fn find_obstacle(symptom: &Symptom, observation: &Observation, before: Option<Ob
         ComponentState::Running if healing_began(affected, observation.unix_ms).is_some() => before,
         _ => None,
     }
+}
+
+/// Returns whether the agent or an operator has started the present version anew during a trouble. Shortly before it
+/// counts too, since a restart hides a trouble until probes or requests have failed again.
+fn was_restarted_in_vain(observed: &ObservedComponent, since_unix_ms: u64) -> bool {
+    use ServiceStep::{Command, HealRestart, Rollback, Switch};
+    let newest_first = observed.history.iter().rev();
+    let mut since_switch = newest_first.take_while(|entry| !matches!(entry.step, Switch | Rollback));
+    let restart = since_switch.find(|entry| matches!(entry.step, Command | HealRestart));
+    restart.is_some_and(|entry| entry.unix_ms + RELAPSE_WITHIN_MS >= since_unix_ms)
 }
 
 fn find_symptoms(observation: &Observation, before: &WatchList) -> Vec<Symptom> {
@@ -281,6 +298,22 @@ mod tests {
         assert_eq!((change.component.as_str(), change.unix_ms), ("site", 80_000));
         assert_eq!(after(Health::Unknown, "starting"), troubles);
         assert_eq!(after(Health::Healthy, ""), []);
+    }
+
+    #[test]
+    fn only_a_recent_restart_of_this_version_was_in_vain() {
+        use ServiceStep::{Command, HealRestart, Switch};
+        let obstacle_after = |history: &[(u64, ServiceStep)]| {
+            let mut web = seen("web", history);
+            web.status.health.as_mut().unwrap().health = Health::Unhealthy;
+            let mut own = OwnHealth::default();
+            own.review(&look(vec![web]));
+            own.troubles()[0].obstacle
+        };
+        assert_eq!(obstacle_after(&[(90_000, Command)]), Some(Obstacle::Other));
+        assert_eq!(obstacle_after(&[(90_000, HealRestart)]), Some(Obstacle::Other));
+        assert_eq!(obstacle_after(&[(10, Command)]), None);
+        assert_eq!(obstacle_after(&[(90_000, Command), (95_000, Switch)]), None);
     }
 
     #[test]

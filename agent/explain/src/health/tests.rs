@@ -257,3 +257,15 @@ fn an_application_has_its_processes_and_an_address() {
         ["web", "web-main", "web-worker"].map(|name| model.component(name).unwrap().sources().len());
     assert_eq!(processes, [2, 1, 1]);
 }
+
+#[test]
+fn a_restart_that_was_in_vain_on_one_machine_is_only_offered() {
+    let mut agent = fleet();
+    fail(&mut agent, 1);
+    fail(&mut agent, 2);
+    agent.health.troubles[1].obstacle = Some(Obstacle::Other);
+    let [item] = &attention(&agent)[..] else { panic!("one item") };
+    assert!(item.suggestions()[0].starts_with("check what it depends on"));
+    assert!(item.remedies.iter().all(|remedy| remedy.verb != Verb::Restart));
+    assert_eq!(item.offers[0].verb, Verb::Restart);
+}

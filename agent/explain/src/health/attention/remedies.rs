@@ -125,7 +125,11 @@ fn fit_to_obstacle(item: &mut Item, obstacle: Option<Obstacle>) {
             item.remedies.clear();
             "update the agent there"
         }
-        Some(Obstacle::Other) | None => return,
+        Some(Obstacle::Other) => {
+            item.offers.extend(item.remedies.extract_if(.., |remedy| remedy.verb == Verb::Restart));
+            "check what it depends on, such as a database; starting it anew has not helped so far"
+        }
+        None => return,
     };
     item.advice = Some(advice.to_owned());
 }

@@ -159,7 +159,12 @@ impl<'a> Survey<'a> {
             silenced_until: key.silenced_until,
             ..Item::new(key.kind, title, why)
         };
-        self.add_remedies(&mut item, key.lag_obstacle.or(first.obstacle));
+        let mut obstacle = key.lag_obstacle.or(first.obstacle);
+        // A restart that was in vain on one machine is not advised for the others.
+        if obstacle.is_none() && troubles.iter().any(|trouble| trouble.obstacle == Some(Obstacle::Other)) {
+            obstacle = Some(Obstacle::Other);
+        }
+        self.add_remedies(&mut item, obstacle);
         item
     }
 
