@@ -3,6 +3,7 @@
 mod files;
 mod journal;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -22,6 +23,10 @@ use crate::version::choose_runner;
 
 /// Longer lines are split, so that each fits a line of the control API even if every byte is escaped.
 const LINE_BYTES_MAX: usize = 8 * 1024;
+/// How many lines of a failed version are kept.
+const LAST_LINES_KEPT: usize = 20;
+/// More are read, to learn which processes had printed before that version began.
+const LAST_LINES_READ: u32 = 200;
 
 /// Where a component's output goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -158,12 +163,32 @@ async fn merge(mut streams: Vec<LogStream>) -> io::Result<LogStream> {
     Ok(stream::iter([Ok(past)]).chain(stream::select_all(streams)).boxed())
 }
 
-/// Returns the last 20 lines, or none if they cannot be read at once.
-pub(crate) async fn last_lines(sources: LogSources) -> Vec<String> {
-    let reading = read(sources, &LogRequest::last(20, false)).collect::<Vec<_>>();
+/// Returns the last lines of the version whose switch began at that time, or none if they cannot be read at once.
+pub(crate) async fn last_lines(sources: LogSources, began_unix_ms: u64) -> Vec<String> {
+    let ended_unix_ms = unix_ms();
+    let reading = read(sources, &LogRequest::last(LAST_LINES_READ, false)).collect::<Vec<_>>();
     let batches = tokio::time::timeout(Duration::from_secs(1), reading).await.unwrap_or_default();
     let lines = batches.into_iter().flat_map(Result::unwrap_or_default);
-    lines.map(|line| line.text).collect()
+    lines_of_version(lines.collect(), began_unix_ms, ended_unix_ms)
+}
+
+/// Keeps the last lines between two times. A process that has printed before them belongs to an earlier version, which
+/// may have gone on serving.
+fn lines_of_version(lines: Vec<LogLine>, began_unix_ms: u64, ended_unix_ms: u64) -> Vec<String> {
+    let mut earlier_processes = BTreeSet::new();
+    let mut kept = Vec::new();
+    for line in lines {
+        let time = line.unix_ms.unwrap_or(began_unix_ms);
+        if time < began_unix_ms {
+            // systemd speaks of every version.
+            if line.source != "systemd[1]" {
+                earlier_processes.insert(line.source);
+            }
+        } else if time <= ended_unix_ms && !earlier_processes.contains(&line.source) {
+            kept.push(line.text);
+        }
+    }
+    kept.split_off(kept.len().saturating_sub(LAST_LINES_KEPT))
 }
 
 /// Splits output into lines, with secrets masked. It `is_cut` if it begins or ends within a line.
@@ -190,4 +215,23 @@ fn split_long_lines(lines: Vec<LogLine>) -> Vec<LogLine> {
         pieces.push(LogLine { text: rest.to_owned(), ..line });
     }
     pieces
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(source: &str, time: u64, text: &str) -> LogLine {
+        LogLine { source: source.to_owned(), unix_ms: Some(time), text: text.to_owned() }
+    }
+
+    #[test]
+    fn a_failed_version_gets_no_lines_of_the_one_before() {
+        let mut lines =
+            vec![line("1", 5, "started"), line("1", 12, "still serving"), line("3", 21, "back again")];
+        assert!(lines_of_version(lines.clone(), 10, 20).is_empty());
+
+        lines.insert(2, line("2", 15, "broken"));
+        assert_eq!(lines_of_version(lines, 10, 20), ["broken"]);
+    }
 }
