@@ -289,7 +289,7 @@ pub struct Row {
     /// Where one of its machines serves it: a ready one, if there is any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<ServiceAddress>,
-    /// The ring, which is empty for machines without one, and for replicas that may be in any.
+    /// The ring, which is empty for machines without one, and for replicas that may be in several.
     pub environment: String,
     /// The versions with the number of their machines, the commonest first.
     pub versions: Vec<(String, usize)>,
@@ -308,8 +308,15 @@ pub struct Row {
     pub recent: Vec<Figures>,
 }
 
-fn environment_of_group(group: &GroupStatus) -> &str {
-    if let [ring] = &group.audience.rings[..] { ring } else { "" }
+/// Returns the one ring that a group's replicas can be in, whether or not its release names that.
+fn environment_of_group<'a>(agent: &'a AgentStatus, group: &'a GroupStatus) -> &'a str {
+    if let [ring] = &group.audience.rings[..] {
+        return ring;
+    }
+    let enrolments = agent.node.members.iter().map(|member| &member.enrolment);
+    let mut hosts = enrolments.filter(|host| group.audience.selects(host) && !host.is_device());
+    let Some(first) = hosts.next() else { return "" };
+    if hosts.all(|host| host.ring == first.ring) { &first.ring } else { "" }
 }
 
 /// Returns the environment of the row that the installation counts in.
@@ -318,7 +325,10 @@ pub fn environment_of<'a>(agent: &'a AgentStatus, installation: &Installation<'a
     let mut matching = groups.filter(|group| {
         group.component == *installation.component && group.audience.selects(&installation.member.enrolment)
     });
-    matching.next_back().map_or(&installation.member.enrolment.ring, environment_of_group)
+    match matching.next_back() {
+        Some(group) => environment_of_group(agent, group),
+        None => &installation.member.enrolment.ring,
+    }
 }
 
 /// Sums up each component in each environment. An application's processes stand together, and those
@@ -330,7 +340,7 @@ pub fn rows(agent: &AgentStatus, installations: &[Installation<'_>]) -> Vec<Row>
         sources.entry(key).or_default().installations.push(*installation);
     }
     for group in &agent.node.placement.groups {
-        let key = (&group.component, environment_of_group(group));
+        let key = (&group.component, environment_of_group(agent, group));
         sources.entry(key).or_default().groups.push(group);
     }
 

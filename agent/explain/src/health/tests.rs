@@ -6,8 +6,10 @@ use groundswell_api::reports::{TroubleKind, Unanswered};
 use groundswell_protocol::facts::BeaconInstalled;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::rollout::derived::Stop;
-use groundswell_protocol::trust::directive::{Demand, Directive};
+use groundswell_protocol::trust::directive::{Demand, Directive, GroupId};
+use groundswell_protocol::trust::placement::Replicas;
 use groundswell_release::sample;
 
 use super::attention::{Item, find};
@@ -268,4 +270,34 @@ fn a_restart_that_was_in_vain_on_one_machine_is_only_offered() {
     assert!(item.suggestions()[0].starts_with("check what it depends on"));
     assert!(item.remedies.iter().all(|remedy| remedy.verb != Verb::Restart));
     assert_eq!(item.offers[0].verb, Verb::Restart);
+}
+
+#[test]
+fn replicas_are_in_the_environment_that_all_their_machines_share() {
+    let mut agent = fleet();
+    let release = sample::rollout("web", 1);
+    agent.node.placement.groups.push(GroupStatus {
+        id: GroupId(1),
+        component: release.component,
+        audience: release.select,
+        version: release.version,
+        order: release.order,
+        rules: Replicas::default(),
+        is_done: true,
+        yields_to: Vec::new(),
+        scaled_to: None,
+        fixed: None,
+        wanted: 5,
+        has_majority: true,
+        is_complete: true,
+        replicas: Vec::new(),
+        obstacles: Vec::new(),
+        recommendation: None,
+    });
+    let environments = |agent: &AgentStatus| -> Vec<String> {
+        rows(agent, &installations(agent, &[])).into_iter().map(|row| row.environment).collect()
+    };
+    assert_eq!(environments(&agent), ["live"]);
+    agent.node.members[4].enrolment.ring = "staging".to_owned();
+    assert_eq!(environments(&agent), [""]);
 }
