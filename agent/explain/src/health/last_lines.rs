@@ -41,18 +41,17 @@ impl Source {
         if item.kind == TroubleKind::Task {
             return Self::of_failed_run(item, agent);
         }
-        let is_of_service =
-            matches!(item.kind, TroubleKind::Unhealthy | TroubleKind::Warning | TroubleKind::Behind);
-        if !is_of_service || !item.remedies.iter().any(|remedy| remedy.verb == Verb::Logs) {
+        let writer = match item.kind {
+            TroubleKind::Unhealthy | TroubleKind::Warning => Writer::Any,
+            TroubleKind::Behind | TroubleKind::RolloutHeld => Writer::FailedVersion,
+            _ => return None,
+        };
+        if !item.remedies.iter().any(|remedy| remedy.verb == Verb::Logs) {
             return None;
         }
         let nearest = agent.node.node;
         let node = if item.machines.contains(&nearest) { nearest } else { *item.machines.first()? };
-        Some(Self {
-            component: item.component.clone()?,
-            node,
-            writer: if item.kind == TroubleKind::Behind { Writer::FailedVersion } else { Writer::Any },
-        })
+        Some(Self { component: item.component.clone()?, node, writer })
     }
 
     /// The machine that reports a run need not be the one that had it.

@@ -3,9 +3,10 @@
 use groundswell_api::causes::Obstacle;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::{TroubleKind, Unanswered};
-use groundswell_protocol::facts::BeaconInstalled;
 use groundswell_protocol::facts::health::Health;
+use groundswell_protocol::facts::{BeaconInstalled, Failure, VoteState};
 use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::rollout::derived::Stop;
 use groundswell_protocol::trust::directive::{Demand, Directive, GroupId};
@@ -15,6 +16,7 @@ use groundswell_release::sample;
 use super::attention::{Item, find};
 use super::components::{coverage, installations, rows, sparkline};
 use super::effects::of_restart;
+use super::last_lines::{Source, Writer};
 use super::operation::{Operation, Verb};
 use super::sample::{NOW_MS, add_component, add_trouble, fail, fleet, large_fleet};
 use crate::Wording;
@@ -300,4 +302,34 @@ fn replicas_are_in_the_environment_that_all_their_machines_share() {
     assert_eq!(environments(&agent), ["live"]);
     agent.node.members[4].enrolment.ring = "staging".to_owned();
     assert_eq!(environments(&agent), [""]);
+}
+
+fn ended(component: &str, sequence: u64, ending: Ending) -> RolloutStatus {
+    RolloutStatus { ending: Some(ending), ..sample::rollout(component, sequence) }
+}
+
+fn failed_release(component: &str) -> RolloutStatus {
+    let mut rollout = ended(component, 2, Ending::Stopped);
+    rollout.votes[0].state = Some(VoteState::Failed(Failure::Doubt));
+    rollout
+}
+
+#[test]
+fn a_failed_release_needs_attention_only_while_nothing_takes_its_place() {
+    let mut agent = fleet();
+    agent.node.rollouts = vec![failed_release("api")];
+    let [item] = &attention(&agent)[..] else { panic!("one item") };
+    assert_eq!(item.title, "the first release of api has failed");
+    assert_eq!(Source::of(item, &agent).unwrap().writer, Writer::FailedVersion);
+
+    for rollouts in [
+        vec![failed_release("api"), sample::rollout("api", 3)],
+        vec![ended("api", 1, Ending::Done), failed_release("api")],
+        vec![ended("api", 1, Ending::Stopped)],
+        vec![ended("api", 1, Ending::Done), ended("api", 2, Ending::Stopped), failed_release("api-worker")],
+        vec![failed_release("swell")],
+    ] {
+        agent.node.rollouts = rollouts;
+        assert!(attention(&agent).is_empty(), "{:?}", agent.node.rollouts);
+    }
 }

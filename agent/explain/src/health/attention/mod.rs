@@ -1,6 +1,7 @@
 //! What needs an operator: where, since when, why, after which change, and what may mend it.
 
 mod causes;
+mod first_releases;
 mod remedies;
 mod survey;
 

@@ -83,6 +83,7 @@ impl<'a> Survey<'a> {
             if rollout.ending.is_none() && needs_operator(rollout) {
                 items.push(self.held_rollout(rollout));
             }
+            items.extend(self.failed_first_release(rollout));
         }
         items.extend(conflicts::unresolved(status).map(conflict_item));
         items

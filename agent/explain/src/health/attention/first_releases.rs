@@ -1,0 +1,72 @@
+//! Finds first releases that have failed. No machine reports them as a trouble, since none has a version to watch.
+
+use groundswell_api::output::without_output;
+use groundswell_api::reports::TroubleKind;
+use groundswell_protocol::facts::VoteState;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::{RolloutStatus, Status, VoteStatus};
+use groundswell_protocol::trust::manifest::ComponentKind;
+use groundswell_release::audiences;
+
+use super::Item;
+use super::survey::Survey;
+use crate::health::operation::{Operation, Verb};
+
+impl Survey<'_> {
+    pub(super) fn failed_first_release(&self, rollout: &RolloutStatus) -> Option<Item> {
+        if rollout.ending != Some(Ending::Stopped) || !leaves_nothing(&self.agent.node, rollout) {
+            return None;
+        }
+        let vote = telling_vote(rollout)?;
+
+        let component = &rollout.component;
+        let title = format!("the first release of {component} has failed");
+        let why = format!("on {}: {}", self.wording.machine(&vote.node), without_output(&vote.note));
+        let logs = Operation::new(Verb::Logs).of(component).on(&self.wording.names.argument(&vote.node));
+        Some(Item {
+            component: Some(component.clone()),
+            environment: self.environment(&vote.node).to_owned(),
+            machines: vec![vote.node],
+            rollout: Some(rollout.rollout),
+            remedies: vec![logs],
+            advice: Some(format!("deploy a fix, or give it up with `swell component remove {component}`")),
+            ..Item::new(TroubleKind::RolloutHeld, title, why)
+        })
+    }
+}
+
+/// Returns a failure, or else a refusal. Without either, the release was stopped on purpose or with its bundle.
+fn telling_vote(rollout: &RolloutStatus) -> Option<&VoteStatus> {
+    let failure = rollout.votes.iter().find(|vote| matches!(vote.state, Some(VoteState::Failed(_))));
+    if failure.is_some() {
+        return failure;
+    }
+    rollout.votes.iter().find(|vote| matches!(vote.state, Some(VoteState::Skip(_))) && !vote.note.is_empty())
+}
+
+/// Whether nothing takes the place of a stopped release.
+fn leaves_nothing(status: &Status, rollout: &RolloutStatus) -> bool {
+    use ComponentKind::{AiModel, Application, Service};
+    // A machine has its settings, its system and its agent without any release.
+    if !matches!(rollout.kind, Service | Application | AiModel) || rollout.component.as_str() == "swell" {
+        return false;
+    }
+    if status.rollouts.iter().any(|later| audiences::follows(later, rollout)) {
+        return false;
+    }
+    !has_done_release(status, rollout) && !has_application_gone_back(status, rollout)
+}
+
+fn has_done_release(status: &Status, rollout: &RolloutStatus) -> bool {
+    !audiences::done(status, &rollout.component, &rollout.select).is_empty()
+}
+
+/// Whether it is a new process whose application runs on without it. A status has no definitions, so the name must tell.
+fn has_application_gone_back(status: &Status, process: &RolloutStatus) -> bool {
+    status.rollouts.iter().any(|main| {
+        main.ending == Some(Ending::Stopped)
+            && main.select == process.select
+            && process.component.as_str().starts_with(&format!("{}-", main.component))
+            && has_done_release(status, main)
+    })
+}
