@@ -22,7 +22,7 @@ impl Audience {
     pub(super) fn of(peers: &Peers) -> Self {
         let own = peers.own_node();
         let Some(census) = peers.census() else { return Self::Everybody(Vec::new()) };
-        if census.member(&own).is_none_or(|member| census.is_device(member)) {
+        if peers.is_device || census.member(&own).is_none_or(|member| census.is_device(member)) {
             return Self::Everybody(Vec::new());
         }
         let always_on = census.always_on().map(|member| member.node);

@@ -84,6 +84,8 @@ fn a_machine_that_does_not_answer_is_never_counted_as_ready() {
     agent.health.unanswered.push(Unanswered { node, since_unix_ms: NOW_MS, why: String::new() });
     assert_eq!(rows(&agent, &installations(&agent, &[]))[0].describe_ready(), "4 of 5");
     assert_eq!(attention(&agent)[0].title, "m2 does not answer");
+    agent.node.members[2].silent_ms = None;
+    assert!(attention(&agent)[0].why.ends_with("it has not been heard since this agent started"));
 }
 
 #[test]

@@ -272,3 +272,14 @@ async fn a_reader_who_stays_reuses_reports_until_a_rollout_ends() {
     fleet.at(30).expect_changes();
     assert_eq!(fleet.read_at(30).await.reports.len(), 199);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_device_asks_no_member_although_its_census_does_not_call_it_a_device() {
+    let mut fleet = Fleet::of(3);
+    fleet.kill(1);
+    let mut peers = fleet.members.peers(2);
+    peers.is_device = true;
+    let health = Exchange::new(peers).ask_all().await;
+    assert_eq!(health.reports.len(), 1);
+    assert!(health.unanswered.is_empty());
+}

@@ -299,10 +299,10 @@ impl<'a> Survey<'a> {
             )
         } else {
             let heard = match member(status, &first).and_then(|member| member.silent_ms) {
-                Some(ms) => format!("{} ago", span(ms / 1000 * 1000)),
-                None => "not since this agent started".to_owned(),
+                Some(ms) => format!("was last heard {} ago", span(ms / 1000 * 1000)),
+                None => "has not been heard since this agent started".to_owned(),
             };
-            format!("its agent is off or out of reach; it was last heard {heard}")
+            format!("its agent is off or out of reach; it {heard}")
         };
         let advice = format!(
             "start its agent (`systemctl start groundswell`), or if it is gone for good: `swell fleet retire {}`",
