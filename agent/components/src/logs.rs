@@ -163,9 +163,8 @@ async fn merge(mut streams: Vec<LogStream>) -> io::Result<LogStream> {
     Ok(stream::iter([Ok(past)]).chain(stream::select_all(streams)).boxed())
 }
 
-/// Returns the last lines of the version whose switch began at that time, or none if they cannot be read at once.
-pub(crate) async fn last_lines(sources: LogSources, began_unix_ms: u64) -> Vec<String> {
-    let ended_unix_ms = unix_ms();
+/// Returns the last lines of the version that ran between two times, or none if they cannot be read at once.
+pub(crate) async fn last_lines(sources: LogSources, began_unix_ms: u64, ended_unix_ms: u64) -> Vec<String> {
     let reading = read(sources, &LogRequest::last(LAST_LINES_READ, false)).collect::<Vec<_>>();
     let batches = tokio::time::timeout(Duration::from_secs(1), reading).await.unwrap_or_default();
     let lines = batches.into_iter().flat_map(Result::unwrap_or_default);
