@@ -1,8 +1,8 @@
 //! Finds first releases that have failed. No machine reports them as a trouble, since none has a version to watch.
 
-use groundswell_api::output::without_output;
+use groundswell_api::output::{pointing_to_logs, without_output};
 use groundswell_api::reports::TroubleKind;
-use groundswell_protocol::facts::VoteState;
+use groundswell_protocol::facts::{SkipReason, VoteState};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status, VoteStatus};
 use groundswell_protocol::trust::manifest::ComponentKind;
@@ -21,7 +21,11 @@ impl Survey<'_> {
 
         let component = &rollout.component;
         let title = format!("the first release of {component} has failed");
-        let why = format!("on {}: {}", self.wording.machine(&vote.node), without_output(&vote.note));
+        let why = format!(
+            "on {}: {}",
+            self.wording.machine(&vote.node),
+            without_output(&pointing_to_logs(&vote.note))
+        );
         let logs = Operation::new(Verb::Logs).of(component).on(&self.wording.names.argument(&vote.node));
         Some(Item {
             component: Some(component.clone()),
@@ -41,7 +45,7 @@ fn telling_vote(rollout: &RolloutStatus) -> Option<&VoteStatus> {
     if failure.is_some() {
         return failure;
     }
-    rollout.votes.iter().find(|vote| matches!(vote.state, Some(VoteState::Skip(_))) && !vote.note.is_empty())
+    rollout.votes.iter().find(|vote| vote.state == Some(VoteState::Skip(SkipReason::NoSpace)))
 }
 
 /// Whether nothing takes the place of a stopped release.
