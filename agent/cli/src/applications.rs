@@ -69,15 +69,24 @@ pub(crate) fn processes_of(
     let components: BTreeSet<_> = agent.node.rollouts.iter().map(|rollout| &rollout.component).collect();
     let mut releases = Vec::new();
     for component in components.into_iter().filter(|component| component.as_str().starts_with(&prefix)) {
-        let mut rollouts = audiences::present(agent.node, component, audience);
-        if rollouts.is_empty() {
-            // A first release that was stopped stays installed, and keeps its room, until it is removed.
-            rollouts = audiences::newest_for_members(agent.node, component, audience, |_| true);
-        }
-        releases.extend(releases_of(rollouts, agent)?);
+        releases.extend(removable_releases(component, audience, agent)?);
     }
     releases.retain(|release| application_of(&release.manifest).as_ref() == Some(application));
     Ok(releases)
+}
+
+/// Returns the present releases of a component, or else its last stopped ones.
+pub(crate) fn removable_releases(
+    component: &ComponentName,
+    audience: &Select,
+    agent: Agent<'_>,
+) -> Result<Vec<PastRelease>, CliError> {
+    let mut rollouts = audiences::present(agent.node, component, audience);
+    if rollouts.is_empty() {
+        // A first release that was stopped stays installed, and keeps its room, until it is removed.
+        rollouts = audiences::newest_for_members(agent.node, component, audience, |_| true);
+    }
+    releases_of(rollouts, agent)
 }
 
 /// Returns the releases of a component that these machines run or are on their way to, the newest first.

@@ -63,7 +63,14 @@ async fn restart(component: &mut Lifecycle, tree: Digest, done: &str) -> Result<
     let restarted = component.restart_for_operator(&version).await;
     // Whatever runs now is probed, even after a failure.
     component.start_probes().await;
-    restarted?;
+    if let Err(error) = restarted {
+        // `swell status` goes by this, and does not advise the same again.
+        component
+            .installed_mut()
+            .note(ServiceStep::Command, format!("could not be {done} by an operator"))
+            .await;
+        return Err(error.into());
+    }
     Ok(note_success(component, done).await)
 }
 

@@ -12,9 +12,11 @@ use groundswell_config::ComponentConfig;
 use groundswell_measuring::{Demand, Machine};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::DriverError;
+use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_running::self_update::channel::Launched;
 use groundswell_running::service::{OWN_BINARY, Supervisor};
+use groundswell_units::clock::unix_ms;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
@@ -132,6 +134,8 @@ struct Task {
     outbox: Outbox,
     demand: watch::Receiver<Demand>,
     limits: watch::Receiver<ReleaseLimits>,
+    /// When the switch to the latest version began, or 0 if that is not known. Earlier output is another version's.
+    switch_began_unix_ms: u64,
 }
 
 impl Task {
@@ -167,6 +171,7 @@ impl Task {
             outbox,
             demand,
             limits: host.limits,
+            switch_began_unix_ms: 0,
         }
     }
 
@@ -264,6 +269,10 @@ impl Task {
 
     /// Tries a new release or resumes an installed one, and tells the core how that went.
     async fn activate(&mut self, release: &Release, queue: &mpsc::Receiver<Job>) {
+        let began_unix_ms = unix_ms();
+        if self.component.installed().current() != Some(release.tree) {
+            self.switch_began_unix_ms = began_unix_ms;
+        }
         let starts_before = self.component.processes().fresh_starts();
         let outcome = if release.is_trial {
             // A new job ends any wait: it may be a revert.
@@ -275,7 +284,7 @@ impl Task {
 
         let last_lines = match &outcome {
             Ok(()) => Vec::new(),
-            Err(error) => output_of_failure(self.component.installed(), error).await,
+            Err(error) => output_of_failure(self.component.installed(), error, began_unix_ms).await,
         };
         self.outbox.show(|status| &mut status.last_lines, last_lines);
 
@@ -295,8 +304,9 @@ impl Task {
         let outcome = if self.component.installed().current() == tree {
             self.component.revert(to).await
         } else {
+            let began_unix_ms = std::mem::take(&mut self.switch_began_unix_ms);
             // The output is read meanwhile, since going back must not wait, and the older version soon prints too.
-            let reading = logs::last_lines(log_sources(self.component.installed()));
+            let reading = logs::last_lines(log_sources(self.component.installed()), began_unix_ms, unix_ms());
             let (last_lines, outcome) = tokio::join!(reading, self.component.revert(to));
             self.outbox.show(|status| &mut status.last_lines, last_lines);
             outcome
@@ -400,12 +410,17 @@ impl Task {
 }
 
 /// Returns the last output of a version that failed: from the error, or else from its logs.
-async fn output_of_failure(installed: &Installation, error: &WorkError) -> Vec<String> {
+async fn output_of_failure(installed: &Installation, error: &WorkError, began_unix_ms: u64) -> Vec<String> {
     if !error.last_lines().is_empty() {
         return error.last_lines().to_vec();
     }
     if error.is_blocked() {
         return Vec::new();
     }
-    logs::last_lines(log_sources(installed)).await
+    // The switch has noted its failure and then gone back, so later lines are the old version's.
+    let history = &installed.record().history;
+    let failure =
+        history.iter().rfind(|entry| entry.step == ServiceStep::Failure && entry.unix_ms >= began_unix_ms);
+    let ended_unix_ms = failure.map_or_else(unix_ms, |entry| entry.unix_ms);
+    logs::last_lines(log_sources(installed), began_unix_ms, ended_unix_ms).await
 }

@@ -63,8 +63,9 @@ impl Links {
         let check_ins = link.accept_check_ins().expect("BUG: the link is new");
 
         let (to_self, local_calls) = mpsc::unbounded_channel();
-        let peers =
+        let mut peers =
             Peers::new(link.own_node(), membership.documents(), LinkNetwork { link: link.clone(), to_self });
+        peers.is_device = membership.is_device;
         let links = Self { link, peers, proxy_notice, has_synced: false, addresses: Vec::new() };
         Ok((links, LinkInboxes { events, check_ins, pieces, local_calls }))
     }

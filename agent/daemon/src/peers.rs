@@ -40,11 +40,13 @@ pub(crate) struct Peers {
     documents: Documents,
     network: Arc<dyn Network>,
     tunnels: Option<Tunnels>,
+    /// Whether this machine is a device. It may lack the inventory by which its census would say so.
+    pub(crate) is_device: bool,
 }
 
 impl Peers {
     pub(crate) fn new(own_node: NodeId, documents: Documents, network: impl Network + 'static) -> Self {
-        Self { own_node, documents, network: Arc::new(network), tunnels: None }
+        Self { own_node, documents, network: Arc::new(network), tunnels: None, is_device: false }
     }
 
     /// Lets calls to members without a link take tunnels, from this handle and from its later clones.

@@ -19,7 +19,7 @@ use super::FleetArgs;
 use super::parts::Parts;
 use super::publication::roll_out;
 use super::session::{ScratchLocation, Session};
-use crate::applications::{application_of, processes_of};
+use crate::applications::{application_of, processes_of, removable_releases};
 use crate::catalog::{definition_of, is_removal};
 use crate::context::Context;
 use crate::release::build_args::{BuildArgs, Purpose};
@@ -52,7 +52,10 @@ pub(crate) fn run(args: &RemoveArgs, context: &Context) -> Result<ExitCode, CliE
         return Err(args.error(Code::NotFound, "the fleet has no release of it", "see `swell status`"));
     }
     let audience = session.audience(&args.fleet, name)?;
-    let in_force = session.predecessors(name, &audience).in_force;
+    let mut in_force = session.predecessors(name, &audience).in_force;
+    if in_force.is_empty() {
+        in_force = removable_releases(name, &audience, session.agent())?;
+    }
     args.check_removable(&in_force)?;
 
     let mut processes = BTreeSet::new();
