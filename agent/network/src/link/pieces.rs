@@ -32,7 +32,8 @@ pub struct PieceStream {
 }
 
 impl PieceStream {
-    pub(super) fn new(stream: Stream, in_use: InUse) -> Self {
+    pub(super) fn new(stream: Stream, mut in_use: InUse) -> Self {
+        in_use.mark_accepted();
         Self { stream: stream.compat(), in_use }
     }
 

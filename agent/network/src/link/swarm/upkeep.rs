@@ -19,7 +19,7 @@ use super::super::gate::Direction;
 use super::super::pings::{PING_EVERY, PING_TIMEOUT};
 use super::super::settings::over_tcp;
 use super::super::topics::Audience;
-use super::SwarmTask;
+use super::{LINGER, SwarmTask};
 
 /// Dials in flight.
 const DIALS_MAX: usize = 16;
@@ -233,7 +233,13 @@ impl SwarmTask {
         for (id, node) in due {
             self.duplicates.remove(&id);
             // The other one may have ended by itself in the meantime.
-            if self.connections.is_one_of_several(&node, id) {
+            if !self.connections.is_one_of_several(&node, id) {
+                continue;
+            }
+            // libp2p does not tell which connection has a stream, and a call such as `swell run` cannot be repeated.
+            if self.usage.has_call(&node) {
+                self.duplicates.insert(id, (node, now + LINGER));
+            } else {
                 self.swarm.close_connection(id);
             }
         }

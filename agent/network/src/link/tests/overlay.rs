@@ -178,6 +178,37 @@ async fn members_that_nobody_can_dial_call_each_other_through_a_relay() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_through_a_relay_goes_on_when_a_direct_connection_comes_up() {
+    let mut plan = plan(3, 64);
+    plan[1].listen.clear();
+    // Nobody listens there, so the caller needs the relay until it learns the true address.
+    plan[2].announce = vec![Multiaddr::from(Protocol::Memory(u64::MAX))];
+    let members =
+        BTreeSet::from_iter(plan.iter().map(|settings| KeyPair::from_seed(&settings.seed).public()));
+    let mut peers = Vec::new();
+    for settings in &plan {
+        let peer = start_with(settings.clone()).await;
+        peer.link.admit(members.clone());
+        peers.push(peer);
+    }
+    let link = &peers[1].link;
+    let called = peers[2].link.own_node();
+    let mut incoming = peers[2].link.accept_calls().unwrap();
+    let route = || link.routes().into_iter().find(|route| route.node == called);
+    wait_for("a relayed link", || route().filter(|route| route.kind.is_relayed())).await;
+    let mut opened = link.open_call(called).await.unwrap();
+    let (_, mut accepted) = incoming.recv().await.unwrap();
+
+    link.learn_addresses(called, &[plan[2].listen[0].to_string()]);
+    wait_for("a direct link", || route().filter(|route| !route.kind.is_relayed())).await;
+    // This is longer than an unused duplicate lingers.
+    tokio::time::sleep(QUIET_PERIOD * 2).await;
+    opened.write_u8(7).await.unwrap();
+    opened.flush().await.unwrap();
+    assert_eq!(timeout(SOON, accepted.read_u8()).await.unwrap().unwrap(), 7);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn devices_do_not_make_a_fleet_large() {
     let peer = start(1, &nodes(1..=50)).await;
     wait_for("the overlay", || peer.link.has_overlay().then_some(())).await;
