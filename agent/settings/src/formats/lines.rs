@@ -170,6 +170,36 @@ pub(super) fn parse(text: &str, format: Format) -> Result<Value, String> {
     Ok(table.into())
 }
 
+/// Reads a `.env` file whose values are taken out of it, so that no part of one may be overlooked. Errors name the line,
+/// and quote no value.
+pub fn read_variables(
+    text: &str,
+    check_name: impl Fn(&str) -> Result<(), String>,
+) -> Result<BTreeMap<String, String>, String> {
+    let mut variables = BTreeMap::new();
+    for (name, repeats) in read(text, Format::Env)?.into_values().flat_map(|section| section.entries) {
+        for entry in repeats {
+            let start = entry.lines.start;
+            let mistake = |why: &str| format!("line {}: {why}", text[..start].matches('\n').count() + 1);
+            check_name(&name).map_err(|why| mistake(&why))?;
+
+            let rest = text[entry.span.end..entry.lines.end].trim_end();
+            let is_comment = rest.starts_with(char::is_whitespace) && rest.trim_start().starts_with('#');
+            if entry.is_quoted && !rest.is_empty() && !is_comment {
+                return Err(mistake(
+                    r#"the value goes on after its closing quote: put all of it in double quotes, with \" for each within"#,
+                ));
+            }
+            variables.insert(name.clone(), entry.text);
+        }
+    }
+    // A failed export leaves such a file.
+    if variables.is_empty() {
+        return Err("it has no variables".to_owned());
+    }
+    Ok(variables)
+}
+
 /// Makes `text` literal between these quotes, or without any; in `.env`, for a shell and systemd. `None` if it cannot be.
 fn escape(text: &str, quote: Option<char>, format: Format) -> Option<String> {
     let begins_comment = [" #", " ;", "\t#", "\t;"].iter().any(|mark| text.contains(mark));

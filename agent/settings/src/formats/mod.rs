@@ -23,6 +23,7 @@ use serde_json::Value;
 
 use crate::keys;
 pub(crate) use env_quoting::describe_dispute;
+pub use lines::read_variables;
 use patch::{Mode, Patch};
 
 const NOT_IN_PLACE: &str = "the value cannot be changed without changing others";

@@ -8,7 +8,7 @@ use groundswell_project::compose::is_password;
 use groundswell_release::disk::read_bounded;
 use groundswell_release::problem::Problem;
 use groundswell_settings::folder::FILE_BYTES_MAX;
-use groundswell_settings::formats::{Format, decode};
+use groundswell_settings::formats::{decode, read_variables};
 use groundswell_settings::secrets::Stored;
 use groundswell_settings::variables::{Value, Variables, check_name, check_value};
 
@@ -113,8 +113,7 @@ fn bad_input(why: String) -> Problem {
 fn read_env_file(path: &Path) -> Result<BTreeMap<String, String>, Problem> {
     let unusable = |why: String| bad_input(format!("{}: {why}", path.display()));
     let text = decode(&read_bounded(path, FILE_BYTES_MAX)?).map_err(unusable)?;
-    let document = Format::Env.parse(text).map_err(unusable)?;
-    serde_json::from_value(document.value).map_err(|_| unusable("write NAME=value".to_owned()))
+    read_variables(&text, check_name).map_err(unusable)
 }
 
 fn looks_secret(name: &str, value: &str) -> bool {
@@ -165,6 +164,18 @@ impl Change {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_is_read_whole_or_refused_with_its_line() {
+        let variables = read_variables("A=0\nA=\"x\\\"\ny\" # note\nB= # none\nC='z'", check_name).unwrap();
+        assert_eq!(Vec::from_iter(variables.into_values()), ["x\"\ny", "", "z"]);
+
+        for line in [r#"B="{"a":1}""#, r"B='it'\''s'", "B='a'#b'", "B=\"open\nC=\"c\"", "b.c=1"] {
+            let why = read_variables(&format!("A=1\n{line}\n"), check_name).unwrap_err();
+            assert!(why.starts_with("line 2: "), "{line}: {why}");
+        }
+        assert!(read_variables("# nothing\n", check_name).is_err());
+    }
 
     #[test]
     fn passwords_logins_and_tokens_look_secret() {
