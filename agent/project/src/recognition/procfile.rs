@@ -15,11 +15,13 @@ const ONE_OFFS: [&str; 6] = ["console", "shell", "rake", "migrate", "seed", "tes
 /// A project's Procfile, which is empty if there is none.
 #[derive(Default)]
 pub(super) struct Procfile {
-    /// The command of the process `web`, or else of the first.
+    /// The command of the process `web`, or else of the first that keeps running.
     pub(super) main: Vec<Step>,
     pub(super) release: Vec<Step>,
     name: String,
     others: Vec<Process>,
+    /// The numbers of the lines that are neither a process nor a comment.
+    unread_lines: Vec<usize>,
 }
 
 struct Process {
@@ -52,7 +54,14 @@ impl Procfile {
     pub(super) fn read(folder: &Path) -> Self {
         let mut procfile = Self::default();
         let mut processes: Vec<Process> = Vec::new();
-        for process in read_or_empty(folder, "Procfile").lines().filter_map(parse_line) {
+        for (index, line) in read_or_empty(folder, "Procfile").lines().map(str::trim).enumerate() {
+            if line.is_empty() || line.starts_with('#') {
+                continue;
+            }
+            let Some(process) = parse_line(line) else {
+                procfile.unread_lines.push(index + 1);
+                continue;
+            };
             if process.name == "release" {
                 procfile.release = process.steps;
                 continue;
@@ -63,8 +72,9 @@ impl Procfile {
         if processes.is_empty() {
             return procfile;
         }
-        let index = processes.iter().position(|process| process.name == "web").unwrap_or(0);
-        let main = processes.remove(index);
+        let web = processes.iter().position(|process| process.name == "web");
+        let lasting = processes.iter().position(|process| !ONE_OFFS.contains(&process.name.as_str()));
+        let main = processes.remove(web.or(lasting).unwrap_or(0));
         procfile.name = main.name;
         procfile.main = main.steps;
         procfile.others = processes;
@@ -84,6 +94,12 @@ impl Procfile {
         found.what = format!("the process {} of a Procfile", self.name);
         found.has_no_port = self.name != "web";
         found.is_scheduler = is_scheduler(&self.name, &self.main);
+        for number in &self.unread_lines {
+            found.note(format!(
+                "line {number} of the Procfile is left out: a process is `name: command` on one line, with letters, \
+                 digits, - and _ in its name"
+            ));
+        }
     }
 
     /// Adds the further processes. `translate` makes a command of steps, and may add to the build.

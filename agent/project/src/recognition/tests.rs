@@ -186,6 +186,18 @@ fn a_procfile_keeps_its_arguments_and_loses_its_comments() {
 }
 
 #[test]
+fn a_line_of_a_procfile_that_is_left_out_is_named() {
+    let text = describe(&[("Procfile", "# shop\n\nweb: ./serve\nworker ./work\n")], None);
+    assert!(text.contains("line 4 of the Procfile"), "{text}");
+    assert_eq!(text.matches("of the Procfile is left out").count(), 1, "{text}");
+}
+
+#[test]
+fn a_console_does_not_become_the_main_process() {
+    expect(&[("Procfile", "console: sh\nmail: ./mail")], &["[\"./mail\"]\ngrace", "console of the Procfile"]);
+}
+
+#[test]
 fn every_process_of_a_procfile_is_described() {
     let procfile = (
         "Procfile",
