@@ -16,7 +16,8 @@ use groundswell_terminal::failure::{CliError, Code};
 
 use super::step::Step;
 use super::{Fleet, RollbackArgs, UNSIGNED};
-use crate::catalog::{is_removal, is_under_way_or_done, rollouts_of};
+use crate::catalog::released_files::Holders;
+use crate::catalog::{Agent, definition_of, is_removal, is_under_way_or_done, rollouts_of};
 use crate::daemon::Daemon;
 
 const NAME_VERSION: &str = "name the version; `swell rollout list --all` shows them";
@@ -186,6 +187,20 @@ impl<'a> Component<'a> {
         let mut kept = self.running(&Select::default());
         kept.extend(completed.take(2));
         kept.iter().any(|release| release.manifest.tree == target.manifest.tree)
+            || self.can_fetch_settings(target)
+    }
+
+    /// Settings that went back with newer secrets have files of their own, so the history does not tell whether the
+    /// original is still kept. They are small enough to ask for.
+    fn can_fetch_settings(&self, target: &PastRelease) -> bool {
+        if !definition_of(&target.manifest).unwrap_or_default().is_settings() {
+            return false;
+        }
+        let Ok(daemon) = self.fleet.context.daemon() else { return false };
+        let holders = Holders { local: &[], agent: Some(Agent { daemon: &daemon, node: self.node }) };
+        let Some(files) = holders.open(target) else { return false };
+        let digests: Vec<_> = files.chunk_digests().collect();
+        holders.blobs(target, target.manifest.tree).join(&digests).is_some()
     }
 }
 

@@ -2,6 +2,9 @@
 
 use std::fs::File;
 
+use groundswell_lab::demo::fleet::enrolment;
+use groundswell_protocol::trust::census::Enrolment;
+
 use super::project::{SERVER, begin};
 use crate::support::{Fleet, until};
 
@@ -66,6 +69,19 @@ fn a_bad_first_one_goes_back_and_a_good_one_outlasts_changes_of_the_code() {
     until_served(&fleet, &format!("one{AWKWARD}"));
     fleet.exits("rollback web.variables --yes", 0);
     until_served(&fleet, "one default");
+}
+
+#[test]
+fn they_go_back_twice_through_an_agent_of_another_environment() {
+    let fleet = begin(2);
+    fleet.enrol(&[Enrolment { ring: "staging".to_owned(), ..enrolment(fleet.machine(1).node()) }]);
+    fleet.exits("env set web --ring staging COLOUR=green API_TOKEN=first", 0);
+    for change in ["COLOUR=blue API_TOKEN=second", "COLOUR=pink"] {
+        fleet.exits(&format!("env set web --ring staging {change}"), 0);
+        fleet.exits("rollback web.variables --ring staging --yes", 0);
+        fleet.exits("rollout wait web.variables", 0);
+        fleet.says("env list web", 0, &["green"]);
+    }
 }
 
 #[test]
