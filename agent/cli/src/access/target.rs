@@ -9,6 +9,7 @@ use groundswell_api::Client;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::silence::lacks_beacons;
 use groundswell_explain::health::components::{Installation, installations};
+use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::names::ComponentName;
@@ -19,8 +20,10 @@ use groundswell_release::keys::{AnySigner, Signer};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::truncated_list;
 
-use crate::applications::single_process;
+use crate::applications::{present_releases, single_process};
+use crate::catalog::{Agent, is_removal};
 use crate::context::Context;
+use crate::daemon::Daemon;
 use crate::local_bundle::LocalBundleArgs;
 use crate::members::{Machine, find, may_answer};
 use crate::options::{AudienceArgs, ReasonArgs};
@@ -74,7 +77,7 @@ impl TargetArgs {
             if lacks_beacons(&status.node) || installations_of(&component, &status).is_empty() {
                 status = daemon.fleet_status(context.screen)?;
             }
-            Machine::of(self.choose(&component, &members, &status)?, &names)
+            Machine::of(self.choose(&component, &members, &status, &daemon)?, &names)
         };
         Ok(Target {
             machine,
@@ -117,12 +120,19 @@ impl TargetArgs {
         component: &ComponentName,
         members: &[Enrolment],
         agent: &AgentStatus,
+        daemon: &Daemon,
     ) -> Result<NodeId, CliError> {
         let mut candidates = installations_of(component, agent);
         if candidates.is_empty() {
             return Err(no_such_component(component.as_str(), agent));
         }
         let select = self.audience.select();
+        // A removal is installed like a version, as when one environment has dropped a process.
+        for release in present_releases(component, &select, Agent { daemon, node: &agent.node })? {
+            if is_removal(&release.manifest) {
+                candidates.retain(|candidate| !has_release(candidate, release.rollout));
+            }
+        }
         let holders: BTreeSet<NodeId> = candidates.iter().map(Installation::node).collect();
         let mut fitting = BTreeSet::new();
         let mut rings = BTreeSet::new();
@@ -168,4 +178,11 @@ fn installations_of<'a>(component: &ComponentName, agent: &'a AgentStatus) -> Ve
     let mut found = installations(agent, &[]);
     found.retain(|installation| installation.component == component);
     found
+}
+
+fn has_release(installation: &Installation<'_>, rollout: RolloutId) -> bool {
+    match installation.report {
+        Some(report) => report.rollout == rollout,
+        None => installation.member.installed.iter().any(|slot| slot.rollout == rollout),
+    }
 }

@@ -41,6 +41,9 @@ fn a_rollback_brings_a_dropped_process_back_and_ends_an_added_one() {
     write_shop(&fleet, &format!("{RUN}\nprocesses.sms.{RUN}"));
     fleet.exits(&format!("{DEPLOY} --release-version 2"), 0);
     assert_eq!(all(), ["2", "ended", "2"]);
+    until("no machine to be chosen for the dropped process", || {
+        fleet.command("run shop-mail").output().unwrap().status.code() == Some(4)
+    });
 
     let preview = fleet.says("rollback shop --dry-run", 0, &["follow: shop-mail", "it ends shop-sms"]);
     assert!(preview.lines().count() <= 5, "{preview}");
