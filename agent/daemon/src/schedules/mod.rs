@@ -104,7 +104,7 @@ impl Schedules {
         let peers = &self.surroundings.peers;
         let census = peers.census()?;
         let member = census.member(&peers.own_node())?;
-        if census.is_device(member) {
+        if peers.is_device || census.is_device(member) {
             return None;
         }
         census.rings.get(usize::from(member.ring)).cloned()
