@@ -61,9 +61,16 @@ async fn purge(installed: &Installation) -> io::Result<()> {
 
 impl Observer for Removal {
     fn remark(&self, site: &Site<'_>, remarks: &mut Remarks) {
-        if site.running_current().is_some_and(|version| version.definition.is_removal()) {
-            remarks.hint =
-                Some(format!("it was removed; `swell rollback {}` brings it back", site.installed().name()));
+        let Some(version) = site.running_current() else { return };
+        if !version.definition.is_removal() {
+            return;
         }
+        remarks.hint = Some(match &version.definition.application {
+            // Taken back alone, it would run another version than its application.
+            Some(application) => {
+                format!("it was removed, and returns with a version of {application} that has it")
+            }
+            None => format!("it was removed; `swell rollback {}` brings it back", site.installed().name()),
+        });
     }
 }
