@@ -139,7 +139,7 @@ class Machine(ABC):
     def agents(self) -> list[int]:
         """The launcher, and then the agent itself."""
         lines = {pid: line for pid, line in self.processes().items() if re.match(r"\S*swell agent ", line)}
-        return sorted(lines, key=lambda pid: len(lines[pid]))
+        return sorted(lines, key=lambda pid: "--launched" in lines[pid])
 
     def signal_launcher(self, number: signal.Signals) -> None:
         for pid in self.agents()[:1]:
