@@ -196,6 +196,10 @@ impl Network for LinkNetwork {
         Box::pin(self.open_stream(node))
     }
 
+    fn irreplaceable(&self, node: NodeId, stream: PieceStream) -> PieceStream {
+        Box::new(self.link.irreplaceable(node, stream))
+    }
+
     fn linked(&self) -> Vec<NodeId> {
         self.link.connected()
     }

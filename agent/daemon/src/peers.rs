@@ -26,6 +26,10 @@ pub(crate) const MESSAGE_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) trait Network: Transport {
     /// Opens the stream of a call in which both ends go on writing.
     fn open(&self, node: NodeId) -> BoxFuture<'_, io::Result<PieceStream>>;
+    /// See [`Peers::irreplaceable`].
+    fn irreplaceable(&self, _node: NodeId, stream: PieceStream) -> PieceStream {
+        stream
+    }
     /// Returns the nodes to which there is a link, sorted.
     fn linked(&self) -> Vec<NodeId>;
     fn routes(&self) -> Vec<Route>;
@@ -89,6 +93,11 @@ impl Peers {
     /// Opens a stream in both directions. That takes a link, since a tunnel carries only one request.
     pub(crate) async fn open_stream(&self, node: NodeId) -> io::Result<PieceStream> {
         self.network.open(node).await
+    }
+
+    /// Keeps the stream's connection even if a better one to `node` comes up. This is for work that cannot be repeated.
+    pub(crate) fn irreplaceable(&self, node: NodeId, stream: PieceStream) -> PieceStream {
+        self.network.irreplaceable(node, stream)
     }
 
     pub(crate) fn routes(&self) -> Vec<Route> {

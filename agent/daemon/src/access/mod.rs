@@ -69,7 +69,8 @@ struct FarEnd {
 
 impl Access {
     /// Answers a call for a wire. It counts as a call of its member until the permit is accepted, and then gets a task.
-    pub(crate) async fn answer(self, caller: NodeId, to: NodeId, mut stream: PieceStream) -> io::Result<()> {
+    pub(crate) async fn answer(self, caller: NodeId, to: NodeId, stream: PieceStream) -> io::Result<()> {
+        let mut stream = self.peers.irreplaceable(caller, stream);
         if to != self.peers.own_node() {
             return reaching::relay(&self.peers, to, stream).await;
         }

@@ -61,7 +61,7 @@ pub(super) async fn relay(peers: &Peers, device: NodeId, mut stream: PieceStream
 
 async fn call(peers: &Peers, callee: NodeId, to: NodeId) -> io::Result<Wire> {
     let request = message::encode(&Call::Wire { to }, &[])?;
-    let mut stream = peers.open_stream(callee).await?;
+    let mut stream = peers.irreplaceable(callee, peers.open_stream(callee).await?);
     write_message(&mut stream, &request).await?;
     let Ok(answer) = timeout(ANSWER_WITHIN, message::read_answer::<()>(&mut stream)).await else {
         return Err(io::Error::new(io::ErrorKind::TimedOut, "it does not answer"));

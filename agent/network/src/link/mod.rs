@@ -393,6 +393,12 @@ impl Link {
         self.open(to, CALLS).await
     }
 
+    /// Keeps every connection with `node` while this stream is open, even one that a better one has replaced. Both ends
+    /// must do so.
+    pub fn irreplaceable<S>(&self, node: NodeId, stream: S) -> PieceStream<S> {
+        PieceStream::irreplaceable(stream, self.shared.usage.begin(node))
+    }
+
     /// The streams that peers open for calls. `None` if they were taken already.
     pub fn accept_calls(&self) -> Option<IncomingPieces> {
         let (sender, incoming) = mpsc::channel(settings::INCOMING_PIECES_MAX);

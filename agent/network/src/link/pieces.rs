@@ -26,14 +26,20 @@ pub(super) const PROTOCOL: StreamProtocol = StreamProtocol::new("/groundswell/pi
 pub type IncomingPieces = mpsc::Receiver<(NodeId, PieceStream)>;
 
 /// A stream of piece traffic with one peer. Closing it or dropping it ends only this stream.
-pub struct PieceStream {
-    stream: Compat<Stream>,
+pub struct PieceStream<S = Compat<Stream>> {
+    stream: S,
     in_use: InUse,
 }
 
+impl<S> PieceStream<S> {
+    pub(super) fn irreplaceable(stream: S, mut in_use: InUse) -> Self {
+        in_use.mark_irreplaceable();
+        Self { stream, in_use }
+    }
+}
+
 impl PieceStream {
-    pub(super) fn new(stream: Stream, mut in_use: InUse) -> Self {
-        in_use.mark_accepted();
+    pub(super) fn new(stream: Stream, in_use: InUse) -> Self {
         Self { stream: stream.compat(), in_use }
     }
 
@@ -44,13 +50,13 @@ impl PieceStream {
     }
 }
 
-impl std::fmt::Debug for PieceStream {
+impl<S> std::fmt::Debug for PieceStream<S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("PieceStream")
     }
 }
 
-impl AsyncRead for PieceStream {
+impl<S: AsyncRead + Unpin> AsyncRead for PieceStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -62,7 +68,7 @@ impl AsyncRead for PieceStream {
     }
 }
 
-impl AsyncWrite for PieceStream {
+impl<S: AsyncWrite + Unpin> AsyncWrite for PieceStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let outcome = ready!(Pin::new(&mut self.stream).poll_write(cx, buf));
         self.in_use.note_bytes();

@@ -578,6 +578,7 @@ impl SwarmTask {
             }
             OpenOutcome::Duplicate(duplicate) => {
                 self.duplicates.insert(duplicate, (node, now + LINGER));
+                self.publish_linked();
             }
             // While starved, simultaneous dials look like a restart. After a real one the old connection times out.
             OpenOutcome::Restarted if self.starvation.is_starved() => {}

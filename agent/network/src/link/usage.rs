@@ -10,8 +10,8 @@ struct Streams {
     open: usize,
     /// Those of the open streams whose work goes on over another if they are cut.
     resumable: usize,
-    /// Those of the open streams that both ends have accepted. Circuits are not among them.
-    accepted: usize,
+    /// Those of the open streams whose work is lost if they are cut.
+    irreplaceable: usize,
     last_change: Instant,
     /// When a resumable stream last carried bytes.
     last_bytes: Instant,
@@ -26,7 +26,7 @@ pub(super) struct InUse {
     usage: Usage,
     node: NodeId,
     is_resumable: bool,
-    is_accepted: bool,
+    is_irreplaceable: bool,
 }
 
 impl Usage {
@@ -38,10 +38,10 @@ impl Usage {
     pub(super) fn begin(&self, node: NodeId) -> InUse {
         let mut by_node = self.by_node();
         let now = Instant::now();
-        let unused = Streams { open: 0, resumable: 0, accepted: 0, last_change: now, last_bytes: now };
+        let unused = Streams { open: 0, resumable: 0, irreplaceable: 0, last_change: now, last_bytes: now };
         let streams = by_node.entry(node).or_insert(unused);
         streams.open += 1;
-        InUse { usage: self.clone(), node, is_resumable: false, is_accepted: false }
+        InUse { usage: self.clone(), node, is_resumable: false, is_irreplaceable: false }
     }
 
     /// Whether a stream with the node is open, or has ended `within` that time.
@@ -56,9 +56,8 @@ impl Usage {
         streams.open > streams.resumable || now < streams.last_bytes.max(streams.last_change) + within
     }
 
-    /// Whether a call with the node is under way. An attempt does not count, since its connection may be dead.
-    pub(super) fn has_call(&self, node: &NodeId) -> bool {
-        self.by_node().get(node).is_some_and(|streams| streams.accepted > streams.resumable)
+    pub(super) fn has_irreplaceable(&self, node: &NodeId) -> bool {
+        self.by_node().get(node).is_some_and(|streams| streams.irreplaceable > 0)
     }
 
     /// Returns the nodes, sorted, with a stream that is open or has ended `within` that time, and forgets the others.
@@ -70,13 +69,13 @@ impl Usage {
 }
 
 impl InUse {
-    pub(super) fn mark_accepted(&mut self) {
-        if self.is_accepted {
+    pub(super) fn mark_irreplaceable(&mut self) {
+        if self.is_irreplaceable {
             return;
         }
-        self.is_accepted = true;
+        self.is_irreplaceable = true;
         if let Some(streams) = self.usage.by_node().get_mut(&self.node) {
-            streams.accepted += 1;
+            streams.irreplaceable += 1;
         }
     }
 
@@ -104,7 +103,7 @@ impl Drop for InUse {
     fn drop(&mut self) {
         if let Some(streams) = self.usage.by_node().get_mut(&self.node) {
             streams.open -= 1;
-            streams.accepted -= usize::from(self.is_accepted);
+            streams.irreplaceable -= usize::from(self.is_irreplaceable);
             streams.resumable -= usize::from(self.is_resumable);
             streams.last_change = Instant::now();
         }
@@ -118,19 +117,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attempts_and_transfers_are_no_calls() {
+    fn only_a_marked_stream_is_irreplaceable() {
         let node = PublicKey([1; 32]);
         let usage = Usage::default();
         let mut transfer = usage.begin(node);
-        transfer.mark_accepted();
         transfer.mark_resumable();
         let mut call = usage.begin(node);
-        assert!(!usage.has_call(&node));
+        assert!(!usage.has_irreplaceable(&node));
 
-        call.mark_accepted();
-        assert!(usage.has_call(&node));
+        call.mark_irreplaceable();
+        assert!(usage.has_irreplaceable(&node));
         drop(call);
-        assert!(!usage.has_call(&node));
+        assert!(!usage.has_irreplaceable(&node));
     }
 
     #[test]

@@ -196,8 +196,9 @@ async fn a_call_through_a_relay_goes_on_when_a_direct_connection_comes_up() {
     let mut incoming = peers[2].link.accept_calls().unwrap();
     let route = || link.routes().into_iter().find(|route| route.node == called);
     wait_for("a relayed link", || route().filter(|route| route.kind.is_relayed())).await;
-    let mut opened = link.open_call(called).await.unwrap();
-    let (_, mut accepted) = incoming.recv().await.unwrap();
+    let mut opened = link.irreplaceable(called, link.open_call(called).await.unwrap());
+    let (caller, accepted) = incoming.recv().await.unwrap();
+    let mut accepted = peers[2].link.irreplaceable(caller, accepted);
 
     link.learn_addresses(called, &[plan[2].listen[0].to_string()]);
     wait_for("a direct link", || route().filter(|route| !route.kind.is_relayed())).await;
