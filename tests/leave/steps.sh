@@ -61,7 +61,7 @@ never_joined() {
     # These are the operator's, although they look like an agent's.
     useradd --system --shell /usr/sbin/nologin swell-mine
     useradd --create-home alice
-    printf '[Service]\nExecStart=sleep infinity\n[Install]\nWantedBy=multi-user.target\n' >/etc/systemd/system/own.service
+    printf '[Service]\nType=exec\nExecStart=sleep infinity\n[Install]\nWantedBy=multi-user.target\n' >/etc/systemd/system/own.service
     quietly systemctl enable --now own
     describe_machine >/test/clean
     says "in no fleet" swell leave
