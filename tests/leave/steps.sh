@@ -14,9 +14,9 @@ describe_machine() {
     ps -e -o state=,user:20=,comm= | awk '$1 != "Z" && $3 ~ /swell|python|exe|sleep|busybox/ { print $2, $3 }' | sort
     ss --no-header --listening --numeric --tcp --udp | awk '{ print $1, $5 }' | sort
     ip -brief address
-    # The tools for users keep backups, whose names end in a dash.
+    # The tools for users keep backups, whose names end in a dash. One that this test kills leaves its lock, with its pid.
     find /etc /var/lib /var/tmp /srv /home /dev/shm /tmp -path /var/lib/systemd -prune -o ! -name '*-' -print |
-        grep -v systemd-private | sort
+        grep -Ev 'systemd-private|^/etc/(passwd|group|g?shadow|sub[ug]id)\.[0-9]+$' | sort
     find /run -path '*swell*' -print | sort
 }
 
