@@ -287,7 +287,9 @@ class Steps:
     def audiences(self) -> None:
         """Two sites get different versions at once, and no other machine gets either."""
         fleet = self.fleet
-        releases = {zone: self._publish("local", "", f"--zone {zone}") for zone in ("site-0", "site-1")}
+        # After the step `budget`, a release without a definition would be refused.
+        definition = 'hooks.before_switch = ["true"]\n'
+        releases = {zone: self._publish("local", definition, f"--zone {zone}") for zone in ("site-0", "site-1")}
         for release in releases.values():
             fleet.finish(release.command, more_seconds=release.own_waits())
         fleet.rolling = None
