@@ -196,6 +196,8 @@ async fn a_call_through_a_relay_goes_on_when_a_direct_connection_comes_up() {
     let mut incoming = peers[2].link.accept_calls().unwrap();
     let route = || link.routes().into_iter().find(|route| route.node == called);
     wait_for("a relayed link", || route().filter(|route| route.kind.is_relayed())).await;
+    // Both ends may have dialled, and a third connection is refused while the second lingers.
+    tokio::time::sleep(QUIET_PERIOD * 2).await;
     let mut opened = link.irreplaceable(called, link.open_call(called).await.unwrap());
     let (caller, accepted) = incoming.recv().await.unwrap();
     let mut accepted = peers[2].link.irreplaceable(caller, accepted);
