@@ -4,6 +4,9 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::failure::{CliError, Code};
 
+/// Without optimisation, starting a component takes about all of tokio's 2 MiB. Only what is used costs memory.
+const STACK_BYTES: usize = 8 << 20;
+
 /// Starts a runtime for a command that does several things at once. `what` completes the error message "cannot ...".
 pub fn runtime(what: &str) -> Result<Runtime, CliError> {
     build(Builder::new_multi_thread(), what)
@@ -17,6 +20,7 @@ pub fn single_threaded(what: &str) -> Result<Runtime, CliError> {
 fn build(mut builder: Builder, what: &str) -> Result<Runtime, CliError> {
     let todo = "check the limits on processes and open files";
     builder
+        .thread_stack_size(STACK_BYTES)
         .enable_all()
         .build()
         .map_err(|error| CliError::new(Code::Local, format!("cannot {what}"), error.to_string(), todo))
