@@ -35,7 +35,8 @@ fn join_through_one_peer() -> Fleet {
 }
 
 fn reach_all_machines(fleet: &Fleet) {
-    fleet.ok("component restart web --machine all --yes @l");
+    // They are named, since `all` leaves out a machine whose report is late.
+    fleet.ok(&format!("component restart web --machine {} --yes @l", NAMES.join(" --machine ")));
     let starts = "logs web --machine all --grep greeting @l";
     fleet.until_output(starts, |logs| logs.lines().count() == 2 * NAMES.len());
 }
