@@ -14,6 +14,8 @@ use super::ai_model::Model;
 use super::boot::Boot;
 use super::building::Build;
 use super::container::{Completes, Container, ImageSource};
+use super::host_values::Network;
+use super::hosts::{Hosts, Https, networks};
 use super::kinds::{KindKeys, Removed, Settings, default_opener};
 use super::measuring::{MetricsEndpoint, Scaling};
 use super::mistakes::Mistake;
@@ -59,6 +61,18 @@ pub(super) struct DefinitionFile {
     container: Option<Container>,
     /// A folder of the release that a built-in web server serves as a static site, instead of `run`.
     serve: Option<PathBuf>,
+    /// With `serve`: the page in that folder that a browser gets for a path without a file, such as `"index.html"` for a
+    /// single-page application. Needs agent 0.4.0.
+    fallback: Option<PathBuf>,
+    /// The name under which it is served by [HTTPS](../https.md), such as `"shop.example"` or `"shop.example/api"`; a list
+    /// of up to 100; or a table of those by environment. It needs no `[ports]`. Needs agent 0.4.0.
+    host: Option<Hosts>,
+    /// The fronts and the certificates of `host`. Needs agent 0.4.0.
+    https: Option<Https>,
+    /// The addresses or networks of the proxies before it, such as `["10.0.0.0/8"]`. Only they may set `X-Forwarded-For`
+    /// and the like. Default: none with `host`; otherwise every client may, with a warning. Needs agent 0.4.0.
+    #[serde(deserialize_with = "networks")]
+    trusted_proxies: Option<Vec<Network>>,
     /// Takes the component off the machines; `"purge"` also deletes its data. `swell component remove` writes this.
     removed: Option<Removed>,
     /// Environment variables for the component's programs. `${secret:NAME}` in a value inserts that secret.
@@ -191,7 +205,21 @@ struct HealFile {
 
 impl DefinitionFile {
     /// Fills in the defaults, and adds what cannot be used to `mistakes`. See [`ImageSource::of`] for `folder`.
-    pub(super) fn into_definition(self, folder: Option<&Path>, mistakes: &mut Vec<Mistake>) -> Definition {
+    pub(super) fn into_definition(
+        mut self,
+        folder: Option<&Path>,
+        mistakes: &mut Vec<Mistake>,
+    ) -> Definition {
+        if self.host.is_some() || self.https.is_some() {
+            self.trusted_proxies.get_or_insert_default();
+        }
+        let hosts = self.host.unwrap_or_default();
+        let https = self.https.unwrap_or_default();
+        let host_port = if hosts.is_empty() { None } else { Some(https.port_name()) };
+        if let Some(name) = host_port {
+            self.ports.add_if_empty(name);
+        }
+
         let image = self.image.map(|written| ImageSource::of(&written, folder));
         let implies_container = image
             .as_ref()
@@ -212,7 +240,7 @@ impl DefinitionFile {
         let (kind, installs, mut runs) = keys.choose(mistakes);
 
         let opener = default_opener(&installs, &runs);
-        let (ports, proxied) = self.ports.into_ports(opener, runs.container_mut(), mistakes);
+        let (ports, proxied) = self.ports.into_ports(opener, host_port, runs.container_mut(), mistakes);
         let has_proxy = !proxied.is_empty();
         let container = runs.container();
         let state =
@@ -262,6 +290,10 @@ impl DefinitionFile {
             is_exclusive: self.exclusive,
             ports,
             proxied,
+            hosts,
+            https,
+            trusted_proxies: self.trusted_proxies,
+            fallback: self.fallback,
             watchdog: self.watchdog.map(|time| time.0),
             grace: self.grace.map(|time| time.0),
             switch: self.switch,

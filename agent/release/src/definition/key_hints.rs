@@ -25,6 +25,11 @@ pub(super) fn key_hint(unknown: &str, known: &[&str], _absent: &[&str]) -> Optio
             "write run = [\"./server\", \"--quiet\"]"
         }
         "execreload" | "reloadsignal" | "onchange" | "sighup" => "write reload = { signal = \"HUP\" }",
+        "hosts" | "hostname" | "domain" | "domains" | "servername" | "url" | "ssl" | "tls" => {
+            "write host = \"shop.example\""
+        }
+        "fronts" | "authority" | "certificate" | "email" => "it belongs under [https]",
+        "spa" | "tryfiles" => "write fallback = \"index.html\"",
         "env" => "use [environment]",
         "port" | "listen" | "expose" | "listenstream" => "use [ports], as in http = 8080",
         "count" | "scale" | "replica" => "use `replicas` for machines, or `instances` for processes on each",
@@ -74,6 +79,10 @@ pub(super) fn is_original_key(key: &str) -> bool {
             "replicas",
             "placement",
             "exclusive",
+            "host",
+            "https",
+            "trusted_proxies",
+            "fallback",
         ]
         .contains(&key)
 }

@@ -12,6 +12,8 @@ mod boot;
 mod building;
 mod container;
 mod file;
+mod host_values;
+mod hosts;
 mod key_hints;
 mod kinds;
 mod measuring;
@@ -39,6 +41,8 @@ pub use ai_model::{Ab, Answers, DriftRule, Model, Shadow, Validation, Validation
 pub use boot::{Boot, BootEntry, BootHook};
 pub use building::{Build, Dependencies, PYTHON_PACKAGES};
 pub use container::{Completes, Container, ImageSource, Source, Volume, is_dockerfile, is_known_option};
+pub use host_values::{Authority, Host, Network, is_private_name};
+pub use hosts::{FRONT_PORTS, FRONT_USER, HOST_PORT, Hosts, Https, Site};
 pub use kinds::{Installs, Privilege, Removed, Runs, Settings};
 pub use measuring::{LoadKind, MetricsEndpoint, Scaling};
 pub use mistakes::Mistake;

@@ -1,17 +1,21 @@
 //! The syntax of `[ports]`, and who opens a port that does not say.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use serde::Deserialize;
 use toml::{Spanned, Value};
 
 use super::container::Container;
+use super::host_values::Host;
 use super::mistakes::Mistake;
 use super::proxy::{Passing, Protocol};
 use super::types::{OpenedBy, Port};
 use super::values::address;
 use crate::fields::check_fields;
+
+/// The address of a port that only the front uses. Each machine picks a free number, so that no two can collide.
+const PRIVATE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 /// What `opened_by` says. [`OpenedBy`] has no proxy, since the agent opens a proxy's ports.
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -22,12 +26,13 @@ enum Opener {
     Program,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(try_from = "Value")]
 struct PortFile {
     /// A port such as `8080`, which is opened on all IPv4 addresses, or an address such as `"127.0.0.1:9000"` or
-    /// `"[::]:8080"`. Required.
-    address: SocketAddr,
+    /// `"[::]:8080"`. Only the port of `host` may have none: it then gets a free one on loopback, is behind the proxy,
+    /// and counts as the first.
+    address: Option<SocketAddr>,
     /// With `"agent"`, the program inherits the socket, from descriptor 3 on in the order of the file, as with systemd's
     /// `LISTEN_FDS`. With `"proxy"`, a proxy holds the port, and the program listens on `$PORT` or `$SWELL_PORT_NAME`.
     /// With `"program"`, it opens the port itself, so versions cannot overlap and there is one instance.
@@ -41,7 +46,7 @@ struct PortFile {
     /// The proxy begins each connection to the program with the client's address, in version 1 of the PROXY protocol.
     /// Default: `false`.
     proxy_protocol: Option<bool>,
-    /// The port on which the program listens inside its container. Default: the same number as in `address`.
+    /// The port on which the program listens inside its container. Default: the same number as in `address`, or else 80.
     inside: Option<u16>,
 }
 
@@ -50,14 +55,18 @@ impl TryFrom<Value> for PortFile {
 
     fn try_from(value: Value) -> Result<Self, String> {
         let Value::Table(table) = &value else {
-            let address = address(&value)?;
-            return Ok(Self { address, opened_by: None, protocol: None, proxy_protocol: None, inside: None });
+            if value.as_str().is_some_and(|text| text.contains('.') && text.parse::<Host>().is_ok()) {
+                return Err(format!(
+                    "{value} is not a TCP port: `host` belongs above the first heading in brackets"
+                ));
+            }
+            return Ok(Self { address: Some(address(&value)?), ..Self::default() });
         };
         check_fields(table, "a port", &["address", "opened_by", "protocol", "proxy_protocol", "inside"])?;
         let field = |name: &str| table.get(name).cloned();
         let passing = |_| "`protocol` is \"http\", \"tcp\" or \"auto\", and `proxy_protocol` true or false";
         Ok(Self {
-            address: address(table.get("address").ok_or("the port's `address` is missing")?)?,
+            address: table.get("address").map(address).transpose()?,
             opened_by: (field("opened_by").map(Value::try_into).transpose())
                 .map_err(|_| "`opened_by` is \"proxy\", \"agent\" or \"program\"")?,
             protocol: field("protocol").map(Value::try_into).transpose().map_err(passing)?,
@@ -71,12 +80,18 @@ impl TryFrom<Value> for PortFile {
 pub(super) struct PortsFile(BTreeMap<String, Spanned<PortFile>>);
 
 impl PortsFile {
+    /// Adds a private port, unless the file has any. Among others, a guess could make the wrong one public.
+    pub(super) fn add_if_empty(&mut self, name: &str) {
+        if self.0.is_empty() {
+            self.0.insert(name.to_owned(), Spanned::new(0..0, PortFile::default()));
+        }
+    }
+
     /// Whether one of them makes sense for a container only if that has a network of its own.
     pub(super) fn ask_for_own_network(&self) -> bool {
-        self.0
-            .values()
-            .map(Spanned::get_ref)
-            .any(|port| port.opened_by == Some(Opener::Proxy) || port.inside.is_some())
+        self.0.values().map(Spanned::get_ref).any(|port| {
+            port.opened_by == Some(Opener::Proxy) || port.inside.is_some() || port.address.is_none()
+        })
     }
 
     /// Returns the ports in the order of the file, and by name how the proxy passes on those behind it. Records in
@@ -84,6 +99,7 @@ impl PortsFile {
     pub(super) fn into_ports(
         self,
         usual: OpenedBy,
+        host_port: Option<&str>,
         mut container: Option<&mut Container>,
         mistakes: &mut Vec<Mistake>,
     ) -> (Vec<Port>, BTreeMap<String, Passing>) {
@@ -94,19 +110,34 @@ impl PortsFile {
             None => Opener::Agent,
         };
         let mut written: Vec<_> = self.0.into_iter().collect();
-        written.sort_by_key(|(_, port)| port.span().start);
+        // A private port goes first, since a probe of port 0 asks the first.
+        written.sort_by_key(|(_, port)| (port.get_ref().address.is_some(), port.span().start));
 
         let mut ports = Vec::new();
         let mut proxied = BTreeMap::new();
         for (name, port) in written {
             let PortFile { address, opened_by, protocol, proxy_protocol, inside } = port.into_inner();
-            let opener = opened_by.unwrap_or(default_opener);
-            let inside_number = inside.unwrap_or(address.port());
+            let is_for_host = host_port == Some(name.as_str());
+            let opener = match opened_by {
+                Some(opener) => opener,
+                None if address.is_none() && default_opener == Opener::Agent => Opener::Proxy,
+                None => default_opener,
+            };
+            let inside_number = inside.unwrap_or(address.map_or(80, |address| address.port()));
             let mut note = |why: &str| mistakes.push((format!("ports.{name}"), why.to_owned()));
 
+            if address.is_none() && !is_for_host {
+                note("the port's `address` is missing");
+            } else if address.is_none() && opener == Opener::Program {
+                note("it opens its port itself, so say where in [ports], as in address = \"127.0.0.1:8080\"");
+            }
+
             if opener == Opener::Proxy {
-                let usual =
-                    if container.is_some() { Protocol::usual_on(inside_number) } else { Protocol::Http };
+                let usual = if container.is_some() && !is_for_host {
+                    Protocol::usual_on(inside_number)
+                } else {
+                    Protocol::Http
+                };
                 let proxy_protocol = proxy_protocol.unwrap_or_default();
                 proxied.insert(name.clone(), Passing { protocol: protocol.unwrap_or(usual), proxy_protocol });
             } else if protocol.is_some() || proxy_protocol.is_some() {
@@ -123,7 +154,7 @@ impl PortsFile {
             }
 
             let opened_by = if opener == Opener::Program { OpenedBy::Program } else { OpenedBy::Agent };
-            ports.push(Port { name, address, opened_by });
+            ports.push(Port { name, address: address.unwrap_or(PRIVATE), opened_by });
         }
         (ports, proxied)
     }

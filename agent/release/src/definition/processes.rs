@@ -18,7 +18,7 @@ pub const WORKER_GRACE: &str = "60s";
 /// A bundle has room for so many, the removals of as many, the main process and settings.
 const PROCESSES_MAX: usize = 12;
 
-const INHERITED: [&str; 17] = [
+const INHERITED: [&str; 19] = [
     "build",
     "image",
     "container",
@@ -36,9 +36,11 @@ const INHERITED: [&str; 17] = [
     "heal",
     "replicas",
     "placement",
+    "https",
+    "trusted_proxies",
 ];
 /// A process adds its entries to these tables. Any other key replaces the inherited one.
-const MERGED: [&str; 4] = ["container", "environment", "needs", "resources"];
+const MERGED: [&str; 5] = ["container", "environment", "https", "needs", "resources"];
 const APPLICATION_KEYS: [&str; 14] = [
     "name",
     "application",
@@ -185,7 +187,17 @@ fn merge(mut keys: Table, own: Table) -> Table {
     if own.get("exclusive").and_then(Value::as_bool) == Some(true) {
         keys.remove("replicas");
     }
-    if !own.contains_key("ports") && !own.contains_key("state") {
+    if !own.contains_key("host") {
+        keys.remove("https");
+    }
+    if let Some(Value::Table(https)) = keys.get_mut("https") {
+        let has_own = |key: &str| own.get("https").is_some_and(|table| table.get(key).is_some());
+        https.remove("port");
+        if has_own("authority") || has_own("certificate") {
+            https.retain(|key, _| key == "fronts");
+        }
+    }
+    if !own.contains_key("ports") && !own.contains_key("host") && !own.contains_key("state") {
         keys.insert("grace".to_owned(), WORKER_GRACE.into());
     }
     for (key, value) in own {

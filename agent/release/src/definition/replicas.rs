@@ -101,7 +101,7 @@ impl TryFrom<Value> for Words {
 /// A table, or words like `"disk=ssd"`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "Value")]
-struct Labels(Vec<LabelChoice>);
+pub(super) struct Labels(pub(super) Vec<LabelChoice>);
 
 impl TryFrom<Value> for Labels {
     type Error = String;

@@ -8,10 +8,12 @@ use groundswell_protocol::trust::probe::ProbeAction;
 
 use super::key_hints::is_original_key;
 use super::measuring::Scaling;
-use super::mistakes::{Mistake, bad_times, check_program, goes_up, is_name, mistakes_if};
+use super::mistakes::{
+    Mistake, bad_times, check_program, goes_up, is_name, is_outside, missing_file, mistakes_if,
+};
 use super::types::*;
 use super::values::MEMORY_BYTES_MIN;
-use super::{Build, Reload, ReloadBy};
+use super::{Build, Reload, ReloadBy, Runs};
 use crate::nearest::nearest;
 use crate::placeholders::secret_names;
 use crate::problem::Problem;
@@ -105,6 +107,7 @@ impl Definition {
             (self.ports.iter().enumerate().any(clashes), "ports", "two ports have the same address"),
         ]);
         found.extend(self.proxy_contradictions());
+        found.extend(self.host_contradictions());
         found.extend(self.replica_contradictions());
         found.extend(self.runs.contradictions(self));
         found.extend(self.installs.contradictions(self));
@@ -150,12 +153,20 @@ impl Definition {
                 "the order is repair, previous, stop, each at most once",
             ),
             (
+                self.fallback
+                    .as_deref()
+                    .is_some_and(|page| is_outside(page) || !matches!(self.runs, Runs::Folder(_))),
+                "fallback",
+                "`fallback` is a page inside the folder of `serve`, like \"index.html\"",
+            ),
+            (
                 !self.tasks.keys().all(|name| is_name(name, "_-:")),
                 "tasks",
                 "a task's name has only letters, digits, _, - and :",
             ),
         ]);
         found.extend(self.build.iter().flat_map(Build::bad_values));
+        found.extend(self.bad_host_values());
         found.extend(self.installs.bad_values());
         found.extend(self.runs.bad_values());
         found.extend(bad_times(&[
@@ -281,6 +292,11 @@ impl Definition {
             }
         }
         found.extend(self.runs.missing_files(tree));
+        if let Runs::Folder(folder) = &self.runs
+            && let Some(page) = &self.fallback
+        {
+            found.extend(missing_file("fallback", tree, &folder.join(page)));
+        }
         found
     }
 }

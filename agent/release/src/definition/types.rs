@@ -12,8 +12,8 @@ use groundswell_protocol::version::AgentVersion;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Build, Container, Installs, MetricsEndpoint, Passing, PlacementRules, Process, Reload, ReplicaCount,
-    Runs, Scaling,
+    Build, Container, Hosts, Https, Installs, MetricsEndpoint, Network, Passing, PlacementRules, Process,
+    Reload, ReplicaCount, Runs, Scaling,
 };
 use crate::placeholders::secret_names;
 use crate::schedule::Schedule;
@@ -37,6 +37,12 @@ pub struct Definition {
     pub ports: Vec<Port>,
     /// By name, those of `ports` that the agent opens for a proxy.
     pub proxied: BTreeMap<String, Passing>,
+    pub hosts: Hosts,
+    pub https: Https,
+    /// Whose word about a client counts. `None` believes everybody, and never goes with a host.
+    pub trusted_proxies: Option<Vec<Network>>,
+    /// The page of a static site, inside its folder, for paths that are no file.
+    pub fallback: Option<PathBuf>,
     pub instances: Instances,
     pub resources: Resources,
     pub user: Option<String>,
@@ -112,6 +118,10 @@ impl Definition {
             self.own_probe().into_iter().chain(&self.live).any(|probe| !probe.headers.is_empty());
         let has_processes = self.application.is_some() || !self.processes.is_empty();
         if self.retries_on_old || has_headers || has_processes || !self.schedules.is_empty() {
+            return AgentVersion::UNRELEASED;
+        }
+        // A host implies `trusted_proxies`.
+        if self.trusted_proxies.is_some() || self.fallback.is_some() {
             return AgentVersion::UNRELEASED;
         }
         let is_newer = self.name.is_some()
