@@ -10,7 +10,7 @@ use groundswell_config::ComponentConfig;
 use groundswell_config::own_user;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::manifest::Manifest;
-use groundswell_release::definition::{Definition, Privilege};
+use groundswell_release::definition::{Definition, FRONT_USER, Privilege};
 use groundswell_release::limits::{check_kinds, plan_has_commands};
 use nix::unistd::{Group, Uid, User};
 
@@ -118,10 +118,26 @@ pub(crate) fn check_version(
     config.check_permitted(released, runs_more)?;
 
     let definition = config.resolve(released);
+    if has_account_of_front(&definition) {
+        return Err(format!(
+            "{FRONT_USER} can read the keys of all hosts: change `user` and `group` of the component"
+        ));
+    }
     if limits.users.is_empty() || !config.uses_account(&definition, runs_more) {
         return Ok(());
     }
     check_account(&definition, config, limits)
+}
+
+fn has_account_of_front(definition: &Definition) -> bool {
+    // The accounts of a container are its image's, whose numbers may be the same by chance.
+    if definition.container().is_some() {
+        return false;
+    }
+    let is_user =
+        |user: &str| user == FRONT_USER || find_user(user).is_some_and(|found| found.name == FRONT_USER);
+    let is_group = |group: &str| group == FRONT_USER || is_primary_group(group, FRONT_USER);
+    definition.user.as_deref().is_some_and(is_user) || definition.group.as_deref().is_some_and(is_group)
 }
 
 /// Checks that the programs run as one of the policy's `users`, and have no way around that.
@@ -208,6 +224,14 @@ mod tests {
         let limits = ReleaseLimits { users, ..ReleaseLimits::default() };
         let commands = if runs_more { Commands::Any } else { Commands::Defined };
         check_version(parse_definition(definition).unwrap().as_ref(), commands, &config, &limits)
+    }
+
+    #[test]
+    fn no_release_runs_as_the_front() {
+        for key in ["user", "group"] {
+            let definition = format!("run = 's'\n{key} = '{FRONT_USER}'");
+            assert!(check("", &[], Some(&definition), false).unwrap_err().contains("keys"));
+        }
     }
 
     #[test]

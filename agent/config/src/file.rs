@@ -20,8 +20,8 @@ use crate::logging::{LogFormat, check_level};
 use crate::values::Short;
 use crate::warnings::ListenSetting;
 use crate::{
-    Allow, ComponentConfig, Config, DeviceConfig, Dns, KeyHolder, LogConfig, TransferConfig, keys,
-    maintenance, prometheus, receivers, transfer, warnings, web,
+    Allow, ComponentConfig, Config, DeviceConfig, Dns, FrontConfig, KeyHolder, LogConfig, TransferConfig,
+    keys, maintenance, prometheus, receivers, transfer, warnings, web,
 };
 
 const DEFAULT_LINKS_MAX: u32 = 72;
@@ -83,6 +83,9 @@ pub(crate) struct ConfigFile {
     /// needs root and the program `ip`; the package writes this into a new file. An address such as `"127.0.0.1:8600"`
     /// answers only those names, and only there.
     dns: Option<Dns>,
+    /// Where the machine takes the clients of applications with a `host`. Needs agent 0.4.0.
+    #[serde(default)]
+    front: FrontConfig,
     /// Serves a web page that shows the fleet, at an address such as `"127.0.0.1:9747"`.
     web: Option<Spanned<Short<web::WebFile>>>,
     /// The OpenTelemetry collector that gets traces of rollouts, such as `"http://127.0.0.1:4318"`.
@@ -195,6 +198,7 @@ impl ConfigFile {
             metrics: self.metrics.map(Spanned::into_inner),
             flags: self.flags,
             dns: self.dns,
+            front: self.front,
             web,
             traces,
             notifications: receivers::check(self.notifications, &self.receiver, base, diagnostics),

@@ -12,6 +12,7 @@ mod component;
 mod device;
 mod dns;
 mod file;
+mod front;
 mod hints;
 mod keys;
 pub mod logging;
@@ -39,6 +40,7 @@ use groundswell_protocol::trust::policy::FleetId;
 pub use component::{Allow, ComponentConfig, ReadyConfig, own_user};
 pub use device::DeviceConfig;
 pub use dns::Dns;
+pub use front::FrontConfig;
 pub use groundswell_release::diagnostics::Diagnostic;
 use groundswell_release::diagnostics::Diagnostics;
 pub use keys::KeyHolder;
@@ -94,6 +96,8 @@ pub struct Config {
     pub flags: Option<SocketAddr>,
     /// Where names under `swell.internal` are answered.
     pub dns: Option<Dns>,
+    /// Where applications with a `host` are served.
+    pub front: FrontConfig,
     /// The page that shows the fleet.
     pub web: Option<web::WebConfig>,
     /// The OpenTelemetry collector.

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use groundswell_release::definition::values::{Capability, unit_name};
-use groundswell_release::definition::{Definition, Privilege};
+use groundswell_release::definition::{Definition, FRONT_PORTS, Privilege};
 use groundswell_release::limits::runs_programs;
 use serde::Deserialize;
 
@@ -22,7 +22,8 @@ pub struct Allow {
     /// Allows running as root, and a `group` or `no_new_privileges = false`, which can amount to that. Default: `false`
     /// if the file has `[allow]`, otherwise `true`.
     root: Option<bool>,
-    /// The ports that a release may open, such as `[80, "8000-9999"]`. This is no firewall. Default: any.
+    /// The ports that a release may open, such as `[80, "8000-9999"]`. A `host` counts as 80 and 443. This is no
+    /// firewall. Default: any.
     ports: Option<Vec<PortRange>>,
     /// The users and groups that a release may use for all that it runs: the service, hooks, probes and the commands of
     /// its plan. A release without `user` runs as the agent's. Default: any that `root` allows.
@@ -95,6 +96,15 @@ impl Allow {
 
     pub fn excludes_root(&self) -> bool {
         self.root == Some(false)
+    }
+
+    /// Whether it allows the ports that a `host` counts as.
+    pub fn grants_host(&self) -> bool {
+        self.forbidden_front_port().is_none()
+    }
+
+    fn forbidden_front_port(&self) -> Option<u16> {
+        FRONT_PORTS.into_iter().find(|port| !self.grants_port(*port))
     }
 
     fn grants_port(&self, port: u16) -> bool {
@@ -251,7 +261,13 @@ impl ComponentConfig {
 
     /// Returns the first port that the release opens or publishes outside `allow.ports`.
     fn forbidden_port(&self, resolved: &Definition) -> Option<u16> {
-        for port in &resolved.ports {
+        if resolved.has_host()
+            && let Some(port) = self.allow.forbidden_front_port()
+        {
+            return Some(port);
+        }
+        // A port without a number is only the way from the front to the service.
+        for port in resolved.ports.iter().filter(|port| port.address.port() > 0) {
             let is_overridden = self.ports.contains_key(&port.name) || self.listen.contains(&port.address);
             if !is_overridden && !self.allow.grants_port(port.address.port()) {
                 return Some(port.address.port());
@@ -438,6 +454,7 @@ mod tests {
         for (asks, forbids, named, allows) in [
             ("run = 's'\nports.a = 80", "allow.ports = [81]", "port 80", "allow.ports = ['70-80']"),
             ("run = 's'\nports.a = 80", "ports.b = 1", "no port `b`", "allow.ports = []\nports.a = 1"),
+            ("run = 's'\nhost = 'a.test'", "allow.ports = [80]", "port 443", "allow.ports = [80, 443]"),
             ("user = 'root'", "allow.users = ['web']", "user root", "allow.users = []\nuser = 'web'"),
             ("user = 'web'\ngroup = 'disk'", "allow.users = ['web']", "group disk", ""),
             ("state.folders = ['/srv/ab']", "allow.paths = ['/srv/a']", "/srv/ab", "allow.paths = ['/srv']"),
