@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, value_parser};
 use groundswell_project::compose;
-use groundswell_project::recognition::{Companion, heading, recognise};
+use groundswell_project::recognition::{Clients, Companion, Recognised, heading, recognise};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::{Definition, read_text, template};
+use groundswell_release::definition::{Definition, FRONT_PORTS, Host, read_text, template};
 use groundswell_release::disk::write_new;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
@@ -26,6 +26,7 @@ A Compose file needs no component.toml.
 
 EXAMPLES:
   swell init
+  swell init --host shop.example
   swell init ./shop --name web --port 80
   swell init --use node                # although there is a Dockerfile"
 )]
@@ -36,7 +37,10 @@ pub struct InitArgs {
     /// What the fleet calls it [default: the folder's name]
     #[arg(long, alias = "component", value_parser = ComponentName::new)]
     name: Option<ComponentName>,
-    /// The port to which its clients come [default: the first from 8080 that no project beside it has]
+    /// Serve it by HTTPS under this name, such as shop.example or shop.example/api; can be repeated
+    #[arg(long = "host", value_name = "NAME", value_delimiter = ',')]
+    hosts: Vec<Host>,
+    /// The port to which its clients come [default: none with --host, else the first from 8080 that no project beside it has]
     #[arg(long, value_parser = value_parser!(u16).range(1..))]
     port: Option<u16>,
     /// The candidate to describe, such as dockerfile, node, python or go:cmd/server; template guesses nothing
@@ -65,7 +69,7 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
         || args.choice.is_some()
         || folder.join(DEFINITION_FILE).exists();
     if !wants_definition && let Some(file) = compose::file_in(&folder) {
-        return Ok(report_compose_file(&file, &next));
+        return Ok(report_compose_file(&file, &args.hosts, &next));
     }
 
     let name = args.name.clone().or_else(|| name_of(&folder)).ok_or_else(|| {
@@ -96,27 +100,38 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
     Ok(CommandOutput::new(lines + &next, &report))
 }
 
-fn report_compose_file(file: &Path, next: &str) -> CommandOutput {
+fn report_compose_file(file: &Path, hosts: &[Host], next: &str) -> CommandOutput {
     let found = file.file_name().unwrap_or_default().to_string_lossy();
-    let lines = format!(
+    let mut lines = format!(
         "found   {found}, which needs no component.toml; with --name or --use, one is written for this folder's own program\n"
     );
-    let report = serde_json::json!({ "file": file.to_string_lossy(), "found": found, "notes": [] });
+    let mut notes = Vec::new();
+    if !hosts.is_empty() {
+        let names: Vec<String> = hosts.iter().map(ToString::to_string).collect();
+        let note =
+            format!("give the service that takes the clients the label swell.host={}", names.join(","));
+        lines += &format!("note: {note}\n");
+        notes.push(note);
+    }
+    let report = serde_json::json!({ "file": file.to_string_lossy(), "found": found, "notes": notes });
     CommandOutput::new(lines + next, &report)
 }
 
 /// Drafts the definition of a recognised project, or else a template to fill in.
 fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, CliError> {
     if let Some(found) = recognise(folder, args.choice.as_deref())? {
-        let port = args.port.or(found.fixed_port).unwrap_or_else(|| free_port_beside(folder));
-        let what = if found.has_no_port {
-            found.what.clone()
-        } else {
-            format!("{}, for clients on port {port}", found.what)
-        };
+        let mut port = args.port.or(found.fixed_port);
+        let mut what = found.what.clone();
+        if let Some(host) = args.hosts.first() {
+            check_takes_host(&found, port)?;
+            what += &format!(", for clients at {}", host.url());
+        } else if !found.has_no_port {
+            let number = port.get_or_insert_with(|| free_port_beside(folder));
+            what += &format!(", for clients on port {number}");
+        }
         return Ok(Draft {
             what,
-            text: found.definition(name, port),
+            text: found.definition(name, Clients { hosts: &args.hosts, port }),
             notes: found.notes,
             choices: found.choices,
             companion: found.companion,
@@ -133,11 +148,23 @@ fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, 
     let note = "say in it what to run, and how; its comments show the keys".to_owned();
     Ok(Draft {
         what: "no project that it knows".to_owned(),
-        text: heading(name) + &template,
+        text: heading(name) + &Clients { hosts: &args.hosts, port: None }.host_keys() + &template,
         notes: vec![note],
         choices: Vec::new(),
         companion: None,
     })
+}
+
+fn check_takes_host(found: &Recognised, port: Option<u16>) -> Result<(), CliError> {
+    let what = "cannot give it a host";
+    if found.has_no_port {
+        return Err(CliError::new(Code::Usage, what, "it takes no clients", "leave --host out"));
+    }
+    if port.is_some_and(|port| FRONT_PORTS.contains(&port)) {
+        let todo = "leave --port out, and let the program listen on $PORT";
+        return Err(CliError::new(Code::Usage, what, "the front needs ports 80 and 443", todo));
+    }
+    Ok(())
 }
 
 /// Returns the first port that no project beside `folder` uses.

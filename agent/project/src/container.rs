@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 
 use groundswell_release::build::PlatformTree;
 use groundswell_release::contents::credentials::is_env_file;
-use groundswell_release::definition::{Build, Completes, Container, ImageSource, Source, is_dockerfile};
+use groundswell_release::definition::{
+    Build, Completes, Container, ImageSource, Port, Source, is_dockerfile,
+};
 use groundswell_release::image::Defaults;
 use groundswell_release::problem::Problem;
 use groundswell_release::tree_files::DEFINITION_FILE;
@@ -34,7 +36,12 @@ pub(super) fn make(
         CliError::new(Code::BadInput, UNBUILT, format!("{error}"), "correct the definition")
     })?;
     text["image"] = image.name.as_str().into();
-    warnings.extend(add_image_defaults(&mut text, container, &image.config().defaults));
+    warnings.extend(add_image_defaults(
+        &mut text,
+        container,
+        definition.host_port(),
+        &image.config().defaults,
+    ));
 
     let mounted = mounted_files(container, folder)?;
     let copy_mounted = |tree: &Path| {
@@ -97,12 +104,15 @@ fn get_image(
 fn add_image_defaults(
     definition: &mut DocumentMut,
     container: &Container,
+    host_port: Option<&Port>,
     image: &Defaults,
 ) -> Option<String> {
     let mut warning = None;
     if container.completes == Completes::Never {
         let has_own_network = container.option_values("--network").next().is_none();
-        if has_own_network {
+        if let Some(private) = host_port.filter(|port| port.address.port() == 0) {
+            warning = defaults::add_private_port(definition, &private.name, image);
+        } else if has_own_network {
             warning = defaults::add_ports(definition, image);
         } else {
             // With this table, even an empty one, the ports that the image exposes stay closed.

@@ -141,6 +141,6 @@ impl Translation<'_> {
 }
 
 /// Returns the first port of a range like `8000-8010/tcp`, or of a single one.
-fn first_port(range: &str) -> Option<u16> {
+pub(super) fn first_port(range: &str) -> Option<u16> {
     range.trim_end_matches("/tcp").split('-').next()?.parse().ok()
 }

@@ -17,6 +17,7 @@
 //! | `sealing` | which values are kept out of the definition |
 //! | [`placement`] | which machines a service names |
 
+mod hosts;
 mod keys;
 mod lifecycle;
 mod mounts;

@@ -275,3 +275,24 @@ fn a_healthcheck_can_be_disabled_whether_or_not_the_image_has_one() {
         assert!(!translated.definition.contains("check-health"), "{}", translated.definition);
     }
 }
+
+#[test]
+fn labels_give_a_service_its_host() {
+    for (labels, more, address, inside) in [
+        ("swell.host: 'A.test, b.test'", "", "127.0.0.1:0", 8000),
+        ("swell.host.staging: a.test, swell.port: '9000'", "", "127.0.0.1:0", 9000),
+        ("swell.host: a.test", "expose: ['4000']", "127.0.0.1:0", 4000),
+        ("swell.host: a.test", "ports: [{ target: 22, published: '2222' }]", "127.0.0.1:0", 8000),
+        ("swell.host: a.test", "ports: [{ target: 80, published: '8080' }]", "0.0.0.0:8080", 80),
+    ] {
+        let text =
+            format!("services:\n  a:\n    labels: {{ {labels}, swell.https.fronts: role=edge }}\n    {more}");
+        let (definition, _) = translate(&text).remove(0);
+        let port = definition.host_port().unwrap();
+        assert_eq!(port.address.to_string(), address, "{text}");
+        assert_eq!(definition.container().unwrap().inside_of(port), inside, "{text}");
+        let site = definition.sites(&Select::default()).remove(0);
+        assert_eq!(site.host.name, "a.test");
+        assert_eq!(site.fronts.labels["role"], ["edge"]);
+    }
+}

@@ -81,6 +81,7 @@ pub(super) fn translate(
     translation.take_resources(&mut keys, &mut deploy);
     let networks = translation.take_networks(&mut keys);
     translation.take_ports(&mut keys);
+    translation.take_host_port(&keys);
     translation.take_needs(&mut keys, &networks);
     translation.take_volumes(&mut keys);
     translation.take_secrets(&mut keys);

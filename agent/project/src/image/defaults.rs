@@ -56,6 +56,24 @@ pub(crate) fn add_ports(definition: &mut DocumentMut, image: &Defaults) -> Optio
     ))
 }
 
+/// Leads the private port of a host to where the image listens, and opens no other. Returns a warning, if there is one.
+pub(crate) fn add_private_port(definition: &mut DocumentMut, name: &str, image: &Defaults) -> Option<String> {
+    let port = section(definition, "ports").entry(name).or_insert(InlineTable::new().into());
+    let port = port.as_table_like_mut()?;
+    if port.contains_key("inside") {
+        return None;
+    }
+    let exposed = image.ports("tcp");
+    let inside = exposed.iter().copied().min_by_key(|port| port_order(*port)).unwrap_or(80);
+    port.insert("inside", i64::from(inside).into());
+    if exposed.len() == 1 {
+        return None;
+    }
+    Some(format!(
+        "its host leads to port {inside}, which is a guess: write {name} = {{ inside = {inside} }} in [ports]"
+    ))
+}
+
 /// If the definition has a single port, and the image does not expose it, leads it to the first that the image does.
 fn map_single_port(ports: &mut dyn TableLike, exposed: &[u16]) {
     if ports.len() != 1 || exposed.is_empty() {
@@ -217,6 +235,21 @@ mod tests {
         add_ready_probe(&mut text, check, &command_of(check).unwrap());
         add_live_probe(&mut text, check, &command_of(check).unwrap());
         Definition::parse(&text.to_string()).unwrap_or_else(|all| panic!("{text}: {}", all[0]))
+    }
+
+    #[test]
+    fn an_image_with_a_host_opens_no_public_port() {
+        let image = serde_json::json!({ "ExposedPorts": { "22/tcp": {}, "3000/tcp": {} } });
+        let image: Defaults = serde_json::from_value(image).unwrap();
+        for (more, inside) in [("", 3000), ("ports.http = {}", 3000), ("ports.http.inside = 81", 81)] {
+            let mut text: DocumentMut =
+                format!("image = 'a@sha256:0'\nhost = 'a.test'\n{more}").parse().unwrap();
+            add_private_port(&mut text, "http", &image);
+            let definition = Definition::parse(&text.to_string()).unwrap();
+            let [port] = &definition.ports[..] else { panic!("{text}") };
+            assert!(port.address.ip().is_loopback());
+            assert_eq!(definition.container().unwrap().inside_of(port), inside);
+        }
     }
 
     #[test]

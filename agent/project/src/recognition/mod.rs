@@ -29,7 +29,7 @@ use std::path::Path;
 use groundswell_terminal::failure::{CliError, Code};
 
 use self::procfile::Procfile;
-pub use self::template::heading;
+pub use self::template::{Clients, heading};
 
 const UNDESCRIBED: &str = "cannot describe the project";
 /// The choice that asks for no guess, but for a definition to fill in.
@@ -58,6 +58,8 @@ pub struct Recognised {
     processes: Vec<FurtherProcess>,
     /// The folder to serve, if it is a static site.
     serve: Option<String>,
+    /// The page of a static site for the routes that exist only in the browser.
+    fallback: Option<String>,
     /// Its Dockerfile.
     image: Option<&'static str>,
     /// Where a container listens, if its image does not say.

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::{OWN_USER_PREFIX, WORKER_GRACE};
+use groundswell_release::definition::{Host, OWN_USER_PREFIX, WORKER_GRACE, is_private_name};
 use toml::Value;
 
 use super::{BuildKeys, Recognised};
@@ -14,6 +14,8 @@ const RETRY: &str = "
 # Take this out if a GET may work only once, as a link that confirms a purchase does.
 retry_on_old_version = true
 ";
+const TRUSTED: &str =
+    "trusted_proxies = [] # only these may set X-Forwarded-For, like [\"127.0.0.1\"] behind your own nginx\n";
 const EXCLUSIVE: &str = "exclusive = true # one in the fleet, since a second would repeat its jobs\n";
 const IN_TURN: &str = "
 # The old version runs on through a trial. If it keeps a file's data in memory, it may overwrite what the new one wrote.
@@ -27,20 +29,43 @@ pub fn heading(name: &ComponentName) -> String {
     format!("name = \"{name}\"\nuser = \"{user}\" # each machine makes it\n")
 }
 
+/// Where a component's clients come. It has hosts, a port, or both.
+#[derive(Clone, Copy)]
+pub struct Clients<'a> {
+    pub hosts: &'a [Host],
+    pub port: Option<u16>,
+}
+
+impl Clients<'_> {
+    /// Returns the top-level keys that name it.
+    pub fn host_keys(&self) -> String {
+        let value = match self.hosts {
+            [] => {
+                return "# host = \"shop.example\" # serves it by HTTPS, with no need for a public port\n"
+                    .to_owned();
+            }
+            [only] => Value::from(only.to_string()),
+            several => Value::from(Vec::from_iter(several.iter().map(ToString::to_string))),
+        };
+        let mut text = format!("host = {value}\n");
+        if self.hosts.iter().all(|host| is_private_name(&host.name)) {
+            text += "https.authority = \"own\" # a root of your own, since no public authority knows such names\n";
+        }
+        text
+    }
+}
+
 impl Recognised {
-    /// Returns the definition of the component `name`, whose clients come to `port`.
-    pub fn definition(&self, name: &ComponentName, port: u16) -> String {
+    /// Returns the definition of the component `name`.
+    pub fn definition(&self, name: &ComponentName, clients: Clients<'_>) -> String {
         let text = match self.image {
-            Some(file) => self.container_definition(name, port, file),
-            None => self.program_definition(name, port),
+            Some(file) => self.container_definition(name, clients, file),
+            None => self.program_definition(name, clients),
         };
         text + &self.migration_and_processes()
     }
 
-    fn container_definition(&self, name: &ComponentName, port: u16, file: &str) -> String {
-        let address = self
-            .inside
-            .map_or(port.to_string(), |inside| format!("{{ address = {port}, inside = {inside} }}"));
+    fn container_definition(&self, name: &ComponentName, clients: Clients<'_>, file: &str) -> String {
         let mut text = format!(
             "# How {name} is built and run. `swell deploy` signs this file with each release.\nname = \"{name}\"\n\
              image = \"{file}\" # or a name like \"registry.example/shop/web:1.4\"\n"
@@ -51,8 +76,15 @@ impl Recognised {
         if self.has_no_port {
             return text + &self.worker_keys() + "\n[ports] # none, whatever the image exposes\n";
         }
+        let _ = write!(text, "{}{TRUSTED}{RETRY}", clients.host_keys());
+        let address = match (clients.port, self.inside) {
+            (None, None) => return text,
+            (None, Some(inside)) => return format!("{text}\n[ports]\nhttp = {{ inside = {inside} }}\n"),
+            (Some(port), None) => port.to_string(),
+            (Some(port), Some(inside)) => format!("{{ address = {port}, inside = {inside} }}"),
+        };
         format!(
-            "{text}{RETRY}\n\
+            "{text}\n\
              [ports] # clients come to this address; the image's EXPOSE, or `inside`, says where it listens\nhttp = {address}\n"
         )
     }
@@ -63,7 +95,7 @@ impl Recognised {
         format!("grace = \"{WORKER_GRACE}\" # to finish its job, after SIGTERM\n{exclusive}")
     }
 
-    fn program_definition(&self, name: &ComponentName, port: u16) -> String {
+    fn program_definition(&self, name: &ComponentName, clients: Clients<'_>) -> String {
         let mut text = format!(
             "# How {name} is built and run. `swell deploy` signs this file with each release.\n{}",
             heading(name)
@@ -72,12 +104,19 @@ impl Recognised {
             Some(folder) => writeln!(text, "serve = {}", Value::from(folder.as_str())),
             None => writeln!(text, "run = {}", Value::from(self.run.clone())),
         };
+        if let Some(page) = &self.fallback {
+            let page = Value::from(page.as_str());
+            let _ = writeln!(text, "fallback = {page} # for the routes that exist only in the browser");
+        }
         if self.has_no_port {
             text += &self.worker_keys();
+        } else {
+            text += &clients.host_keys();
         }
-        let opens_port = self.fixed_port == Some(port);
+        let opens_port = self.fixed_port.is_some() && self.fixed_port == clients.port;
         let has_proxy = !self.has_no_port && !opens_port;
         if has_proxy {
+            text += TRUSTED;
             text += RETRY;
         }
         if has_proxy && self.serve.is_none() {
@@ -95,13 +134,15 @@ impl Recognised {
             let _ = writeln!(text, "{name} = {}", Value::from(value.as_str()));
         }
 
-        if opens_port {
+        if opens_port && let Some(port) = clients.port {
             let _ = writeln!(text, "\n[ports]\nhttp = {{ address = {port}, opened_by = \"program\" }}");
         }
-        if has_proxy {
+        if has_proxy && let Some(port) = clients.port {
             let _ =
                 writeln!(text, "\n[ports] # clients come to this address, and the program listens on $PORT");
             let _ = writeln!(text, "http = {{ address = {port}, opened_by = \"proxy\" }}");
+        }
+        if has_proxy {
             // A wrong guess would restart a sound service, so its owner must turn the probe on.
             let path = self.live.unwrap_or("/health");
             let _ = writeln!(

@@ -4,7 +4,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Definition;
 use serde_json::json;
 
-use super::recognise;
+use super::{Clients, recognise};
 
 type Files<'a> = &'a [(&'a str, &'a str)];
 
@@ -26,8 +26,14 @@ fn describe(files: Files<'_>, choice: Option<&str>) -> String {
         Ok(None) => return "unknown".to_owned(),
         Err(error) => return format!("refused: {}; {}", error.why, error.todo),
     };
-    let text = found.definition(&ComponentName::new("web").unwrap(), found.fixed_port.unwrap_or(8080));
+    let name = ComponentName::new("web").unwrap();
+    let hosts = ["a.test".parse().unwrap()];
+    let named = found.definition(&name, Clients { hosts: &hosts, port: found.fixed_port });
+    assert_eq!(Definition::parse_in(&named, folder.path()).unwrap().has_host(), !found.has_no_port);
+
+    let text = found.definition(&name, Clients { hosts: &[], port: found.fixed_port.or(Some(8080)) });
     let definition = Definition::parse_in(&text, folder.path()).unwrap();
+    assert!(!definition.has_proxy() || definition.trusted_proxies.is_some());
     assert!(found.image.is_some() || definition.has_own_user());
     [text, found.notes.join("\n"), found.companion.map(|file| file.text).unwrap_or_default()].join("\n")
 }
@@ -266,5 +272,14 @@ fn a_needed_member_is_built_once_with_or_without_a_script_of_the_application() {
         ];
         let text = describe(&files, None);
         assert_eq!(text.matches("(cd ui && pnpm run build)").count(), 1, "{text}");
+    }
+}
+
+#[test]
+fn a_site_with_a_router_gets_a_fallback() {
+    for (dependency, has_fallback) in [("vue-router", true), ("vue", false)] {
+        let manifest = package(dependency, &[("build", "vite build")]);
+        let text = describe(&[("package.json", manifest.as_str()), ("index.html", "")], None);
+        assert_eq!(text.contains("fallback = \"index.html\""), has_fallback, "{text}");
     }
 }

@@ -73,7 +73,18 @@ const MAIN_FILES: [&str; 8] = [
 ];
 const SERVER_PACKAGES: [&str; 6] =
     ["express", "fastify", "koa", "@hono/node-server", "@hapi/hapi", "@nestjs/core"];
-const BROWSER_ROUTERS: [&str; 4] = ["react-router", "react-router-dom", "vue-router", "@angular/router"];
+const BROWSER_ROUTERS: [&str; 10] = [
+    "react-router",
+    "react-router-dom",
+    "vue-router",
+    "@angular/router",
+    "@tanstack/react-router",
+    "@solidjs/router",
+    "preact-iso",
+    "preact-router",
+    "svelte-routing",
+    "wouter",
+];
 
 pub(super) fn candidate(folder: &Path, procfile: &Procfile) -> Option<Candidate> {
     if !folder.join("package.json").is_file() {
@@ -362,10 +373,7 @@ fn site(
             "`{output}` is a guess: see that `serve` and `files` name the folder with the built pages"
         ));
     }
-    if BROWSER_ROUTERS.iter().any(|router| package.uses(router)) {
-        // The server answers with this page for routes that exist only in the browser.
-        found.build.steps.push(format!("cp '{output}/index.html' '{output}/200.html'"));
-    }
+    found.fallback = fallback_page(package);
     if let Some(base) = base_path(package) {
         found.note(format!("it is built for the path {base}, and will miss its assets at /: take that out of its configuration"));
     }
@@ -373,6 +381,18 @@ fn site(
     found.serve = Some(output.to_owned());
     found.build.files = Some(vec![output.to_owned()]);
     Ok(Candidate::new("node", Evidence::BuiltSite, found))
+}
+
+/// Returns the page that starts a single-page application.
+fn fallback_page(package: &Package<'_>) -> Option<String> {
+    if package.uses("@sveltejs/kit") {
+        return setting(&package.config("svelte"), "fallback");
+    }
+    // Its index.html is the home page, rendered ahead.
+    if package.uses("nuxt") {
+        return package.config("nuxt").contains("ssr: false").then(|| "200.html".to_owned());
+    }
+    BROWSER_ROUTERS.iter().any(|router| package.uses(router)).then(|| "index.html".to_owned())
 }
 
 fn guess_output(package: &Package<'_>) -> &'static str {
