@@ -7,6 +7,7 @@
 mod changes;
 mod code;
 mod compose;
+mod hosts;
 mod overview;
 mod parts;
 mod processes;
@@ -43,7 +44,8 @@ const UNDEPLOYED: &str = "nothing was deployed";
 /// Builds a project, rolls it out, and follows that to its end
 #[derive(Args, Debug)]
 #[command(after_help = "Exits with 0 when it is done, and with 1 when it was stopped.
-Exits with 8 when it waits for signatures, an approval or a window. Ctrl-C leaves the rollout running.
+Exits with 8 when it waits for signatures, an approval or a window, or when a host is not served yet.
+Ctrl-C leaves the rollout running.
 
 EXAMPLES:
   swell deploy

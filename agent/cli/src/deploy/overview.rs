@@ -21,6 +21,7 @@ use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::{bytes, count, roughly, truncated_list};
 use serde::Serialize;
 
+use super::hosts::Address;
 use super::parts::Part;
 use super::session::Session;
 use crate::applications::application_of;
@@ -50,6 +51,9 @@ pub(super) struct Report<'a> {
     pub(super) warnings: Vec<String>,
     /// How the rollout has gone, if it was followed.
     pub(super) result: Option<&'a Followed>,
+    /// Whether its hosts are served, once it is done.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) hosts: Vec<Address>,
 }
 
 #[derive(Serialize)]
@@ -212,7 +216,8 @@ fn describe_container(definition: &Definition) -> String {
 
     let mut ports = Vec::new();
     for port in &definition.ports {
-        ports.push(format!("{} to {}", port.address, container.inside_of(port)));
+        let outside = if port.address.port() == 0 { "its host".to_owned() } else { port.address.to_string() };
+        ports.push(format!("{outside} to {}", container.inside_of(port)));
     }
     ports.extend(container.option_values("--publish").map(str::to_owned));
     if !ports.is_empty() {
@@ -239,7 +244,20 @@ fn describe_machines(manifest: &Manifest, session: &Session) -> String {
         let likely = roughly(estimate.likeliest_end.saturating_sub(estimate.begins));
         let _ = write!(text, ", in steps of {steps}; {least} to {likely}");
     }
-    text + "\n" + &describe_replicas(manifest, census, session)
+    text + "\n" + &describe_replicas(manifest, census, session) + &describe_hosts(manifest)
+}
+
+fn describe_hosts(manifest: &Manifest) -> String {
+    let definition = definition_of(manifest).unwrap_or_default();
+    let hosts: Vec<_> = definition.sites(&manifest.select).into_iter().map(|site| site.host).collect();
+    if hosts.is_empty() {
+        return String::new();
+    }
+    let hosts = truncated_list(&hosts, 8);
+    match &definition.https.fronts {
+        Some(fronts) => format!("host    {hosts}, through the machines of {}\n", audiences::describe(fronts)),
+        None => format!("host    {hosts}\n"),
+    }
 }
 
 /// Returns how many machines each step opens.

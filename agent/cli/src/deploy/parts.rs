@@ -199,7 +199,7 @@ impl<'a> Parts<'a> {
             .ports
             .iter()
             .map(|port| port.address)
-            .filter(|address| !current.contains(address))
+            .filter(|address| address.port() > 0 && !current.contains(address))
             .collect();
         if added.is_empty() {
             return Ok(());
@@ -209,7 +209,7 @@ impl<'a> Parts<'a> {
             for taken in self.ports_in_force(other) {
                 if added.iter().any(|address| addresses_clash(*address, taken)) {
                     let why = format!("{other} has the port {} on these machines", taken.port());
-                    let todo = "give it another port; or add --force, if each machine's agent.toml moves one of them";
+                    let todo = "give it another port, or a `host` and no address; or add --force, if each machine's agent.toml moves one of them";
                     return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
                 }
             }

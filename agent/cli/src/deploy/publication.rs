@@ -12,12 +12,13 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 
-use super::UNDEPLOYED;
 use super::overview::{self, ReleaseReport, Report, State};
 use super::parts::{Part, Parts};
 use super::variables::deployment::send_ahead;
+use super::{UNDEPLOYED, hosts};
 use crate::catalog::{definition_of, file_stem};
 use crate::context::path_word;
+use crate::following::Outcome;
 use crate::publishing::{Publication, PublishError, Publisher, Signatures, procedure};
 use crate::release::render_warnings;
 use crate::settings::publish::Published;
@@ -36,6 +37,7 @@ pub(super) fn roll_out(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliErr
         directory: None,
         warnings: parts.warnings.clone(),
         result: None,
+        hosts: Vec::new(),
     };
     if parts.built.is_empty() {
         let audience = audiences::suffix(&parts.audience);
@@ -126,8 +128,11 @@ fn follow_and_report(
 ) -> Result<ExitCode, CliError> {
     let context = publisher.context;
     let screen = context.screen;
-    if parts.args.dry_run || rollouts.is_empty() {
+    if parts.args.dry_run || (parts.args.detach && rollouts.is_empty()) {
         return screen.print(&CommandOutput::new(text, &report));
+    }
+    if rollouts.is_empty() {
+        return report_hosts(parts, text, report);
     }
     if parts.args.detach
         && let Some(last) = rollouts.last()
@@ -144,7 +149,28 @@ fn follow_and_report(
     if !parts.built.iter().any(has_process) && parts.built.iter().any(serves_nothing) {
         followed = followed.without_rules();
     }
-    followed.print(String::new(), &Report { result: Some(&followed), ..report }, context)
+    let report = Report { result: Some(&followed), ..report };
+    if followed.outcome != Outcome::Done {
+        return followed.print(String::new(), &report, context);
+    }
+    report_hosts(parts, followed.describe(context), report)
+}
+
+/// Prints `text`, waits for the hosts of a deployment that is done, and prints the report.
+fn report_hosts(parts: &Parts<'_>, text: String, mut report: Report<'_>) -> Result<ExitCode, CliError> {
+    let context = &parts.session.context;
+    if !context.screen.json {
+        context.screen.print(&CommandOutput::new(text, &()))?;
+    }
+    report.hosts = hosts::wait_until_served(parts).map_err(|error| CliError {
+        what: "it is deployed, but whether it is served is not known".to_owned(),
+        ..error
+    })?;
+    context.screen.print(&CommandOutput::new(hosts::describe(&report.hosts, context), &report))?;
+    if report.hosts.iter().all(|address| address.is_served) {
+        return Ok(ExitCode::SUCCESS);
+    }
+    Ok(ExitCode::from(Code::Waiting as u8))
 }
 
 fn has_process(part: &Part) -> bool {

@@ -1,0 +1,145 @@
+//! Checks the hosts of new releases against each other, and against those that the fleet has.
+
+use std::collections::BTreeSet;
+
+use groundswell_protocol::node::Status;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_release::audiences::{self, describe};
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::definition::{Authority, is_private_name};
+use groundswell_release::release_set::ReleaseSet;
+use groundswell_terminal::failure::{CliError, Code};
+
+use super::Publisher;
+use crate::catalog::claims::{self, Claim};
+use crate::catalog::{Agent, definition_of};
+
+struct Objection {
+    why: String,
+    todo: &'static str,
+}
+
+/// Refuses a host that is taken, or that could not be served. Returns warnings.
+pub(super) fn check(
+    set: &ReleaseSet,
+    agent: Agent<'_>,
+    publisher: Publisher<'_>,
+    what: &str,
+) -> Result<Vec<String>, CliError> {
+    let node = agent.node;
+    let mut warnings: Vec<String> = set.manifests().filter_map(|manifest| unnamed(manifest, node)).collect();
+    let new: Vec<Claim> = set.manifests().flat_map(|manifest| claims::of_release(manifest, node)).collect();
+    if new.is_empty() {
+        return Ok(warnings);
+    }
+
+    let old = in_fleet(agent, publisher.fleet)?;
+    let staying: Vec<&Claim> = old.iter().filter(|claim| !is_replaced(claim, set)).collect();
+    let mut objections = Vec::new();
+    for (index, claim) in new.iter().enumerate() {
+        objections.extend(unservable(claim, node));
+        objections.extend(of_other_environment(claim, &old));
+        for other in staying.iter().copied().chain(&new[..index]) {
+            if other.component != claim.component && other.site.host.name == claim.site.host.name {
+                objections.extend(rivalry(claim, other));
+            }
+        }
+    }
+
+    // Nothing may stand in the way back.
+    let goes_on = publisher.force || set.manifests().any(|manifest| manifest.rolls_back);
+    for Objection { why, todo } in objections {
+        if !goes_on {
+            return Err(CliError::new(Code::Refused, what, why, todo));
+        }
+        warnings.push(why);
+    }
+    warnings.dedup();
+    Ok(warnings)
+}
+
+fn in_fleet(agent: Agent<'_>, fleet: &FleetBundle) -> Result<Vec<Claim>, CliError> {
+    let everybody = Select::default();
+    let components: BTreeSet<_> = agent.node.rollouts.iter().map(|rollout| &rollout.component).collect();
+    let mut found = Vec::new();
+    for component in components {
+        let present = audiences::present(agent.node, component, &everybody);
+        found.extend(claims::of_rollouts(&present, agent, fleet)?);
+        // A rollout that gives a name up may still be stopped.
+        if present.iter().any(|rollout| rollout.ending.is_none()) {
+            let done = audiences::done(agent.node, component, &everybody);
+            found.extend(claims::of_rollouts(&done, agent, fleet)?);
+        }
+    }
+    Ok(found)
+}
+
+fn is_replaced(claim: &Claim, set: &ReleaseSet) -> bool {
+    let mut successors = set.manifests().filter(|manifest| manifest.component == claim.component);
+    successors.any(|manifest| claim.machines.iter().all(|machine| manifest.select.selects(machine)))
+}
+
+/// Warns of an environment that `host` leaves out, which may be misspelt there.
+fn unnamed(manifest: &Manifest, node: &Status) -> Option<String> {
+    let definition = definition_of(manifest)?;
+    if !definition.has_host() {
+        return None;
+    }
+    let sites = definition.sites(&manifest.select);
+    let mut machines = audiences::members(node, &manifest.select);
+    let machine = machines.find(|machine| !sites.iter().any(|site| site.audience.selects(machine)))?;
+    Some(format!("{} has no `host` for the environment {}", manifest.component, machine.ring))
+}
+
+fn unservable(claim: &Claim, node: &Status) -> Option<Objection> {
+    let name = &claim.site.host.name;
+    let asks_public = claim.https.certificate.is_none() && claim.https.authority == Authority::default();
+    if asks_public && is_private_name(name) {
+        return Some(Objection {
+            why: format!("no public authority issues a certificate for {name}"),
+            todo: "write authority = \"own\" in [https], or in a Compose file the label swell.https.authority=own",
+        });
+    }
+    if audiences::members(node, &claim.site.fronts).next().is_none() {
+        return Some(Objection {
+            why: format!("{name} has no front, since no machine is in {}", describe(&claim.site.fronts)),
+            todo: "correct `fronts`, or label machines with `swell fleet enrol MACHINE --labels KEY=VALUE`",
+        });
+    }
+    None
+}
+
+/// Keeps the clients of production from staging, when one definition is deployed to both.
+fn of_other_environment(claim: &Claim, old: &[Claim]) -> Option<Objection> {
+    let own = old.iter().filter(|old| old.component == claim.component && old.site.host == claim.site.host);
+    let rings: BTreeSet<&String> = own.flat_map(|old| &old.machines).map(|machine| &machine.ring).collect();
+    let before = rings.first()?;
+    let added = claim.machines.iter().find(|machine| !rings.contains(&machine.ring))?;
+    Some(Objection {
+        why: format!(
+            "{} leads to the environment {before}, and would also lead to {}",
+            claim.site.host, added.ring
+        ),
+        todo: "give each its own, as in host = { staging = \"staging.shop.example\", production = \"shop.example\" }; \
+               with --force they share its clients",
+    })
+}
+
+/// Checks two components that have the same name, with any paths.
+fn rivalry(claim: &Claim, other: &Claim) -> Option<Objection> {
+    let host = &claim.site.host;
+    let both = format!("{} and {}", other.component, claim.component);
+    if other.site.host == *host {
+        return Some(Objection {
+            why: format!("{both} both claim {host}, and only the first in the alphabet would be served"),
+            todo: "give one another name or a path, or take the name from the other first",
+        });
+    }
+    if other.https.authority != claim.https.authority || other.https.certificate != claim.https.certificate {
+        return Some(Objection {
+            why: format!("{both} want different certificates for {}", host.name),
+            todo: "give both the same `authority` or `certificate`; to change both, deploy the first with --force",
+        });
+    }
+    None
+}

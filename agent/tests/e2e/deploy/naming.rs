@@ -1,0 +1,73 @@
+//! `host` from the operator's side: what is refused before signing, and how a deployment ends.
+
+use std::net::TcpListener;
+
+use groundswell_terminal::failure::Code;
+
+use crate::support::https::{fetch, front_section};
+use crate::support::{Fleet, component};
+
+const DEPLOY: &str = "deploy --yes --plan quick.toml";
+const QUICK: &str = "ladder = [{ permille = 1000 }]\ntrial_s = 1\nbake_s = 0\nbeacon_ms = 500\n";
+const REFUSED: i32 = Code::Refused as i32;
+
+/// Machines that allow no port but 80 and 443, and a static site as `swell init` describes it.
+fn begin(machines: usize) -> Fleet {
+    let fleet = Fleet::running_with(machines, |_| {
+        let allow = "allow = { root = true, ports = [80, 443] }";
+        format!("{allow}\n{}{}{}", component("site"), component("api"), front_section())
+    });
+    fleet.write_all(&[("quick.toml", QUICK), ("site/index.html", "the site")]);
+    fleet.says("init site --host HTTPS://Shop.Test./", 0, &["for clients at https://shop.test\n"]);
+    // A test makes no users.
+    let definition = fleet.read("site/component.toml").replace("\nuser = ", "\n# user = ");
+    fleet.write("site/component.toml", definition);
+    fleet
+}
+
+#[test]
+fn two_applications_share_a_machine_but_not_a_host() {
+    let fleet = begin(1);
+    let front = fleet.machine(0).front("https");
+    let url = format!("https://shop.test:{}", front.port());
+    let said = fleet.ok(&format!("{DEPLOY} site"));
+    assert!(said.ends_with(&format!("serves  {url}\n")), "{said}");
+    assert_eq!(fetch(front, &url, None), (200, "the site".to_owned()));
+
+    fleet.write_all(&[("api/server.py", include_str!("server.py")), ("api/text", "the api")]);
+    let define = |keys: &str| {
+        let top = "name = 'api'\nrun = ['python3', 'server.py']\nready.http = '/'\nlive.http = '/'";
+        fleet.write("api/component.toml", format!("{top}\n{keys}"));
+    };
+    for (keys, why) in [
+        ("host = 'SHOP.test.'\nhttps.authority = 'own'", "site and api both claim shop.test"),
+        ("host = 'api.test'", "no public authority"),
+        ("host = 'shop.test/api'\nhttps.authority = 'https://127.0.0.1:1'", "different certificates"),
+        (
+            "host = 'api.test'\nhttps = { authority = 'https://127.0.0.1:1', fronts = 'role=edge' }",
+            "no front",
+        ),
+    ] {
+        define(keys);
+        fleet.says(&format!("{DEPLOY} api --dry-run"), REFUSED, &[why]);
+    }
+
+    define("host = 'shop.test/api'\nhttps.authority = 'own'");
+    assert_eq!(fleet.json(&format!("{DEPLOY} api"))["hosts"][0]["url"], format!("{url}/api"));
+    assert_eq!(fetch(front, &format!("{url}/api/"), None), (200, "the api".to_owned()));
+    fleet.says(&format!("{DEPLOY} site"), 0, &["serves https://shop.test"]);
+}
+
+#[test]
+fn a_taken_port_is_reported_and_staging_gets_no_host_of_production() {
+    let fleet = begin(2);
+    for (machine, ring) in fleet.machines().iter().zip(["production", "staging"]) {
+        fleet.ok(&format!("fleet enrol {} --labels ring={ring}", machine.node()));
+    }
+    let front = fleet.machine(0).front("https");
+    let _taken = TcpListener::bind(front).unwrap();
+    let port = front.port().to_string();
+    let said = ["done", "https://shop.test does not work yet", port.as_str()];
+    fleet.says(&format!("{DEPLOY} site --ring production"), Code::Waiting as i32, &said);
+    fleet.says(&format!("{DEPLOY} site --ring staging"), REFUSED, &["would also lead to staging"]);
+}
