@@ -35,6 +35,7 @@
 //! | [`committee`] | the few electors that answer for the fleet in one matter |
 //! | [`lease`] | leases: for a job that one machine of the fleet does, and for a budget of machines on trial |
 //! | [`placement`] | replicas: seats that machines lease, where they go, and how many the load asks for |
+//! | [`hosts`] | which component is served under a name that several claim |
 //! | [`sync`] | anti-entropy between two nodes; gossip is left to the driver |
 //! | [`overlay`] | which links a member of a large fleet keeps, and how it reaches all others over them |
 //! | [`transfer`] | which piece to request from which peer |
@@ -64,6 +65,7 @@ pub mod committee;
 pub mod device;
 pub mod digest;
 pub mod facts;
+pub mod hosts;
 pub mod identity;
 pub mod lease;
 pub mod marks;

@@ -20,7 +20,7 @@ pub(crate) async fn enter(component: &mut Lifecycle) -> Result<Entrance, Failure
         let todo = format!("`swell status {name}` shows where it runs");
         return Err(Failure::not_found(format!("{name} has no version there"), todo));
     };
-    let version = installed.load(tree).await?;
+    let mut version = installed.load(tree).await?;
 
     // Settings, packages and the agent itself have no user of their own, and would be a way to root.
     let has_program = version.definition.has_process() || !version.definition.tasks.is_empty();
@@ -34,6 +34,11 @@ pub(crate) async fn enter(component: &mut Lifecycle) -> Result<Entrance, Failure
     version.service_program()?;
     if running.is_none() {
         version.prepare_folders().await?;
+    }
+
+    // Only the running service knows the number of a host's private port.
+    if running.is_some() && version.definition.has_host() {
+        version.definition.ports = component.processes().supervisor().ports();
     }
 
     Ok(Entrance {

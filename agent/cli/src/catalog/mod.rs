@@ -3,6 +3,7 @@
 //! Building, publishing and rolling back all ask here. Nothing in this module changes the fleet.
 
 pub(crate) mod audience;
+pub(crate) mod claims;
 pub(crate) mod envelopes;
 pub(crate) mod predecessors;
 pub(crate) mod released_files;

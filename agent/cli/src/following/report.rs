@@ -239,7 +239,7 @@ impl Followed {
         }))
     }
 
-    fn describe(&self, context: &Context) -> String {
+    pub(crate) fn describe(&self, context: &Context) -> String {
         let screen = context.screen;
         let mut text = self.headline(screen) + &self.describe_exceptions(screen);
         if let Some(unwatched) = &self.unwatched {

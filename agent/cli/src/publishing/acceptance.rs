@@ -37,16 +37,17 @@ pub(crate) fn machines_to_ask(node: &Status, audience: &Select) -> Vec<NodeId> {
     first_of_class.into_iter().chain(others).take(MACHINES_ASKED_MAX).collect()
 }
 
-/// Refuses a release if all machines that are asked would, and returns warnings if some would. Only containers and
-/// builds for certain platforms are asked about.
+/// Refuses a release if all machines that are asked would, and returns warnings if some would. Only containers, hosts
+/// and builds for certain platforms are asked about.
 pub(super) fn check(
     manifest: &Manifest,
     agent: Agent<'_>,
     publisher: Publisher<'_>,
     what: &str,
 ) -> Result<Vec<String>, CliError> {
-    let has_image = definition_of(manifest).is_some_and(|definition| definition.image().is_some());
-    let depends_on_machine = has_image || manifest.builds.is_some();
+    let definition = definition_of(manifest).unwrap_or_default();
+    let depends_on_machine =
+        definition.image().is_some() || definition.has_host() || manifest.builds.is_some();
     if !depends_on_machine || manifest.rolls_back {
         return Ok(Vec::new());
     }

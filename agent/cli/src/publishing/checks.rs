@@ -6,7 +6,7 @@ use groundswell_release::contents;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::procedure::{Acceptance, Checks, Needs};
-use super::{Publication, acceptance, admission};
+use super::{Publication, acceptance, admission, hosts};
 use crate::catalog::Agent;
 use crate::catalog::audience::is_overtaken;
 use crate::catalog::predecessors::check_losses;
@@ -30,6 +30,11 @@ impl Publication<'_> {
             for (release, warnings) in self.set.releases().iter().zip(&mut self.warnings) {
                 warnings.extend(admission::check(release, status, self.publisher)?);
             }
+        }
+        if checks.hosts
+            && let Some(last) = self.warnings.last_mut()
+        {
+            last.extend(hosts::check(&self.set, agent, self.publisher, self.what)?);
         }
 
         let mut surroundings = Surroundings::new(self.publisher.fleet, Some(agent));

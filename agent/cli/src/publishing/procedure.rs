@@ -5,7 +5,12 @@ use crate::following::Until;
 /// `swell deploy` and `swell component remove` have just built the release against this fleet, which has checked its
 /// contents, losses and needs.
 pub(crate) const DEPLOY: Procedure = Procedure {
-    first_checks: Checks { admission: true, acceptance: Acceptance::ReportAllRefusals, ..NO_CHECKS },
+    first_checks: Checks {
+        admission: true,
+        acceptance: Acceptance::ReportAllRefusals,
+        hosts: true,
+        ..NO_CHECKS
+    },
     keys: KeyChoice::AllInPolicy,
     last_checks: NO_CHECKS,
     sends_fleet_documents: false,
@@ -20,6 +25,7 @@ pub(crate) const RELEASE: Procedure = Procedure {
     first_checks: Checks {
         admission: true,
         acceptance: Acceptance::ReportFirstRefusal,
+        hosts: true,
         contents_and_losses: true,
         needs: Needs::RefuseFatal,
         reads_neighbours: true,
@@ -47,7 +53,7 @@ pub(crate) const SETTINGS: Procedure = Procedure {
 /// `swell rollback` repeats a release that the fleet has had, and lists obstacles in its review. It does not follow the
 /// rollout.
 pub(crate) const ROLLBACK: Procedure = Procedure {
-    first_checks: Checks { needs: Needs::Warn, ..NO_CHECKS },
+    first_checks: Checks { needs: Needs::Warn, hosts: true, ..NO_CHECKS },
     keys: KeyChoice::AllInPolicy,
     // The prompts may have taken long, and two releases of one sequence stop each other.
     last_checks: Checks { overtaken: true, ..NO_CHECKS },
@@ -80,6 +86,8 @@ pub(super) struct Checks {
     /// The agent and the fleet's rules must admit the release: see `admission.rs`.
     pub(super) admission: bool,
     pub(super) acceptance: Acceptance,
+    /// No host may be another component's: see `hosts.rs`.
+    pub(super) hosts: bool,
     /// The release may hold no private key, and take nothing away unless its builder asked for that.
     pub(super) contents_and_losses: bool,
     pub(super) needs: Needs,
@@ -91,6 +99,7 @@ pub(super) const NO_CHECKS: Checks = Checks {
     overtaken: false,
     admission: false,
     acceptance: Acceptance::Skip,
+    hosts: false,
     contents_and_losses: false,
     needs: Needs::Skip,
     reads_neighbours: false,

@@ -21,7 +21,8 @@ pub struct ServiceAddress {
 pub fn of(agent: &AgentStatus, installation: &Installation<'_>) -> Vec<ServiceAddress> {
     let Some(report) = installation.report else { return Vec::new() };
     let mut addresses = Vec::new();
-    for port in &report.traits.ports {
+    // A port without a number is only the way from the front to the service.
+    for port in report.traits.ports.iter().filter(|port| port.address.port() > 0) {
         let authority = authority(agent, installation, port.address);
         let is_url = matches!(port.name.as_str(), "http" | "https");
         let text = if is_url { format!("{}://{authority}", port.name) } else { authority };

@@ -4,6 +4,7 @@ mod deploying;
 mod judging;
 mod labels;
 mod migrations;
+mod naming;
 mod platforms;
 mod processes;
 mod project;
