@@ -7,14 +7,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use hyper::body::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep, sleep};
 
+use crate::escaping::Escaper;
 use crate::upstream::BUFFER_MAX;
 
 /// How much of the buffer for heads a connection keeps between requests.
 const HEAD_CAPACITY_KEPT: usize = 1 << 10;
+/// A client that has only closed its sending side looks like one that has left, but does so right after its request.
+/// One that closes later has tired of waiting, which the program and the health rules must learn.
+const HALF_CLOSE_WITHIN: Duration = Duration::from_millis(250);
+/// How long such a client waits for the next part of its answer. It may have left after all.
+const HALF_CLOSED_WAIT_MAX: Duration = Duration::from_secs(60);
+const HALF_CLOSED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The state of one connection. Clones share it.
 #[derive(Clone)]
@@ -27,6 +34,8 @@ struct State {
     /// The bytes that have come since the connection became idle: the head of the next request.
     head: Vec<u8>,
     head_began: Option<Instant>,
+    /// More of the request's body has to come.
+    awaits_body: bool,
 }
 
 /// A request counts as under way while this or a clone of it is kept.
@@ -42,7 +51,13 @@ pub(crate) struct RequestStart {
 
 impl Activity {
     pub(crate) fn new() -> Self {
-        let state = State { requests: 0, idle_since: Instant::now(), head: Vec::new(), head_began: None };
+        let state = State {
+            requests: 0,
+            idle_since: Instant::now(),
+            head: Vec::new(),
+            head_began: None,
+            awaits_body: false,
+        };
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -59,6 +74,7 @@ impl Activity {
         state.head.shrink_to(HEAD_CAPACITY_KEPT);
         state.requests += 1;
         state.head_began = None;
+        state.awaits_body = false;
         (Busy(self.clone()), RequestStart { idle, has_conflicting_length })
     }
 
@@ -75,6 +91,16 @@ impl Activity {
     /// For how long a head has been incomplete.
     pub(crate) fn head_time(&self) -> Duration {
         self.state().head_began.map_or(Duration::ZERO, |at| at.elapsed())
+    }
+
+    fn is_idle(&self) -> bool {
+        let state = self.state();
+        state.requests == 0 && state.head_began.is_none()
+    }
+
+    fn owes_answer(&self) -> bool {
+        let state = self.state();
+        state.requests > 0 && !state.awaits_body
     }
 
     fn note_read(&self, bytes: &[u8]) {
@@ -94,6 +120,12 @@ fn has_content_length(head: &[u8]) -> bool {
     lines.any(|line| line.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name)))
 }
 
+impl Busy {
+    pub(crate) fn set_awaits_body(&self, awaits_body: bool) {
+        self.0.state().awaits_body = awaits_body;
+    }
+}
+
 impl Clone for Busy {
     fn clone(&self) -> Self {
         self.0.state().requests += 1;
@@ -109,25 +141,97 @@ impl Drop for Busy {
     }
 }
 
-/// An HTTP/1 client's stream, which notes what comes between two requests.
-pub(crate) struct WatchedStream(pub(crate) TcpStream, pub(crate) Activity);
+/// An HTTP/1 client's stream, which notes what comes between two requests. It also keeps from hyper what that would end
+/// the connection for: quotes in a query, and a client that closes its sending side (RFC 9112, 9.6).
+pub(crate) struct WatchedStream<S> {
+    stream: S,
+    activity: Activity,
+    escaper: Escaper,
+    /// Escaped bytes that have not been read yet.
+    escaped: Bytes,
+    read_at: Instant,
+    is_flushed: bool,
+    half_closed: Option<HalfClosed>,
+}
 
-impl AsyncRead for WatchedStream {
+struct HalfClosed {
+    next_look: Pin<Box<Sleep>>,
+    written_at: Instant,
+}
+
+impl<S> WatchedStream<S> {
+    pub(crate) fn new(stream: S, activity: Activity) -> Self {
+        Self {
+            stream,
+            activity,
+            escaper: Escaper::default(),
+            escaped: Bytes::new(),
+            read_at: Instant::now(),
+            is_flushed: true,
+            half_closed: None,
+        }
+    }
+
+    /// Is ready when the reader may learn that the client sends no more.
+    fn poll_end(&mut self, task: &mut Context<'_>) -> Poll<()> {
+        let is_answered = self.is_flushed && self.activity.is_idle();
+        let has_left = self.half_closed.is_none() && self.read_at.elapsed() > HALF_CLOSE_WITHIN;
+        if is_answered || has_left {
+            return Poll::Ready(());
+        }
+        // The first look waits too, since hyper reads on before it begins the request.
+        let closed = self.half_closed.get_or_insert_with(|| HalfClosed {
+            next_look: Box::pin(sleep(HALF_CLOSED_POLL_INTERVAL)),
+            written_at: Instant::now(),
+        });
+        loop {
+            ready!(closed.next_look.as_mut().poll(task));
+            let is_waiting =
+                self.activity.owes_answer() && closed.written_at.elapsed() < HALF_CLOSED_WAIT_MAX;
+            if self.is_flushed && !is_waiting {
+                return Poll::Ready(());
+            }
+            closed.next_look.as_mut().reset(Instant::now() + HALF_CLOSED_POLL_INTERVAL);
+        }
+    }
+
+    fn note_write(&mut self) {
+        self.is_flushed = false;
+        if let Some(closed) = &mut self.half_closed {
+            closed.written_at = Instant::now();
+        }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for WatchedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         task: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = into.filled().len();
-        ready!(Pin::new(&mut self.0).poll_read(task, into))?;
-        self.1.note_read(&into.filled()[before..]);
+        if self.escaped.is_empty() {
+            let before = into.filled().len();
+            ready!(Pin::new(&mut self.stream).poll_read(task, into))?;
+            let bytes = &into.filled()[before..];
+            if bytes.is_empty() {
+                return self.poll_end(task).map(Ok);
+            }
+            self.read_at = Instant::now();
+            self.activity.note_read(bytes);
+            let Some(escaped) = self.escaper.escape(bytes) else { return Poll::Ready(Ok(())) };
+            self.escaped = escaped.into();
+            into.set_filled(before);
+        }
+        let count = self.escaped.len().min(into.remaining());
+        into.put_slice(&self.escaped.split_to(count));
         Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for WatchedStream {
+impl<S: AsyncWrite + Unpin> AsyncWrite for WatchedStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(task, bytes)
+        self.note_write();
+        Pin::new(&mut self.stream).poll_write(task, bytes)
     }
 
     fn poll_write_vectored(
@@ -135,7 +239,8 @@ impl AsyncWrite for WatchedStream {
         task: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write_vectored(task, parts)
+        self.note_write();
+        Pin::new(&mut self.stream).poll_write_vectored(task, parts)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -143,10 +248,14 @@ impl AsyncWrite for WatchedStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(task)
+        let flushed = Pin::new(&mut self.stream).poll_flush(task);
+        self.is_flushed = flushed.is_ready();
+        flushed
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(task)
+        // Nothing is flushed after this.
+        self.is_flushed = true;
+        Pin::new(&mut self.stream).poll_shutdown(task)
     }
 }

@@ -55,13 +55,7 @@ impl Progress {
             if body.is_end_stream() {
                 return Body::empty();
             }
-            Body::new(Upload {
-                body,
-                progress: progress.clone(),
-                may_pause,
-                pause: None,
-                _busy: busy.clone(),
-            })
+            Body::new(Upload { body, progress: progress.clone(), may_pause, pause: None, busy: busy.clone() })
         });
         (request, progress)
     }
@@ -89,7 +83,7 @@ struct Upload {
     may_pause: bool,
     /// Runs only while the client is waited for.
     pause: Option<Pin<Box<Sleep>>>,
-    _busy: Busy,
+    busy: Busy,
 }
 
 impl HttpBody for Upload {
@@ -102,6 +96,7 @@ impl HttpBody for Upload {
     ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let polled = Pin::new(&mut self.body).poll_frame(task);
         self.progress.state().awaits_client = polled.is_pending();
+        self.busy.set_awaits_body(polled.is_pending());
         let frame = match polled {
             Poll::Ready(frame) => frame.map(|frame| frame.map_err(io::Error::other)),
             Poll::Pending if self.may_pause => return Poll::Pending,

@@ -182,7 +182,9 @@ async fn find_listener(target: Target) -> Option<Upstream> {
     let other =
         target.address.ip().is_loopback().then(|| (Ipv6Addr::LOCALHOST, target.address.port()).into());
     for address in std::iter::once(target.address).chain(other) {
-        let upstream = Upstream::new(address, target.passing.proxy_protocol.then(|| proxy_header(None)));
+        // The protocol has `PROXY UNKNOWN` for probes, but gunicorn refuses that.
+        let header = target.passing.proxy_protocol.then(|| proxy_header(address, address));
+        let upstream = Upstream::new(address, header);
         if upstream.connect().await.is_ok() {
             return Some(upstream);
         }
@@ -245,6 +247,7 @@ fn why_not_listening(wanted: SocketAddr, variable: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use groundswell_release::definition::Passing;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
@@ -258,6 +261,17 @@ mod tests {
         assert!(timeout(10 * CLOSED_MAX, until_closed(address)).await.is_err());
         drop(listener);
         assert!(timeout(2 * CLOSED_MAX, until_closed(address)).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_probe_names_addresses_in_the_proxy_protocol() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let passing = Passing { proxy_protocol: true, ..Passing::default() };
+        find_listener(Target { address, passing, is_from_proxy: false, is_first: true }).await.unwrap();
+        let mut header = String::new();
+        listener.accept().await.unwrap().0.read_to_string(&mut header).await.unwrap();
+        assert_eq!(header, format!("PROXY TCP4 127.0.0.1 127.0.0.1 {0} {0}\r\n", address.port()));
     }
 
     #[tokio::test]

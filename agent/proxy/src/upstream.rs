@@ -25,13 +25,13 @@ use crate::translating::{speaks_http2, to_http1};
 pub(crate) const BUFFER_MAX: usize = 64 << 10;
 /// How long an idle HTTP/1 connection is reused. Servers close an idle connection after a second or more. A request
 /// that is sent just then would be lost.
-const REUSE_WITHIN: Duration = Duration::from_millis(500);
+pub(crate) const REUSE_WITHIN: Duration = Duration::from_millis(500);
 
 /// Ignores failed writes. A server may answer, say with 413, and close before it has read the request; if it has not
 /// answered, reading fails.
-struct LenientStream(TcpStream);
+pub(crate) struct LenientStream<S>(pub(crate) S);
 
-impl AsyncRead for LenientStream {
+impl<S: AsyncRead + Unpin> AsyncRead for LenientStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         task: &mut Context<'_>,
@@ -41,7 +41,7 @@ impl AsyncRead for LenientStream {
     }
 }
 
-impl AsyncWrite for LenientStream {
+impl<S: AsyncWrite + Unpin> AsyncWrite for LenientStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(task, bytes).map(|written| written.or(Ok(bytes.len())))
     }
@@ -79,9 +79,8 @@ pub(crate) struct Upstream {
     speaks_http2: Option<Arc<OnceCell<bool>>>,
 }
 
-/// Returns the header of version 1 of the PROXY protocol. `None` stands for a connection of the proxy itself.
-pub(crate) fn proxy_header(client_and_server: Option<[SocketAddr; 2]>) -> Arc<str> {
-    let Some([from, to]) = client_and_server else { return "PROXY UNKNOWN\r\n".into() };
+/// Returns the header of version 1 of the PROXY protocol.
+pub(crate) fn proxy_header(from: SocketAddr, to: SocketAddr) -> Arc<str> {
     let from_ip = from.ip().to_canonical();
     let to_ip = to.ip().to_canonical();
     let family = if from_ip.is_ipv4() { "TCP4" } else { "TCP6" };
