@@ -8,14 +8,14 @@ use std::time::Duration;
 use groundswell_http::server::{self, Handler, Limits, Place};
 use groundswell_release::definition::{Passing, Protocol};
 use groundswell_running::service::print_error;
-use hyper::header::HeaderValue;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 
 use crate::activity::{Activity, WatchedStream};
-use crate::forwarding::Client;
+use crate::forwarded::{self, Peer, Scheme};
+use crate::forwarding::{Client, Origin};
 use crate::shared::Proxy;
 use crate::sniffing;
 use crate::upstream::{BUFFER_MAX, Upstream, proxy_header};
@@ -83,7 +83,7 @@ async fn serve(
 ) -> io::Result<()> {
     socket2::SockRef::from(&stream).set_keepalive(true)?;
     let local = stream.local_addr()?;
-    let header = target.passing.proxy_protocol.then(|| proxy_header(Some([peer, local])));
+    let header = target.passing.proxy_protocol.then(|| proxy_header(peer, local));
     let upstream = Upstream::new(target.address, header).with_http2_cache(speaks_http2);
     let activity = Activity::new();
 
@@ -113,13 +113,12 @@ async fn serve(
     }
     warn_once_unless_http(first[0]);
 
-    let peer_ip = peer.ip().to_canonical();
     let client = Arc::new(Client {
         proxy: Arc::clone(&proxy),
         upstream,
         activity: activity.clone(),
-        address: if target.is_from_proxy { None } else { HeaderValue::try_from(peer_ip.to_string()).ok() },
-        is_local: peer_ip.is_loopback() || peer.ip() == local.ip(),
+        origin: origin_of(target, peer, local),
+        is_on_first_port: target.is_first,
         // The old version would take this proxy for the client, and might trust it more.
         may_repeat: target.is_first && !target.is_from_proxy && !target.passing.proxy_protocol,
         _place: place,
@@ -131,13 +130,24 @@ async fn serve(
         server::serve_http2(Box::new(stream), LIMITS, handler, Box::pin(closing)).await;
         return Ok(());
     }
-    let stream = Box::new(WatchedStream(stream, activity.clone()));
+    let stream = Box::new(WatchedStream::new(stream, activity.clone()));
     tokio::select! {
         biased;
         () = server::serve_connection(stream, LIMITS, handler, Box::pin(std::future::pending())) => {}
         () = until_idle(&proxy, &activity, IDLE_TIMEOUT) => {}
     }
     Ok(())
+}
+
+fn origin_of(target: Target, peer: SocketAddr, local: SocketAddr) -> Origin {
+    if target.is_from_proxy {
+        return Origin::OtherVersion;
+    }
+    if forwarded::is_front(peer.ip()) {
+        return Origin::Front;
+    }
+    let is_local = peer.ip().to_canonical().is_loopback() || peer.ip() == local.ip();
+    Origin::Direct { peer: Peer::new(peer.ip(), Scheme::Http), is_local }
 }
 
 /// Prints a hint the first time that a client begins with a byte that cannot be HTTP.

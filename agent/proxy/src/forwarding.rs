@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use groundswell_http::Body;
 use groundswell_http::server::Place;
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::header::{
     CONNECTION, CONTENT_LENGTH, EXPECT, HOST, HeaderMap, HeaderName, HeaderValue, TE, TRANSFER_ENCODING,
@@ -19,27 +20,33 @@ use tokio::time::Instant;
 
 use crate::activity::{Activity, Busy, RequestStart};
 use crate::counting::{Progress, Tap, refusal};
-use crate::model::{self, FORWARDED_FOR};
-use crate::repeating;
+use crate::forwarded::Peer;
 use crate::routes::RequestInfo;
 use crate::shared::Proxy;
 use crate::tickets::RouteCounter;
 use crate::upstream::{BUFFER_MAX, Upstream};
+use crate::{hashed, model, repeating};
 
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const HTTP2_SETTINGS: HeaderName = HeaderName::from_static("http2-settings");
 /// The agent's probes and its reading of metrics are no traffic.
 const AGENT_USER_AGENTS: [&str; 2] = ["groundswell-probe", "groundswell-metrics"];
 
+/// Who has opened a connection. The front and another version's proxy have already said who their client is.
+pub(crate) enum Origin {
+    Direct { peer: Peer, is_local: bool },
+    Front,
+    OtherVersion,
+}
+
 /// One connection to the proxy.
 pub(crate) struct Client {
     pub(crate) proxy: Arc<Proxy>,
     pub(crate) upstream: Upstream,
     pub(crate) activity: Activity,
-    /// The client's address for `X-Forwarded-For`. It is `None` for another proxy, which has added its own client's.
-    pub(crate) address: Option<HeaderValue>,
-    /// The client is on this machine.
-    pub(crate) is_local: bool,
+    pub(crate) origin: Origin,
+    /// Hashed files are kept only of that port.
+    pub(crate) is_on_first_port: bool,
     /// The old version could take its requests as they are.
     pub(crate) may_repeat: bool,
     /// Counts the connection towards the port's limit, also after an upgrade.
@@ -67,10 +74,13 @@ impl Client {
         }
 
         let response = if serves_model && model::is_for_model(&self.proxy, &request) {
-            let request = model::ModelRequest { request, progress, busy, may_route: self.address.is_some() };
+            let may_route = !matches!(self.origin, Origin::OtherVersion);
+            let request = model::ModelRequest { request, progress, busy, may_route };
             Box::pin(model::answer(&self.proxy, &self.upstream, request)).await
         } else if is_from_agent || serves_model {
             Tap::uncounted(progress).watch(self.upstream.send(request, start.idle).await, busy)
+        } else if self.is_for_hashed_file(&request) {
+            Box::pin(self.answer_for_hashed_file(request, progress, busy, start.idle)).await
         } else {
             self.answer_and_count(request, progress, busy, start.idle).await
         };
@@ -78,11 +88,43 @@ impl Client {
     }
 
     fn is_from_agent(&self, request: &Request<Body>) -> bool {
-        if !self.is_local {
+        if matches!(self.origin, Origin::Front | Origin::Direct { is_local: false, .. }) {
             return false;
         }
         let Some(user_agent) = request.headers().get(USER_AGENT) else { return false };
         AGENT_USER_AGENTS.iter().any(|name| user_agent == name)
+    }
+
+    fn is_for_hashed_file(&self, request: &Request<Body>) -> bool {
+        self.is_on_first_port
+            && [Method::GET, Method::HEAD].contains(request.method())
+            && hashed::is_hashed(request.uri().path())
+    }
+
+    /// Answers with another version's file if the program has none. It is asked first, so that its refusals stand.
+    async fn answer_for_hashed_file(
+        &self,
+        request: Request<Body>,
+        progress: Progress,
+        busy: Busy,
+        idle: Duration,
+    ) -> Response<Body> {
+        let (head, body) = request.into_parts();
+        let copy = Request::from_parts(head.clone(), ());
+        let response =
+            self.answer_and_count(Request::from_parts(head, body), progress, busy.clone(), idle).await;
+        if !hashed::is_missing(&response) {
+            return response;
+        }
+        let Some(kept) = &self.proxy.kept else { return response };
+        let Some(file) = kept.answer(copy).await else { return response };
+        file.map(|body| {
+            Body::new(body.map_err(move |error| {
+                // The closure holds the guard, so the connection is busy for as long as the body lives.
+                let _busy = &busy;
+                error
+            }))
+        })
     }
 
     /// Adapts a response to the client's connection, and begins to relay that if the response upgrades it.
@@ -156,11 +198,15 @@ impl Client {
         strip_hop_headers(headers);
         // This proxy says "continue" itself.
         headers.remove(EXPECT);
-        if let Some(address) = &self.address {
-            add_forwarded_for(headers, address);
+        if let Origin::Direct { peer, .. } = &self.origin {
+            match &self.proxy.trusted {
+                Some(trusted) => peer.rewrite(request, trusted),
+                None => peer.append(request.headers_mut()),
+            }
         }
 
         let (wanted, upgrade) = wanted.zip(upgrade)?;
+        let headers = request.headers_mut();
         headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
         headers.insert(UPGRADE, wanted);
         Some(upgrade)
@@ -175,7 +221,10 @@ impl Client {
 /// Returns the status and the reason if the request must not be forwarded.
 ///
 /// hyper has refused lengths that differ or are no numbers, and a last encoding that is not `chunked`.
-fn refusal_reason(request: &Request<Incoming>, start: &RequestStart) -> Option<(StatusCode, &'static str)> {
+pub(crate) fn refusal_reason(
+    request: &Request<Incoming>,
+    start: &RequestStart,
+) -> Option<(StatusCode, &'static str)> {
     let mut encodings = request.headers().get_all(TRANSFER_ENCODING).iter().flat_map(list_items);
     // hyper limits only a head that is still incomplete, and one read may bring a longer one whole.
     let head_bytes: usize =
@@ -201,11 +250,11 @@ fn refusal_reason(request: &Request<Incoming>, start: &RequestStart) -> Option<(
     None
 }
 
-fn list_items(value: &HeaderValue) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn list_items(value: &HeaderValue) -> impl Iterator<Item = &[u8]> {
     value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii)
 }
 
-fn with_close(mut response: Response<Body>, closes: bool) -> Response<Body> {
+pub(crate) fn with_close(mut response: Response<Body>, closes: bool) -> Response<Body> {
     if closes {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
@@ -213,7 +262,7 @@ fn with_close(mut response: Response<Body>, closes: bool) -> Response<Body> {
 }
 
 /// Removes the headers that concern only one connection, including those that `Connection` names.
-fn strip_hop_headers(headers: &mut HeaderMap) {
+pub(crate) fn strip_hop_headers(headers: &mut HeaderMap) {
     if headers.contains_key(CONNECTION) {
         let named = headers.get_all(CONNECTION).iter().flat_map(list_items);
         let named = named
@@ -231,14 +280,4 @@ fn strip_hop_headers(headers: &mut HeaderMap) {
         }
     }
     headers.remove(UPGRADE);
-}
-
-fn add_forwarded_for(headers: &mut HeaderMap, client: &HeaderValue) {
-    if headers.contains_key(FORWARDED_FOR) {
-        let addresses = headers.get_all(FORWARDED_FOR).iter().chain([client]).map(HeaderValue::as_bytes);
-        let joined = HeaderValue::from_bytes(&addresses.collect::<Vec<_>>().join(&b", "[..]));
-        headers.insert(FORWARDED_FOR, joined.unwrap_or_else(|_| client.clone()));
-    } else {
-        headers.insert(FORWARDED_FOR, client.clone());
-    }
 }

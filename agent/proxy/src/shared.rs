@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use groundswell_release::definition::Answers;
+use groundswell_release::definition::{Answers, Network};
 use tokio::net::UnixListener;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -13,6 +13,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::budget::Budget;
 use crate::control::{self, Report, Route};
+use crate::kept;
 use crate::ledger::Ledger;
 
 /// How long a route holds unless the agent sends it again. It must end with the agent that judges by it.
@@ -29,6 +30,10 @@ pub(crate) struct Proxy {
     pub(crate) answers: Option<Answers>,
     /// The program is our own server of a folder.
     pub(crate) serves_files: bool,
+    /// The proxies before this one whose headers count. `None` believes every client.
+    pub(crate) trusted: Option<Vec<Network>>,
+    /// The hashed files of the service's versions.
+    pub(crate) kept: Option<kept::Reader>,
     /// Cancelled when the proxy begins to shut down.
     pub(crate) ending: CancellationToken,
     /// The tasks that serve connections.

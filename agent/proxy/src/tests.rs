@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use crate::connections::{HEAD_TIMEOUT, Target, accept};
 use crate::control::Route;
 use crate::counting::UPLOAD_PAUSE_MAX;
+use crate::forwarded::connect_as_front;
 use crate::shared::Proxy;
 use crate::upstream::Upstream;
 
@@ -56,9 +57,19 @@ async fn skip(time: Duration) {
 
 impl Pair {
     async fn with(passing: Passing, answers: Option<Answers>) -> Self {
+        Self::of(passing, Proxy::new(answers, false)).await
+    }
+
+    async fn trusting(networks: &[&str]) -> Self {
+        let mut proxy = Proxy::new(None, false);
+        proxy.trusted = Some(networks.iter().map(|network| network.parse().unwrap()).collect());
+        Self::of(Passing::default(), proxy).await
+    }
+
+    async fn of(passing: Passing, proxy: Proxy) -> Self {
         let (front, server) =
             tokio::try_join!(TcpListener::bind("127.0.0.1:0"), TcpListener::bind("127.0.0.1:0")).unwrap();
-        let proxy = Arc::new(Proxy::new(answers, false));
+        let proxy = Arc::new(proxy);
         let address = front.local_addr().unwrap();
         accept(
             &proxy,
@@ -109,6 +120,64 @@ async fn a_request_keeps_its_host_gains_its_client_and_loses_what_is_for_one_hop
         HTTP2-Settings: AA\r\nConnection: Upgrade, HTTP2-Settings, hop, x-forwarded-for\r\n\r\n";
     let (.., head) = pair.exchange(request, OK, "ok").await;
     assert_eq!(head, "get / http/1.1\r\nhost: shop.example\r\nx-forwarded-for: 10.0.0.1, 127.0.0.1\r\n\r\n");
+}
+
+#[tokio::test]
+async fn only_a_named_proxy_is_believed_and_only_about_its_own_client() {
+    let request = "GET / HTTP/1.1\r\nHost: shop.example\r\nX-Forwarded-For: 10.0.0.1, 2001:db8::7\r\n\
+        X-Forwarded-For: 10.0.0.2:4711\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Prefix: /shop\r\nApi_Key: 1\r\n\
+        SCRIPT_NAME: /forged\r\nX_Forwarded_For: forged\r\nForwarded: for=forged\r\nX-Real-IP: forged\r\n\r\n";
+    for (trusted, client, scheme) in [
+        (&[][..], "127.0.0.1", "http"),
+        (&["10.0.0.0/8"][..], "127.0.0.1", "http"),
+        (&["127.0.0.1/32"][..], "10.0.0.2", "https"),
+        (&["127.0.0.1/32", "10.0.0.0/8"][..], "2001:db8::7", "https"),
+    ] {
+        let (.., head) = Pair::trusting(trusted).await.exchange(request, OK, "ok").await;
+        assert!(head.contains(&format!("x-forwarded-for: {client}\r\n")), "{head}");
+        assert!(head.contains(&format!("x-forwarded-proto: {scheme}\r\n")), "{head}");
+        assert!(head.contains("api_key") && !head.contains("forged"), "{head}");
+        assert_eq!(head.contains("x-forwarded-prefix"), scheme == "https");
+    }
+}
+
+#[tokio::test]
+async fn the_fronts_headers_stand_and_its_clients_are_never_the_agent() {
+    let pair = Pair::trusting(&[]).await;
+    let request = "GET / HTTP/1.1\r\nX-Forwarded-For: 10.0.0.1\r\nUser-Agent: groundswell-probe\r\n\r\n";
+    let mut front = connect_as_front(pair.address).await.unwrap();
+    say(&mut front, request).await;
+    let (mut server, head) = pair.arrival().await;
+    assert_eq!(head, request.to_lowercase());
+    say(&mut server, OK).await;
+    until(&mut front, "ok").await;
+    drop(front);
+    assert_eq!(pair.counts().await, (1, 0));
+}
+
+#[tokio::test]
+async fn quotes_in_a_query_reach_the_program() {
+    let (.., head) = Pair::new().await.exchange("GET /?q=\"a\" HTTP/1.1\r\n\r\n", OK, "ok").await;
+    assert!(head.starts_with("get /?q=%22a%22 "), "{head}");
+}
+
+#[tokio::test]
+async fn a_half_closed_client_gets_its_answer_unless_its_request_is_cut_off() {
+    let pair = Pair::new().await;
+    let mut client = pair.send(GET).await;
+    client.shutdown().await.unwrap();
+    let (mut server, _) = pair.arrival().await;
+    skip(Duration::from_secs(2)).await;
+    say(&mut server, OK).await;
+    until(&mut client, "ok").await;
+    assert!(is_closed(&mut client, PATIENCE).await);
+
+    for part in ["GET / HT", "POST / HTTP/1.1\r\nContent-Length: 4\r\n\r\nha"] {
+        let mut client = pair.send(part).await;
+        client.shutdown().await.unwrap();
+        assert!(is_closed(&mut client, PATIENCE).await, "{part}");
+    }
+    assert_eq!(pair.counts().await, (1, 0));
 }
 
 #[tokio::test]
@@ -390,6 +459,7 @@ async fn a_client_that_has_given_up_during_the_start_counts_against_no_version()
         skip(Duration::from_secs(open_for_s)).await;
         let client = pair.send(GET).await;
         let (mut server, _) = pair.arrival().await;
+        skip(Duration::from_millis(300)).await;
         drop(client);
         assert!(is_closed(&mut server, PATIENCE).await);
         assert_eq!(pair.counts().await, (0, 0));

@@ -16,7 +16,7 @@ use groundswell_protocol::measure::ONE;
 use groundswell_release::definition::validation::Answer;
 use groundswell_release::definition::{Ab, Answers};
 use hyper::body::Bytes;
-use hyper::header::{ACCEPT_ENCODING, HOST, HeaderMap, HeaderName, HeaderValue, UPGRADE};
+use hyper::header::{ACCEPT_ENCODING, HOST, HeaderMap, HeaderValue, UPGRADE};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, Uri};
 use tokio::sync::Semaphore;
@@ -28,12 +28,11 @@ use crate::activity::Busy;
 use crate::control::Copies;
 use crate::counting::{Counter, Outcome, Progress, Tap, cut_off};
 use crate::failures::has_type;
+use crate::forwarded::{FORWARDED_FOR, FORWARDED_HOST};
 use crate::shared::{Proxy, State};
 use crate::tickets::Ticket;
 use crate::upstream::Upstream;
 
-pub(crate) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const COPY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Limits the shadow copies that are under way.

@@ -8,11 +8,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{self as unix, UnixDatagram};
 use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
-use groundswell_release::definition::{Answers, PORT_VARIABLE, Passing, Protocol, variable_name};
+use groundswell_release::definition::{Answers, Network, PORT_VARIABLE, Passing, Protocol, variable_name};
 use groundswell_running::service::{Descendants, expand, port_variables, print_error};
 use listenfd::ListenFd;
 use rustix::process::{
@@ -26,6 +27,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::connections::{Target, accept};
 use crate::control::{self, Report};
 use crate::folder::FOLDER_COMMAND;
+use crate::kept;
 use crate::readiness::{self, CLOSED_MAX, ReadyCheck};
 use crate::shared::Proxy;
 
@@ -65,6 +67,9 @@ pub struct Settings {
     /// The program stands for a container, and says where that listens.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_container: bool,
+    /// The proxies before this one whose headers count. `None` believes every client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trusted_proxies: Option<Vec<Network>>,
 }
 
 impl Settings {
@@ -209,7 +214,10 @@ async fn stop_server(server: &mut Child) -> io::Result<ExitStatus> {
 fn start_proxy(settings: &Settings, control: tokio::net::UnixListener, serves_files: bool) -> Arc<Proxy> {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
-    let proxy = Arc::new(Proxy::new(settings.answers.clone(), serves_files));
+    let mut proxy = Proxy::new(settings.answers.clone(), serves_files);
+    proxy.trusted.clone_from(&settings.trusted_proxies);
+    proxy.kept = kept::Reader::beside(Path::new(".")).ok();
+    let proxy = Arc::new(proxy);
     tokio::spawn(Arc::clone(&proxy).answer_agent(control));
     proxy
 }
