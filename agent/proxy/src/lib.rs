@@ -15,6 +15,8 @@
 //! | `connections` | accepts clients, and lets them go without losing a request |
 //! | `sniffing` | tells HTTP from the rest, for `protocol = "auto"` |
 //! | `forwarding` | one request: what is refused, its headers, its upgrade |
+//! | `forwarded` | what the program is told about its client, and whose word counts |
+//! | `escaping` | lets quotes in a query pass |
 //! | [`model`] | requests for a model: A/B, shadow, and what the answers say |
 //! | `counting`, `failures` | watches bodies on their way; finds errors that no status shows |
 //! | `tickets`, `ledger`, `routes` | counts requests by route, also while they hang; which route a request has |
@@ -23,6 +25,8 @@
 //! | `activity` | what a client's connection is doing, and its limits on time |
 //! | `upstream`, `translating`, `readiness` | connections to the program; HTTP/2 to 1; whether it serves yet |
 //! | [`folder`] | a program of our own to stand behind it: a server for static files |
+//! | `hashed`, [`kept`] | which files have a hash in their names; those of other versions |
+//! | `files`, `compressing` | conditions and ranges; gzip |
 //! | `shared` | what all connections share |
 //! | [`control`], [`distribution`] | what the agent and a proxy tell each other; a model's answers in a few numbers |
 
@@ -30,13 +34,19 @@
 
 mod activity;
 mod budget;
+mod compressing;
 mod connections;
 pub mod control;
 mod counting;
 pub mod distribution;
+mod escaping;
 mod failures;
+mod files;
 pub mod folder;
+mod forwarded;
 mod forwarding;
+mod hashed;
+pub mod kept;
 mod ledger;
 pub mod model;
 pub mod process;

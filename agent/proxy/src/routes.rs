@@ -8,6 +8,8 @@ use hyper::header::{HOST, HeaderValue};
 use hyper::http::uri::Authority;
 use hyper::{Method, Request, StatusCode, Uri};
 
+use crate::hashed::is_hashed;
+
 /// How many parts of a path tell routes apart. Deeper ones count as one.
 const PARTS_MAX: usize = 6;
 /// Builds put a hash into the names of such files, so each version has others.
@@ -57,7 +59,7 @@ impl RequestInfo {
     /// about the request's own form, which any client can choose.
     pub(crate) fn is_refused_by(&self, status: StatusCode) -> bool {
         match status.as_u16() {
-            404 | 410 => !is_asset(self.uri.path()),
+            404 | 410 => !is_asset(self.uri.path()) && !is_hashed(self.uri.path()),
             400 | 401 | 402 | 403 | 405 | 409 | 415 | 422 | 429 | 451 | 501 => true,
             _ => false,
         }

@@ -4,6 +4,7 @@
 //! The proxy is a process of its own: see [`groundswell_proxy`]. A model's driver collects from its proxies itself.
 
 mod failed_routes;
+mod hashed_files;
 mod retry;
 
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ use groundswell_measuring::{Demand, ProxyLog, Subject};
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_proxy::control::{Report, Route, Served, ask_all};
 use groundswell_proxy::process::{MODEL_PROXY_COMMAND, PROXY_COMMAND, SETTINGS_VARIABLE, Settings};
-use groundswell_release::definition::{Definition, OpenedBy, Ready, Runs};
+use groundswell_release::definition::{Definition, Network, OpenedBy, Passing, Protocol, Ready, Runs};
 use groundswell_running::service::runner::Program;
 use groundswell_running::service::{OWN_BINARY, expand, own_copy};
 use tokio::sync::watch;
@@ -24,11 +25,12 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::failed_routes::FailedRoutes;
+use self::hashed_files::HashedFiles;
 use super::{Driver, Flow, Observer, Request, Site};
 use crate::error::WorkError;
 use crate::jobs::Release;
 use crate::permission::Permitted;
-use crate::record::{Direction, SwitchStep};
+use crate::record::{Direction, SwitchRecord, SwitchStep};
 use crate::version::Version;
 
 /// How often the proxies are asked during a trial. Otherwise the component's regular look will do.
@@ -45,6 +47,7 @@ pub(super) struct Proxy {
     /// The version on trial may give failed requests to the old one.
     retries_on_old: bool,
     failed_routes: FailedRoutes,
+    hashed_files: HashedFiles,
 }
 
 /// Whether a version has a proxy that is not a model's.
@@ -152,9 +155,37 @@ fn proxy_settings(version: &Version, program: &Program) -> Settings {
         // The program needs some of the grace too.
         finish_within: if is_container { definition.grace() } else { program.grace.mul_f64(0.9) },
         is_container,
-        passing: definition.proxied.clone(),
+        passing: passing(definition),
+        trusted_proxies: trusted_proxies(definition),
         must_answer: matches!(definition.ready, Ready::Proxy { must_answer: true, .. }),
     }
+}
+
+/// A port with a name speaks HTTP. With `auto`, a client could have its connection pass unread, with any headers.
+fn passing(definition: &Definition) -> BTreeMap<String, Passing> {
+    let mut ports = definition.proxied.clone();
+    if definition.has_host()
+        && let Some(named) = definition.host_port()
+        && let Some(passing) = ports.get_mut(&named.name)
+        && passing.protocol == Protocol::Auto
+    {
+        passing.protocol = Protocol::Http;
+    }
+    ports
+}
+
+fn trusted_proxies(definition: &Definition) -> Option<Vec<Network>> {
+    let mut trusted = definition.trusted_proxies.clone()?;
+    // The proxy knows the front by its IPv4 address. To a port that has only IPv6, it comes from that port's address.
+    if definition.has_host()
+        && let Some(named) = definition.host_port()
+        && named.address.is_ipv6()
+        && !named.address.ip().is_unspecified()
+        && let Ok(own) = format!("{}/128", named.address.ip()).parse()
+    {
+        trusted.push(own);
+    }
+    Some(trusted)
 }
 
 /// Returns the variables with placeholders that are left for the proxy to fill in, since it chooses the program's ports.
@@ -182,6 +213,7 @@ impl Proxy {
             asked_at: None,
             retries_on_old: false,
             failed_routes: FailedRoutes::default(),
+            hashed_files: HashedFiles::default(),
         }
     }
 
@@ -210,7 +242,23 @@ impl Driver for Proxy {
         self.retries_on_old =
             release.manifest.as_ref().is_some_and(|manifest| retry::is_allowed(site, version, manifest));
         self.failed_routes = FailedRoutes::default();
+
+        // The fault that a patch closes may be in a script. A page of a version that is rolled back still needs its own.
+        let closes_fault = release
+            .manifest
+            .as_ref()
+            .is_some_and(|manifest| retry::is_urgent(manifest) && !manifest.rolls_back);
+        if closes_fault {
+            self.hashed_files.drop_all(version).await;
+        } else if let Some(old) = site.running() {
+            self.hashed_files.before_switch(old).await;
+        }
         Ok(Flow::Continue)
+    }
+
+    async fn start(&mut self, _: &mut Site<'_>, version: &Version, _: SwitchRecord) -> Result<(), WorkError> {
+        hashed_files::create_folder(version).await;
+        Ok(())
     }
 
     /// Sends the routes at once, since the first client must find the way to the old version open.
@@ -220,7 +268,17 @@ impl Driver for Proxy {
         version: &Version,
         _: &CancellationToken,
     ) -> Result<(), WorkError> {
-        if has_plain_proxy(&version.definition) && self.retries_on_old {
+        if !has_plain_proxy(&version.definition) {
+            return Ok(());
+        }
+        let reports = self.exchange(site, routes(site)).await;
+        if let Some(address) = addresses(&reports).pop() {
+            self.hashed_files.keep(site, version, address);
+        }
+        if site.supervisor().previous().is_some() {
+            // A page of the new version may ask the old one for its files.
+            self.hashed_files.wait().await;
+            // The routes may have expired meanwhile.
             self.exchange(site, routes(site)).await;
         }
         Ok(())
@@ -266,7 +324,11 @@ impl Observer for Proxy {
     }
 
     async fn look(&mut self, site: &mut Site<'_>, _: bool) -> Vec<Request> {
-        if !runs_plain_proxy(site) {
+        let Some(version) = site.running_current() else { return Vec::new() };
+        if !has_plain_proxy(&version.definition) {
+            if is_proven(site) {
+                self.hashed_files.drop_once(version).await;
+            }
             return Vec::new();
         }
         let elapsed = self.asked_at.map_or(POLL_INTERVAL, |at| at.elapsed());
@@ -275,6 +337,9 @@ impl Observer for Proxy {
         let mut served = Served::default();
         for report in self.exchange(site, routes(site)).await {
             served.merge(&report.served);
+            if let Some(address) = report.address {
+                self.hashed_files.keep(site, version, address);
+            }
             if !is_proven(site) {
                 self.failed_routes.add(&report);
             }

@@ -9,13 +9,14 @@ use groundswell_protocol::trust::manifest::{ComponentKind, Manifest};
 use crate::drivers::Site;
 use crate::version::Version;
 
+pub(super) fn is_urgent(manifest: &Manifest) -> bool {
+    manifest.kind == ComponentKind::SecurityPatch || manifest.plan.lane == Lane::Critical
+}
+
 /// Whether retries are allowed. They are not if the point of the release may be that the old version answers nobody any
 /// more: if it is urgent, or changes a secret.
 pub(super) fn is_allowed(site: &Site<'_>, version: &Version, manifest: &Manifest) -> bool {
-    let is_urgent = manifest.rolls_back
-        || manifest.kind == ComponentKind::SecurityPatch
-        || manifest.plan.lane == Lane::Critical;
-    if is_urgent || !version.definition.retries_on_old {
+    if manifest.rolls_back || is_urgent(manifest) || !version.definition.retries_on_old {
         return false;
     }
 
