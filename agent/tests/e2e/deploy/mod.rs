@@ -1,6 +1,7 @@
 //! `swell init`, `swell deploy` and what follows them, on real agents that take any component.
 
 mod deploying;
+mod front_ends;
 mod judging;
 mod labels;
 mod migrations;
