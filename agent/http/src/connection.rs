@@ -59,6 +59,14 @@ impl Connection {
         }
     }
 
+    /// Whether it will take no request any more.
+    pub fn is_closed(&self) -> bool {
+        match &self.0 {
+            Sender::Http1(sender) => sender.is_closed(),
+            Sender::Http2(sender) => sender.is_closed(),
+        }
+    }
+
     /// Sends a request. Returns when the answer's head is there.
     pub fn send(
         &mut self,

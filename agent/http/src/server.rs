@@ -179,11 +179,22 @@ pub fn serve_http2(
     handler: Handler,
     closing: BoxFuture<'static, ()>,
 ) -> BoxFuture<'static, ()> {
+    serve_http2_streams(stream, limits, STREAMS_MAX, handler, closing)
+}
+
+/// Does what [`serve_http2`] does, with at most `streams_max` requests at once.
+pub fn serve_http2_streams(
+    stream: Box<dyn Stream>,
+    limits: Limits,
+    streams_max: u32,
+    handler: Handler,
+    closing: BoxFuture<'static, ()>,
+) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let service = service_fn(move |request| handler.answer(request).map(Ok::<_, Infallible>));
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder.timer(TokioTimer::new()).keep_alive_interval(PING_EVERY).keep_alive_timeout(PING_EVERY);
-        builder.max_concurrent_streams(STREAMS_MAX).max_send_buf_size(limits.buffer);
+        builder.max_concurrent_streams(streams_max).max_send_buf_size(limits.buffer);
         builder.max_header_list_size(u32::try_from(limits.buffer).unwrap_or(u32::MAX));
         let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
         tokio::select! {
