@@ -222,10 +222,10 @@ async fn read<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> {
 /// Sends the route to the proxies with these pids, and returns the reports of those that answer. One that does not is
 /// starting or has ended, which its probes show.
 pub async fn ask_all(pids: Vec<u32>, route: &Route) -> Vec<Report> {
-    join_all(pids.into_iter().map(|pid| exchange(pid, route))).await.into_iter().flatten().collect()
+    join_all(pids.into_iter().map(|pid| exchange::<Report>(pid, route))).await.into_iter().flatten().collect()
 }
 
-async fn exchange(pid: u32, route: &Route) -> io::Result<Report> {
+pub(crate) async fn exchange<R: DeserializeOwned>(pid: u32, route: &Route) -> io::Result<R> {
     let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
     socket.connect(&SockAddr::unix(format!("\0{}", name(pid)))?)?;
     let mut stream = UnixStream::from_std(socket.into())?;
@@ -249,9 +249,9 @@ pub(crate) fn listen() -> io::Result<UnixListener> {
 
 /// Reads the agent's route, and replies with what `make_report` returns. The agent must be root, or the proxy's own
 /// user.
-pub(crate) async fn answer(
+pub(crate) async fn answer<R: Serialize>(
     mut stream: UnixStream,
-    make_report: impl FnOnce(Route) -> Report,
+    make_report: impl FnOnce(Route) -> R,
 ) -> io::Result<()> {
     if ![0, rustix::process::geteuid().as_raw()].contains(&stream.peer_cred()?.uid()) {
         return Err(io::ErrorKind::PermissionDenied.into());
