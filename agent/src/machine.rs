@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use groundswell_cli::context::Context;
 use groundswell_proxy::folder::FOLDER_COMMAND;
+use groundswell_proxy::front::table::FRONT_COMMAND;
 use groundswell_proxy::process::{MODEL_PROXY_COMMAND, PROXY_COMMAND};
 use groundswell_running::service::SHIM_COMMAND;
 use groundswell_running::service::systemd::PASS_SOCKETS_COMMAND;
@@ -39,6 +40,7 @@ pub(crate) fn run_shim() -> Option<ExitCode> {
     let mut args = std::env::args_os().skip(1);
     match args.next()? {
         verb if verb == SHIM_COMMAND => Some(run::exec_service(args)),
+        verb if verb == FRONT_COMMAND => Some(run::front(args.next()?.as_ref())),
         verb if verb == PASS_SOCKETS_COMMAND => Some(run::pass_sockets(args)),
         verb if verb == PROXY_COMMAND || verb == MODEL_PROXY_COMMAND => Some(run::proxy(args)),
         verb if verb == FOLDER_COMMAND => Some(run::serve_folder(args.next()?.as_ref())),

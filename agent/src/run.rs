@@ -226,6 +226,13 @@ pub(crate) fn pass_sockets(arguments: impl IntoIterator<Item = OsString>) -> Exi
     ExitCode::from(NOT_EXECUTED)
 }
 
+/// Runs the machine's front, which serves by the table in `file`.
+pub(crate) fn front(file: &Path) -> ExitCode {
+    let Err(error) = groundswell_proxy::front::run(file) else { return ExitCode::SUCCESS };
+    service::print_error(&error);
+    ExitCode::FAILURE
+}
+
 /// Runs the proxy in front of a service. `server` is the service's own command line.
 pub(crate) fn proxy(server: impl IntoIterator<Item = OsString>) -> ExitCode {
     let server: Vec<String> = server.into_iter().map(|word| word.to_string_lossy().into_owned()).collect();

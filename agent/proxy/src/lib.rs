@@ -27,6 +27,7 @@
 //! | [`folder`] | a program of our own to stand behind it: a server for static files |
 //! | `hashed`, [`kept`] | which files have a hash in their names; those of other versions |
 //! | `files`, `compressing` | conditions and ranges; gzip |
+//! | [`front`] | another process, before all of a machine's proxies: HTTPS, by name and path |
 //! | `shared` | what all connections share |
 //! | [`control`], [`distribution`] | what the agent and a proxy tell each other; a model's answers in a few numbers |
 
@@ -47,6 +48,7 @@ mod forwarded;
 mod forwarding;
 mod hashed;
 pub mod kept;
+pub mod front;
 mod ledger;
 pub mod model;
 pub mod process;
