@@ -14,6 +14,7 @@ pub mod command;
 pub mod components;
 pub mod diff;
 pub mod discovery;
+pub mod hosts;
 pub mod jury;
 pub mod logs;
 pub mod maintenance;

@@ -43,6 +43,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::calls::CopyView;
 use crate::components::ComponentView;
+use crate::hosts::HostReport;
 use crate::maintenance::MaintenanceView;
 use crate::network::{Caps, JoinView, Notice, Route};
 use crate::receivers::ReceiverView;
@@ -101,6 +102,9 @@ pub struct AgentStatus {
     pub history: AuditView,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub receivers: Vec<ReceiverView>,
+    /// The names that this machine has a part in.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<HostReport>,
     #[serde(default)]
     pub health: FleetHealth,
     pub counters: Counters,

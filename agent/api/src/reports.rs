@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::causes::Obstacle;
 use crate::components::{ComponentState, HistoryEntry};
+use crate::hosts::{HostPort, HostReport};
 use crate::maintenance::DiskView;
 use crate::network::Route;
 use crate::schedules::ScheduleReport;
@@ -91,6 +92,8 @@ pub struct Trouble {
 pub enum TroubleKind {
     /// A probe fails, it keeps ending, it cannot start, or it breaks a rule that would stop a rollout.
     Unhealthy,
+    /// A name is not served there, although it should be.
+    Host,
     /// It does not answer. This is seen from other machines, like a missing replica and a held rollout.
     Unanswered,
     /// Its notifications do not arrive.
@@ -99,6 +102,8 @@ pub enum TroubleKind {
     RolloutHeld,
     /// A scheduled run has failed, or was interrupted or missed. Its machine may report that for another.
     Task,
+    /// A name's certificate is near its end, and still valid.
+    Certificate,
     Disk,
     /// It lacks a done release, and does not get it by itself.
     Behind,
@@ -114,7 +119,10 @@ pub enum TroubleKind {
 impl TroubleKind {
     /// Whether its machine tells the others unasked.
     pub fn is_urgent(self) -> bool {
-        matches!(self, Self::Unhealthy | Self::Task | Self::Disk | Self::Behind)
+        matches!(
+            self,
+            Self::Unhealthy | Self::Host | Self::Task | Self::Certificate | Self::Disk | Self::Behind
+        )
     }
 }
 
@@ -179,6 +187,8 @@ pub struct MachineReport {
     pub receivers: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schedules: Vec<ScheduleReport>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<HostReport>,
 }
 
 impl MachineReport {
@@ -255,6 +265,9 @@ pub struct Traits {
     pub uses: Vec<ComponentName>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<Port>,
+    /// `None` unless it has a host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host_port: Option<HostPort>,
 }
 
 /// What clients notice of a restart or a switch.

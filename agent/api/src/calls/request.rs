@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::lease::{duty, scheduled};
 use groundswell_protocol::placement::fit;
 use groundswell_protocol::placement::status::PlacementStatus;
@@ -16,6 +17,7 @@ use serde::de::DeserializeOwned;
 
 use super::permit::Order;
 use super::{Call, CopyStep, CopyView, message};
+use crate::hosts::BackendOffer;
 use crate::network::{Route, Waiting};
 use crate::reports::{self, ComponentPast, MachineReport, Period, Trouble};
 use crate::rollouts::RolloutRecord;
@@ -328,6 +330,20 @@ impl Request for Served {
 
     fn to_call(&self) -> Call {
         Call::Served { components: self.components.clone() }
+    }
+}
+
+/// Tells the member the key of the caller's front, and subscribes to what that front may pass on to it. It answers at
+/// each change, and regularly in between with `None`.
+pub struct Backend {
+    pub key: PublicKey,
+}
+
+impl Request for Backend {
+    type Answer = Option<BackendOffer>;
+
+    fn to_call(&self) -> Call {
+        Call::Backend { key: self.key }
     }
 }
 

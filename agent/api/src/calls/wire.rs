@@ -2,7 +2,7 @@
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::lease::{duty, scheduled};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::signed::Signed;
@@ -47,6 +47,7 @@ pub enum Call {
     HasState { component: ComponentName },
     Placement,
     Served { components: Vec<ComponentName> },
+    Backend { key: PublicKey },
     Report,
     Troubled { troubles: Troubles },
     Troubles,
