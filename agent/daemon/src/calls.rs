@@ -21,9 +21,11 @@ use tokio::time::timeout;
 
 use crate::access::Access;
 use crate::blobs::Blobs;
+use crate::certificates::Certificates;
 use crate::copies::Copies;
 use crate::datagrams::Inbox;
 use crate::discovery::Discovery;
+use crate::fronts;
 use crate::health::Exchange;
 use crate::mailbox::{Mailbox, Request};
 use crate::membership::Membership;
@@ -53,8 +55,10 @@ pub(crate) struct CallServer {
     pub(crate) membership: Arc<Membership>,
     pub(crate) access: Access,
     pub(crate) blobs: Blobs,
+    pub(crate) certificates: Certificates,
     pub(crate) copies: Arc<Copies>,
     pub(crate) discovery: Discovery,
+    pub(crate) fronts: fronts::Exchange,
     pub(crate) health: Exchange,
     pub(crate) migrations: Migrations,
     pub(crate) runs: Arc<RunGrantor>,
@@ -128,6 +132,10 @@ impl CallServer {
         if let Ok(Ok((Call::Served { components }, _))) = read {
             // A subscription lasts, so it gets a task of its own and does not count as a call.
             tokio::spawn(self.discovery.clone().serve_watcher(components, stream));
+            return;
+        }
+        if let Ok(Ok((Call::Backend { key }, _))) = read {
+            tokio::spawn(self.fronts.clone().serve(caller, key, stream));
             return;
         }
         if let Ok(Ok((Call::Wire { to }, _))) = read {
@@ -239,7 +247,14 @@ impl CallServer {
             // Replicas and discovery
             Call::Offer => request::Offer::answer(&self.mailbox.ask(Request::Offer).await.unwrap_or(None)),
             Call::Placement => request::Placement::answer(&self.mailbox.ask(Request::Placement).await?),
-            Call::Served { .. } => Err(io::Error::other("BUG: a watch has a task of its own")),
+            Call::Served { .. } | Call::Backend { .. } => {
+                Err(io::Error::other("BUG: a watch has a task of its own"))
+            }
+
+            // Names
+            Call::Certificate(asked) => {
+                request::Certificate::answer(&self.certificates.answer(caller, asked).await?)
+            }
 
             // Health
             Call::Report => request::Report::answer(&self.mailbox.ask(Request::Report).await?),

@@ -116,7 +116,7 @@ impl Announcer {
 }
 
 /// Returns when one of the statuses changes. If there is none, or a task has ended, it waits for ever.
-async fn any_change(statuses: &mut [watch::Receiver<ComponentStatus>]) {
+pub(crate) async fn any_change(statuses: &mut [watch::Receiver<ComponentStatus>]) {
     let changes: Vec<_> = statuses.iter_mut().map(|status| Box::pin(status.changed())).collect();
     if changes.is_empty() || select_all(changes).await.0.is_err() {
         std::future::pending::<()>().await;

@@ -33,7 +33,7 @@ struct Candidates {
 }
 
 /// The choice for one list of components.
-pub(super) struct Choice {
+pub(crate) struct Choice {
     candidates: Vec<Candidates>,
     began: Instant,
     renewed_at: Option<Instant>,
@@ -41,11 +41,11 @@ pub(super) struct Choice {
 }
 
 impl Choice {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { candidates: Vec::new(), began: Instant::now(), renewed_at: None, lacks_instances: false }
     }
 
-    pub(super) async fn renew_if_due(
+    pub(crate) async fn renew_if_due(
         &mut self,
         components: &[ComponentName],
         peers: &Peers,
@@ -80,7 +80,7 @@ impl Choice {
     }
 
     /// Returns whom to watch, given who is known to serve which component.
-    pub(super) fn choose(&mut self, serving: &BTreeSet<(ComponentName, NodeId)>) -> BTreeSet<NodeId> {
+    pub(crate) fn choose(&mut self, serving: &BTreeSet<(ComponentName, NodeId)>) -> BTreeSet<NodeId> {
         let turn = usize::try_from(self.began.elapsed().as_secs() / TURN_SECONDS).unwrap_or(0);
         let mut chosen = BTreeSet::new();
         self.lacks_instances = false;

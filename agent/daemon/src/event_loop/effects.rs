@@ -48,6 +48,7 @@ impl Agent {
         if changes_status {
             if !self.process.is_drill {
                 self.components.follow_stops(&self.node, self.node.now());
+                self.fronts.update(&self.node);
             }
             self.components.update_demands(&self.node);
             self.reporting.take_snapshot_soon(&self.node);
@@ -121,6 +122,7 @@ impl Agent {
             _ => {}
         }
         self.components.observe(&self.node, &event);
+        self.fronts.observe(&self.node, &event);
         self.shared.migrations.observe(&event);
         self.retention.schedule.observe(&event);
         self.reporting.report(&self.node, event);

@@ -44,6 +44,7 @@ use crate::components::Components;
 use crate::copies::Copies;
 use crate::devices::{Device, Hub};
 use crate::discovery::Discovery;
+use crate::fronts::Fronts;
 use crate::health::{self, Health};
 use crate::imports::Imports;
 use crate::journal::JournalQueue;
@@ -110,6 +111,7 @@ struct Agent {
     staging: Staging,
     retention: Retention,
     components: Components,
+    fronts: Fronts,
     busy: Busy,
     capacity: MachineCapacity,
     maintenance: Maintenance,
@@ -177,6 +179,7 @@ impl Agent {
                     if shutdown == Shutdown::KeepServices {
                         return shutdown;
                     }
+                    self.fronts.withdraw_all();
                     // Leases are renewed and lookups answered meanwhile.
                     withdrawal.get_or_insert_with(|| Box::pin(self.shared.discovery.clone().withdraw_all()));
                 }
@@ -210,6 +213,7 @@ impl Agent {
                     // A drill's copy of an application must not do the real one's jobs.
                     if !self.process.is_drill {
                         self.shared.schedules.update(&self.node, self.components.statuses());
+                        self.fronts.update(&self.node);
                     }
                     self.health.review(&self.observe_machine());
                 }
@@ -239,7 +243,7 @@ impl Agent {
         self.uplink.close().await;
         self.reporting.close().await;
         self.maintenance.shut_down().await;
-        self.components.shut_down(shutdown).await;
+        tokio::join!(self.fronts.shut_down(shutdown), self.components.shut_down(shutdown));
         // Their facts may still reach the disk, so their clients must not hear of a refusal.
         let _open_submissions = self.journal.close();
         if let Err(panic) = tasks.server.await {

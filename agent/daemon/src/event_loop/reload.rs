@@ -16,6 +16,7 @@ impl Agent {
             self.apply_transfer_config();
         }
         self.reporting.configure(new);
+        self.fronts.configure(new);
         groundswell_secrets::mask::follow_files(new.secret_files());
         self.reporting.take_snapshot_soon(&self.node);
 
@@ -48,6 +49,7 @@ impl Agent {
                 // Later steps of the reload apply these.
                 "receiver" | "notifications" | "traces" => {}
                 "allow" if both_take_all(&self.config, new) => {}
+                "front" => self.config.front.clone_from(&new.front),
                 "run_keys" => self.config.run_keys.clone_from(&new.run_keys),
                 "transfer"
                 | "upload_bytes_per_second"

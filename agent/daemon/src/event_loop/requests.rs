@@ -177,6 +177,7 @@ impl Agent {
             maintenance,
             history: self.reporting.audit().view(),
             receivers: self.reporting.outputs.notifier.views(),
+            hosts: self.fronts.reports(),
             health: FleetHealth { troubles: self.health.exchange.troubles(), ..FleetHealth::default() },
             counters: self.uplink.counters(),
         }
@@ -215,6 +216,7 @@ impl Agent {
             self.components.statuses(),
             self.maintenance.view(),
             self.shared.schedules.reports(),
+            self.fronts.reports(),
             self.reporting.outputs.notifier.views(),
         )
     }

@@ -25,6 +25,7 @@ use crate::agent_backend::{AgentBackend, fallback_from};
 use crate::blobs::Blobs;
 use crate::busy::Busy;
 use crate::calls::CallServer;
+use crate::certificates::Certificates;
 use crate::claims::Claims;
 use crate::components::Components;
 use crate::control::Backend as _;
@@ -33,6 +34,7 @@ use crate::copies::Copies;
 use crate::datagrams::{self, Inbox};
 use crate::devices::{Device, Hub};
 use crate::discovery::Discovery;
+use crate::fronts::{self, Fronts};
 use crate::health::{Health, Watcher, notify_of_troubles};
 use crate::imports::Imports;
 use crate::journal::JournalQueue;
@@ -122,6 +124,8 @@ pub(super) async fn start(
     let reporting = Reporting::open(&config, &membership.identity, &node, health.exchange.clone())
         .map_err(system_error("cannot start the history's thread"))?;
     let process = Process::new(launcher, options);
+    let certificates = Certificates::new(peers.clone(), membership.identity.clone(), data);
+    let (fronts, front_driver) = Fronts::new(&config, &node, statuses.clone(), peers.clone(), certificates);
 
     // The parts that reach the loop through its mailbox
     let (mailbox, requests) = Mailbox::new();
@@ -157,6 +161,7 @@ pub(super) async fn start(
         staging,
         retention,
         components,
+        fronts,
         maintenance,
         reporting,
         device,
@@ -177,6 +182,7 @@ pub(super) async fn start(
     let mut spawner = Spawner { agent: &agent, backend, vitals, tasks: JoinSet::new() };
     spawner.answer_calls(incoming.local_calls, tunnels, call_inbox);
     spawner.run_parts(migration_runner);
+    spawner.run_front(front_driver);
     let tasks = spawner.serve(listeners)?;
     Ok(Started { agent, inboxes, tasks })
 }
@@ -258,8 +264,10 @@ impl Spawner<'_> {
                 statuses: self.agent.components.statuses().clone(),
             },
             blobs: self.backend.blobs.clone(),
+            certificates: self.agent.fronts.certificates.clone(),
             copies: Arc::clone(&shared.copies),
             discovery: shared.discovery.clone(),
+            fronts: self.agent.fronts.exchange.clone(),
             health: health.exchange.clone(),
             migrations: shared.migrations.clone(),
             runs: Arc::clone(&shared.schedules.grantor),
@@ -303,6 +311,14 @@ impl Spawner<'_> {
             let imports = shared.imports.clone();
             self.keep("imports", imports.watch_folders(config.import_from.clone(), config.socket.clone()));
         }
+    }
+
+    fn run_front(&mut self, driver: fronts::Driver) {
+        let Agent { fronts, .. } = self.agent;
+        self.keep("certificates", fronts.certificates.clone().run());
+        self.keep("backends", fronts.exchange.clone().run(self.backend.mailbox.clone()));
+        // It outlasts the other tasks, since it ends the front together with the services.
+        tokio::spawn(self.vitals.watch("front", driver.run()));
     }
 
     /// Serves DNS, flags and the control API.

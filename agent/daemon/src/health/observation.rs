@@ -1,6 +1,7 @@
 //! This machine at one moment: plain data, from which its troubles and its report are derived.
 
 use groundswell_api::components::{ComponentView, HistoryEntry};
+use groundswell_api::hosts::HostReport;
 use groundswell_api::maintenance::MaintenanceView;
 use groundswell_api::receivers::ReceiverView;
 use groundswell_api::reports::Traits;
@@ -23,6 +24,7 @@ pub(crate) struct Observation {
     pub(crate) behind: Vec<BehindStatus>,
     pub(crate) maintenance: MaintenanceView,
     pub(crate) schedules: Vec<ScheduleReport>,
+    pub(crate) hosts: Vec<HostReport>,
     pub(crate) failing_receivers: Vec<String>,
     pub(crate) unix_ms: u64,
     /// The seconds since the agent's start.
@@ -36,6 +38,7 @@ impl Observation {
         statuses: &Statuses,
         maintenance: MaintenanceView,
         schedules: Vec<ScheduleReport>,
+        hosts: Vec<HostReport>,
         receivers: Vec<ReceiverView>,
     ) -> Self {
         let now = node.now();
@@ -49,6 +52,7 @@ impl Observation {
             behind: node.own_behind(now),
             maintenance,
             schedules,
+            hosts,
             failing_receivers: failing.map(|receiver| receiver.name).collect(),
             unix_ms: unix_ms(),
             running_s: now.0 / 1000,

@@ -154,6 +154,7 @@ fn find_symptoms(observation: &Observation, before: &WatchList) -> Vec<Symptom> 
         found.extend(symptoms::failed_tasks(&observed.view.component, &observation.schedules));
     }
     found.extend(observation.behind.iter().filter_map(symptoms::lag));
+    found.extend(symptoms::of_hosts(&observation.hosts, observation.unix_ms));
     found.extend(symptoms::full_disks(&observation.maintenance));
     found.extend(symptoms::unsent_messages(&observation.failing_receivers));
     found
@@ -266,6 +267,7 @@ mod tests {
             behind: Vec::new(),
             maintenance,
             schedules: Vec::new(),
+            hosts: Vec::new(),
             failing_receivers: Vec::new(),
             unix_ms: 100_000,
             running_s: 0,

@@ -56,6 +56,7 @@ pub(super) fn machine_report(
         routes: details.routes,
         receivers: details.receivers,
         schedules: observation.schedules,
+        hosts: observation.hosts,
         resources: MachineResources {
             cores: details.resources.cpu_milli / 1000,
             load_milli: load_milli(),

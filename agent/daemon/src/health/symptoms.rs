@@ -1,6 +1,7 @@
 //! Finds what looks wrong in one observation of this machine. A symptom is a trouble only once it has lasted.
 
 use groundswell_api::components::ComponentState;
+use groundswell_api::hosts::{HostReport, HostState};
 use groundswell_api::maintenance::{MaintenanceView, Resource, Warning};
 use groundswell_api::output::{pointing_to_logs, without_output};
 use groundswell_api::reports::{Trouble, TroubleKind};
@@ -21,6 +22,8 @@ use super::rules::{broken_rule, describe};
 pub(super) const WAITING_PATIENCE_S: u64 = 8;
 const GOING_BACK_PATIENCE_S: u64 = 45;
 const STARTING_PATIENCE_S: u64 = 5 * 60;
+/// A first certificate may take a few tries, while the other fronts start.
+const CERTIFICATE_PATIENCE_S: u64 = 60;
 /// Time to fetch and try a release that is done elsewhere.
 const CATCHING_UP_PATIENCE_S: u64 = 30 * 60;
 
@@ -132,6 +135,46 @@ pub(super) fn failed_tasks(component: &ComponentName, schedules: &[ScheduleRepor
     Some(Symptom::of_component(TroubleKind::Task, component, &troubles.join("; ")))
 }
 
+/// Returns at most one symptom of each kind for a component, since troubles are told apart by those two.
+pub(super) fn of_hosts(hosts: &[HostReport], now_unix_ms: u64) -> Vec<Symptom> {
+    let mut found: Vec<Symptom> = Vec::new();
+    for symptom in hosts.iter().filter_map(|host| of_host(host, now_unix_ms)) {
+        let is_same = |other: &Symptom| other.kind == symptom.kind && other.component == symptom.component;
+        if !found.iter().any(is_same) {
+            found.push(symptom);
+        }
+    }
+    found
+}
+
+fn of_host(host: &HostReport, now_unix_ms: u64) -> Option<Symptom> {
+    let symptom = |kind, what: &str| {
+        let mut why = format!("{}{} {what}", host.name, host.path);
+        if let Some(error) = &host.last_error {
+            why = format!("{why}: {error}");
+        }
+        Symptom::of_component(kind, &host.component, &why)
+    };
+    let unserved = || symptom(TroubleKind::Host, "is not served");
+    match host.state {
+        HostState::FrontDown | HostState::NotAllowed | HostState::Conflict => {
+            Some(unserved().after(WAITING_PATIENCE_S))
+        }
+        HostState::Starting => Some(unserved().after(STARTING_PATIENCE_S)),
+        HostState::NoCertificate => {
+            Some(symptom(TroubleKind::Host, "has no valid certificate").after(CERTIFICATE_PATIENCE_S))
+        }
+        // Without an error, the lack of instances is the component's own trouble.
+        HostState::Serving if host.instances == 0 && host.last_error.is_some() => {
+            Some(unserved().after(WAITING_PATIENCE_S))
+        }
+        HostState::Serving if host.is_near_expiry(now_unix_ms) => {
+            Some(symptom(TroubleKind::Certificate, "needs a new certificate").after(WAITING_PATIENCE_S))
+        }
+        HostState::Serving | HostState::Backend | HostState::Other => None,
+    }
+}
+
 pub(super) fn full_disks(maintenance: &MaintenanceView) -> Option<Symptom> {
     let warnings = maintenance.warnings.iter().filter(|warning| warning.of == Resource::Disk);
     let disks: Vec<String> = warnings.map(|warning| describe_disk(warning, maintenance)).collect();
@@ -159,4 +202,27 @@ pub(super) fn unsent_messages(failing_receivers: &[String]) -> Option<Symptom> {
     // The reason is left out. It may hold a receiver's address, which is not for other members.
     let why = format!("the receiver {} does not take its messages", failing_receivers.join(", "));
     Some(Symptom::of_machine(TroubleKind::Unsent, why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificates_in_their_last_fifth_are_one_trouble_for_their_component() {
+        let hosts = ["shop.test", "www.shop.test"].map(|name| HostReport {
+            name: name.to_owned(),
+            path: String::new(),
+            component: ComponentName::new("web").unwrap(),
+            state: HostState::Serving,
+            https_port: Some(443),
+            instances: 1,
+            issued_unix_ms: Some(0),
+            expires_unix_ms: Some(100),
+            last_error: None,
+        });
+        assert!(of_hosts(&hosts, 80).is_empty());
+        let kinds = Vec::from_iter(of_hosts(&hosts, 81).iter().map(|symptom| symptom.kind));
+        assert_eq!(kinds, [TroubleKind::Certificate]);
+    }
 }

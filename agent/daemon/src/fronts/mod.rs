@@ -1,0 +1,131 @@
+//! Runs this machine's front, the process that serves names by HTTPS, and tells it where requests go.
+//!
+//! A *site* is one component under one host. Its *backends* are the machines that it is released to, and its *fronts*
+//! those that take clients for its name. Both follow from signed documents alone. Each front subscribes to its
+//! backends: it tells them the key of its process, and they tell it theirs and what they have ready.
+//!
+//! | module | job |
+//! |---|---|
+//! | `sites` | from releases to sites, and this machine's part in each |
+//! | `locals` | the ports of the instances on this machine |
+//! | `exchange` | both ends of a subscription |
+//! | `routing` | the table for the front |
+//! | `process` | starts, adopts, replaces and ends the front |
+//! | `memory` | the files in memory, for the front and for the next agent |
+//! | `reports` | how each name fares |
+//! | `driver` | the task that goes through all of that after each change |
+//!
+//! A machine that has no part in any site has no front, no timer and no subscription.
+
+mod driver;
+mod exchange;
+mod locals;
+mod memory;
+mod process;
+mod reports;
+mod routing;
+mod sites;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use groundswell_api::hosts::HostReport;
+use groundswell_components::status::Statuses;
+use groundswell_config::Config;
+use groundswell_protocol::node::{Event, Node};
+use groundswell_protocol::trust::names::ComponentName;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+pub(crate) use self::driver::Driver;
+use self::driver::Inputs;
+pub(crate) use self::exchange::Exchange;
+pub use self::process::FRONT_SERVICE;
+use crate::certificates::Certificates;
+use crate::node::LocalNode;
+use crate::peers::Peers;
+use crate::process::Shutdown;
+
+/// A step that takes longer must not hold up an update. The next agent finishes it, as after a crash.
+const HANDOVER_WITHIN: Duration = Duration::from_secs(2);
+
+/// The event loop's end of the driver.
+pub(crate) struct Fronts {
+    pub(crate) exchange: Exchange,
+    pub(crate) certificates: Certificates,
+    peers: Peers,
+    /// The components of which some release has had a host since the agent's start.
+    named: BTreeSet<ComponentName>,
+    inputs: watch::Sender<Inputs>,
+    reports: watch::Receiver<Vec<HostReport>>,
+}
+
+impl Fronts {
+    pub(crate) fn new(
+        config: &Config,
+        node: &LocalNode,
+        statuses: Statuses,
+        peers: Peers,
+        certificates: Certificates,
+    ) -> (Self, Driver) {
+        let rollouts = node.current_status().rollouts;
+        let mut named: BTreeSet<_> = rollouts.into_iter().map(|rollout| rollout.component).collect();
+        named.retain(|component| sites::has_host(node, component));
+
+        let inputs = watch::Sender::new(Inputs {
+            config: Arc::new(config.clone()),
+            census: None,
+            releases: Vec::new(),
+            is_leaving: false,
+            shutdown: None,
+        });
+        let exchange = Exchange::new(peers.clone());
+        let driver = Driver::new(inputs.subscribe(), statuses, exchange.clone(), certificates.clone());
+        (Self { exchange, certificates, peers, named, inputs, reports: driver.reports() }, driver)
+    }
+
+    pub(crate) fn observe(&mut self, node: &Node, event: &Event) {
+        if let Event::Rollout { component, .. } = event
+            && sites::has_host(node, component)
+        {
+            self.named.insert(component.clone());
+        }
+    }
+
+    /// Passes on the documents that decide about sites. The driver touches nothing before the first call.
+    pub(crate) fn update(&self, node: &Node) {
+        let census = self.peers.census();
+        let releases: Vec<_> = self.named.iter().flat_map(|name| sites::in_force(node, name)).collect();
+        self.inputs.send_if_modified(|inputs| {
+            let has_changed = inputs.census != census || inputs.releases != releases;
+            inputs.census = census;
+            inputs.releases = releases;
+            has_changed
+        });
+    }
+
+    pub(crate) fn configure(&self, config: &Config) {
+        self.inputs.send_modify(|inputs| inputs.config = Arc::new(config.clone()));
+    }
+
+    pub(crate) fn reports(&self) -> Vec<HostReport> {
+        self.reports.borrow().clone()
+    }
+
+    /// Has all fronts prefer other machines, since the services here are about to end.
+    pub(crate) fn withdraw_all(&self) {
+        self.inputs.send_modify(|inputs| inputs.is_leaving = true);
+    }
+
+    /// Ends the driver. The front ends exactly if the services do.
+    pub(crate) async fn shut_down(self, shutdown: Shutdown) {
+        self.inputs.send_modify(|inputs| inputs.shutdown = Some(shutdown));
+        match shutdown {
+            Shutdown::StopServices => self.inputs.closed().await,
+            Shutdown::KeepServices => _ = timeout(HANDOVER_WITHIN, self.inputs.closed()).await,
+        }
+    }
+}
