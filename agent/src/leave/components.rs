@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use groundswell_components::record::ComponentRecord;
-use groundswell_release::definition::{Definition, Installs, Runs};
+use groundswell_daemon::FRONT_SERVICE;
+use groundswell_release::definition::{Definition, FRONT_USER, Installs, Runs};
 use groundswell_release::problem::Problem;
 use groundswell_storage::leaving::names_in;
 
@@ -44,6 +45,9 @@ impl Traces {
     pub(super) fn read(data: &Path, components: &[String]) -> Self {
         let mut traces = Self::default();
         for name in components {
+            if name == FRONT_SERVICE {
+                traces.users.insert(FRONT_USER.to_owned());
+            }
             // A damaged record must not keep a machine from leaving.
             let record = ComponentRecord::read(data, name).unwrap_or_default();
             let texts = record.versions.iter().filter_map(|version| version.definition.as_deref());
@@ -101,6 +105,13 @@ impl Traces {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_fronts_user_goes_with_the_machine() {
+        let data = tempfile::tempdir().expect("a folder");
+        let traces = Traces::read(data.path(), &[FRONT_SERVICE.to_owned()]);
+        assert_eq!(Vec::from_iter(traces.users), [FRONT_USER]);
+    }
 
     #[test]
     fn units_packages_and_folders_of_the_machine_are_named() {
