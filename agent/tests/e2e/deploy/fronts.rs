@@ -1,0 +1,118 @@
+//! The front's life: ports that are taken, replicas that move, agents that end or are updated, and a name that goes.
+
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+use std::time::Duration;
+
+use groundswell_api::hosts::HostState;
+use groundswell_api::reports::TroubleKind;
+use rustix::process::Signal;
+
+use super::project::{SERVER, begin};
+use crate::support::https::{fetch, front_section};
+use crate::support::{Fleet, SWELL, until};
+
+const DEPLOY: &str = "deploy web --yes --plan quick.toml";
+const NAME: &str = "shop.test";
+const URL: &str = "https://shop.test/";
+
+fn named_project(machines: usize, lines: &str) -> Fleet {
+    let fleet = begin(machines);
+    for machine in fleet.machines() {
+        machine.append(&front_section());
+        fleet.ok(&format!("reload @{}", machine.name()));
+    }
+    fleet.write("web/text", "one");
+    fleet.write("web/component.toml", format!("{SERVER}host = '{NAME}'\nhttps.authority = 'own'\n{lines}"));
+    fleet
+}
+
+fn until_answer(fleet: &Fleet, machine: usize, status: u16) {
+    let front = fleet.machine(machine).front("https");
+    until(&format!("{status} from {front}"), || fetch(front, URL, None).0 == status);
+}
+
+/// Runs `steps` while a client that never tries twice asks all fronts in turn.
+fn without_loss(fleet: &mut Fleet, steps: impl FnOnce(&mut Fleet)) {
+    let fronts = Arc::new(Vec::from_iter(fleet.machines().iter().map(|machine| machine.front("https"))));
+    let shared = Arc::downgrade(&fronts);
+    let client = std::thread::spawn(move || {
+        let mut answers = Vec::new();
+        while let Some(fronts) = shared.upgrade() {
+            answers.extend(fronts.iter().map(|front| fetch(*front, URL, None)));
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        answers
+    });
+    steps(fleet);
+    drop(fronts);
+
+    let mut answers = client.join().unwrap();
+    answers.dedup();
+    assert_eq!(answers, [(200, "one".to_owned())]);
+}
+
+fn front_starts(fleet: &Fleet, machine: usize) -> usize {
+    fleet.machine(machine).log().matches("The front has started.").count()
+}
+
+#[test]
+fn a_drain_a_crash_of_an_agent_and_its_update_lose_no_request() {
+    let mut fleet = named_project(3, "replicas = 1");
+    fleet.ok(DEPLOY);
+    for machine in fleet.all() {
+        until_answer(&fleet, machine, 200);
+    }
+    let holder = |fleet: &Fleet| fleet.all().into_iter().find(|machine| fleet.get(*machine, "/").is_ok());
+
+    without_loss(&mut fleet, |fleet| {
+        let drained = holder(fleet).unwrap();
+        fleet.ok(&format!("fleet drain {}", fleet.machine(drained).node()));
+        until("the end of the drained replica", || fleet.get(drained, "/").is_err());
+
+        fleet.crash_and_restart(drained);
+        fleet.machine(drained).until_host(NAME, HostState::Serving);
+        assert_eq!(front_starts(fleet, drained), 1, "the front is adopted");
+
+        // A copy has another time, and so counts as another build. A process makes it, since a file that this one has
+        // open for writing may be inherited, and then cannot be run.
+        let updated = holder(fleet).unwrap();
+        let copy = fleet.path("next-swell");
+        assert!(std::process::Command::new("cp").arg(SWELL).arg(&copy).status().unwrap().success());
+        fleet.machine_mut(updated).program = copy;
+        fleet.stop(updated, Signal::HUP);
+        fleet.start(updated);
+        until("a new front", || front_starts(fleet, updated) == 2);
+        fleet.until_all("a ready instance", |status| status.hosts.iter().any(|host| host.instances == 1));
+    });
+}
+
+#[test]
+fn the_front_waits_for_its_port_and_ends_with_the_last_name() {
+    let fleet = named_project(1, "");
+    let machine = fleet.machine(0);
+    let is_closed = |scheme: &str| TcpStream::connect(machine.front(scheme)).is_err();
+    assert!(!machine.data("services/_front").exists());
+
+    let other_server = TcpListener::bind(machine.front("http")).unwrap();
+    fleet.ok(&format!("{DEPLOY} --detach"));
+    let why = machine.until_host(NAME, HostState::FrontDown).last_error.unwrap();
+    assert!(why.contains(&format!("{} is in use", machine.front("http"))), "{why}");
+    assert!(is_closed("https"));
+    let has_trouble =
+        || fleet.status(0).health.troubles.iter().any(|trouble| trouble.kind == TroubleKind::Host);
+    until("a trouble", has_trouble);
+
+    drop(other_server);
+    until_answer(&fleet, 0, 200);
+    until("the trouble's end", || !has_trouble());
+
+    fleet.until_all("finished rollouts", |status| {
+        status.node.rollouts.iter().all(|rollout| rollout.ending.is_some())
+    });
+    fleet.ok("component stop web");
+    until_answer(&fleet, 0, 503);
+    fleet.ok("component remove web --yes --plan quick.toml");
+    until("closed ports", || is_closed("http") && is_closed("https"));
+    assert!(fleet.status(0).hosts.is_empty());
+}
