@@ -2,6 +2,7 @@
 
 use groundswell_api::causes::used_components;
 use groundswell_api::components::HistoryEntry;
+use groundswell_api::hosts::HostPort;
 use groundswell_api::output::without_output;
 use groundswell_api::reports::{Downtime, Traits};
 use groundswell_config::ComponentConfig;
@@ -28,7 +29,14 @@ pub(crate) fn traits(definition: &Definition, config: &ComponentConfig) -> Trait
         application: definition.application.clone(),
         uses: used_components(definition),
         ports: definition.ports.clone(),
+        host_port: host_port(definition),
     }
+}
+
+fn host_port(definition: &Definition) -> Option<HostPort> {
+    let name = definition.host_port()?.name.clone();
+    let has_proxy = definition.proxied.contains_key(&name) || definition.runs.has_proxy();
+    Some(HostPort { name, has_proxy })
 }
 
 /// Returns the end of the history, without any program's output.

@@ -86,6 +86,7 @@
 //! | `schedules` | tasks that run at set times, at most once |
 //! | `copies` | encrypted copies of state on other members |
 //! | `replicas`, `discovery` | room for replicas and where they are; finding instances, also by DNS |
+//! | `fronts` | the process that serves names by HTTPS, and where it sends requests |
 //! | `devices` | a device's check-ins and budget, and what a hub keeps for devices |
 //! | `orders` | operators' signed commands to this machine |
 //! | `access` | `swell run` and `swell forward`: permission, and the way to a machine |
@@ -115,6 +116,7 @@ mod devices;
 mod discovery;
 mod duties;
 pub mod event_loop;
+mod fronts;
 mod health;
 mod imports;
 mod journal;
@@ -142,3 +144,4 @@ mod uplink;
 mod vitals;
 
 pub use discovery::resolver;
+pub use fronts::FRONT_SERVICE;

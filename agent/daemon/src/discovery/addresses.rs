@@ -7,7 +7,7 @@ use groundswell_api::network::Route;
 use groundswell_protocol::identity::NodeId;
 
 /// Returns the IP addresses in a machine's multiaddresses, once each and without those of relays.
-pub(super) fn direct_ips(multiaddresses: &[String]) -> Vec<IpAddr> {
+pub(crate) fn direct_ips(multiaddresses: &[String]) -> Vec<IpAddr> {
     let mut ips = Vec::new();
     for address in multiaddresses.iter().filter(|address| !address.contains("/p2p-circuit")) {
         // It begins like `/ip4/10.0.0.5/`.
@@ -28,7 +28,7 @@ pub(super) fn own_address(routes: &[Route]) -> Option<IpAddr> {
 }
 
 /// Returns the address of the link with a member. One without a link is taken to share this host if all peers do.
-pub(super) fn link_address(routes: &[Route], node: &NodeId) -> Option<IpAddr> {
+pub(crate) fn link_address(routes: &[Route], node: &NodeId) -> Option<IpAddr> {
     if let Some(route) = routes.iter().find(|route| route.node == *node) {
         return route.ip;
     }

@@ -37,7 +37,10 @@ use groundswell_protocol::trust::names::ComponentName;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
+pub(crate) use self::addresses::{direct_ips, link_address};
 use self::announcer::Announcer;
+pub(crate) use self::announcer::any_change;
+pub(crate) use self::choice::Choice;
 use self::directory::Directory;
 use crate::control::server::BindError;
 use crate::mailbox::Mailbox;

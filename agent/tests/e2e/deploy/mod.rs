@@ -2,6 +2,7 @@
 
 mod deploying;
 mod front_ends;
+mod fronts;
 mod judging;
 mod labels;
 mod migrations;

@@ -3,6 +3,7 @@
 //! Everything here blocks, and panics on a failure or a timeout. No process or file outlives its test.
 
 mod fleet;
+pub(crate) mod https;
 mod machine;
 mod permit;
 mod ports;
