@@ -5,10 +5,11 @@
 //! 3. [`secrets::seal`] turns its secrets from the operators' form into one that only their machines can read.
 //! 4. On a machine, [`render::render`] makes the files that services read, and [`flags::FlagSet`] answers for flags.
 //!
-//! An application's [`variables`] are such a folder too.
+//! An application's [`variables`] are such a folder too, and so are the [`certificates`] that operators supply.
 //!
 //! The crate is offline and blocking, and prints nothing.
 
+pub mod certificates;
 pub mod check;
 pub mod diff;
 pub mod flags;
@@ -16,6 +17,7 @@ pub mod folder;
 pub mod formats;
 pub mod keys;
 pub mod overlay;
+pub mod own_root;
 pub mod render;
 mod schema;
 mod secret_files;
