@@ -1,0 +1,349 @@
+//! The parts of a deployment that are certificates: one's own, and those under one's own root.
+//!
+//! Each is a release of settings for the fronts of one name. Its version says what it holds, so a deployment that has
+//! nothing to send needs no key.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+
+use groundswell_protocol::bounds::MANIFEST_LIST_MAX;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::version::AgentVersion;
+use groundswell_release::audiences;
+use groundswell_release::definition::Authority;
+use groundswell_release::encryption::envelope::Envelope;
+use groundswell_release::encryption::source::KeySource;
+use groundswell_release::rollback::PastRelease;
+use groundswell_release::tree_files::DEFINITION_FILE;
+use groundswell_settings::certificates::{Certified, SECRET, component_of};
+use groundswell_settings::own_root::LIFETIME_S;
+use groundswell_settings::secrets::{self, Stored};
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::prompt::print_note;
+use groundswell_units::clock::unix_seconds;
+use groundswell_units::formatting::when;
+
+use super::UNDEPLOYED;
+use super::parts::Parts;
+use super::values::write_file;
+use crate::catalog::predecessors::Predecessors;
+use crate::catalog::{definition_of, is_removal};
+use crate::certificates::root::{RootFiles, id_of};
+use crate::certificates::secret::{CertificateSecret, missing};
+use crate::release::build_args::{BuildArgs, Purpose};
+use crate::settings::secret::about;
+
+/// A name whose certificate the operator supplies.
+struct Wanted {
+    name: String,
+    component: ComponentName,
+    /// Without a secret, the operator's root issues it.
+    secret: Option<String>,
+    /// The application runs on these machines.
+    audience: Select,
+    fronts: Select,
+}
+
+/// The version of a certificate under one's own root.
+struct Issued<'a> {
+    root: &'a str,
+    unix_s: u64,
+}
+
+impl<'a> Issued<'a> {
+    fn parse(version: &'a str) -> Option<Self> {
+        let (root, time) = version.strip_prefix("root-")?.split_once('-')?;
+        Some(Self { root, unix_s: time.parse().ok()? })
+    }
+
+    /// One from the future was made by a wrong clock, so it is replaced too.
+    fn is_fresh(&self, now: u64) -> bool {
+        const CLOCK_TOLERANCE_S: u64 = 3_600;
+        self.unix_s <= now + CLOCK_TOLERANCE_S && now.saturating_sub(self.unix_s) < LIFETIME_S / 2
+    }
+}
+
+impl fmt::Display for Issued<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "root-{}-{}", self.root, self.unix_s)
+    }
+}
+
+impl Parts<'_> {
+    /// Puts the certificates that are new or due before all other parts, whether or not their application has changed.
+    pub(super) fn add_certificates(&mut self, project: &Path) -> Result<(), CliError> {
+        let audience = self.audience.clone();
+        let others = self.built.len();
+        for wanted in self.wanted_certificates()?.values() {
+            if self.built.len() >= MANIFEST_LIST_MAX {
+                self.warnings.push(format!("a deployment has at most {MANIFEST_LIST_MAX} parts: deploy again for the certificates from {} on", wanted.name));
+                break;
+            }
+            self.audience = self.session.require_members(wanted.fronts.clone())?;
+            match &wanted.secret {
+                Some(secret) => self.add_supplied(wanted, secret, project)?,
+                None => self.add_issued(wanted)?,
+            }
+        }
+        self.audience = audience;
+        self.built.rotate_left(others);
+        Ok(())
+    }
+
+    fn wanted_certificates(&self) -> Result<BTreeMap<String, Wanted>, CliError> {
+        let mut wanted = BTreeMap::new();
+        for part in &self.built {
+            add_names(&mut wanted, part.release.manifest(), &self.audience)?;
+        }
+        for component in &self.unchanged {
+            for release in self.session.predecessors(component, &self.audience).in_force {
+                add_names(&mut wanted, &release.manifest, &self.audience)?;
+            }
+        }
+        // An environment may have a name before it has machines.
+        wanted.retain(|_, name| audiences::members(&self.session.node, &name.audience).next().is_some());
+        Ok(wanted)
+    }
+
+    fn add_supplied(&mut self, wanted: &Wanted, secret: &str, project: &Path) -> Result<(), CliError> {
+        let Wanted { name, component, .. } = wanted;
+        let session = self.session;
+        let before = session.predecessors(component, &wanted.fronts);
+        let Some(found) = CertificateSecret::find(secret, &wanted.audience, project, &session.context)?
+        else {
+            let is_supplied =
+                |other: &Manifest| !is_removal(other) && Issued::parse(&other.version).is_none();
+            if !self.fleet_already_has(component, &before, is_supplied) {
+                return Err(missing(secret, project).into());
+            }
+            self.warnings.push(format!("the secret {secret} is not here, so {name} keeps its certificate"));
+            return Ok(());
+        };
+
+        let version = format!("value-{:.8}", found.stored.about.id);
+        let has_leaked = |release: &PastRelease| {
+            release.manifest.version == version
+                && self.is_sealed_beyond(&release.manifest.select, release, &before)
+        };
+        if before.in_force.iter().any(has_leaked) {
+            self.warnings.push(format!("a former front has had the key of {name}: set a new certificate as {secret}, and revoke this one"));
+        }
+        if !self.args.force && self.fleet_already_has(component, &before, |other| other.version == version) {
+            self.note_running_rollouts(component);
+            return Ok(());
+        }
+
+        let key = self.secrets_key.needed(&session.context)?;
+        let certified = found.open(name, key.as_ref())?;
+        if certified.lacks_issuer() {
+            self.warnings.push(format!(
+                "the certificate {secret} comes without its issuer's, so clients must have that"
+            ));
+        }
+        print_note(&format!(
+            "the new certificate of {name} expires {}",
+            when(certified.not_after, unix_seconds())
+        ));
+        self.build_certificate(wanted, version, &found.stored, &before)
+    }
+
+    fn add_issued(&mut self, wanted: &Wanted) -> Result<(), CliError> {
+        let Wanted { name, component, fronts, .. } = wanted;
+        let session = self.session;
+        let now = unix_seconds();
+        let files = RootFiles::of(name, &session.context.directory);
+        let before = session.predecessors(component, fronts);
+
+        let is_fresh =
+            |other: &Manifest| Issued::parse(&other.version).is_some_and(|issued| issued.is_fresh(now));
+        let has_leaked =
+            before.in_force.iter().any(|release| self.is_sealed_beyond(fronts, release, &before));
+        if !self.args.force && !has_leaked && self.fleet_already_has(component, &before, is_fresh) {
+            self.note_running_rollouts(component);
+            print_trust(name, &files);
+            return Ok(());
+        }
+
+        // A pipeline without the root must still be able to deploy a fix.
+        let is_issued = |other: &Manifest| Issued::parse(&other.version).is_some();
+        if !files.private.exists() && self.fleet_already_has(component, &before, is_issued) {
+            self.warnings
+                .push(format!("the certificate of {name} is not renewed: deploy where its root's key is"));
+            return Ok(());
+        }
+        if session.has_no_directory() {
+            let why =
+                format!("{name} needs a certificate under your own root, which stays in the fleet directory");
+            return Err(CliError::new(Code::NotFound, UNDEPLOYED, why, "name that with --dir"));
+        }
+
+        let key = if files.private.exists() || files.public.exists() {
+            self.secrets_key.needed(&session.context)?
+        } else {
+            self.secrets_key.existing_or_new(&session.context)?
+        };
+        let root = self.open_or_make_root(wanted, &files, key.as_ref())?;
+        if !self.args.dry_run && !files.public.exists() {
+            files.write_public(&root)?;
+        }
+        print_trust(name, &files);
+
+        let pem = files.issue(&root, name, now)?;
+        let stored = Stored::new(pem.into_bytes(), about(None, false)?, key.as_ref())?;
+        let version = Issued { root: &id_of(&root), unix_s: now }.to_string();
+        self.build_certificate(wanted, version, &stored, &before)
+    }
+
+    /// Never puts another root in the place of one that clients may trust, not even with `--force`.
+    fn open_or_make_root(
+        &self,
+        wanted: &Wanted,
+        files: &RootFiles,
+        key: &dyn KeySource,
+    ) -> Result<Certified, CliError> {
+        let Wanted { name, component, .. } = wanted;
+        let path = files.private.display();
+        let existing = files.open(key)?;
+        let id = existing.as_ref().map(id_of);
+        for release in self.session.predecessors(component, &Select::default()).in_force {
+            if Issued::parse(&release.manifest.version)
+                .is_some_and(|issued| Some(issued.root) != id.as_deref())
+            {
+                let why = format!("the clients of {name} trust a root that is not in {path}");
+                let todo = format!(
+                    "copy that file from whoever has it; if it is lost, run `swell component remove {component}` first"
+                );
+                return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
+            }
+        }
+        if let Some(root) = existing {
+            return Ok(root);
+        }
+        if files.public.exists() {
+            let why = format!("the key of the root for {} is not in {path}", files.scope);
+            let todo = format!(
+                "copy that file from whoever has it; if it is lost, delete {}",
+                files.public.display()
+            );
+            return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
+        }
+
+        let root = files.generate()?;
+        if !self.args.dry_run {
+            files.write_private(&root, key)?;
+            print_note(&format!(
+                "made a root for {} and the names below it: keep a copy of {path}",
+                files.scope
+            ));
+        }
+        Ok(root)
+    }
+
+    /// Whether the release is known to be sealed for a machine that is not among `fronts` now.
+    fn is_sealed_beyond(&self, fronts: &Select, release: &PastRelease, before: &Predecessors<'_>) -> bool {
+        let Some(files) = before.holders.open(release) else { return false };
+        let Some(bytes) = files.read(&secrets::path_of(SECRET)) else { return false };
+        let Some(envelope) = Envelope::parse(&bytes) else { return false };
+        let members: Vec<_> =
+            audiences::members(&self.session.node, fronts).map(|member| member.node).collect();
+        envelope.recipients().any(|node| !members.contains(&node))
+    }
+
+    fn build_certificate(
+        &mut self,
+        wanted: &Wanted,
+        version: String,
+        stored: &Stored,
+        before: &Predecessors<'_>,
+    ) -> Result<(), CliError> {
+        let tree = self.session.new_tree();
+        write_file(&tree.join(DEFINITION_FILE), b"kind = \"config\"\n")?;
+        write_file(&tree.join(secrets::path_of(SECRET)), &stored.to_bytes())?;
+        let args = BuildArgs {
+            purpose: Purpose::UnreadSettings,
+            // An older agent is no front, so it has no use for the key.
+            needs_agent: Some(AgentVersion::UNRELEASED),
+            ..self.build_args(&wanted.component, version, &tree, before)
+        };
+        self.build(&args, before)?;
+        Ok(())
+    }
+}
+
+/// Adds the names that a release has on the machines of `deployed`, unless an ACME authority serves them.
+fn add_names(
+    all: &mut BTreeMap<String, Wanted>,
+    manifest: &Manifest,
+    deployed: &Select,
+) -> Result<(), CliError> {
+    let Some(definition) = definition_of(manifest) else { return Ok(()) };
+    let Some(audience) = manifest.select.intersection(deployed) else { return Ok(()) };
+    let secret = &definition.https.certificate;
+    if secret.is_none() && !matches!(definition.https.authority, Authority::Own) {
+        return Ok(());
+    }
+
+    for site in definition.sites(&audience) {
+        let name = site.host.name;
+        let wanted = all.entry(name.clone()).or_insert_with(|| Wanted {
+            name: name.clone(),
+            component: component_of(&name),
+            secret: secret.clone(),
+            audience: site.audience.clone(),
+            fronts: site.fronts.clone(),
+        });
+        wanted.audience = union(&wanted.audience, &site.audience).unwrap_or_else(|| deployed.clone());
+        wanted.fronts = union(&wanted.fronts, &site.fronts).ok_or_else(|| {
+            let why = format!("the services of {name} have different fronts, and share one certificate");
+            CliError::new(Code::BadInput, UNDEPLOYED, why, "give them the same `fronts`")
+        })?;
+    }
+    Ok(())
+}
+
+/// Returns the audience of exactly the machines of both, if there is one.
+fn union(first: &Select, second: &Select) -> Option<Select> {
+    if first.covers(second) {
+        return Some(first.clone());
+    }
+    if second.covers(first) {
+        return Some(second.clone());
+    }
+    let mut both = Select { rings: second.rings.clone(), ..first.clone() };
+    if !both.is_same_as(second) {
+        return None;
+    }
+    both.rings.extend(first.rings.iter().filter(|ring| !second.rings.contains(ring)).cloned());
+    Some(both)
+}
+
+fn print_trust(name: &str, files: &RootFiles) {
+    if files.public.exists() {
+        print_note(&format!("clients of {name} must trust {}", files.public.display()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_due_after_half_its_lifetime_or_if_it_is_from_the_future() {
+        let start = 1_800_000_000;
+        let version = Issued { root: "0a1b2c3d", unix_s: start }.to_string();
+        let issued = Issued::parse(&version).unwrap();
+        assert!(issued.is_fresh(start - 60) && issued.is_fresh(start + LIFETIME_S / 2 - 1));
+        assert!(!issued.is_fresh(start + LIFETIME_S / 2) && !issued.is_fresh(start - 86_400));
+    }
+
+    #[test]
+    fn fronts_are_joined_only_where_that_adds_no_machine() {
+        let ring = |name: &str| Select { rings: vec![name.to_owned()], ..Select::default() };
+        let edge = Select { classes: vec!["edge".to_owned()], ..ring("a") };
+        assert_eq!(union(&ring("a"), &ring("b")).unwrap().rings, ["b", "a"]);
+        assert_eq!(union(&edge, &ring("a")), Some(ring("a")));
+        assert_eq!(union(&edge, &ring("b")), None);
+    }
+}
