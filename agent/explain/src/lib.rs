@@ -23,6 +23,7 @@ mod explanation;
 mod gate_tests;
 pub mod gates;
 pub mod health;
+pub mod hosts;
 mod install_errors;
 mod measured;
 pub mod member_health;

@@ -1,6 +1,7 @@
 //! `swell doctor`: looks for what will hurt later, on the operator's side and in the fleet.
 
 mod fleet;
+mod hosts;
 mod keys;
 
 use std::fmt::Write;

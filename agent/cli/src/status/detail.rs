@@ -69,6 +69,7 @@ fn of_component(
     };
     let heading = if has_several { "PROCESS" } else { "MACHINE" };
     sheet.add_table("machines", Rank::Headline, &installation_table(heading, name, installations, screen));
+    super::hosts::render(&mut sheet, fleet, |name| rows.iter().any(|row| row.component == *name));
     let tasks = super::schedules::render(fleet, |name| rows.iter().any(|row| row.component == *name), screen);
     sheet.add_table("schedules", Rank::Headline, &tasks);
 

@@ -9,6 +9,7 @@ mod detail;
 mod devices;
 mod header;
 mod health;
+mod hosts;
 mod layout;
 mod links;
 mod members;
@@ -132,6 +133,7 @@ fn render(sheet: &mut Sheet, fleet: &FleetModel<'_>, last_lines: &LastLines) {
 
     let most = verbosity.limit(ITEMS_SHOWN);
     sheet.add_list("rollouts", &rollouts::render(status, wording, most, screen));
+    hosts::render(sheet, fleet, |_| true);
     sheet.add_table("schedules", Rank::Detail, &schedules::render(fleet, |_| true, screen));
     let notes = [
         notices::render(agent, wording, most, screen),

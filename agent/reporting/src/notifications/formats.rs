@@ -79,6 +79,8 @@ fn text(message: &Message) -> &str {
         EventKind::ReplicaMissing => "The replicas that are wanted are there.",
         EventKind::MachineBehind => "The machines have caught up, or were pinned or retired.",
         EventKind::TaskFailed => "It runs again, or is no longer scheduled.",
+        EventKind::HostDown => "It is served again, or the name was given up.",
+        EventKind::CertificateExpires => "It was renewed, or the name is no longer served.",
         EventKind::DiskLow => "There is room again.",
         EventKind::Started | EventKind::Finished | EventKind::Test => "It is over.",
     }

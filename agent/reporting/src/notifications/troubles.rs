@@ -17,6 +17,8 @@ use super::notice::{Notice, Subject};
 const UNHEALTHY_FOR: Duration = Duration::from_secs(20);
 /// The fleet places a replica anew within this time.
 const MISSING_FOR: Duration = Duration::from_secs(60);
+/// A new front has its certificate sooner.
+const UNSERVED_FOR: Duration = Duration::from_secs(60);
 /// A service that comes and goes is one matter.
 const WELL_FOR_S: u64 = 20;
 /// How many machines a notice lists.
@@ -44,6 +46,10 @@ impl Troubles {
                 TroubleKind::Behind => (EventKind::MachineBehind, Severity::Warning, lost_after),
                 TroubleKind::Task => (EventKind::TaskFailed, Severity::Warning, Duration::ZERO),
                 TroubleKind::Disk => (EventKind::DiskLow, Severity::Warning, UNHEALTHY_FOR),
+                TroubleKind::Host => (EventKind::HostDown, Severity::Critical, UNSERVED_FOR),
+                TroubleKind::Certificate => {
+                    (EventKind::CertificateExpires, Severity::Warning, Duration::ZERO)
+                }
                 _ => continue,
             };
             let notice = notice(&item, event, severity, &wording);
@@ -128,6 +134,23 @@ mod tests {
         assert_eq!((&spread.key, spread.title.as_str()), (&first.key, "web is unhealthy on m1, m3"));
         troubles.notices(&well, LOST_AFTER, 55);
         assert!(troubles.has_ended(&first.key) && !troubles.was_just_seen(&first.key));
+    }
+
+    #[test]
+    fn an_open_warning_of_an_expiry_does_not_hide_the_outage() {
+        let mut status = fleet();
+        let mut troubles = Troubles::default();
+        fail(&mut status, 1);
+        status.health.troubles[0].kind = TroubleKind::Certificate;
+        let warning = troubles.notices(&status, LOST_AFTER, 0).remove(0);
+        assert_eq!(warning.event, EventKind::CertificateExpires);
+        assert!(!warning.text.contains("swell rollback"), "{}", warning.text);
+
+        status.health.troubles[0].kind = TroubleKind::Host;
+        assert_eq!(troubles.notices(&status, LOST_AFTER, 1), []);
+        let outage = troubles.notices(&status, LOST_AFTER, 61).remove(0);
+        assert_eq!(outage.severity, Severity::Critical);
+        assert_ne!(outage.key, warning.key);
     }
 
     #[test]

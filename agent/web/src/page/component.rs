@@ -84,6 +84,7 @@ pub(super) fn sections(
         ("output", output(view, &name, &sources, &details.last_lines)),
         ("charts", charts(view, address, &name, settings, details)),
         ("machines", machines),
+        ("hosts", super::hosts::table(view, Some(&name))),
         ("schedules", super::schedules::table(view, &name)),
         ("settings", settings_list(view, settings, fleet)),
         ("files", html! { @for (name, files) in &details.settings { (settings_files(name, files)) } }),

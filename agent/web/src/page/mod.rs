@@ -5,6 +5,7 @@ mod charts;
 mod component;
 pub(crate) mod forms;
 mod history;
+mod hosts;
 mod logs;
 mod machine;
 mod machines;

@@ -42,6 +42,7 @@ pub(super) fn sections(view: &View<'_>, fleet: &FleetModel<'_>, details: &Detail
         ("heading", heading),
         ("attention", attention(view, fleet, details)),
         ("components", html! { @if !rows.is_empty() { h2 { "Components" } (row_table(view, rows.iter())) } }),
+        ("hosts", super::hosts::table(view, None)),
         ("rollouts", rollouts(view)),
         ("devices", devices(view)),
         ("fleet", zones_and_rings(view)),

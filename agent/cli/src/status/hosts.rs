@@ -1,0 +1,33 @@
+//! The table of host names in `swell status`.
+
+use groundswell_explain::hosts;
+use groundswell_explain::model::FleetModel;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_terminal::screen::{literal, table};
+
+use super::sheet::{Rank, Sheet};
+
+/// Adds the hosts whose component `is_wanted`. Their errors are too long for a column, so they follow the table.
+pub(super) fn render(sheet: &mut Sheet, fleet: &FleetModel<'_>, is_wanted: impl Fn(&ComponentName) -> bool) {
+    let screen = sheet.screen;
+    let mut rows = Vec::new();
+    let mut errors = Vec::new();
+    for row in hosts::rows(fleet.agent, fleet.wording) {
+        if !is_wanted(&row.component) {
+            continue;
+        }
+        if let Some(error) = &row.error {
+            errors.push(screen.warn(&literal(&format!("{} {error}", row.host))));
+        }
+        rows.push([row.host, row.component.to_string(), row.state, row.expiry].map(|text| literal(&text)));
+    }
+    if rows.is_empty() {
+        return;
+    }
+    sheet.add_table(
+        "hosts",
+        Rank::Headline,
+        &table(screen, ["HOST", "COMPONENT", "STATE", "CERTIFICATE"], &rows),
+    );
+    sheet.add_list("hosts' errors", &errors.join("\n"));
+}

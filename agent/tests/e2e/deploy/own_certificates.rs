@@ -1,0 +1,104 @@
+//! Certificates that the operator supplies: under a root of one's own, or as a secret.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use groundswell_terminal::failure::Code;
+
+use super::project::{SERVER, begin};
+use crate::support::https::{fetch, front_section};
+use crate::support::{Fleet, read, until};
+
+const DEPLOY: &str = "deploy web --yes --plan quick.toml";
+const BAD_INPUT: i32 = Code::BadInput as i32;
+
+fn named_project(machines: usize, lines: &str) -> Fleet {
+    let fleet = begin(machines);
+    for machine in fleet.machines() {
+        machine.append(&(front_section() + "for_others = true\n"));
+        fleet.ok(&format!("reload @{}", machine.name()));
+    }
+    fleet.write("web/text", "one");
+    fleet.write("web/component.toml", format!("{SERVER}host = 'www.shop.test'\n{lines}"));
+    fleet
+}
+
+#[track_caller]
+fn until_trusted(fleet: &Fleet, machine: usize, root: &Path) {
+    let front = fleet.machine(machine).front("https");
+    until("a trusted answer", || fetch(front, "https://www.shop.test/", Some(root)).0 == 200);
+}
+
+fn held_by(fleet: &Fleet, machine: usize) -> String {
+    read(fleet.machine(machine).data("components/www.shop.test.certificate/secrets/pem"))
+}
+
+/// Sets the secret `wildcard` to a new self-signed certificate, which is also left in `chain.pem`.
+fn set_certificate(fleet: &Fleet, name: &str) {
+    let line = format!(
+        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30 -subj /CN=shop \
+         -addext subjectAltName=DNS:{name} -keyout key.pem -out chain.pem"
+    );
+    let output = Command::new("openssl").args(line.split(' ')).current_dir(fleet.path("")).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    fleet.write("both.pem", fleet.read("chain.pem") + &fleet.read("key.pem"));
+    fleet.write("web/certificates/component.toml", "kind = 'config'");
+    fleet.ok("secret set wildcard --file both.pem --tree web/certificates");
+}
+
+#[test]
+fn an_own_root_is_made_once_and_never_replaced_by_mistake() {
+    let fleet = named_project(1, "https.authority = 'own'");
+    let root = fleet.directory().path().join("roots/shop.test.crt");
+    fleet.exits(&format!("{DEPLOY} --dry-run"), 0);
+    assert!(!root.exists());
+
+    fleet.says(DEPLOY, 0, &["must trust", "roots/shop.test.crt"]);
+    until_trusted(&fleet, 0, &root);
+    fleet.until_prints("status web", "served by 1 front");
+    fleet.says("status --html", 0, &["Last error", "served by 1 front"]);
+    fleet.until_prints("doctor", "www.shop.test: served by 1 front; certificate: expires in");
+    fleet.says(DEPLOY, 0, &["nothing has changed"]);
+
+    let first = held_by(&fleet, 0);
+    fleet.exits(&format!("{DEPLOY} --force"), 0);
+    assert_ne!(held_by(&fleet, 0), first);
+    until_trusted(&fleet, 0, &root);
+
+    // A colleague has the fleet directory without the root's key.
+    fs::remove_dir_all(fleet.directory().keys_path().join("roots")).unwrap();
+    fleet.says(&format!("{DEPLOY} --force --dry-run"), 0, &["is not renewed"]);
+    fleet.write("web/component.toml", fleet.read("web/component.toml").replace("www.", "api."));
+    fleet.says(&format!("{DEPLOY} --force"), Code::Refused as i32, &["whoever has it"]);
+}
+
+#[test]
+fn a_wildcard_is_checked_and_reaches_only_the_fronts_and_those_that_come_later() {
+    let fleet = named_project(2, "https = { certificate = 'wildcard', fronts = { role = 'edge' } }");
+    let [backend, edge] = [0, 1].map(|machine| fleet.machine(machine).node());
+    fleet.ok(&format!("fleet enrol {backend} --labels team=shop"));
+    fleet.ok(&format!("fleet enrol {edge} --labels role=edge"));
+    let deploy = format!("{DEPLOY} --label team=shop");
+    fleet.says(&deploy, BAD_INPUT, &["swell secret set wildcard --tree web/certificates"]);
+    set_certificate(&fleet, "*.other.test");
+    fleet.says(&deploy, BAD_INPUT, &["not for www.shop.test"]);
+
+    set_certificate(&fleet, "*.shop.test");
+    let definition = fleet.read("web/component.toml");
+    fleet.write("web/component.toml", format!("config = ['certificates']\n{definition}"));
+    fleet.says(&deploy, BAD_INPUT, &["go to the application's machines"]);
+    fleet.write("web/component.toml", definition);
+    fleet.exits(&deploy, 0);
+    until_trusted(&fleet, 1, &fleet.path("chain.pem"));
+    assert_eq!(held_by(&fleet, 0), "");
+
+    set_certificate(&fleet, "*.shop.test");
+    assert_eq!(fleet.json(&deploy)["unchanged"][0], "web");
+    until_trusted(&fleet, 1, &fleet.path("chain.pem"));
+
+    fleet.ok(&format!("fleet enrol {backend} --labels role=edge"));
+    until_trusted(&fleet, 0, &fleet.path("chain.pem"));
+    fleet.ok(&format!("fleet enrol {edge} --labels role="));
+    fleet.says(&format!("{deploy} --dry-run"), 0, &["a former front has had the key"]);
+}
