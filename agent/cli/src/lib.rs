@@ -62,6 +62,7 @@ mod agents;
 mod applications;
 mod busy;
 mod catalog;
+mod certificates;
 mod component;
 mod component_notes;
 mod console;

@@ -134,3 +134,5 @@ pub mod task;
 mod version;
 pub mod versions;
 mod warning;
+
+pub use links::secret_path;

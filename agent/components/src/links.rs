@@ -95,6 +95,11 @@ impl Links {
     }
 }
 
+/// Returns where the agent itself finds a secret of the current version of these settings.
+pub fn secret_path(data: &Path, settings: &ComponentName, name: &str) -> PathBuf {
+    Links::shared(data).secrets(settings).join(name)
+}
+
 /// Creates a folder with this mode, and returns its absolute path.
 pub(crate) fn make_folder(path: &Path, mode: u32) -> io::Result<PathBuf> {
     fs::create_dir_all(path)?;

@@ -63,13 +63,15 @@ pub enum EventKind {
     MachineBehind,
     DiskLow,
     TaskFailed,
+    HostDown,
+    CertificateExpires,
     /// Somebody ran `swell notifications test`.
     Test,
 }
 
 impl EventKind {
     /// The events that a receiver can choose from.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 14] = [
         Self::Started,
         Self::Finished,
         Self::RolledBack,
@@ -82,6 +84,8 @@ impl EventKind {
         Self::MachineBehind,
         Self::DiskLow,
         Self::TaskFailed,
+        Self::HostDown,
+        Self::CertificateExpires,
     ];
 
     pub fn as_str(self) -> &'static str {
@@ -98,6 +102,8 @@ impl EventKind {
             Self::MachineBehind => "machine_behind",
             Self::DiskLow => "disk_low",
             Self::TaskFailed => "task_failed",
+            Self::HostDown => "host_down",
+            Self::CertificateExpires => "certificate_expires",
             Self::Test => "test",
         }
     }
@@ -106,7 +112,13 @@ impl EventKind {
     pub fn is_trouble(self) -> bool {
         matches!(
             self,
-            Self::Unhealthy | Self::ReplicaMissing | Self::MachineBehind | Self::DiskLow | Self::TaskFailed
+            Self::Unhealthy
+                | Self::ReplicaMissing
+                | Self::MachineBehind
+                | Self::DiskLow
+                | Self::TaskFailed
+                | Self::HostDown
+                | Self::CertificateExpires
         )
     }
 
@@ -214,6 +226,7 @@ impl Receiver {
             | EventKind::ApprovalWanted
             | EventKind::MachineBehind
             | EventKind::DiskLow
+            | EventKind::CertificateExpires
             | EventKind::TaskFailed => self.severity > Severity::Warning,
             _ => false,
         }
@@ -295,7 +308,7 @@ pub(super) struct ReceiverFile {
     /// PagerDuty without `events`.
     severity: Option<String>,
     /// The events that it gets: `unhealthy`, `replica_missing`, `machine_behind`, `disk_low`, `task_failed`, `machine_lost`, `started`,
-    /// `finished`, `rolled_back`, `held`, `approval_wanted` or `policy_expires`. Default: all.
+    /// `finished`, `rolled_back`, `held`, `approval_wanted`, `policy_expires`, `host_down` or `certificate_expires`. Default: all.
     events: Option<Texts>,
     /// It gets only the events of these components, and those that concern no component. Default: all.
     components: Option<Texts>,

@@ -137,6 +137,7 @@ mod schedules;
 mod staging;
 mod startup;
 mod stopped_processes;
+mod supplied_certificates;
 #[cfg(test)]
 mod testing;
 mod tunnels;

@@ -82,6 +82,7 @@ pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
     parts.warnings.splice(..0, project.check()?);
     parts.warnings.extend(deployed.iter().filter_map(|release| deployment.describe_leftover(release)));
     parts.audience = deployment.audience.clone();
+    parts.add_certificates(&args.folder)?;
     roll_out(&parts, &project.name)
 }
 

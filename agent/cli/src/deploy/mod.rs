@@ -4,6 +4,7 @@
 //! A [`Session`] holds what is known of the fleet, [`Parts`] gathers a release for each component that has changed, and
 //! [`roll_out`] takes them to the machines.
 
+mod certificates;
 mod changes;
 mod code;
 mod compose;
@@ -142,6 +143,7 @@ pub(crate) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
         variables::deployment::add_to_build(&mut project.definition, &name, &parts.audience, &session)?;
         args.add_project(&mut parts, &name, project)?;
     }
+    parts.add_certificates(&args.folder)?;
     roll_out(&parts, name.as_str())
 }
 

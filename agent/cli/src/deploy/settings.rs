@@ -10,6 +10,7 @@ use groundswell_terminal::failure::CliError;
 use super::DeployArgs;
 use super::parts::Parts;
 use crate::catalog::rollouts_of;
+use crate::certificates::secret::holds_certificate;
 use crate::settings::folder::{FolderArgs, Settings};
 use crate::settings::publish::{Published, check_base};
 
@@ -26,6 +27,9 @@ impl Parts<'_> {
     ) -> Result<(), CliError> {
         for folder in FolderArgs::inside(&args.folder) {
             let settings = folder.open(&self.session.context)?;
+            if holds_certificate(&settings, definition)? {
+                continue;
+            }
             let name = settings.component()?;
             if !definition.config.contains(&name) {
                 let path = settings.path.display();

@@ -102,7 +102,7 @@ fn new_metadata() -> Result<About, Problem> {
     })
 }
 
-fn write_file(path: &Path, content: &[u8]) -> Result<(), Problem> {
+pub(super) fn write_file(path: &Path, content: &[u8]) -> Result<(), Problem> {
     fs::create_dir_all(parent(path)).map_err(|error| Problem::writing(path, &error))?;
     fs::write(path, content).map_err(|error| Problem::writing(path, &error))
 }

@@ -2,6 +2,7 @@
 
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::rollback::PastRelease;
+use groundswell_settings::certificates::is_certificate;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::component::Component;
@@ -37,6 +38,8 @@ impl<'a> LeftBundle<'a> {
 
         let mut names: Vec<_> = bundle.parts.iter().rev().map(|part| &part.component).collect();
         names.retain(|name| !processes.contains(name));
+        // Older code has no use for an older certificate.
+        names.retain(|name| **name == named.component.name || !is_certificate(name));
         if names.len() == 1 {
             return Ok(None);
         }

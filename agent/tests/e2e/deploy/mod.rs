@@ -7,6 +7,7 @@ mod judging;
 mod labels;
 mod migrations;
 mod naming;
+mod own_certificates;
 mod platforms;
 mod processes;
 mod project;

@@ -8,6 +8,7 @@ use groundswell_release::audiences::members_of;
 use groundswell_release::definition::Definition;
 use groundswell_release::plan_file::{self, Fleet};
 use groundswell_release::{lanes, limits};
+use groundswell_settings::certificates::is_certificate;
 use groundswell_terminal::clock;
 use groundswell_terminal::failure::CliError;
 use groundswell_units::clock::unix_seconds;
@@ -72,6 +73,14 @@ fn written_or_default(inputs: &Inputs<'_>, members: &Fleet) -> Plan {
         let mut plan = file.plan.clone();
         if is_measured && file.leaves_rules_open() {
             plan.judge = plan_file::measured_plan().judge;
+        }
+        if inputs.is_settings() && is_certificate(&inputs.args.component) {
+            // The plan's tests are for the application, which a front may not run.
+            plan.probes.clear();
+            plan.rules.clear();
+            for ring in &mut plan.rings {
+                ring.check = None;
+            }
         }
         return plan;
     }
