@@ -1,0 +1,184 @@
+//! Fronts on a network in memory. One server on loopback plays their HTTP port, and an authority that limits.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use axum::http::Response;
+use groundswell_api::calls::{Call, Request as _, request};
+use groundswell_http::Body;
+use groundswell_http::server::{Handler, Limits, serve};
+use groundswell_protocol::certificates::{Cause, Failure};
+use groundswell_protocol::digest::Digest;
+use serde_json::json;
+use tokio::net::TcpListener;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::name::Name;
+use super::{Certificates, Held, Wanted, keys, sharing};
+use crate::testing::TestMembers;
+
+const HOST: &str = "shop.localhost";
+const PATIENCE: Duration = Duration::from_secs(120);
+/// The authority's clock, which is decades from the machine's.
+const DATE: &str = "Sun, 09 Sep 2001 01:46:40 GMT";
+const DATE_IN_SECONDS: u64 = 1_000_000_000;
+
+fn open(members: &TestMembers, number: u8) -> Certificates {
+    let part =
+        Certificates::new(members.peers(number), members.key(number), &members.config(number, "").data);
+    let served = part.clone();
+    members.network.serve(members.node(number), move |incoming| {
+        let part = served.clone();
+        async move {
+            let Call::Certificate(request) = incoming.call else { panic!("another call") };
+            request::Certificate::answer(&part.answer(incoming.caller, request).await?)
+        }
+    });
+    part
+}
+
+fn wanted(members: &TestMembers, fronts: u8, port: u16) -> Wanted {
+    Wanted {
+        directory: format!("http://127.0.0.1:{port}/directory"),
+        roots: None,
+        email: None,
+        fronts: (0..fronts).map(|number| members.node(number)).collect(),
+        http_port: Some(port),
+    }
+}
+
+fn want(part: &Certificates, wanted: &Wanted) -> Arc<Name> {
+    part.want(BTreeMap::from([(HOST.to_owned(), wanted.clone())]));
+    Arc::clone(&part.names.borrow()[HOST])
+}
+
+fn held(part: &Certificates) -> Held {
+    part.watch().borrow().get(HOST).cloned().unwrap_or_default()
+}
+
+async fn until_failure(part: &Certificates, cause: Cause) -> Failure {
+    let mut changes = part.watch();
+    loop {
+        if let Some(failure) = held(part).failure
+            && failure.cause == cause
+        {
+            return failure;
+        }
+        timeout(PATIENCE, changes.changed()).await.unwrap().unwrap();
+    }
+}
+
+struct Server {
+    port: u16,
+    front: Certificates,
+    leads_here: AtomicBool,
+    is_up: AtomicBool,
+    orders: AtomicUsize,
+}
+
+impl Server {
+    async fn start(front: Certificates) -> Arc<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let server = Arc::new(Self {
+            port,
+            front,
+            leads_here: false.into(),
+            is_up: false.into(),
+            orders: AtomicUsize::new(0),
+        });
+        let served = Arc::clone(&server);
+        let handler = Handler::new(move |request| std::future::ready(served.answer(request.uri().path())));
+        let limits = Limits { connections: 32, buffer: 64 << 10, head_time: PATIENCE, unread_time: None };
+        tokio::spawn(serve(listener, limits, handler, CancellationToken::new()));
+        server
+    }
+
+    fn answer(&self, path: &str) -> Response<Body> {
+        if let Some(token) = path.strip_prefix("/.well-known/acme-challenge/") {
+            if !self.leads_here.load(Ordering::SeqCst) {
+                return Response::new(Body::from("This name is for sale."));
+            }
+            return Response::new(Body::from(format!(
+                "{token}.{}",
+                held(&self.front).thumbprint.unwrap_or_default()
+            )));
+        }
+
+        let url = |path: &str| format!("http://127.0.0.1:{}/{path}", self.port);
+        let mut response = Response::builder()
+            .header("date", DATE)
+            .header("replay-nonce", "n")
+            .header("location", url("me"));
+        if !self.is_up.load(Ordering::SeqCst) {
+            response = response.status(503);
+        } else if path == "/order" {
+            self.orders.fetch_add(1, Ordering::SeqCst);
+            response = response.status(429).header("retry-after", "Mon, 10 Sep 2001 01:46:40 GMT");
+        }
+        let directory =
+            json!({ "newNonce": url("nonce"), "newAccount": url("account"), "newOrder": url("order") });
+        response.body(Body::from(directory.to_string())).unwrap()
+    }
+}
+
+#[tokio::test]
+async fn an_order_waits_for_the_name_and_the_authority_whose_limit_is_shared_and_kept() {
+    let members = TestMembers::new(2);
+    let parts = [0, 1].map(|number| open(&members, number));
+    let server = Server::start(parts[1].clone()).await;
+    let wanted = wanted(&members, 2, server.port);
+    for part in &parts {
+        want(part, &wanted);
+        tokio::spawn(part.clone().run());
+    }
+
+    assert!(until_failure(&parts[0], Cause::LeadsElsewhere).await.why.contains("A and AAAA"));
+    server.leads_here.store(true, Ordering::SeqCst);
+    until_failure(&parts[0], Cause::Unreachable).await;
+    server.is_up.store(true, Ordering::SeqCst);
+
+    let failure = until_failure(&parts[0], Cause::Limited).await;
+    assert!(failure.retry_at.abs_diff(DATE_IN_SECONDS + 86_400) < PATIENCE.as_secs(), "{failure:?}");
+    assert_eq!(until_failure(&parts[1], Cause::Limited).await, failure);
+    assert_eq!(server.orders.load(Ordering::SeqCst), 1);
+    want(&parts[1], &wanted).save().await.unwrap();
+    assert_eq!(held(&open(&members, 1)).failure, Some(failure));
+}
+
+#[tokio::test]
+async fn a_key_reaches_only_fronts_that_take_part_and_is_sealed_on_disk() {
+    let members = TestMembers::new(4);
+    let [first, second, declining] = [0, 1, 2].map(|number| open(&members, number));
+    let wanted = wanted(&members, 3, 0);
+    let made = rcgen::generate_simple_self_signed(vec![HOST.to_owned()]).unwrap();
+    let certificate = keys::certificate(HOST, &made.cert.pem(), &made.key_pair.serialize_pem()).unwrap();
+    let name = want(&first, &wanted);
+    name.with_record(&wanted.directory, |record| record.succeed(certificate, &wanted.fronts, 1));
+    want(&second, &wanted);
+
+    let heard = sharing::exchange_with_all(&name, &wanted).await;
+    assert!(heard.answers == 2 && heard.has_unready);
+    assert!(held(&second).certificate.is_some());
+    assert!(held(&declining).certificate.is_none());
+
+    let directory = wanted.directory.clone();
+    let request =
+        request::Certificate { name: HOST.to_owned(), directory, known: Digest([0; 32]), sealed: None };
+    assert!(first.answer(members.node(3), request.clone()).await.is_err());
+    assert!(first.answer(members.node(1), request.clone()).await.is_ok());
+    members.enrol_first(1);
+    assert!(first.answer(members.node(1), request).await.is_err());
+
+    want(&second, &Wanted { directory: "http://127.0.0.1:0/other".to_owned(), ..wanted });
+    assert!(held(&second).certificate.is_some(), "it serves until the next authority has issued");
+
+    let path = first.machine.folder.join(HOST);
+    assert!(!std::fs::read_to_string(&path).unwrap().contains("PRIVATE KEY"));
+    assert!(held(&open(&members, 0)) == held(&first));
+    std::fs::write(&path, "damaged").unwrap();
+    assert!(held(&open(&members, 0)).certificate.is_none());
+}
