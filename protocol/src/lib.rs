@@ -36,6 +36,7 @@
 //! | [`lease`] | leases: for a job that one machine of the fleet does, and for a budget of machines on trial |
 //! | [`placement`] | replicas: seats that machines lease, where they go, and how many the load asks for |
 //! | [`hosts`] | which component is served under a name that several claim |
+//! | [`certificates`] | which of a name's fronts orders its certificate, and when |
 //! | [`sync`] | anti-entropy between two nodes; gossip is left to the driver |
 //! | [`overlay`] | which links a member of a large fleet keeps, and how it reaches all others over them |
 //! | [`transfer`] | which piece to request from which peer |
@@ -61,6 +62,7 @@
 //! No decision uses floating point. Lost frames need no retry queue, since due work is re-evaluated after every input.
 
 pub mod bounds;
+pub mod certificates;
 pub mod committee;
 pub mod device;
 pub mod digest;

@@ -84,6 +84,7 @@
 //! | `claims` | which machine sends a notification |
 //! | `duties`, `migrations` | a job that one machine of the fleet does; a migration as such a job |
 //! | `schedules` | tasks that run at set times, at most once |
+//! | `certificates` | orders a name's certificate, and shares it among its fronts |
 //! | `copies` | encrypted copies of state on other members |
 //! | `replicas`, `discovery` | room for replicas and where they are; finding instances, also by DNS |
 //! | `fronts` | the process that serves names by HTTPS, and where it sends requests |
@@ -107,6 +108,7 @@ mod agent_backend;
 mod blobs;
 mod busy;
 mod calls;
+mod certificates;
 mod claims;
 mod components;
 pub mod control;

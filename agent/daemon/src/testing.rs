@@ -66,6 +66,10 @@ impl TestMembers {
         identity(self.seeds[usize::from(number)]).public()
     }
 
+    pub(crate) fn key(&self, number: u8) -> KeyPair {
+        identity(self.seeds[usize::from(number)])
+    }
+
     pub(crate) fn bundle(&self) -> Arc<FleetBundle> {
         self.documents.borrow().clone().unwrap()
     }

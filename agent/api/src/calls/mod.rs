@@ -26,6 +26,7 @@
 //! `calls` module.
 
 mod caller;
+mod certificate;
 mod error;
 #[cfg(any(test, feature = "testing"))]
 pub mod memory;

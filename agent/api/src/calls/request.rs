@@ -15,6 +15,7 @@ use groundswell_release::signed::Signed;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use super::certificate::{Certificate, CertificateAnswer};
 use super::permit::Order;
 use super::{Call, CopyStep, CopyView, message};
 use crate::hosts::BackendOffer;

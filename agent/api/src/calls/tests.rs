@@ -72,6 +72,15 @@ fn requests_have_the_json_that_released_agents_read() {
         &request::Key { header: "h".to_owned(), sealed: None },
         r#"{"call":"key","header":"h","sealed":null}"#,
     );
+    assert_json(
+        &request::Certificate {
+            name: "n".to_owned(),
+            directory: "d".to_owned(),
+            known: DIGEST,
+            sealed: None,
+        },
+        r#"{"call":"certificate","name":"n","directory":"d","known":"DIGEST","sealed":null}"#,
+    );
     let migration = duty::Migration { component: web(), rollout, ring: "live".to_owned() };
     assert_json(
         &request::Migration { migration, token: 7, step: duty::Step::End(Ok(())) },

@@ -8,6 +8,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::signed::Signed;
 use serde::{Deserialize, Serialize};
 
+use super::certificate::Certificate;
 use super::permit;
 use crate::network::Waiting;
 use crate::receivers;
@@ -39,6 +40,7 @@ pub enum Call {
     Receivers,
     Witness { step: receivers::Step, items: Vec<(receivers::Item, u64)> },
     Key { header: String, sealed: Option<String> },
+    Certificate(Certificate),
     Migration { migration: duty::Migration, token: u64, step: duty::Step },
     Scheduled { task: scheduled::TaskId, question: scheduled::Question },
     Platform,

@@ -1,5 +1,6 @@
 //! `swell init`, `swell deploy` and what follows them, on real agents that take any component.
 
+mod acme;
 mod deploying;
 mod front_ends;
 mod fronts;
