@@ -225,7 +225,7 @@ pub async fn ask_all(pids: Vec<u32>, route: &Route) -> Vec<Report> {
     join_all(pids.into_iter().map(|pid| exchange::<Report>(pid, route))).await.into_iter().flatten().collect()
 }
 
-pub(crate) async fn exchange<R: DeserializeOwned>(pid: u32, route: &Route) -> io::Result<R> {
+pub(crate) async fn exchange<R: DeserializeOwned>(pid: u32, message: &impl Serialize) -> io::Result<R> {
     let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
     socket.connect(&SockAddr::unix(format!("\0{}", name(pid)))?)?;
     let mut stream = UnixStream::from_std(socket.into())?;
@@ -233,7 +233,7 @@ pub(crate) async fn exchange<R: DeserializeOwned>(pid: u32, route: &Route) -> io
         return Err(io::Error::other("another process has the proxy's socket"));
     }
     let exchanged = async {
-        write(&mut stream, route).await?;
+        write(&mut stream, message).await?;
         read(&mut stream).await
     };
     timeout(TIMEOUT, exchanged).await?
@@ -247,11 +247,11 @@ pub(crate) fn listen() -> io::Result<UnixListener> {
     UnixListener::from_std(listener)
 }
 
-/// Reads the agent's route, and replies with what `make_report` returns. The agent must be root, or the proxy's own
+/// Reads the agent's message, and replies with what `make_report` returns. The agent must be root, or the proxy's own
 /// user.
-pub(crate) async fn answer<R: Serialize>(
+pub(crate) async fn answer<M: DeserializeOwned, R: Serialize>(
     mut stream: UnixStream,
-    make_report: impl FnOnce(Route) -> R,
+    make_report: impl FnOnce(M) -> R,
 ) -> io::Result<()> {
     if ![0, rustix::process::geteuid().as_raw()].contains(&stream.peer_cred()?.uid()) {
         return Err(io::ErrorKind::PermissionDenied.into());

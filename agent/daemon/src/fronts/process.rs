@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use groundswell_config::Config;
 use groundswell_proxy::front::table::{
-    FINISH_WITHIN, FRONT_COMMAND, HTTP_SOCKET, HTTPS_SOCKET, Report, Table, ask,
+    FINISH_WITHIN, FRONT_COMMAND, HTTP_SOCKET, HTTPS_SOCKET, Report, Table, ask, relieve,
 };
 use groundswell_release::definition::{FRONT_USER, OpenedBy, Port, Sandbox, SwitchMode};
 use groundswell_running::service::runner::{Program, RunnerKind};
@@ -159,6 +159,7 @@ impl FrontProcess {
             }
             Err(error) => condition.problem = Some(format!("the front's table cannot be written: {error}")),
         }
+        self.review_predecessor().await;
         for port in self.supervisor.ports() {
             if port.name.starts_with(HTTPS_SOCKET) {
                 condition.https.push(port.address);
@@ -230,8 +231,33 @@ impl FrontProcess {
             self.supervisor.mark_ready();
             tracing::info!("The front has started.");
         }
-        self.supervisor.retire_previous();
+        // A socket that only the predecessor has must close, since nobody would accept on it.
+        let shares_all_sockets = self.supervisor.previous().is_some_and(|previous| {
+            previous.runner == service.runner
+                && previous.ports.iter().all(|port| service.ports.contains(port))
+        });
+        if !shares_all_sockets {
+            self.supervisor.retire_previous();
+        }
         Ok(())
+    }
+
+    /// Keeps the front before this one for as long as it has clients.
+    ///
+    /// It stays the supervisor's previous version, which the next agent adopts and nothing waits for. A long grace would
+    /// hold up every stop, every new port and the next agent's start.
+    async fn review_predecessor(&mut self) {
+        if self.supervisor.previous().is_none() {
+            return;
+        }
+        let [_, previous] = self.supervisor.pids();
+        if let Some(&pid) = previous.first()
+            && relieve(pid).await.is_ok_and(|report| report.may_linger())
+        {
+            return;
+        }
+        self.supervisor.retire_previous();
+        tracing::info!("The previous front is ending.");
     }
 
     async fn service(&self, setup: &Setup) -> Result<Service, ServiceError> {
@@ -304,6 +330,11 @@ impl FrontProcess {
             return Err("the front does not answer, and is restarted if that lasts".to_owned());
         };
         self.silent_since = None;
+        if report.relieved_for.is_some() {
+            // Its successor has crashed while no agent ran, so it was adopted in that one's place.
+            self.supervisor.fail("it had left its clients to a successor that is gone");
+            return Err("the front takes no new clients, and is restarted".to_owned());
+        }
         if report.serial != self.table.serial {
             let why = report.error.unwrap_or_else(|| "it has not read it yet".to_owned());
             return Err(format!("the front goes by an earlier table: {why}"));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_http::Stream;
-use groundswell_http::server::{self, Handler};
+use groundswell_http::server::{self, Handler, Limits};
 use rustls::server::Acceptor;
 use tokio::io::copy_bidirectional_with_sizes;
 use tokio::net::{TcpListener, TcpStream};
@@ -17,7 +17,7 @@ use super::answering::Client;
 use super::instance::CONNECT_TIMEOUT;
 use super::limits::{HANDSHAKE_TIMEOUT, HEAD_TIMEOUT, HURRIED_TIMEOUT, IDLE_TIMEOUT, LIMITS, STREAMS_MAX};
 use super::shared::Front;
-use super::table::{FINISH_WITHIN, PeerKey};
+use super::table::{FINISH_WITHIN, LINGER_MAX, PeerKey};
 use super::{tls, tunnel};
 use crate::activity::WatchedStream;
 use crate::forwarded::Scheme;
@@ -103,7 +103,9 @@ async fn serve_http1(client: Arc<Client>, stream: Box<dyn Stream>) {
 async fn serve_http2(client: Arc<Client>, stream: Box<dyn Stream>) {
     let (tell, told) = tokio::sync::oneshot::channel::<()>();
     let closing = Box::pin(async move { told.await.unwrap_or_default() });
-    let serving = server::serve_http2_streams(stream, LIMITS, STREAMS_MAX, handler_of(&client), closing);
+    // In HTTP/2, this is how long answers may go on after the client was told to leave.
+    let limits = Limits { head_time: LINGER_MAX, ..LIMITS };
+    let serving = server::serve_http2_streams(stream, limits, STREAMS_MAX, handler_of(&client), closing);
     let leaving = async {
         client.front.ending.run_until_cancelled(until_unused(&client)).await;
         sleep(LEAVE_AFTER).await;

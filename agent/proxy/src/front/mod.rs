@@ -40,7 +40,7 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::shared::Front;
-use self::table::HTTPS_SOCKET;
+use self::table::{HTTPS_SOCKET, Question};
 use crate::control;
 use crate::forwarded::Scheme;
 
@@ -97,7 +97,13 @@ async fn answer_agent(front: Arc<Front>, listener: UnixListener) {
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
+        let make_report = |question: Question| {
+            if question.has_successor {
+                front.relieve();
+            }
+            front.refresh()
+        };
         // The agent asks again.
-        let _ = control::answer(stream, |_| front.refresh()).await;
+        let _ = control::answer(stream, make_report).await;
     }
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use groundswell_http::budget::Budget;
 use rustls::ServerConfig;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -30,6 +30,7 @@ pub(super) struct Front {
     budget: Budget,
     pub(super) https_port: u16,
     pub(super) ending: CancellationToken,
+    relieved_at: OnceLock<Instant>,
     /// Has one task for each connection.
     pub(super) connections: TaskTracker,
 }
@@ -58,6 +59,7 @@ impl Front {
             budget: Budget::new(capacity * REQUEST_BYTES, 0),
             https_port,
             ending: CancellationToken::new(),
+            relieved_at: OnceLock::new(),
             connections: TaskTracker::new(),
         };
         match front.refresh().error {
@@ -87,6 +89,12 @@ impl Front {
     /// Whether connections that do nothing are to go soon.
     pub(super) fn is_hurried(&self) -> bool {
         self.ending.is_cancelled() || self.connections.len() > self.capacity / 4 * 3
+    }
+
+    /// Stops accepting, and sends each client away after the requests that it has begun.
+    pub(super) fn relieve(&self) {
+        self.relieved_at.get_or_init(Instant::now);
+        self.ending.cancel();
     }
 
     /// Stops accepting, and waits for the connections to end.
@@ -120,6 +128,8 @@ impl Front {
             error,
             bad_certificates: routing.bad_certificates.clone().into_iter().take(REPORTED_MAX).collect(),
             unreachable: unreachable.into_iter().take(REPORTED_MAX).collect(),
+            connections: self.connections.len(),
+            relieved_for: self.relieved_at.get().map(Instant::elapsed),
         }
     }
 

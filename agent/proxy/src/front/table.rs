@@ -5,6 +5,8 @@
 //! - **Table.** `FILE` holds a [`Table`] as JSON. It has keys, so it belongs in memory, for the front's user alone. The
 //!   front reads it before it accepts anything, so a restart needs no agent. The agent replaces it by renaming, and then
 //!   calls [`ask`].
+//! - **Relief.** Once a successor has the same sockets, [`relieve`] makes it stop accepting. It keeps its WebSockets and
+//!   downloads, and the agent ends it when they are over.
 //! - **End.** On SIGTERM it stops accepting, lets its clients go, and exits within [`FINISH_WITHIN`]. Nothing is lost if
 //!   a successor has the same sockets. It follows the table until it exits.
 
@@ -24,6 +26,8 @@ pub const HTTP_SOCKET: &str = "http";
 pub const HTTPS_SOCKET: &str = "https";
 /// A runner's grace must be longer.
 pub const FINISH_WITHIN: Duration = Duration::from_secs(60);
+/// How long the agent lets a relieved front keep its clients.
+pub const LINGER_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// A name with a thumbprint answers this path, followed by a token in base64url, with `TOKEN.THUMBPRINT`.
 pub const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
@@ -88,6 +92,13 @@ pub struct Peer {
     pub addresses: Vec<SocketAddr>,
 }
 
+/// What the agent sends with each question.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Question {
+    pub(super) has_successor: bool,
+}
+
 /// A front's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -100,10 +111,25 @@ pub struct Report {
     pub bad_certificates: BTreeMap<String, String>,
     /// Some fronts that the last attempt has not reached, and why.
     pub unreachable: Vec<(PeerKey, String)>,
+    pub connections: usize,
+    /// How long ago it has left new clients to a successor. It never accepts again.
+    pub relieved_for: Option<Duration>,
+}
+
+impl Report {
+    /// Whether a relieved front still has clients, and time for them.
+    pub fn may_linger(&self) -> bool {
+        self.connections > 0 && self.relieved_for.is_some_and(|time| time < LINGER_MAX)
+    }
 }
 
 /// Has the front with this pid read its file if that has changed, and returns its report. A front that answers is
 /// ready.
 pub async fn ask(pid: u32) -> io::Result<Report> {
-    control::exchange(pid, &control::Route::default()).await
+    control::exchange(pid, &Question { has_successor: false }).await
+}
+
+/// Does what [`ask`] does, and has the front leave new clients to its successor.
+pub async fn relieve(pid: u32) -> io::Result<Report> {
+    control::exchange(pid, &Question { has_successor: true }).await
 }

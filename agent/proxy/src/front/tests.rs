@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::limits::{HEAD_TIMEOUT, LIMITS};
 use super::shared::Front;
-use super::table::{Certificate, FINISH_WITHIN, Name, Peer, PeerKey, Report, Service, Table};
+use super::table::{Certificate, FINISH_WITHIN, LINGER_MAX, Name, Peer, PeerKey, Report, Service, Table};
 use crate::forwarded::Scheme;
 use crate::upstream::BUFFER_MAX;
 
@@ -568,4 +568,31 @@ async fn a_service_that_hangs_leaves_room_for_the_others() {
     }
     assert_eq!(machine.ask(get("/")).await.status(), 503);
     assert_eq!(machine.ask(get("/api/")).await.status(), 200);
+}
+
+#[tokio::test]
+async fn relieved_fronts_keep_a_download_and_take_no_new_client() {
+    let (server, address) = listen().await;
+    let machines = chain(address);
+    let mut client = machines[0].open(GET).await;
+    let mut program = arrival(&server).await;
+    say(&mut program, "HTTP/1.1 200 OK\r\n\r\nfirst").await;
+    until(&mut client, "first").await;
+    for machine in &machines {
+        start(&machine.file, &machine.http, &machine.https);
+        machine.front.relieve();
+    }
+
+    skip(10 * FINISH_WITHIN).await;
+    say(&mut program, "second").await;
+    until(&mut client, "second").await;
+    let _next = machines[0].open("").await;
+    for machine in &machines {
+        let report = machine.front.refresh();
+        assert!(report.connections == 1 && report.may_linger());
+        assert!(!Report { relieved_for: Some(LINGER_MAX), ..report }.may_linger());
+    }
+    drop(client);
+    drop(program);
+    wait_for(|| machines.iter().all(|machine| !machine.front.refresh().may_linger())).await;
 }
