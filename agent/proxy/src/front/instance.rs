@@ -110,6 +110,15 @@ impl Instance {
         Ok(Link { connection, version, opened_at: Instant::now() })
     }
 
+    /// Returns once its machine has vanished, which closes no connection.
+    pub(super) async fn until_gone(&self) -> io::Error {
+        let Location::Remote(dialer) = &self.location else { return std::future::pending().await };
+        dialer.until_gone().await;
+        let why = "its machine no longer answers";
+        self.state().failure = Some((why.to_owned(), Instant::now() + PROBE_INTERVAL));
+        io::Error::other(why)
+    }
+
     pub(super) fn take_idle(&self, version: Version) -> Option<Link> {
         let now = Instant::now();
         let mut state = self.state();

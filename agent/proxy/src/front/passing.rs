@@ -156,7 +156,11 @@ async fn send_in_turn(
                 Box::pin(instance.open(version, patience)).await.ok()
             };
             let Some(mut link) = link else { continue };
-            let outcome = link.connection.send(request).await;
+            let outcome = tokio::select! {
+                biased;
+                outcome = link.connection.send(request) => outcome,
+                error = instance.until_gone() => Err(Failure { unsent: None, error }),
+            };
             request = match outcome {
                 Ok(response) => return Ok(Answer { response, instance: Arc::clone(instance), link }),
                 Err(Failure { unsent: Some(unsent), .. }) => *unsent,

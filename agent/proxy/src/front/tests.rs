@@ -596,3 +596,32 @@ async fn relieved_fronts_keep_a_download_and_take_no_new_client() {
     drop(program);
     wait_for(|| machines.iter().all(|machine| !machine.front.refresh().may_linger())).await;
 }
+
+#[tokio::test]
+async fn a_request_waits_for_a_slow_machine_and_not_for_one_that_has_vanished() {
+    let (server, address) = listen().await;
+    let [mut near, far] = chain(address);
+    let mut client = near.open(GET).await;
+    let mut program = arrival(&server).await;
+    // The front checks the machine meanwhile.
+    sleep(Duration::from_millis(1_500)).await;
+    say(&mut program, "HTTP/1.1 200 OK\r\n\r\nslow").await;
+    until(&mut client, "slow").await;
+
+    // The way to the machine passes one connection. With its queue full, it is then as silent as a lost machine.
+    let way = closed_port().listen(1).unwrap();
+    let way_address = way.local_addr().unwrap();
+    let other = Machine::new(3, Some(echo("other").await), &[]);
+    near.service().remote = vec![Peer { addresses: vec![way_address], ..far.peer() }, other.peer()];
+    near.publish();
+    let mut client = near.open(GET).await;
+    let (mut from, _) = way.accept().await.unwrap();
+    let mut to = TcpStream::connect(far.https.local_addr().unwrap()).await.unwrap();
+    tokio::spawn(async move { tokio::io::copy_bidirectional(&mut from, &mut to).await });
+    let _unanswered = arrival(&server).await;
+    let mut queued = Vec::new();
+    while let Ok(stream) = timeout(Duration::from_millis(200), TcpStream::connect(way_address)).await {
+        queued.push(stream.unwrap());
+    }
+    until(&mut client, "other / 0").await;
+}

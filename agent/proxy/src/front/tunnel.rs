@@ -16,7 +16,8 @@ use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::sleep;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use super::table::Peer;
@@ -33,6 +34,10 @@ const HEAD_START: Duration = Duration::from_millis(150);
 /// A machine that takes nothing and acknowledges nothing for this long is gone.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+/// How often a machine that owes an answer is checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// It allows for two lost packets.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Opens tunnels to one service on one machine.
 pub(super) struct Dialer {
@@ -41,11 +46,19 @@ pub(super) struct Dialer {
     tls: TlsConnector,
     /// The index of the address that has worked last.
     preferred: AtomicUsize,
+    /// When the machine was last checked, and whether it was gone. All waiting requests share one check.
+    last_check: Mutex<Option<(Instant, bool)>>,
 }
 
 impl Dialer {
     pub(super) fn new(peer: Peer, service: &str, tls: Arc<ClientConfig>) -> Self {
-        Self { peer, service: service.to_owned(), tls: tls.into(), preferred: AtomicUsize::new(0) }
+        Self {
+            peer,
+            service: service.to_owned(),
+            tls: tls.into(),
+            preferred: AtomicUsize::new(0),
+            last_check: Mutex::new(None),
+        }
     }
 
     pub(super) async fn open(&self) -> io::Result<Box<dyn Stream>> {
@@ -59,6 +72,41 @@ impl Dialer {
             NOT_ALLOWED => Err(io::Error::other(format!("it does not offer {} to this front", self.service))),
             _ => Err(io::Error::other(format!("{} takes no connections there", self.service))),
         }
+    }
+
+    /// Returns once the machine no longer reacts to a new connection, which its kernel does however slow the program is.
+    ///
+    /// A shorter [`SILENCE_MAX`] would also cut an upload that the program is slow to read.
+    pub(super) async fn until_gone(&self) {
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            // Boxed, since the future of every request would have its size.
+            if Box::pin(self.is_gone()).await {
+                return;
+            }
+        }
+    }
+
+    async fn is_gone(&self) -> bool {
+        let mut last_check = self.last_check.lock().await;
+        if let Some((at, is_gone)) = *last_check
+            && at.elapsed() < CHECK_INTERVAL
+        {
+            return is_gone;
+        }
+        let Some(&address) = self.peer.addresses.get(self.preferred.load(Ordering::Relaxed)) else {
+            return false;
+        };
+        let is_gone = match timeout(CHECK_TIMEOUT, TcpStream::connect(address)).await {
+            Ok(Ok(_)) => false,
+            // A refusal comes from a machine that is there, and a lack of files says nothing about it.
+            Ok(Err(error)) => {
+                matches!(error.kind(), io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable)
+            }
+            Err(_) => true,
+        };
+        *last_check = Some((Instant::now(), is_gone));
+        is_gone
     }
 
     /// Returns a connection to the first address at which the right front answers.
