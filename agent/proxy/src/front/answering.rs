@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout};
 use super::instance::{Instance, Link};
 use super::limits::REQUEST_BYTES;
 use super::passing::{self, Answer, Backend, Unanswered};
+use super::quota::Place;
 use super::shared::{Front, Routing};
 use super::table::{CHALLENGE_PATH, Name};
 use crate::activity::{Activity, Busy};
@@ -42,9 +43,11 @@ const TABLE_WAIT: Duration = Duration::from_secs(2);
 pub(super) struct Client {
     pub(super) front: Arc<Front>,
     pub(super) activity: Activity,
+    address: IpAddr,
     peer: Peer,
     scheme: Scheme,
     has_asked: AtomicBool,
+    _place: Place,
 }
 
 /// Who answers a request.
@@ -58,6 +61,7 @@ struct Lease {
     instance: Arc<Instance>,
     link: Option<Link>,
     _memory: Share,
+    _place: Place,
 }
 
 impl Counter for Lease {
@@ -69,9 +73,17 @@ impl Counter for Lease {
 }
 
 impl Client {
-    pub(super) fn new(front: Arc<Front>, address: IpAddr, scheme: Scheme) -> Arc<Self> {
+    pub(super) fn new(front: Arc<Front>, address: IpAddr, scheme: Scheme, place: Place) -> Arc<Self> {
         let peer = Peer::new(address, scheme);
-        Arc::new(Self { front, activity: Activity::new(), peer, scheme, has_asked: AtomicBool::new(false) })
+        Arc::new(Self {
+            front,
+            activity: Activity::new(),
+            address,
+            peer,
+            scheme,
+            has_asked: AtomicBool::new(false),
+            _place: place,
+        })
     }
 
     pub(super) fn has_asked(&self) -> bool {
@@ -113,7 +125,7 @@ impl Client {
             let Some(client) = upgrade else {
                 return page(StatusCode::BAD_GATEWAY, "the service switched protocols unasked");
             };
-            self.front.connections.spawn(relay(client, hyper::upgrade::on(&mut response)));
+            self.front.connections.spawn(relay(client, hyper::upgrade::on(&mut response), Arc::clone(&self)));
             return response;
         }
 
@@ -176,6 +188,7 @@ impl Client {
         progress: Progress,
         busy: Busy,
     ) -> Response<Body> {
+        let Some(place) = self.front.admit_request(self.address) else { return unavailable() };
         let mut memory = backend.budget.share();
         let has_instance = backend.local.is_some() || !backend.remote.is_empty();
         if !has_instance || !memory.try_grow(REQUEST_BYTES) {
@@ -187,7 +200,7 @@ impl Client {
         }
         match outcome {
             Ok(Answer { response, instance, link }) => {
-                let lease = Lease { instance, link: Some(link), _memory: memory };
+                let lease = Lease { instance, link: Some(link), _memory: memory, _place: place };
                 Tap::new(lease, progress).watch(Ok(response), busy)
             }
             Err(Unanswered::Failed(error)) => Tap::uncounted(progress).watch(Err(error), busy),
@@ -284,7 +297,8 @@ fn rewrite_hop_headers(request: &mut Request<Body>) -> Option<OnUpgrade> {
     Some(upgrade)
 }
 
-async fn relay(client: OnUpgrade, server: OnUpgrade) -> io::Result<(u64, u64)> {
+/// `_connection` keeps its place in the quota meanwhile.
+async fn relay(client: OnUpgrade, server: OnUpgrade, _connection: Arc<Client>) -> io::Result<(u64, u64)> {
     let (client, server) = tokio::try_join!(client, server).map_err(io::Error::other)?;
     tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(server)).await
 }

@@ -16,6 +16,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use super::answering::Client;
 use super::instance::CONNECT_TIMEOUT;
 use super::limits::{HANDSHAKE_TIMEOUT, HEAD_TIMEOUT, HURRIED_TIMEOUT, IDLE_TIMEOUT, LIMITS, STREAMS_MAX};
+use super::quota::Place;
 use super::shared::Front;
 use super::table::{FINISH_WITHIN, LINGER_MAX, PeerKey};
 use super::{tls, tunnel};
@@ -40,26 +41,36 @@ pub(super) fn accept(front: Arc<Front>, listener: TcpListener, scheme: Scheme) {
     tokio::spawn(async move {
         let accepting = server::accept(listener, LIMITS, |stream, from, _| {
             // Closed at once, the client can try the name's next address.
-            if !front.is_full() {
-                front.connections.spawn(serve(Arc::clone(&front), stream, from.ip(), scheme));
+            if let Some(place) = front.admit_connection(from.ip()) {
+                front.connections.spawn(serve(Arc::clone(&front), stream, from.ip(), scheme, place));
             }
         });
         front.ending.run_until_cancelled(accepting).await;
     });
 }
 
-async fn serve(front: Arc<Front>, stream: TcpStream, from: IpAddr, scheme: Scheme) -> io::Result<()> {
+async fn serve(
+    front: Arc<Front>,
+    stream: TcpStream,
+    from: IpAddr,
+    scheme: Scheme,
+    place: Place,
+) -> io::Result<()> {
     tunnel::keep_alive(&stream)?;
     if scheme == Scheme::Http {
-        serve_http1(Client::new(front, from, scheme), Box::new(stream)).await;
+        serve_http1(Client::new(front, from, scheme, place), Box::new(stream)).await;
         return Ok(());
     }
     // Boxed, since the connection would keep the handshake's memory.
     let (stream, purpose) = timeout(HANDSHAKE_TIMEOUT, Box::pin(shake_hands(&front, stream))).await??;
     match purpose {
-        Purpose::Http1 => serve_http1(Client::new(front, from, scheme), stream).await,
-        Purpose::Http2 => serve_http2(Client::new(front, from, scheme), stream).await,
-        Purpose::Tunnel { caller, service } => Box::pin(relay(&front, stream, &caller, &service)).await?,
+        Purpose::Http1 => serve_http1(Client::new(front, from, scheme, place), stream).await,
+        Purpose::Http2 => serve_http2(Client::new(front, from, scheme, place), stream).await,
+        Purpose::Tunnel { caller, service } => {
+            // A front stands for many clients, and any other caller is turned away at once.
+            drop(place);
+            Box::pin(relay(&front, stream, &caller, &service)).await?;
+        }
     }
     Ok(())
 }

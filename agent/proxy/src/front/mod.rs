@@ -9,7 +9,7 @@
 //! |---|---|
 //! | [`table`] | what the agent and the front tell each other |
 //! | `shared` | the table in force, and what else all connections share |
-//! | `limits` | how much it takes on, and for how long |
+//! | `limits`, `quota` | how much it takes on, and for how long; how much of that from one client |
 //! | `clients` | accepts connections, and lets them go without losing a request |
 //! | `answering` | one request: its service, its headers, and the front's own answers |
 //! | `passing` | which instance gets a request, and which one next |
@@ -22,6 +22,7 @@ mod clients;
 mod instance;
 mod limits;
 mod passing;
+mod quota;
 mod shared;
 pub mod table;
 #[cfg(test)]

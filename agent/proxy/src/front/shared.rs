@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -15,6 +16,7 @@ use tokio_util::task::TaskTracker;
 
 use super::limits::REQUEST_BYTES;
 use super::passing::Backend;
+use super::quota::{Place, Quota};
 use super::table::{FINISH_WITHIN, Name, PeerKey, Report, Table};
 use super::tls::{self, Certificates, TunnelTls};
 
@@ -28,6 +30,8 @@ pub(super) struct Front {
     /// The most connections at once, and the most requests.
     capacity: usize,
     budget: Budget,
+    connection_quota: Quota,
+    request_quota: Quota,
     pub(super) https_port: u16,
     pub(super) ending: CancellationToken,
     relieved_at: OnceLock<Instant>,
@@ -57,6 +61,8 @@ impl Front {
             routing: watch::Sender::new(Arc::new(empty)),
             capacity,
             budget: Budget::new(capacity * REQUEST_BYTES, 0),
+            connection_quota: Quota::new(capacity),
+            request_quota: Quota::new(capacity),
             https_port,
             ending: CancellationToken::new(),
             relieved_at: OnceLock::new(),
@@ -82,8 +88,22 @@ impl Front {
         }
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.connections.len() >= self.capacity
+    pub(super) fn admit_connection(&self, from: IpAddr) -> Option<Place> {
+        if self.connections.len() >= self.capacity {
+            return None;
+        }
+        self.connection_quota.take(from, || self.is_trusted_proxy(from))
+    }
+
+    pub(super) fn admit_request(&self, from: IpAddr) -> Option<Place> {
+        self.request_quota.take(from, || self.is_trusted_proxy(from))
+    }
+
+    /// Whether any service names the address as a proxy, which stands for many clients.
+    fn is_trusted_proxy(&self, address: IpAddr) -> bool {
+        let routing = self.routing();
+        let mut networks = routing.backends.values().flat_map(|backend| &backend.service.trusted_proxies);
+        networks.any(|network| network.contains(address))
     }
 
     /// Whether connections that do nothing are to go soon.

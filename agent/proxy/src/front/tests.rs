@@ -110,6 +110,11 @@ impl Machine {
         self.publish();
     }
 
+    fn trust_loopback(&mut self) {
+        self.service().trusted_proxies = vec!["127.0.0.0/8".parse().unwrap()];
+        self.publish();
+    }
+
     fn publish(&mut self) -> Report {
         self.table.serial += 1;
         std::fs::write(&self.file, serde_json::to_vec(&self.table).unwrap()).unwrap();
@@ -291,8 +296,7 @@ async fn only_a_named_proxy_is_believed() {
 
     let headers = "Host: shop.test\r\nX-Forwarded-Proto: https\r\nX-Forwarded-For: 192.0.2.1";
     assert!(machine.ask_plainly("/", headers).await.contains(" 308 "));
-    machine.service().trusted_proxies = vec!["127.0.0.0/8".parse().unwrap()];
-    machine.publish();
+    machine.trust_loopback();
     assert!(machine.ask_plainly("/", headers).await.contains("x-forwarded-for: 192.0.2.1\r\n"));
 }
 
@@ -535,7 +539,8 @@ async fn successors_take_over_at_both_ends_of_a_tunnel_without_a_loss() {
 
 #[tokio::test]
 async fn slow_clients_get_no_more_than_the_capacity_and_are_cut_off() {
-    let machine = Machine::new(1, Some(echo("shop").await), &[]);
+    let mut machine = Machine::new(1, Some(echo("shop").await), &[]);
+    machine.trust_loopback();
     let mut slow = vec![machine.open("GET / HT").await, machine.secure(NAME, "h2").await.unwrap()];
     while slow.len() < CAPACITY {
         let silent = TcpStream::connect(machine.https.local_addr().unwrap()).await.unwrap();
@@ -561,6 +566,7 @@ async fn a_service_that_hangs_leaves_room_for_the_others() {
     let (server, address) = listen().await;
     let mut machine = Machine::new(1, Some(address), &[]);
     machine.add_api(echo("api").await);
+    machine.trust_loopback();
     let mut client = machine.http2().await;
     let mut hanging = Vec::new();
     for _ in 0..CAPACITY / 4 * 3 {
@@ -624,4 +630,19 @@ async fn a_request_waits_for_a_slow_machine_and_not_for_one_that_has_vanished() 
         queued.push(stream.unwrap());
     }
     until(&mut client, "other / 0").await;
+}
+
+#[tokio::test]
+async fn one_address_gets_half_of_the_requests_and_of_the_connections() {
+    let (server, address) = listen().await;
+    let machine = Machine::new(1, Some(address), &[]);
+    let mut clients = Vec::new();
+    let mut hanging = Vec::new();
+    for _ in 0..CAPACITY / 2 {
+        let mut client = machine.http2().await;
+        hanging.push((client.send(get("/")), arrival(&server).await));
+        clients.push(client);
+    }
+    assert_eq!(send(&mut clients[0], get("/")).await.status(), 503);
+    assert!(machine.secure(NAME, "h2").await.is_err());
 }

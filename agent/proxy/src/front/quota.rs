@@ -1,0 +1,87 @@
+//! Keeps one client from taking all of a front's connections or requests.
+//!
+//! A client gets another place only while it has fewer than are free. So the first gets half, and the next half of the rest.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Clones share it.
+#[derive(Clone)]
+pub(super) struct Quota {
+    capacity: usize,
+    taken: Arc<Mutex<Taken>>,
+}
+
+#[derive(Default)]
+struct Taken {
+    total: usize,
+    by_client: BTreeMap<IpAddr, usize>,
+}
+
+/// Dropping it gives it back.
+pub(super) struct Place {
+    quota: Quota,
+    client: IpAddr,
+}
+
+impl Quota {
+    pub(super) fn new(capacity: usize) -> Self {
+        Self { capacity, taken: Arc::default() }
+    }
+
+    fn taken(&self) -> MutexGuard<'_, Taken> {
+        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// `is_exempt` is asked only about a client that has its share already.
+    pub(super) fn take(&self, address: IpAddr, is_exempt: impl FnOnce() -> bool) -> Option<Place> {
+        let client = client_of(address);
+        let mut taken = self.taken();
+        let own = taken.by_client.get(&client).copied().unwrap_or(0);
+        if own >= self.capacity.saturating_sub(taken.total) && !is_exempt() {
+            return None;
+        }
+        taken.total += 1;
+        taken.by_client.insert(client, own + 1);
+        Some(Place { quota: self.clone(), client })
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut taken = self.quota.taken();
+        taken.total -= 1;
+        let Some(own) = taken.by_client.get_mut(&self.client) else { return };
+        *own -= 1;
+        if *own == 0 {
+            taken.by_client.remove(&self.client);
+        }
+    }
+}
+
+/// A client of IPv6 can choose the last 64 bits of its address.
+fn client_of(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V4(address) => address.into(),
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_client_leaves_half_of_what_it_finds() {
+        let quota = Quota::new(16);
+        let take_all = |address: &str| -> Vec<Place> {
+            std::iter::from_fn(|| quota.take(address.parse().unwrap(), || false)).collect()
+        };
+        let places = ["2001:db8::1", "2001:db8::2", "::ffff:192.0.2.1", "::ffff:192.0.2.2"].map(take_all);
+        assert_eq!(places.each_ref().map(Vec::len), [8, 0, 4, 2]);
+        drop(places);
+        assert!(quota.taken().by_client.is_empty());
+        assert_eq!(take_all("192.0.2.1").len(), 8);
+    }
+}
