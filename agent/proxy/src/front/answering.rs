@@ -113,6 +113,7 @@ impl Client {
         }
         let upgrade = rewrite_hop_headers(&mut request);
         let may_compress = accepts_gzip(&request);
+        let is_head = request.method() == Method::HEAD;
 
         let destination = self.route(&mut request);
         let mut response = match destination {
@@ -134,6 +135,10 @@ impl Client {
         // hyper frames the body anew, as the client's version of HTTP needs it.
         if headers.remove(TRANSFER_ENCODING).is_some() {
             headers.remove(CONTENT_LENGTH);
+        }
+        // hyper leaves the body of the front's own pages out only in HTTP/1.
+        if is_head && !is_http1 {
+            *response.body_mut() = Body::empty();
         }
         with_close(compress(response, may_compress), is_http1 && self.front.ending.is_cancelled())
     }

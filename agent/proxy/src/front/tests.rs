@@ -646,3 +646,11 @@ async fn one_address_gets_half_of_the_requests_and_of_the_connections() {
     assert_eq!(send(&mut clients[0], get("/")).await.status(), 503);
     assert!(machine.secure(NAME, "h2").await.is_err());
 }
+
+#[tokio::test]
+async fn a_page_of_the_front_has_no_body_for_a_head() {
+    let machine = Machine::new(1, None, &[]);
+    let answer = machine.ask(Request::head(format!("https://{NAME}/")).body(Body::empty()).unwrap()).await;
+    assert_eq!(answer.status(), 503);
+    assert!(answer.body().is_empty());
+}
