@@ -325,7 +325,7 @@ fn after_any_faults_all_serve_and_orders_are_single_again() {
                 2 => world.machines[index].side = world.dice.below(2),
                 3 => {
                     world.fault =
-                        [None, Some((Cause::Unreachable, 0)), Some((Cause::Limited, HOUR))][world.pick(3)]
+                        [None, Some((Cause::Unreachable, 0)), Some((Cause::Limited, HOUR))][world.pick(3)];
                 }
                 4 => world.machines[index].clock_error = world.dice.below(START).cast_signed() - 40_000_000,
                 _ => world.restart(index),

@@ -22,7 +22,7 @@ const ANSWER_BYTES_MAX: usize = 16 << 10;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Leads {
     Here,
-    /// Some requests reach a front, and the others reach nothing.
+    /// Some requests reach a front, and the others reach nothing, or a front that lacks the account.
     Partly(String),
     Elsewhere(String),
 }
@@ -74,7 +74,17 @@ async fn is_front(target: SocketAddr, host: &str, thumbprint: &str) -> io::Resul
         return Err(io::Error::other(answer.status().to_string()));
     }
     let body = answer.read(ANSWER_BYTES_MAX).await?;
-    Ok(body.trim_ascii_end() == format!("{token}.{thumbprint}").as_bytes())
+    is_answer_of_front(&body, &token, thumbprint)
+}
+
+/// A front that has missed the account counts as silent. The exchange before the order tells it, if its agent runs.
+fn is_answer_of_front(body: &[u8], token: &str, thumbprint: &str) -> io::Result<bool> {
+    let start = format!("{token}.");
+    let Some(named) = body.trim_ascii_end().strip_prefix(start.as_bytes()) else { return Ok(false) };
+    if named != thumbprint.as_bytes() {
+        return Err(io::Error::other("it has another account, so its agent may be off"));
+    }
+    Ok(true)
 }
 
 fn judge(host: &str, answers: impl Iterator<Item = (SocketAddr, io::Result<bool>)>) -> Leads {
@@ -90,7 +100,7 @@ fn judge(host: &str, answers: impl Iterator<Item = (SocketAddr, io::Result<bool>
                 ));
             }
             Err(error) => {
-                silence = Some(format!("{host} leads to {target}, which does not answer ({error})"))
+                silence = Some(format!("{host} leads to {target}, which does not answer ({error})"));
             }
         }
     }
@@ -109,6 +119,12 @@ fn judge(host: &str, answers: impl Iterator<Item = (SocketAddr, io::Result<bool>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_front_with_another_account_is_neither_proof_nor_a_stranger() {
+        let verdict = |body: &str| is_answer_of_front(body.as_bytes(), "token", "new").ok();
+        assert_eq!(["token.new\n", "token.old", "<html>"].map(verdict), [Some(true), None, Some(false)]);
+    }
 
     #[test]
     fn one_stranger_fails_the_check_and_silence_alone_never_passes_it() {

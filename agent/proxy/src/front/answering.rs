@@ -311,6 +311,10 @@ async fn relay(client: OnUpgrade, server: OnUpgrade, _connection: Arc<Client>) -
 /// Answers HTTP-01 for any token, so that no front needs to know of an order (RFC 8555, 8.3).
 fn answer_challenge(name: &Name, path: &str) -> Option<Response<Body>> {
     let token = path.strip_prefix(CHALLENGE_PATH)?;
+    if name.thumbprint.is_none() && name.certificate.is_none() {
+        // It has not heard of the account yet. By a redirect, the front that orders would take it for a stranger.
+        return Some(unavailable());
+    }
     let thumbprint = name.thumbprint.as_ref()?;
     // The token is echoed.
     let is_base64url = token.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));

@@ -314,6 +314,9 @@ async fn plain_http_is_redirected_but_for_challenges() {
     assert!(machine.ask_plainly(challenge, host).await.ends_with("\r\n\r\na-B_1.print"));
     assert!(machine.ask_plainly(challenge, "Host: other.test").await.contains(" 404 "));
     assert!(machine.ask_plainly(&format!("{challenge}%3C"), host).await.contains(" 404 "));
+    machine.name().thumbprint = None;
+    machine.publish();
+    assert!(machine.ask_plainly(challenge, host).await.contains(" 503 "));
 }
 
 #[tokio::test]
