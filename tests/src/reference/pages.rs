@@ -50,7 +50,7 @@ const COMPONENT: Page = Page {
         ("port or address", &["ports.NAME.address"]),
         ("name or number", &["metrics.port"]),
         ("text, list or table", &["host"]),
-        ("name = table", &["processes"]),
+        ("name = table", &["processes", "https.environments"]),
         ("integer or [table](#replicas)", &["replicas"]),
         ("table", &["scaling.queue", "placement.require", "placement.prefer", "https.fronts"]),
         ("text or list", &["placement.beside", "placement.apart", "placement.tolerate"]),

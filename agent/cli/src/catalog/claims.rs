@@ -7,7 +7,7 @@ use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::definition::{Https, Site};
+use groundswell_release::definition::Site;
 use groundswell_release::rollback::PastRelease;
 use groundswell_terminal::failure::CliError;
 
@@ -17,7 +17,6 @@ use super::{Agent, definition_of};
 pub(crate) struct Claim {
     pub(crate) component: ComponentName,
     pub(crate) site: Site,
-    pub(crate) https: Https,
     /// The machines that serve it by this release. There is at least one.
     pub(crate) machines: Vec<Enrolment>,
 }
@@ -28,8 +27,7 @@ pub(crate) fn of_release(manifest: &Manifest, node: &Status) -> Vec<Claim> {
     for site in definition.sites(&manifest.select) {
         let machines: Vec<Enrolment> = audiences::members(node, &site.audience).cloned().collect();
         if !machines.is_empty() {
-            let https = definition.https.clone();
-            claims.push(Claim { component: manifest.component.clone(), site, https, machines });
+            claims.push(Claim { component: manifest.component.clone(), site, machines });
         }
     }
     claims

@@ -69,7 +69,8 @@ pub(crate) fn holds_certificate(settings: &Settings, definition: &Definition) ->
     let held = secrets::names(&settings.folder);
     let mut definitions = vec![definition];
     definitions.extend(definition.processes.values().map(|process| &process.definition));
-    let mut named = definitions.iter().filter_map(|process| process.https.certificate.as_ref());
+    let sites: Vec<_> = definitions.iter().flat_map(|process| process.sites(&Select::default())).collect();
+    let mut named = sites.iter().filter_map(|site| site.https.certificate.as_ref());
     let Some(name) = named.find(|name| held.contains(*name)) else { return Ok(false) };
 
     let component = settings.component()?;

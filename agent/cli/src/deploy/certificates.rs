@@ -280,12 +280,11 @@ fn add_names(
 ) -> Result<(), CliError> {
     let Some(definition) = definition_of(manifest) else { return Ok(()) };
     let Some(audience) = manifest.select.intersection(deployed) else { return Ok(()) };
-    let secret = &definition.https.certificate;
-    if secret.is_none() && !matches!(definition.https.authority, Authority::Own) {
-        return Ok(());
-    }
-
     for site in definition.sites(&audience) {
+        let secret = &site.https.certificate;
+        if secret.is_none() && site.https.authority != Authority::Own {
+            continue;
+        }
         let name = site.host.name;
         let wanted = all.entry(name.clone()).or_insert_with(|| Wanted {
             name: name.clone(),

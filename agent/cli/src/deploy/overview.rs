@@ -249,15 +249,17 @@ fn describe_machines(manifest: &Manifest, session: &Session) -> String {
 
 fn describe_hosts(manifest: &Manifest) -> String {
     let definition = definition_of(manifest).unwrap_or_default();
-    let hosts: Vec<_> = definition.sites(&manifest.select).into_iter().map(|site| site.host).collect();
-    if hosts.is_empty() {
-        return String::new();
+    let sites = definition.sites(&manifest.select);
+    let mut text = String::new();
+    for group in sites.chunk_by(|first, second| first.https.fronts == second.https.fronts) {
+        let hosts: Vec<_> = group.iter().map(|site| site.host.clone()).collect();
+        let _ = write!(text, "host    {}", truncated_list(&hosts, 8));
+        if let Some(fronts) = &group[0].https.fronts {
+            let _ = write!(text, ", through the machines of {}", audiences::describe(fronts));
+        }
+        text.push('\n');
     }
-    let hosts = truncated_list(&hosts, 8);
-    match &definition.https.fronts {
-        Some(fronts) => format!("host    {hosts}, through the machines of {}\n", audiences::describe(fronts)),
-        None => format!("host    {hosts}\n"),
-    }
+    text
 }
 
 /// Returns how many machines each step opens.

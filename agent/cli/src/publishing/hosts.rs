@@ -6,7 +6,7 @@ use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_release::audiences::{self, describe};
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::definition::{Authority, is_private_name};
+use groundswell_release::definition::{Https, is_private_name};
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_terminal::failure::{CliError, Code};
 
@@ -93,11 +93,12 @@ fn unnamed(manifest: &Manifest, node: &Status) -> Option<String> {
 
 fn unservable(claim: &Claim, node: &Status) -> Option<Objection> {
     let name = &claim.site.host.name;
-    let asks_public = claim.https.certificate.is_none() && claim.https.authority == Authority::default();
+    let asks_public = claim.site.https.has_source_of(&Https::default());
     if asks_public && is_private_name(name) {
         return Some(Objection {
             why: format!("no public authority issues a certificate for {name}"),
-            todo: "write authority = \"own\" in [https], or in a Compose file the label swell.https.authority=own",
+            todo: "write authority = \"own\" in [https], or for one environment in [https.environments.NAME]; \
+                   in a Compose file, that is the label swell.https.authority=own",
         });
     }
     if audiences::members(node, &claim.site.fronts).next().is_none() {
@@ -135,7 +136,7 @@ fn rivalry(claim: &Claim, other: &Claim) -> Option<Objection> {
             todo: "give one another name or a path, or take the name from the other first",
         });
     }
-    if other.https.authority != claim.https.authority || other.https.certificate != claim.https.certificate {
+    if !other.site.https.has_source_of(&claim.site.https) {
         return Some(Objection {
             why: format!("{both} want different certificates for {}", host.name),
             todo: "give both the same `authority` or `certificate`; to change both, deploy the first with --force",

@@ -260,7 +260,7 @@ impl Driver {
         let ordered = self.certificates.watch();
         let mut all = BTreeMap::new();
         for (name, site) in fronted_names(&self.sites) {
-            let https = &site.definition.https;
+            let https = &site.https;
             let mut credentials = Credentials::default();
             if acme_directory(https).is_none() {
                 credentials.renewal_advice = Some(supplied_certificates::renewal_advice(https));
@@ -281,7 +281,7 @@ impl Driver {
     fn want_certificates(&self, condition: &Condition) {
         let mut names = BTreeMap::new();
         for (name, site) in fronted_names(&self.sites) {
-            let https = &site.definition.https;
+            let https = &site.https;
             let Some(directory) = acme_directory(https) else { continue };
             let wanted = Wanted {
                 directory: directory.to_owned(),

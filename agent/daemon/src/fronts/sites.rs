@@ -11,7 +11,7 @@ use groundswell_protocol::trust::audience::Select;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::{Definition, Host};
+use groundswell_release::definition::{Definition, Host, Https};
 
 /// A release that machines may be running. One without a host counts too, since it may replace one that has.
 #[derive(Clone, PartialEq, Eq)]
@@ -29,6 +29,8 @@ pub(super) struct Site {
     pub(super) component: ComponentName,
     /// That of its newest release.
     pub(super) definition: Arc<Definition>,
+    /// What that says for the host's environment.
+    pub(super) https: Https,
     pub(super) backends: BTreeSet<NodeId>,
     /// DNS knows no paths, so these are the fronts of all paths of the name.
     pub(super) fronts: BTreeSet<NodeId>,
@@ -110,7 +112,7 @@ pub(super) fn plan(releases: &[Release], census: &Census, own: NodeId, config: &
         }
         if site.may_run_here || config.front.for_others {
             consented.insert(site.host.name.clone());
-        } else if site.definition.https.fronts.is_some() {
+        } else if site.https.fronts.is_some() {
             // Without `fronts` nobody has chosen this machine, which merely does not take the component.
             site.role = Role::Unwilling;
         }
@@ -152,13 +154,15 @@ fn claimed(releases: &[Release], census: &Census) -> Vec<Site> {
                 host: named.host.clone(),
                 component: release.component.clone(),
                 definition: Arc::clone(&definition),
+                https: Https::default(),
                 backends: BTreeSet::new(),
                 fronts: BTreeSet::new(),
                 role: Role::None,
                 may_run_here: false,
             });
             site.definition = Arc::clone(&definition);
-            if definition.https.fronts.is_some() {
+            site.https = named.https;
+            if site.https.fronts.is_some() {
                 site.fronts.extend(members(&named.fronts, census));
             } else {
                 site.fronts.extend(&backends);

@@ -3,7 +3,7 @@
 //! They are labels and no `x-` keys, since only labels are sure to be in the JSON that Compose prints of a service.
 
 use groundswell_release::definition::{HOST_PORT, Protocol};
-use toml_edit::{InlineTable, Item, Value};
+use toml_edit::{InlineTable, Item, TableLike, Value};
 
 use super::keys::{Keys, text_of};
 use super::lifecycle::first_port;
@@ -30,8 +30,11 @@ impl Translation<'_> {
                 section(&mut self.definition, "host").insert(environment, words.into());
             }
             Some(("https", name)) => {
-                let value = if name == "fronts" { words } else { Value::from(text) };
-                section(&mut self.definition, "https").insert(name, value.into());
+                let value = if name.ends_with("fronts") { words } else { Value::from(text) };
+                let https = section(&mut self.definition, "https");
+                if insert_https_key(https, name, value).is_none() {
+                    keys.refuse("labels", "write swell.https.KEY, or swell.https.environments.NAME.KEY");
+                }
             }
             _ if key == "host" || key.starts_with("host.") => {
                 keys.refuse("labels", "write either swell.host, or swell.host.ENVIRONMENT for each");
@@ -90,4 +93,17 @@ impl Translation<'_> {
         }
         port
     }
+}
+
+/// Sets a key such as `authority` or `environments.staging.authority`.
+fn insert_https_key(https: &mut dyn TableLike, path: &str, value: Value) -> Option<()> {
+    let Some(rest) = path.strip_prefix("environments.") else {
+        https.insert(path, value.into());
+        return Some(());
+    };
+    let (environment, key) = rest.rsplit_once('.')?;
+    let all = https.entry("environments").or_insert(InlineTable::new().into()).as_table_like_mut()?;
+    let own = all.entry(environment).or_insert(InlineTable::new().into()).as_table_like_mut()?;
+    own.insert(key, value.into());
+    Some(())
 }

@@ -296,3 +296,12 @@ fn labels_give_a_service_its_host() {
         assert_eq!(site.fronts.labels["role"], ["edge"]);
     }
 }
+
+#[test]
+fn a_label_sets_the_certificate_of_one_environment() {
+    let labels = "swell.host.a: a.test, swell.host.b: b.test, swell.https.environments.b.certificate: tls";
+    let (definition, _) = translate(&format!("services:\n  a:\n    labels: {{ {labels} }}")).remove(0);
+    let sites = definition.sites(&Select::default());
+    assert_eq!(sites[0].https.certificate, None);
+    assert_eq!(sites[1].https.certificate.as_deref(), Some("tls"));
+}

@@ -87,11 +87,29 @@ pub struct Https {
     pub certificate: Option<String>,
     /// The name of the port in `[ports]` that gets the requests. Default: `"http"`.
     pub port: Option<String>,
+    /// Other settings for an environment of `host`, as in `environments.staging.authority = "own"`. Of the keys above,
+    /// it inherits only `fronts` and `port`.
+    environments: BTreeMap<String, Https>,
 }
 
 impl Https {
     pub(super) fn port_name(&self) -> &str {
         self.port.as_deref().unwrap_or(HOST_PORT)
+    }
+
+    fn in_environment(&self, environment: Option<&str>) -> Self {
+        let own = environment.and_then(|name| self.environments.get(name)).unwrap_or(self);
+        Self {
+            fronts: own.fronts.as_ref().or(self.fronts.as_ref()).cloned(),
+            port: self.port.clone(),
+            environments: BTreeMap::new(),
+            ..own.clone()
+        }
+    }
+
+    /// Whether both get a name's certificate from the same place.
+    pub fn has_source_of(&self, other: &Self) -> bool {
+        self.authority == other.authority && self.certificate == other.certificate
     }
 
     fn bad_values(&self) -> Vec<Mistake> {
@@ -163,6 +181,8 @@ pub struct Site {
     pub audience: Select,
     /// `fronts` of `[https]`, or else `audience`. Those that are not in `audience` must consent.
     pub fronts: Select,
+    /// What `[https]` says for the host's environment.
+    pub https: Https,
 }
 
 impl Definition {
@@ -177,9 +197,15 @@ impl Definition {
         for (environment, hosts) in &self.hosts.0 {
             let there = Select { rings: Vec::from_iter(environment.clone()), ..Select::default() };
             let Some(audience) = audience.intersection(&there) else { continue };
-            let fronts = self.https.fronts.as_ref().unwrap_or(&audience);
+            let https = self.https.in_environment(environment.as_deref());
+            let fronts = https.fronts.as_ref().unwrap_or(&audience);
             for host in hosts {
-                sites.push(Site { host: host.clone(), audience: audience.clone(), fronts: fronts.clone() });
+                sites.push(Site {
+                    host: host.clone(),
+                    audience: audience.clone(),
+                    fronts: fronts.clone(),
+                    https: https.clone(),
+                });
             }
         }
         sites
@@ -216,11 +242,35 @@ impl Definition {
 
     pub(super) fn bad_host_values(&self) -> Vec<Mistake> {
         let mut found = self.https.bad_values();
+        found.extend(self.bad_https_environments());
         for port in &self.ports {
             let number = port.address.port();
             if self.has_host() && FRONT_PORTS.contains(&number) && port.address.ip().is_unspecified() {
                 let why = format!("with `host`, the front has port {number}: take this address out");
                 found.push((format!("ports.{}", port.name), why));
+            }
+        }
+        found
+    }
+
+    fn bad_https_environments(&self) -> Vec<Mistake> {
+        let mut found = Vec::new();
+        for (environment, https) in &self.https.environments {
+            let mut note = |why: String| found.push((format!("https.environments.{environment}"), why));
+            for (_, why) in https.bad_values() {
+                note(why);
+            }
+            if https.port.is_some() || !https.environments.is_empty() {
+                note("`port` and `environments` belong under [https] itself".to_owned());
+            }
+            let Some(hosts) = self.hosts.0.get(&Some(environment.clone())) else {
+                note(format!("write `host` as a table that has the environment {environment}"));
+                continue;
+            };
+            for site in self.sites(&Select::default()) {
+                if !site.https.has_source_of(https) && hosts.iter().any(|host| host.name == site.host.name) {
+                    note(format!("{} has another certificate in another environment", site.host.name));
+                }
             }
         }
         found
@@ -278,8 +328,12 @@ mod tests {
     fn each_environment_has_its_own_hosts() {
         let text = "run = 's'\nhost = { staging = 's.test', production = ['a.test', 'A.test.', 'b.test'] }";
         let staging = Select { rings: vec!["staging".to_owned()], ..Select::default() };
-        let site =
-            Site { host: "s.test".parse().unwrap(), audience: staging.clone(), fronts: staging.clone() };
+        let site = Site {
+            host: "s.test".parse().unwrap(),
+            audience: staging.clone(),
+            fronts: staging.clone(),
+            https: Https::default(),
+        };
         let everywhere = parse(text).sites(&Select::default());
         assert_eq!(everywhere.len(), 3);
         assert!(everywhere.contains(&site));
@@ -287,6 +341,20 @@ mod tests {
 
         let fronted = parse(&format!("{text}\nhttps.fronts = 'class=edge'")).sites(&staging);
         assert_eq!(fronted[0].fronts, Select { classes: vec!["edge".to_owned()], ..Select::default() });
+    }
+
+    #[test]
+    fn an_environment_has_its_own_authority() {
+        let main = parse(
+            "run = 's'\nhost = { production = 'a.example', staging = 's.test' }\n\
+             processes.api = { run = 'a', host.production = 'a.example/api' }\n\
+             [https]\nfronts = 'class=edge'\ncertificate = 'a'\nenvironments.staging.authority = 'own'",
+        );
+        let sites = main.sites(&Select::default());
+        let [production, staging] = &sites[..] else { panic!("{sites:?}") };
+        assert!(production.https.certificate.is_some() && production.https.authority != Authority::Own);
+        assert!(staging.https.certificate.is_none() && staging.https.authority == Authority::Own);
+        assert_eq!(staging.fronts, production.fronts);
     }
 
     #[test]
@@ -313,6 +381,13 @@ mod tests {
             ("host = 'a.test'\nports.http.opened_by = 'program'", "say where"),
             ("host = 'a.test'\nports.http.protocol = 'tcp'", "plain HTTP"),
             ("host = 'a.test'\nhttps.fronts = {}", "needs a label"),
+            ("host = 'a.test'\nhttps.environments.b.authority = 'own'", "the environment b"),
+            ("host.b = 'a.test'\nhttps.environments.b.email = 'me'", "one address"),
+            ("host.b = 'a.test'\nhttps.environments.b.port = 'web'", "itself"),
+            (
+                "host = { a = 'a.test', b = 'a.test/b' }\nhttps.environments.b.authority = 'own'",
+                "another certificate",
+            ),
             ("host = 'a.test'\nhttps.authority = 'http://a.test'", "https://"),
             ("host = 'a.test'\nhttps.authority_ca = 'ca.pem'", "paste"),
             ("host = 'a.test'\nhttps = { authority = 'own', certificate = 'a' }", "takes the place"),

@@ -193,6 +193,9 @@ fn merge(mut keys: Table, own: Table) -> Table {
     if let Some(Value::Table(https)) = keys.get_mut("https") {
         let has_own = |key: &str| own.get("https").is_some_and(|table| table.get(key).is_some());
         https.remove("port");
+        if let Some(Value::Table(environments)) = https.get_mut("environments") {
+            environments.retain(|name, _| own.get("host").is_some_and(|hosts| hosts.get(name).is_some()));
+        }
         if has_own("authority") || has_own("certificate") {
             https.retain(|key, _| key == "fronts");
         }
