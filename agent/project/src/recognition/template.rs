@@ -85,7 +85,8 @@ impl Recognised {
         };
         format!(
             "{text}\n\
-             [ports] # clients come to this address; the image's EXPOSE, or `inside`, says where it listens\nhttp = {address}\n"
+             [ports] # clients come to this address; the image's EXPOSE, or `inside`, says where it listens\n\
+             # If it speaks no HTTP, give the port another name.\nhttp = {address}\n"
         )
     }
 

@@ -240,7 +240,9 @@ impl DefinitionFile {
         let (kind, installs, mut runs) = keys.choose(mistakes);
 
         let opener = default_opener(&installs, &runs);
-        let (ports, proxied) = self.ports.into_ports(opener, host_port, runs.container_mut(), mistakes);
+        let checks_headers = self.trusted_proxies.is_some();
+        let (ports, proxied) =
+            self.ports.into_ports(opener, host_port, checks_headers, runs.container_mut(), mistakes);
         let has_proxy = !proxied.is_empty();
         let container = runs.container();
         let state =

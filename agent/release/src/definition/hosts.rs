@@ -398,6 +398,19 @@ mod tests {
     }
 
     #[test]
+    fn trusted_proxies_leave_no_unread_way_into_the_port_named_http() {
+        for (keys, expected) in [
+            ("ports.http = 4000", Protocol::Auto),
+            ("trusted_proxies = []\nports.http = 4000", Protocol::Http),
+            ("trusted_proxies = []\nports.http = 5432", Protocol::Tcp),
+            ("trusted_proxies = []\nports.game = 4000", Protocol::Auto),
+        ] {
+            let definition = parse(&format!("image = 'a@sha256:0'\n{keys}"));
+            assert_eq!(definition.proxied.values().next().unwrap().protocol, expected, "{keys}");
+        }
+    }
+
+    #[test]
     fn forged_headers_and_plain_http_are_warned_of() {
         let old = "run = 's'\nports.http = { address = 8080, opened_by = 'proxy' }";
         assert!(parse(old).warnings()[0].contains("trusted_proxies"));

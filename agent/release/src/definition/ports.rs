@@ -41,7 +41,8 @@ struct PortFile {
     opened_by: Option<Opener>,
     /// How the proxy passes connections on. `"http"` covers HTTP/1.1, HTTP/2 without TLS and gRPC, whose errors and
     /// latency it measures. `"tcp"` passes anything unread, such as TLS. `"auto"` decides by the first bytes of each
-    /// connection. Default: `"http"`; for a container, what is usual on its port number, or else `"auto"`.
+    /// connection. Default: `"http"`; for a container, what is usual on its port number, or else `"auto"`. With
+    /// `trusted_proxies`, the port named `http` gets `"http"` in place of `"auto"`.
     protocol: Option<Protocol>,
     /// The proxy begins each connection to the program with the client's address, in version 1 of the PROXY protocol.
     /// Default: `false`.
@@ -100,6 +101,7 @@ impl PortsFile {
         self,
         usual: OpenedBy,
         host_port: Option<&str>,
+        checks_headers: bool,
         mut container: Option<&mut Container>,
         mistakes: &mut Vec<Mistake>,
     ) -> (Vec<Port>, BTreeMap<String, Passing>) {
@@ -133,11 +135,15 @@ impl PortsFile {
             }
 
             if opener == Opener::Proxy {
-                let usual = if container.is_some() && !is_for_host {
+                let mut usual = if container.is_some() && !is_for_host {
                     Protocol::usual_on(inside_number)
                 } else {
                     Protocol::Http
                 };
+                // With `auto`, a client can have its connection pass unread, with any headers.
+                if usual == Protocol::Auto && checks_headers && name == "http" {
+                    usual = Protocol::Http;
+                }
                 let proxy_protocol = proxy_protocol.unwrap_or_default();
                 proxied.insert(name.clone(), Passing { protocol: protocol.unwrap_or(usual), proxy_protocol });
             } else if protocol.is_some() || proxy_protocol.is_some() {
