@@ -1,9 +1,11 @@
 //! Finds the hosts that releases claim, and the machines behind each.
 
+use std::collections::BTreeSet;
+
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::census::Enrolment;
-use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::bundle::FleetBundle;
@@ -53,4 +55,21 @@ pub(crate) fn of_rollouts(
         }
     }
     Ok(claims)
+}
+
+/// Returns the claims of all components.
+pub(crate) fn in_fleet(agent: Agent<'_>, fleet: &FleetBundle) -> Result<Vec<Claim>, CliError> {
+    let everybody = Select::default();
+    let components: BTreeSet<_> = agent.node.rollouts.iter().map(|rollout| &rollout.component).collect();
+    let mut found = Vec::new();
+    for component in components {
+        let present = audiences::present(agent.node, component, &everybody);
+        found.extend(of_rollouts(&present, agent, fleet)?);
+        // A rollout that gives a name up may still be stopped.
+        if present.iter().any(|rollout| rollout.ending.is_none()) {
+            let done = audiences::done(agent.node, component, &everybody);
+            found.extend(of_rollouts(&done, agent, fleet)?);
+        }
+    }
+    Ok(found)
 }

@@ -6,12 +6,14 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Args;
+use groundswell_protocol::bounds::MANIFEST_LIST_MAX;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::{ComponentName, to_note};
 use groundswell_release::definition::needs_of;
 use groundswell_release::problem::Problem;
 use groundswell_release::rollback::PastRelease;
 use groundswell_release::tree_files::DEFINITION_FILE;
+use groundswell_settings::certificates::{component_of, is_certificate};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::clock::unix_ms;
 
@@ -20,7 +22,7 @@ use super::parts::Parts;
 use super::publication::roll_out;
 use super::session::{ScratchLocation, Session};
 use crate::applications::{application_of, processes_of, removable_releases};
-use crate::catalog::{definition_of, is_removal};
+use crate::catalog::{claims, definition_of, is_removal};
 use crate::context::Context;
 use crate::release::build_args::{BuildArgs, Purpose};
 use crate::secrets_key::SecretsKeyArgs;
@@ -80,6 +82,7 @@ pub(crate) fn run(args: &RemoveArgs, context: &Context) -> Result<ExitCode, CliE
         purges,
         note: args.note(),
     })?;
+    parts.remove_unused_certificates()?;
     roll_out(&parts, name.as_str())
 }
 
@@ -133,6 +136,50 @@ impl Parts<'_> {
         // The warnings only say what a removal is: that the service ends, and that no rule has data.
         self.warnings.truncate(warnings_before);
         Ok(())
+    }
+
+    /// Adds the removal of each supplied certificate whose name ends with the removals so far.
+    fn remove_unused_certificates(&mut self) -> Result<(), CliError> {
+        let session = self.session;
+        if !session.components().into_iter().any(is_certificate) {
+            return Ok(());
+        }
+        let audience = self.audience.clone();
+        for name in self.ending_names()? {
+            let component = &component_of(&name);
+            let mut in_force = session.predecessors(component, &Select::default()).in_force;
+            in_force.retain(|release| !is_removal(&release.manifest));
+            self.audience = match &in_force[..] {
+                [] => continue,
+                [only] => only.manifest.select.clone(),
+                _ => Select::default(),
+            };
+            if self.built.len() >= MANIFEST_LIST_MAX {
+                self.warnings
+                    .push(format!("one certificate stays: run `swell component remove {component}`"));
+                continue;
+            }
+            let note = "removes it, since nothing has its name now".to_owned();
+            self.add_removal(&Removal { component, application: None, purges: false, note })?;
+        }
+        self.audience = audience;
+        Ok(())
+    }
+
+    /// Returns the names that no other application, path or environment goes on using.
+    fn ending_names(&self) -> Result<BTreeSet<String>, CliError> {
+        let mut ending = BTreeSet::new();
+        let mut staying = BTreeSet::new();
+        for claim in claims::in_fleet(self.session.agent(), &self.session.fleet)? {
+            let is_removed =
+                self.built.iter().any(|part| part.release.manifest().component == claim.component);
+            if is_removed && claim.machines.iter().all(|machine| self.audience.selects(machine)) {
+                ending.insert(claim.site.host.name);
+            } else {
+                staying.insert(claim.site.host.name);
+            }
+        }
+        Ok(&ending - &staying)
     }
 }
 

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use groundswell_protocol::node::Status;
-use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::audiences::{self, describe};
-use groundswell_release::bundle::FleetBundle;
 use groundswell_release::definition::{Https, is_private_name};
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_terminal::failure::{CliError, Code};
@@ -33,7 +32,7 @@ pub(super) fn check(
         return Ok(warnings);
     }
 
-    let old = in_fleet(agent, publisher.fleet)?;
+    let old = claims::in_fleet(agent, publisher.fleet)?;
     let staying: Vec<&Claim> = old.iter().filter(|claim| !is_replaced(claim, set)).collect();
     let mut objections = Vec::new();
     for (index, claim) in new.iter().enumerate() {
@@ -56,22 +55,6 @@ pub(super) fn check(
     }
     warnings.dedup();
     Ok(warnings)
-}
-
-fn in_fleet(agent: Agent<'_>, fleet: &FleetBundle) -> Result<Vec<Claim>, CliError> {
-    let everybody = Select::default();
-    let components: BTreeSet<_> = agent.node.rollouts.iter().map(|rollout| &rollout.component).collect();
-    let mut found = Vec::new();
-    for component in components {
-        let present = audiences::present(agent.node, component, &everybody);
-        found.extend(claims::of_rollouts(&present, agent, fleet)?);
-        // A rollout that gives a name up may still be stopped.
-        if present.iter().any(|rollout| rollout.ending.is_none()) {
-            let done = audiences::done(agent.node, component, &everybody);
-            found.extend(claims::of_rollouts(&done, agent, fleet)?);
-        }
-    }
-    Ok(found)
 }
 
 fn is_replaced(claim: &Claim, set: &ReleaseSet) -> bool {

@@ -8,6 +8,7 @@ use groundswell_terminal::failure::{CliError, Code};
 use super::component::Component;
 use super::step::Step;
 use super::{Fleet, RollbackArgs};
+use crate::catalog::is_removal;
 use crate::daemon::Daemon;
 
 /// A bundle that the named component leaves, and what its other parts can do.
@@ -16,6 +17,8 @@ pub(super) struct LeftBundle<'a> {
     pub(super) steps: Vec<Step<'a>>,
     /// Why the others cannot.
     pub(super) staying: Vec<String>,
+    /// The other parts are the certificates that were removed with it, which it cannot serve without.
+    pub(super) is_inseparable: bool,
     /// The part that was named.
     part: PastRelease,
 }
@@ -38,8 +41,12 @@ impl<'a> LeftBundle<'a> {
 
         let mut names: Vec<_> = bundle.parts.iter().rev().map(|part| &part.component).collect();
         names.retain(|name| !processes.contains(name));
-        // Older code has no use for an older certificate.
-        names.retain(|name| **name == named.component.name || !is_certificate(name));
+        let is_inseparable = is_removal(&part.manifest)
+            && names.iter().all(|name| **name == named.component.name || is_certificate(name));
+        if !is_inseparable {
+            // Older code has no use for an older certificate.
+            names.retain(|name| **name == named.component.name || !is_certificate(name));
+        }
         if names.len() == 1 {
             return Ok(None);
         }
@@ -71,7 +78,7 @@ impl<'a> LeftBundle<'a> {
                 Err(problem) => staying.push(format!("{name} stays: {}", problem.what)),
             }
         }
-        Ok(Some(Self { steps, staying, part: part.clone() }))
+        Ok(Some(Self { steps, staying, is_inseparable, part: part.clone() }))
     }
 
     /// Returns the warning for a rollback of the named part alone.

@@ -259,7 +259,7 @@ impl<'a> Choice<'a> {
             warnings: Vec::new(),
         };
         match LeftBundle::of(&choice.named, &choice.processes.all, args, fleet, daemon)? {
-            Some(bundle) if args.whole => {
+            Some(bundle) if args.whole || bundle.is_inseparable => {
                 choice.steps = bundle.steps;
                 choice.warnings = bundle.staying;
             }

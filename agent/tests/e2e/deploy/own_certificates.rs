@@ -102,3 +102,15 @@ fn a_wildcard_is_checked_and_reaches_only_the_fronts_and_those_that_come_later()
     fleet.ok(&format!("fleet enrol {edge} --labels role="));
     fleet.says(&format!("{deploy} --dry-run"), 0, &["a former front has had the key"]);
 }
+
+#[test]
+fn a_certificate_goes_and_returns_with_its_application() {
+    let fleet = named_project(1, "https.authority = 'own'");
+    fleet.ok(DEPLOY);
+    let link = fleet.machine(0).data("components/www.shop.test.certificate/secrets/pem");
+    let key = link.canonicalize().unwrap();
+    fleet.ok("component remove web --yes --plan quick.toml");
+    until("the key's end", || !key.exists());
+    fleet.ok("rollback web --yes");
+    until_trusted(&fleet, 0, &fleet.directory().path().join("roots/shop.test.crt"));
+}

@@ -74,7 +74,8 @@ fn written_or_default(inputs: &Inputs<'_>, members: &Fleet) -> Plan {
         if is_measured && file.leaves_rules_open() {
             plan.judge = plan_file::measured_plan().judge;
         }
-        if inputs.is_settings() && is_certificate(&inputs.args.component) {
+        let runs_nothing = inputs.is_settings() || inputs.definition().is_some_and(Definition::is_removal);
+        if runs_nothing && is_certificate(&inputs.args.component) {
             // The plan's tests are for the application, which a front may not run.
             plan.probes.clear();
             plan.rules.clear();

@@ -145,6 +145,14 @@ impl Driver for Settings {
         remove_rendered(site.installed(), &[]);
         Ok(())
     }
+
+    /// Settings that were removed must not leave their opened secrets behind.
+    async fn clean_up(&mut self, site: &Site<'_>) {
+        let installed = site.installed();
+        if installed.current().is_some_and(|tree| installed.definition_of(tree).is_removal()) {
+            remove_rendered(installed, &[]);
+        }
+    }
 }
 
 #[async_trait]
