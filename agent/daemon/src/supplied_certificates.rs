@@ -3,20 +3,25 @@
 //! Each arrives as a secret of settings. Its opened file lies in memory and outlives the agent, so a restart takes no
 //! certificate from the front.
 
-use std::path::Path;
 use std::{fs, io};
 
 use groundswell_components::secret_path;
+use groundswell_config::Config;
 use groundswell_protocol::certificates::Certificate;
 use groundswell_release::definition::Https;
 use groundswell_settings::certificates::{Certified, SECRET, component_of};
 
 /// Returns the certificate of `name`, even if it has expired. An error is a sentence with its remedy.
-pub(crate) fn read(data: &Path, name: &str) -> Result<Certificate, String> {
+pub(crate) fn read(config: &Config, name: &str) -> Result<Certificate, String> {
     let component = component_of(name);
     let unusable = |why: String| format!("{component} cannot be used: {why}; run `swell deploy --force`");
-    let pem = match fs::read(secret_path(data, &component, SECRET)) {
+    let pem = match fs::read(secret_path(&config.data, &component, SECRET)) {
         Ok(pem) => pem,
+        Err(_) if config.component(&component).is_none() => {
+            return Err(format!(
+                "it takes only listed components: list {component} in its agent.toml, and restart the agent"
+            ));
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(format!(
                 "its certificate has not arrived: `swell deploy` sends it, and `swell status {component}` shows where it is"
@@ -40,5 +45,22 @@ pub(crate) fn renewal_advice(https: &Https) -> String {
             format!("set a new one with `swell secret set {secret} --file FILE`, then run `swell deploy`")
         }
         None => "run `swell deploy` where the root's key is, which renews it".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::TestMembers;
+
+    #[test]
+    fn a_front_that_does_not_take_the_certificate_says_what_to_list() {
+        let members = TestMembers::new(1);
+        for (lines, said) in [("", "list shop.test.certificate"), ("allow.root = true", "has not arrived")] {
+            assert!(
+                read(&members.config(0, lines), "shop.test").is_err_and(|why| why.contains(said)),
+                "{said}"
+            );
+        }
     }
 }

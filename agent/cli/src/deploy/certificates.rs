@@ -39,6 +39,8 @@ use crate::settings::secret::about;
 struct Wanted {
     name: String,
     component: ComponentName,
+    /// One of the components that have the name.
+    application: ComponentName,
     /// Without a secret, the operator's root issues it.
     secret: Option<String>,
     /// The application runs on these machines.
@@ -82,6 +84,7 @@ impl Parts<'_> {
                 break;
             }
             self.audience = self.session.require_members(wanted.fronts.clone())?;
+            self.refuse_unlisted(wanted)?;
             match &wanted.secret {
                 Some(secret) => self.add_supplied(wanted, secret, project)?,
                 None => self.add_issued(wanted)?,
@@ -89,6 +92,22 @@ impl Parts<'_> {
         }
         self.audience = audience;
         self.built.rotate_left(others);
+        Ok(())
+    }
+
+    /// Refuses if the agent that is asked would front the name, and not take its certificate. Other fronts report that.
+    fn refuse_unlisted(&self, wanted: &Wanted) -> Result<(), CliError> {
+        let node = &self.session.node;
+        if self.args.force || node.takes_all {
+            return Ok(());
+        }
+        let lists = |name: &ComponentName| node.components.iter().any(|local| local.component == *name);
+        let is_front = audiences::members(node, &wanted.fronts).any(|member| member.node == node.node);
+        if is_front && lists(&wanted.application) && !lists(&wanted.component) {
+            let why = "the agent takes only the components that its agent.toml lists";
+            let todo = format!("list {} on each front of {}", wanted.component, wanted.name);
+            return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
+        }
         Ok(())
     }
 
@@ -289,6 +308,7 @@ fn add_names(
         let wanted = all.entry(name.clone()).or_insert_with(|| Wanted {
             name: name.clone(),
             component: component_of(&name),
+            application: manifest.component.clone(),
             secret: secret.clone(),
             audience: site.audience.clone(),
             fronts: site.fronts.clone(),

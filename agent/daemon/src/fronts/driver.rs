@@ -257,6 +257,7 @@ impl Driver {
     }
 
     fn credentials(&self) -> BTreeMap<String, Credentials> {
+        let config = Arc::clone(&self.inputs.borrow().config);
         let ordered = self.certificates.watch();
         let mut all = BTreeMap::new();
         for (name, site) in fronted_names(&self.sites) {
@@ -264,7 +265,7 @@ impl Driver {
             let mut credentials = Credentials::default();
             if acme_directory(https).is_none() {
                 credentials.renewal_advice = Some(supplied_certificates::renewal_advice(https));
-                match supplied_certificates::read(&self.data, name) {
+                match supplied_certificates::read(&config, name) {
                     Ok(certificate) => credentials.certificate = Some(certificate),
                     Err(why) => credentials.error = Some(why),
                 }

@@ -71,3 +71,15 @@ fn a_taken_port_is_reported_and_staging_gets_no_host_of_production() {
     fleet.says(&format!("{DEPLOY} site --ring production"), Code::Waiting as i32, &said);
     fleet.says(&format!("{DEPLOY} site --ring staging"), REFUSED, &["would also lead to staging"]);
 }
+
+#[test]
+fn a_front_that_takes_only_listed_components_must_list_the_certificate() {
+    let fleet = Fleet::running_with(1, |_| format!("{}{}", component("site"), front_section()));
+    let definition = "name = 'site'\nserve = 'public'\nhost = 'shop.test'\nhttps.authority = 'own'";
+    fleet.write_all(&[
+        ("quick.toml", QUICK),
+        ("site/public/index.html", "a"),
+        ("site/component.toml", definition),
+    ]);
+    fleet.says(&format!("{DEPLOY} site"), REFUSED, &["list shop.test.certificate"]);
+}
