@@ -12,6 +12,8 @@
 //! | `names` | the names under `swell.internal`, and their records |
 //! | `dns` | the DNS server |
 //! | `resolver` | makes it the machine's first name server |
+//! | `packet_rules` | lets it live beside other name servers |
+//! | `programs` | runs `ip`, `nft` and the like |
 
 mod addresses;
 mod announcer;
@@ -19,6 +21,8 @@ mod choice;
 mod directory;
 mod dns;
 mod names;
+mod packet_rules;
+mod programs;
 pub mod resolver;
 #[cfg(test)]
 mod tests;
@@ -42,6 +46,7 @@ use self::announcer::Announcer;
 pub(crate) use self::announcer::any_change;
 pub(crate) use self::choice::Choice;
 use self::directory::Directory;
+use self::packet_rules::PacketRules;
 use crate::control::server::BindError;
 use crate::mailbox::Mailbox;
 use crate::membership::Membership;
@@ -71,6 +76,9 @@ impl Discovery {
         let (upstream, servers) = watch::channel(Vec::new());
         let server = dns::Server::new(self.directory.clone(), servers);
         tasks.spawn(vitals.keep("DNS", server.serve(listener.sockets)));
+        if let Some(rules) = listener.rules {
+            tasks.spawn(vitals.keep("DNS rules", rules.keep()));
+        }
         if listener.setting == Dns::System {
             tasks.spawn(vitals.keep("resolver", resolver::keep_first(upstream)));
         }
@@ -113,23 +121,26 @@ impl Discovery {
 pub(crate) struct DnsListener {
     setting: Dns,
     sockets: dns::Sockets,
+    rules: Option<PacketRules>,
 }
 
 impl DnsListener {
     /// An address that the operator chose must work. A machine that cannot have the system's runs without.
     pub(crate) async fn bind(setting: Dns) -> Result<Option<Self>, BindError> {
-        let sockets = match setting {
-            Dns::At(address) => dns::bind(address).await.map_err(|error| BindError::Dns(address, error))?,
+        match setting {
+            Dns::At(address) => {
+                let sockets = dns::bind(address).await.map_err(|error| BindError::Dns(address, error))?;
+                Ok(Some(Self { setting, sockets, rules: None }))
+            }
             Dns::System => match resolver::bind().await {
-                Ok(sockets) => sockets,
+                Ok((sockets, rules)) => Ok(Some(Self { setting, sockets, rules })),
                 Err(error) => {
                     let todo = "Give `dns` an address in agent.toml, or remove it";
                     tracing::warn!("Names under swell.internal are not answered: {error}. {todo}.");
-                    return Ok(None);
+                    Ok(None)
                 }
             },
-        };
-        Ok(Some(Self { setting, sockets }))
+        }
     }
 }
 

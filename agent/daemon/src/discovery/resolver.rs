@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use groundswell_config::Dns;
 use groundswell_release::disk::write_atomic;
-use tokio::process::Command;
 use tokio::sync::watch;
 
 use super::dns::{self, Sockets};
+use super::packet_rules::{self, PacketRules};
+use super::programs::run;
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// While systemd-resolved runs, it lists its servers here.
@@ -24,20 +25,34 @@ const DROP_IN_FOLDER: &str = "/run/systemd/resolved.conf.d";
 /// DHCP clients write the file anew.
 const REVIEW_EVERY: Duration = Duration::from_secs(2);
 
-/// Gives the machine the agent's address for DNS, and listens there.
-pub(super) async fn bind() -> io::Result<Sockets> {
+/// Gives the machine the agent's address for DNS, and listens there. Without nftables that takes port 53 itself.
+pub(super) async fn bind() -> io::Result<(Sockets, Option<PacketRules>)> {
     let address = format!("{}/32", Dns::SYSTEM_IP);
     run("ip", &["address", "replace", &address, "dev", "lo", "scope", "host"]).await?;
-    dns::bind(Dns::System.address()).await
+    // The sockets come first, so that a second agent fails before it touches the first one's rules.
+    let sockets = dns::bind(packet_rules::ADDRESS).await?;
+    match PacketRules::install().await {
+        Ok(rules) => Ok((sockets, Some(rules))),
+        Err(error) => {
+            let sockets = dns::bind(Dns::System.address()).await?;
+            tracing::info!(
+                "Without nftables, the agent takes port 53, and programs on musl may miss names under \
+                 swell.internal: {error}."
+            );
+            Ok((sockets, None))
+        }
+    }
 }
 
 /// Whether any agent answers at the address now.
 pub fn is_answered() -> bool {
     let IpAddr::V4(ip) = Dns::SYSTEM_IP else { return false };
     // A trial `bind` would also fail beside a server that listens on all addresses.
-    let wanted = format!("{:08X}:{:04X}", u32::from_ne_bytes(ip.octets()), Dns::System.address().port());
+    let wanted = [packet_rules::ADDRESS, Dns::System.address()]
+        .map(|address| format!("{:08X}:{:04X}", u32::from_ne_bytes(ip.octets()), address.port()));
     let sockets = fs::read_to_string("/proc/net/udp").unwrap_or_default();
-    sockets.lines().any(|line| line.split_whitespace().nth(1) == Some(&wanted))
+    let mut bound = sockets.lines().filter_map(|line| line.split_whitespace().nth(1));
+    bound.any(|address| wanted.contains(&address.to_owned()))
 }
 
 async fn has_address() -> bool {
@@ -54,7 +69,7 @@ fn is_listed() -> bool {
 
 /// Whether [`remove`] has anything to do.
 pub async fn has_traces() -> bool {
-    is_listed() || drop_in().exists() || has_address().await
+    is_listed() || drop_in().exists() || has_address().await || packet_rules::exist().await
 }
 
 /// Takes away all that an agent has set up, for a machine that leaves. The address goes last, when nobody asks there.
@@ -67,21 +82,13 @@ pub async fn remove() -> io::Result<()> {
         // It stays if it has other files.
         let _ = fs::remove_dir(DROP_IN_FOLDER);
     }
+    if packet_rules::exist().await {
+        packet_rules::remove().await?;
+    }
     if has_address().await {
         run("ip", &["address", "delete", &format!("{}/32", Dns::SYSTEM_IP), "dev", "lo"]).await?;
     }
     Ok(())
-}
-
-async fn run(program: &str, arguments: &[&str]) -> io::Result<String> {
-    let output = Command::new(program).args(arguments).kill_on_drop(true).output().await;
-    let output = output.map_err(|error| io::Error::other(format!("`{program}` cannot be run: {error}")))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    if output.status.success() {
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-    } else {
-        Err(io::Error::other(format!("`{program}` says: {}", said.trim())))
-    }
 }
 
 /// Takes the agent out of `/etc/resolv.conf` when it is dropped.
@@ -215,6 +222,6 @@ mod tests {
         assert_eq!(after, format!("nameserver 169.254.53.53\n{before}"));
         assert_eq!(with_agent(&after), after);
         assert_eq!(without_agent(&after).collect::<String>(), before);
-        assert_eq!(other_servers(&after), ["10.0.0.1:53", "[fd00::1]:53"].map(|one| one.parse().unwrap()));
+        assert_eq!(other_servers(&after), ["10.0.0.1:53", "[fd00::1]:53"].map(|text| text.parse().unwrap()));
     }
 }

@@ -1,0 +1,104 @@
+//! For `dns = "system"`: the table in nftables by which the agent lives beside other name servers.
+//!
+//! - Any socket on port 53 keeps other programs from opening that port on all addresses. So the agent listens on
+//!   another port, and the table leads its queries there.
+//! - musl asks all name servers at once, and believes the first that answers. The others must stay listed for when the
+//!   agent is down, so the table turns their denial of a fleet's name into a refusal, which clients pass over.
+//!
+//! It uses no NAT, which would make the kernel track all connections of the machine.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use groundswell_config::Dns;
+use tokio::net::UdpSocket;
+use tokio::time::{sleep, timeout};
+
+use super::programs::run;
+
+/// Where the agent really listens. No service is assigned this port, and only root can open it.
+pub(super) const ADDRESS: SocketAddr = SocketAddr::new(Dns::SYSTEM_IP, 253);
+const TABLE: &str = "inet groundswell_dns";
+/// How a name of the fleet ends in a packet.
+const DOMAIN: u128 = u128::from_be_bytes(*b"\x05SWELL\x08INTERNAL\0");
+const UPPER_CASE_MASK: u128 = u128::from_be_bytes([0xdf; 16]);
+/// The name follows the headers of UDP and DNS.
+const NAME_OFFSET: usize = 8 + 12;
+/// The characters before `swell.internal` in a name of 80. nftables cannot search, so each length takes a rule.
+const PREFIX_MAX: usize = 66;
+/// Reloading a firewall often deletes all tables.
+const REVIEW_EVERY: Duration = Duration::from_secs(1);
+
+/// Deletes the table when it is dropped.
+pub(super) struct PacketRules(());
+
+impl PacketRules {
+    pub(super) async fn install() -> io::Result<Self> {
+        run("nft", &[&script()]).await?;
+        Ok(Self(()))
+    }
+
+    /// Puts the table back whenever it is gone.
+    pub(super) async fn keep(self) {
+        let mut has_warned = false;
+        loop {
+            sleep(REVIEW_EVERY).await;
+            if matches!(timeout(REVIEW_EVERY, are_in_force()).await, Ok(Ok(true))) {
+                has_warned = false;
+                continue;
+            }
+            if let Err(error) = run("nft", &[&script()]).await
+                && !has_warned
+            {
+                tracing::warn!("Programs on this machine do not find names under swell.internal: {error}.");
+                has_warned = true;
+            }
+        }
+    }
+}
+
+impl Drop for PacketRules {
+    fn drop(&mut self) {
+        let _ = std::process::Command::new("nft").arg(removal()).output();
+    }
+}
+
+/// Whether the agent's answer to an empty query comes from port 53. That is far cheaper to learn than running `nft`.
+async fn are_in_force() -> io::Result<bool> {
+    let socket = UdpSocket::bind((Dns::SYSTEM_IP, 0)).await?;
+    let mut header = [0; 12];
+    socket.send_to(&header, ADDRESS).await?;
+    let (_, from) = socket.recv_from(&mut header).await?;
+    Ok(from == Dns::System.address())
+}
+
+pub(super) async fn exist() -> bool {
+    run("nft", &[&format!("list table {TABLE}")]).await.is_ok()
+}
+
+pub(super) async fn remove() -> io::Result<()> {
+    run("nft", &[&removal()]).await?;
+    Ok(())
+}
+
+/// Only a table that exists can be deleted, so it is added first.
+fn removal() -> String {
+    format!("add table {TABLE}; delete table {TABLE}")
+}
+
+/// Replaces the table in one transaction.
+fn script() -> String {
+    let mut lines = vec![
+        removal(),
+        format!("define agent = {}", ADDRESS.ip()),
+        format!("define port = {}", ADDRESS.port()),
+        include_str!("packet_rules.nft").to_owned(),
+    ];
+    for prefix in 2..=PREFIX_MAX {
+        let bit = (NAME_OFFSET + prefix) * 8;
+        let has_domain = format!("@th,{bit},128 & {UPPER_CASE_MASK:#x} == {DOMAIN:#x}");
+        lines.push(format!("add rule {TABLE} denials {has_domain} goto overrule"));
+    }
+    lines.join("\n")
+}
