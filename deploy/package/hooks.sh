@@ -97,6 +97,7 @@ after_remove() {
         others=$(grep -vx 'nameserver 169.254.53.53' /etc/resolv.conf) || true
         printf '%s\n' "$others" >/etc/resolv.conf || true
     fi
+    nft delete table inet groundswell_dns 2>/dev/null || true
     if rm /run/systemd/resolved.conf.d/groundswell.conf 2>/dev/null; then
         systemctl try-restart systemd-resolved.service || true
     fi
