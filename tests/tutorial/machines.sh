@@ -47,7 +47,12 @@ source "$PWD/tests/systemd/machine.sh"
 until [[ " ${names[*]} " == *" \$1 "* ]]; do shift || exit 255; done
 machine_run "$top/\$1" sh -c "\${*:2}"
 END
-    printf '#!/bin/sh\nexec nsenter --target %s --net --mount /usr/bin/curl --noproxy "*" "$@"\n' "$(_machine_init "$first")" >"$top/bin/curl"
+    # It finds the files of the working folder, if the first machine shares that.
+    cat >"$top/bin/curl" <<END
+#!/bin/sh
+exec nsenter --target $(_machine_init "$first") --net --mount \\
+    /bin/sh -c 'cd "\$0" 2>/dev/null; exec /usr/bin/curl --noproxy "*" "\$@"' "\$PWD" "\$@"
+END
     chmod +x "$top/bin/ssh" "$top/bin/curl"
     PATH=$top/bin:$PATH
 }
