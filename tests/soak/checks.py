@@ -6,8 +6,8 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from faults import HARMLESS
-from fleet import PORTS, Fleet, say
+from faults import HARMLESS, HARMLESS_TO_FRONTS
+from fleet import FAULTS, PORTS, Fleet, say
 from machines import Json, Machine, get
 from operations import MODES_SEEN_IN_REQUESTS, PYTHON
 
@@ -17,7 +17,7 @@ SLOW_S = 45
 DESCRIPTORS_GAINED_MAX = 60
 MEMORY_GAINED_MIB_MAX = 100
 DISK_MIB_MAX = 400
-PROCESSES_MAX = 45
+PROCESSES_MAX = 48
 # By their kind, the details of what is not as it should be.
 Troubles = dict[str, str]
 
@@ -27,10 +27,21 @@ def be_client(fleet: Fleet, machine: Machine) -> None:
     while machine.number in fleet.machines:
         current = fleet.round
         status, body = get((machine.address, PORTS["web"]), "/", 15)
-        fleet.counts["request"]["all"] += 1
+        fleet.counts["request"]["by port"] += 1
         if status != 200:
             current.failed_requests[machine.number].append(f"{time.strftime('%T')} {status} {body[:60]}")
         time.sleep(0.2)
+
+
+def be_client_of_front(fleet: Fleet, machine: Machine) -> None:
+    """Asks for api by its name, and checks the certificate each time."""
+    while machine.number in fleet.machines:
+        current = fleet.round
+        status, body = machine.ask_front(15)
+        fleet.counts["request"]["by name"] += 1
+        if status != 200:
+            current.failed_at_front[machine.number].append(f"{time.strftime('%T')} {status} {body[:100]}")
+        time.sleep(0.3)
 
 
 def watch_agent(fleet: Fleet, machine: Machine) -> None:
@@ -164,6 +175,8 @@ class Checks:
             main = done["jobs"]["version"]
             if version != ("removed" if main.endswith("noworker") else main):
                 found["processes differ"] = f"jobs has {main}, and its worker {version}"
+        if name == "api":
+            found |= self.troubles_of_fronts(version)
         if name == "web" and serving:
             expected = set(re.findall(r"^is (\S+) (\S+)", done.get("site", {}).get("note", "")))
             values = {tuple(words[1:]) for words in serving.values()}
@@ -177,6 +190,21 @@ class Checks:
                 found["port of a removed component is open"] = f"{machine.name}: {name} {answers[machine.number]}"
         return found
 
+    def troubles_of_fronts(self, version: str) -> Troubles:
+        found: Troubles = {}
+        for machine in self.fleet.all():
+            status, body = machine.ask_front(5)
+            fronts = machine.fronts()
+            details = f"{machine.name}, where {version} is current: {status} {body}, from the processes {fronts}"
+            if version == "removed":
+                if fronts or "Refused" not in body:
+                    found["front without a name"] = details
+            elif status != 200 or not body.startswith(f"{version} "):
+                found["wrong answer of a front"] = details
+            elif len(fronts) != 1:
+                found["not one front"] = details
+        return found
+
     def audit(self) -> None:
         """Looks back at the round."""
         self.audit_claims()
@@ -188,6 +216,7 @@ class Checks:
                 if "panicked" in line or "BUG:" in line:
                     self.fleet.report("violation", "panic", f"{machine.name}: {line}")
             self.audit_requests(machine)
+            self.audit_front(machine)
             self.audit_use(machine)
 
     def audit_claims(self) -> None:
@@ -212,6 +241,18 @@ class Checks:
         if failed and current.has_baseline and faults <= HARMLESS and not has_harmful_step:
             details = f"{len(failed)} on {machine.name} {faults or ''}, from {failed[0]} to {failed[-1]}"
             self.fleet.report("violation", "requests fail", details)
+
+    def audit_front(self, machine: Machine) -> None:
+        current = self.fleet.round
+        failed = current.failed_at_front[machine.number]
+        is_removed = any(step.verb == "remove" and step.arguments == ["api"] for step in current.steps)
+        if not failed or not current.has_fronts or is_removed or current.faults[machine.number] - HARMLESS_TO_FRONTS:
+            return
+        # Another machine takes the requests with it that it was answering, and may have had the last replica.
+        harmful = (set(FAULTS) - HARMLESS_TO_FRONTS) | {"retire"}
+        is_excused = any(step.verb in harmful for step in current.steps)
+        details = f"{len(failed)} on {machine.name}, from {failed[0]} to {failed[-1]}"
+        self.fleet.report("note" if is_excused else "violation", "requests to a front fail", details)
 
     def audit_use(self, machine: Machine) -> None:
         if not machine.api("/v1/status"):

@@ -10,6 +10,8 @@ from operations import PYTHON
 
 # These hit the agent, its disk or its links. Its machine's clients must notice nothing.
 HARMLESS = {"kill", "freeze", "split", "cut", "hup", "full"}
+# A front needs its links to other machines, and api needs no database.
+HARMLESS_TO_FRONTS = (HARMLESS - {"split", "cut"}) | {"outage"}
 
 
 def inject(fleet: Fleet, kind: str, numbers: str, seconds: str) -> None:
@@ -72,6 +74,8 @@ def harm(fleet: Fleet, kind: str, machine: Machine, seconds: int) -> None:
 
 
 def kill_services(machine: Machine) -> None:
+    for pid in machine.fronts():
+        send(pid, signal.SIGKILL)
     for pid, line in machine.processes().items():
         if line.startswith(PYTHON) and not line.endswith(("migrate", "tick")):
             send(pid, signal.SIGKILL)

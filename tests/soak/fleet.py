@@ -50,10 +50,13 @@ class Round:
     steps: list[Step]
     # Every machine served web when it began.
     has_baseline: bool = False
+    # Every front served api when it began.
+    has_fronts: bool = False
     claims: list[Claim] = field(default_factory=list)
     # By machine.
     faults: dict[int, set[str]] = field(default_factory=lambda: defaultdict(set))
     failed_requests: dict[int, list[str]] = field(default_factory=lambda: defaultdict(list))
+    failed_at_front: dict[int, list[str]] = field(default_factory=lambda: defaultdict(list))
 
     def is_calm(self) -> bool:
         """Whether nothing in it gives a good release a reason to fail."""

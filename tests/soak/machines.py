@@ -5,6 +5,7 @@ import re
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 import threading
 import time
@@ -12,12 +13,17 @@ import uuid
 from abc import ABC, abstractmethod
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 DISK = "600m"
-COMPONENTS = "web,site,api,cron,jobs,jobs-worker,jobs.variables"
+# The name of api. Every machine is a front of it, and only some have a replica.
+HOST = "api.test"
+COMPONENTS = f"web,site,api,{HOST}.certificate,cron,jobs,jobs-worker,jobs.variables"
+# Where a bare machine sees its folder, since the front's user may be unable to reach the real one.
+OWN_FOLDER = "/run/machine"
 JOIN_OPTIONS = ["--allow", "run", "--no-start"]
 Json = Any
 
@@ -26,14 +32,23 @@ def shell(script: str) -> None:
     subprocess.run(["bash", "-ec", script], check=True)
 
 
-def get(address: str | tuple[str, int], path: str, timeout: float) -> tuple[int, str]:
+@cache
+def own_root() -> ssl.SSLContext:
+    """Fails until the first deployment of api has made the root."""
+    return ssl.create_default_context(cafile=f"fleet/roots/{HOST}.crt")
+
+
+def get(address: str | tuple[str, int], path: str, timeout: float, has_tls: bool = False) -> tuple[int, str]:
     """The status and the body, or 0 and the error."""
     family = socket.AF_UNIX if isinstance(address, str) else socket.AF_INET
     try:
-        with socket.socket(family) as link:
+        link = socket.socket(family)
+        if has_tls:
+            link = own_root().wrap_socket(link, server_hostname=HOST)
+        with link:
             link.settimeout(timeout)
             link.connect(address)
-            link.sendall(f"GET {path} HTTP/1.0\r\nHost: soak\r\n\r\n".encode())
+            link.sendall(f"GET {path} HTTP/1.0\r\nHost: {HOST}\r\n\r\n".encode())
             head, _, body = link.makefile("rb").read().partition(b"\r\n\r\n")
             return int(head.split()[1]), body.decode()
     except (OSError, IndexError) as error:
@@ -153,6 +168,12 @@ class Machine(ABC):
         status, body = get(self.socket, path, 10)
         return json.loads(body) if status == 200 else None
 
+    def ask_front(self, timeout: float) -> tuple[int, str]:
+        return get((self.address, 443), "/", timeout, has_tls=True)
+
+    def fronts(self) -> list[int]:
+        return [pid for pid, line in self.processes().items() if re.match(r"\S+ front /", line)]
+
     def use(self) -> Use:
         process = Path(f"/proc/{self.agents()[-1]}")
         memory_kib = int(re.findall(r"RssAnon:\s*(\d+)", (process / "status").read_text())[0])
@@ -181,7 +202,14 @@ class BareMachine(Machine):
 
     def power_on(self) -> int:
         Path(self.name, "boot_id").write_text(f"{uuid.uuid4()}\n")
+        # Otherwise the agents would add the front's user to this host.
+        Path(self.name, "passwd").write_text("root:x:0:0::/root:/bin/sh\nswell-_front:x:64000:64000::/:/bin/false\n")
+        Path(self.name, "group").write_text("root:x:0:\nswell-_front:x:64000:\n")
         script = f"""mount -t tmpfs run /run
+            mkdir {OWN_FOLDER}
+            mount --rbind {self.name} {OWN_FOLDER}
+            mount --bind {self.name}/passwd /etc/passwd
+            mount --bind {self.name}/group /etc/group
             mount -t tmpfs shm /dev/shm
             mount --bind {self.name}/boot_id /proc/sys/kernel/random/boot_id
             hostname {self.name}
@@ -199,13 +227,14 @@ class BareMachine(Machine):
         return ["nsenter", "-t", str(self.init), "--net", "--mount", "--uts", "--pid", "--wd", self.swell, *words]
 
     def join(self, token: str, peers: list[str]) -> None:
-        words = ["--config", str(self.config), "--name", self.name, "--component", COMPONENTS, *JOIN_OPTIONS, *peers]
+        config = f"{OWN_FOLDER}/agent.toml"
+        words = ["--config", config, "--name", self.name, "--component", COMPONENTS, *JOIN_OPTIONS, *peers]
         subprocess.run(self.inside("join", token, *words), check=True, capture_output=True)
         assert not re.search(r"^dns", self.config.read_text(), re.MULTILINE), "it would change this host's resolv.conf"
 
     def start_agent(self) -> None:
         with self.log.open("ab") as log:
-            command = self.inside("agent", "--config", f"{self.name}/agent.toml")
+            command = self.inside("agent", "--config", f"{OWN_FOLDER}/agent.toml")
             self.agent = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         self.should_run = True
 

@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 
 from fleet import PORTS, Claim, Fleet
-from machines import Machine
+from machines import HOST, Machine
 
 PYTHON = "/usr/bin/python3"
 GOOD_MODES = ("good", "both", "migrate", "noworker")
@@ -22,8 +22,10 @@ environment.TOKEN = "${secret:token}"
 ports.http = { address = 8080, opened_by = "proxy" }
 retry_on_old_version = true
 """,
-    "api": """replicas = { min = 2, max = 3 }
-ports.http = { address = 8081, opened_by = "proxy" }
+    "api": f"""replicas = {{ min = 2, max = 3 }}
+ports.http = {{ address = 8081, opened_by = "proxy" }}
+host = "{HOST}"
+https.authority = "own"
 """,
     "cron": """exclusive = true
 ports.http = { address = 8082, opened_by = "program" }

@@ -24,7 +24,7 @@ from random import Random
 import faults
 import minutes
 import rounds
-from checks import Checks, be_client, watch_agent
+from checks import Checks, be_client, be_client_of_front, watch_agent
 from fleet import FAULTS, PORTS, Fleet, Round, Step, say
 from machines import REPOSITORY, BareMachine, SystemdMachine, get, shell
 from operations import Operations
@@ -42,7 +42,8 @@ class Soak:
         """Returns whether the fleet has settled."""
         fleet = self.fleet
         is_served = all(get((one.address, PORTS["web"]), "/", 5)[0] == 200 for one in fleet.all())
-        fleet.round = Round(fleet.round.number + 1, [Step.parse(step) for step in text.split()], is_served)
+        has_fronts = all(machine.ask_front(5)[0] == 200 for machine in fleet.all())
+        fleet.round = Round(fleet.round.number + 1, [Step.parse(step) for step in text.split()], is_served, has_fronts)
         say(f"ROUND {fleet.round.number}: {text}")
         self.watch_new_machines()
         fleet.together(partial(self.take, step) for step in fleet.round.steps)
@@ -64,7 +65,7 @@ class Soak:
         for machine in self.fleet.all():
             if machine.number not in self.watched:
                 self.watched.add(machine.number)
-                for watch in (be_client, watch_agent):
+                for watch in (be_client, be_client_of_front, watch_agent):
                     threading.Thread(target=watch, args=(self.fleet, machine), daemon=True).start()
 
     def random_rounds(self, length_min: float) -> Iterator[str]:
