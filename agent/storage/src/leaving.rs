@@ -18,12 +18,13 @@ const EARLIER: &str = "earlier";
 /// The entries that hold services' data, which outlasts a membership.
 const OF_SERVICES: [&str; 4] = ["state", "cache", "logs", "snapshots"];
 /// The entries that belong to one membership of a fleet.
-const OF_MEMBERSHIP: [&str; 30] = [
+const OF_MEMBERSHIP: [&str; 31] = [
     "agent.json",
     "agent.sock",
     "agent.sock.switching",
     "audit.jsonl",
     "blobs",
+    "certificates",
     "components",
     "copies",
     "disks.json",
