@@ -42,7 +42,7 @@ pub(super) struct Inputs {
     pub(super) config: Arc<Config>,
     pub(super) census: Option<Arc<Census>>,
     pub(super) releases: Vec<Release>,
-    /// The agent ends, and its services with it.
+    /// The agent ends, and with it the services that are no units.
     pub(super) is_leaving: bool,
     pub(super) shutdown: Option<Shutdown>,
 }
@@ -102,6 +102,10 @@ impl Driver {
             let inputs = self.inputs.borrow_and_update().clone();
             match inputs.shutdown {
                 Some(Shutdown::KeepServices) => return,
+                // Services under systemd go on without the agent, and so must the way to them.
+                Some(Shutdown::StopServices) if self.process.as_ref().is_some_and(FrontProcess::is_unit) => {
+                    return;
+                }
                 Some(Shutdown::StopServices) => return self.stop().await,
                 None => {}
             }
@@ -189,6 +193,7 @@ impl Driver {
 
     /// Returns the statuses that show the next change.
     fn review_locals(&mut self, is_leaving: bool) -> Vec<watch::Receiver<ComponentStatus>> {
+        let is_leaving = is_leaving && !self.process.as_ref().is_some_and(FrontProcess::is_unit);
         let is_settling = self.started_at.elapsed() < SETTLING_TIME;
         let mut locals = Locals::new();
         let mut receivers = Vec::new();

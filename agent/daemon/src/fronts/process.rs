@@ -140,6 +140,10 @@ impl FrontProcess {
         memory::remove(data);
     }
 
+    pub(super) fn is_unit(&self) -> bool {
+        self.supervisor.current().is_some_and(|service| service.runner == RunnerKind::Systemd)
+    }
+
     pub(super) async fn stop(mut self) {
         self.supervisor.stop().await;
         memory::remove(&self.data);
