@@ -404,6 +404,7 @@ impl Probes {
 /// Returns the report on a version that is stopped, has failed, or was replaced by healing.
 fn report_without_probing(site: &Site<'_>, drivers: &Drivers, tree: Digest) -> Option<HealthReport> {
     let (health, note) = match &site.installed().record().stopped {
+        Some(StoppedBy::Operator) if site.installed().definition_of(tree).is_removal() => return None,
         Some(StoppedBy::Operator) => (Health::Unknown, "an operator stopped it".to_owned()),
         Some(StoppedBy::Healing { why }) => (Health::Unhealthy, why.clone()),
         None => (Health::Unhealthy, known_failure(site, drivers, tree)?),

@@ -229,7 +229,12 @@ impl Lifecycle {
         keep: Vec<Digest>,
         listed_at: std::time::Instant,
     ) -> Result<(), WorkError> {
-        for driver in self.drivers.handling(&self.installed.definition_of(tree)) {
+        let definition = self.installed.definition_of(tree);
+        if definition.is_removal() && self.installed.current() == Some(tree) {
+            // An operator's stop was meant for what is gone now, and would keep any later release away.
+            self.installed.set_stopped(None);
+        }
+        for driver in self.drivers.handling(&definition) {
             let site = &mut self.processes.site(&mut self.installed);
             if let Flow::Done(outcome) = driver.confirm(site, tree).await {
                 return outcome;
