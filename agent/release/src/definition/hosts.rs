@@ -74,21 +74,24 @@ fn read_hosts(value: Value) -> Result<Vec<Host>, String> {
 #[serde(deny_unknown_fields, default)]
 pub struct Https {
     /// The labels of the machines that take its clients, such as `{ role = "edge" }`. Those that it is not released to
-    /// must consent in [`[front]`](agent.md#front). Default: the machines that it is released to.
+    /// must consent in [`[front]`](agent.md#front). Default: the machines that it is released to. Needs agent 0.4.0.
     #[serde(deserialize_with = "fronts")]
     pub fronts: Option<Select>,
-    /// The URL of an ACME directory, or `"own"` for a root that stays with your keys. Default: Let's Encrypt.
+    /// The URL of an ACME directory, or `"own"` for a root that stays with your keys. Default: Let's Encrypt. Needs
+    /// agent 0.4.0.
     pub authority: Authority,
-    /// The root that the ACME server's own certificate is checked against, as PEM text. Default: the usual roots.
+    /// The root that the ACME server's own certificate is checked against, as PEM text. Default: the usual roots. Needs
+    /// agent 0.4.0.
     pub authority_ca: Option<String>,
-    /// The contact address of the ACME account. Default: none.
+    /// The contact address of the ACME account. Default: none. Needs agent 0.4.0.
     pub email: Option<String>,
-    /// Instead of `authority`: the name of a secret that has your own certificate, its chain and its key, in PEM.
+    /// Instead of `authority`: the name of a secret that has your own certificate, its chain and its key, in PEM. Needs
+    /// agent 0.4.0.
     pub certificate: Option<String>,
-    /// The name of the port in `[ports]` that gets the requests. Default: `"http"`.
+    /// The name of the port in `[ports]` that gets the requests. Default: `"http"`. Needs agent 0.4.0.
     pub port: Option<String>,
     /// Other settings for an environment of `host`, as in `environments.staging.authority = "own"`. Of the keys above,
-    /// it inherits only `fronts` and `port`.
+    /// it inherits only `fronts` and `port`. Needs agent 0.4.0.
     environments: BTreeMap<String, Https>,
 }
 
