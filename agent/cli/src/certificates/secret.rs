@@ -85,7 +85,7 @@ pub(crate) fn holds_certificate(settings: &Settings, definition: &Definition) ->
 
 pub(crate) fn missing(name: &str, project: &Path) -> Problem {
     let folder = project.join(USUAL_FOLDER);
-    let definition = path_word(&folder.join(DEFINITION_FILE));
+    let definition = path_word(folder.join(DEFINITION_FILE));
     let todo = format!("write kind = \"config\" into {definition}, and {}", how_to_set(name, &folder));
     unusable(name, "no folder of settings in the project has that secret", todo)
 }
