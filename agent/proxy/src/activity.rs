@@ -22,6 +22,9 @@ const HALF_CLOSE_WITHIN: Duration = Duration::from_millis(250);
 /// How long such a client waits for the next part of its answer. It may have left after all.
 const HALF_CLOSED_WAIT_MAX: Duration = Duration::from_secs(60);
 const HALF_CLOSED_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the rest of a refused upload is read before its connection is closed.
+const DISCARD_TIME: Duration = Duration::from_secs(5);
+const DISCARD_BUFFER: usize = 8 << 10;
 
 /// The state of one connection. Clones share it.
 #[derive(Clone)]
@@ -36,6 +39,8 @@ struct State {
     head_began: Option<Instant>,
     /// More of the request's body has to come.
     awaits_body: bool,
+    /// The latest request's body has not been read to its end, whether or not anybody waits for it.
+    has_unread_body: bool,
 }
 
 /// A request counts as under way while this or a clone of it is kept.
@@ -57,6 +62,7 @@ impl Activity {
             head: Vec::new(),
             head_began: None,
             awaits_body: false,
+            has_unread_body: false,
         };
         Self(Arc::new(Mutex::new(state)))
     }
@@ -75,6 +81,7 @@ impl Activity {
         state.requests += 1;
         state.head_began = None;
         state.awaits_body = false;
+        state.has_unread_body = false;
         (Busy(self.clone()), RequestStart { idle, has_conflicting_length })
     }
 
@@ -124,6 +131,10 @@ impl Busy {
     pub(crate) fn set_awaits_body(&self, awaits_body: bool) {
         self.0.state().awaits_body = awaits_body;
     }
+
+    pub(crate) fn set_has_unread_body(&self, has_unread_body: bool) {
+        self.0.state().has_unread_body = has_unread_body;
+    }
 }
 
 impl Clone for Busy {
@@ -152,6 +163,8 @@ pub(crate) struct WatchedStream<S> {
     read_at: Instant,
     is_flushed: bool,
     half_closed: Option<HalfClosed>,
+    /// Runs once our side is closed while the client may still be uploading.
+    discard_until: Option<Pin<Box<Sleep>>>,
 }
 
 struct HalfClosed {
@@ -169,6 +182,7 @@ impl<S> WatchedStream<S> {
             read_at: Instant::now(),
             is_flushed: true,
             half_closed: None,
+            discard_until: None,
         }
     }
 
@@ -203,6 +217,23 @@ impl<S> WatchedStream<S> {
     }
 }
 
+impl<S: AsyncRead + Unpin> WatchedStream<S> {
+    /// Reads the rest of an upload. A socket that is closed with unread bytes is reset, and its client may then never
+    /// see the answer (RFC 9112, 9.6).
+    fn poll_discard(&mut self, task: &mut Context<'_>) -> Poll<()> {
+        let deadline = self.discard_until.get_or_insert_with(|| Box::pin(sleep(DISCARD_TIME)));
+        let mut buffer = [0; DISCARD_BUFFER];
+        while deadline.as_mut().poll(task).is_pending() {
+            let mut into = ReadBuf::new(&mut buffer);
+            let outcome = ready!(Pin::new(&mut self.stream).poll_read(task, &mut into));
+            if outcome.is_err() || into.filled().is_empty() {
+                break;
+            }
+        }
+        Poll::Ready(())
+    }
+}
+
 impl<S: AsyncRead + Unpin> AsyncRead for WatchedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -228,7 +259,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for WatchedStream<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for WatchedStream<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for WatchedStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.note_write();
         Pin::new(&mut self.stream).poll_write(task, bytes)
@@ -256,6 +287,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WatchedStream<S> {
     fn poll_shutdown(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
         // Nothing is flushed after this.
         self.is_flushed = true;
-        Pin::new(&mut self.stream).poll_shutdown(task)
+        if self.discard_until.is_none() {
+            ready!(Pin::new(&mut self.stream).poll_shutdown(task))?;
+        }
+        if !self.activity.state().has_unread_body {
+            return Poll::Ready(Ok(()));
+        }
+        self.poll_discard(task).map(Ok)
     }
 }

@@ -55,6 +55,7 @@ impl Progress {
             if body.is_end_stream() {
                 return Body::empty();
             }
+            busy.set_has_unread_body(true);
             Body::new(Upload { body, progress: progress.clone(), may_pause, pause: None, busy: busy.clone() })
         });
         (request, progress)
@@ -107,6 +108,10 @@ impl HttpBody for Upload {
             }
         };
 
+        let is_data = matches!(&frame, Some(Ok(frame)) if frame.is_data());
+        if !is_data || self.body.is_end_stream() {
+            self.busy.set_has_unread_body(false);
+        }
         self.pause = None;
         let mut state = self.progress.state();
         state.last_byte_at = Instant::now();

@@ -375,6 +375,20 @@ async fn a_large_upload_passes_machines_that_refuse_decline_or_are_silent() {
 }
 
 #[tokio::test]
+async fn a_client_that_is_still_uploading_gets_its_refusal() {
+    let machine = Machine::new(1, None, &[]);
+    // This is more than the sockets' buffers hold.
+    let body = "x".repeat(8_000_000);
+    let head = format!("PUT / HTTP/1.1\r\nHost: shop.test\r\nContent-Length: {}\r\n\r\n", body.len());
+    let mut client = machine.open(&head).await;
+    say(&mut client, &body).await;
+    assert!(rest_of(&mut client).await.contains(" 503 "));
+
+    // A client that stays does not keep its place.
+    wait_for(|| machine.front.refresh().connections == 0).await;
+}
+
+#[tokio::test]
 async fn what_may_have_been_done_is_not_repeated() {
     let (server, address) = listen().await;
     let far = Machine::new(2, Some(echo("far").await), &[]);
