@@ -4,7 +4,8 @@ use std::io;
 use std::time::Duration;
 
 use groundswell_http::Body;
-use hyper::header::{COOKIE, HOST, HeaderValue, TE};
+use hyper::body::Body as _;
+use hyper::header::{CONTENT_LENGTH, COOKIE, HOST, HeaderValue, TE, TRANSFER_ENCODING};
 use hyper::{Request, Uri, Version};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -28,11 +29,16 @@ pub(crate) fn to_http1(request: &mut Request<Body>) {
     *request.version_mut() = Version::HTTP_11;
     let whole = std::mem::take(request.uri_mut());
     *request.uri_mut() = whole.path_and_query().cloned().map(Uri::from).unwrap_or_default();
+    let has_known_length = request.body().size_hint().exact().is_some();
     let headers = request.headers_mut();
     if let Some(host) = whole.authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok()) {
         headers.insert(HOST, host);
     }
     headers.remove(TE);
+    // Without either header, hyper would drop the body of a GET.
+    if !has_known_length && !headers.contains_key(CONTENT_LENGTH) {
+        headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+    }
     // HTTP/2 may split the one header that HTTP/1 allows.
     let cookies: Vec<_> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
     if cookies.len() > 1

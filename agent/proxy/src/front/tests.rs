@@ -389,6 +389,14 @@ async fn a_client_that_is_still_uploading_gets_its_refusal() {
 }
 
 #[tokio::test]
+async fn a_get_keeps_a_body_of_unknown_length() {
+    let machine = Machine::new(1, Some(echo("shop").await), &[]);
+    let mut request = get("/");
+    *request.body_mut() = Body::from_stream(futures::stream::iter([Ok::<_, io::Error>("query")]));
+    assert_eq!(machine.ask(request).await.body(), "shop / 5");
+}
+
+#[tokio::test]
 async fn what_may_have_been_done_is_not_repeated() {
     let (server, address) = listen().await;
     let far = Machine::new(2, Some(echo("far").await), &[]);
