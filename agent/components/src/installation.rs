@@ -213,6 +213,8 @@ impl Installation {
         let verdict = Verdict::on(released, &self.config, &self.limits());
         let links = self.as_reader().links(tree, verdict.definition());
         let mut version = Version::load(slot, name, verdict, links, &self.config, self.data()).await?;
+        let labels = self.record.version(tree).and_then(|version| version.labels.as_ref());
+        version.ring = labels.map(|labels| labels.ring.clone());
         let source = self.as_reader().variables_source(tree);
         if let Some(source) = source {
             wait_for_variables(&source, self.statuses()).await.map_err(WorkError::Blocked)?;

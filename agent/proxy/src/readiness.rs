@@ -41,7 +41,7 @@ enum Start {
 pub(crate) enum ReadyCheck<'a> {
     Listens,
     /// `GET /` gets anything but a server error. Servers like gunicorn listen before they have loaded the application.
-    Answers,
+    Answers(&'a [(String, String)]),
     /// A GET of this path, with these headers, gets a status below 400.
     Passes(&'a str, &'a [(String, String)]),
 }
@@ -128,9 +128,9 @@ async fn check_start(
         let asked = timeout(TIMEOUT, run_check(upstream, check)).await;
         asked.unwrap_or_else(|_| Err(format!("it listens, and has not answered within {TIMEOUT:?}")))
     };
-    if !matches!(check, ReadyCheck::Answers) {
+    let ReadyCheck::Answers(headers) = check else {
         return asking.await.map(|()| Start::Complete);
-    }
+    };
 
     let proven = async {
         while is_on_trial(proxy, began) {
@@ -141,7 +141,7 @@ async fn check_start(
         answered = asking => answered,
         () = proven => return Ok(Start::Loading),
     };
-    if answered.is_err() && fails_on_old_version(proxy).await {
+    if answered.is_err() && fails_on_old_version(proxy, headers).await {
         return Ok(Start::Loading);
     }
     answered.map(|()| Start::Complete)
@@ -170,9 +170,9 @@ async fn watch_loading(proxy: Arc<Proxy>, upstream: Upstream) {
 }
 
 /// Returns whether the old version answers `GET /` with a server error, or too late.
-async fn fails_on_old_version(proxy: &Proxy) -> bool {
+async fn fails_on_old_version(proxy: &Proxy, headers: &[(String, String)]) -> bool {
     let Some(address) = proxy.state().next_of_old_version() else { return false };
-    let status = timeout(TIMEOUT, status_of(&Upstream::new(address, None), "/", &[])).await;
+    let status = timeout(TIMEOUT, status_of(&Upstream::new(address, None), "/", headers)).await;
     status.map_or(true, |status| status.is_ok_and(|status| status.is_server_error()))
 }
 
@@ -195,12 +195,14 @@ async fn find_listener(target: Target) -> Option<Upstream> {
 async fn run_check(upstream: &Upstream, check: ReadyCheck<'_>) -> Result<(), String> {
     let (path, headers, first_failing_status) = match check {
         ReadyCheck::Listens => return Ok(()),
-        ReadyCheck::Answers => ("/", &[][..], 500),
+        ReadyCheck::Answers(headers) => ("/", headers, 500),
         ReadyCheck::Passes(path, headers) => (path, headers, 400),
     };
     match status_of(upstream, path, headers).await {
         // A server of gRPC may speak nothing else, and break off any other request.
-        Err(_) if matches!(check, ReadyCheck::Answers) && upstream.probe_http2().await.unwrap_or(false) => {
+        Err(_)
+            if matches!(check, ReadyCheck::Answers(_)) && upstream.probe_http2().await.unwrap_or(false) =>
+        {
             Ok(())
         }
         Ok(status) if status.as_u16() < first_failing_status => Ok(()),
@@ -287,7 +289,7 @@ mod tests {
                     let _ = stream.write_all(first_bytes).await;
                 }
             });
-            assert_eq!(run_check(&upstream, ReadyCheck::Answers).await.is_ok(), is_ready);
+            assert_eq!(run_check(&upstream, ReadyCheck::Answers(&[])).await.is_ok(), is_ready);
         }
     }
 }

@@ -52,6 +52,8 @@ pub(crate) struct Version {
     pub(crate) variables_source: Option<ComponentName>,
     /// What `base` has got from there.
     pub(crate) application_variables: OfferedVariables,
+    /// The machine's environment when its trial began.
+    pub(crate) ring: Option<String>,
     /// What `${NAME}` may stand for.
     variables: BTreeMap<String, String>,
     folders: Folders,
@@ -119,6 +121,7 @@ impl Version {
             base,
             links,
             variables_source: None,
+            ring: None,
             application_variables: OfferedVariables::default(),
             variables: BTreeMap::new(),
             folders,

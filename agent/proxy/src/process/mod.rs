@@ -89,7 +89,9 @@ impl Settings {
     fn ready_check(&self, first: Target) -> ReadyCheck<'_> {
         match &self.ready_path {
             Some(path) => ReadyCheck::Passes(path, &self.ready_headers),
-            None if self.must_answer && first.passing.protocol == Protocol::Http => ReadyCheck::Answers,
+            None if self.must_answer && first.passing.protocol == Protocol::Http => {
+                ReadyCheck::Answers(&self.ready_headers)
+            }
             None => ReadyCheck::Listens,
         }
     }

@@ -83,3 +83,17 @@ fn a_front_that_takes_only_listed_components_must_list_the_certificate() {
     ]);
     fleet.says(&format!("{DEPLOY} site"), REFUSED, &["list shop.test.certificate"]);
 }
+
+#[test]
+fn the_default_probe_sees_a_front_page_that_fails_only_under_its_name() {
+    let server = "import http.server, os
+class Page(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_error(500 if self.headers['Host'] == 'api.test' else 400)
+http.server.HTTPServer(('127.0.0.1', int(os.environ['PORT'])), Page).serve_forever()";
+    let definition =
+        "name = 'api'\nrun = ['python3', 'server.py']\nhost = 'api.test'\nhttps.authority = 'own'";
+    let fleet = begin(1);
+    fleet.write_all(&[("api/server.py", server), ("api/component.toml", definition)]);
+    fleet.says(&format!("{DEPLOY} api"), 1, &["GET / is answered with 500"]);
+}

@@ -15,6 +15,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use groundswell_measuring::{Demand, ProxyLog, Subject};
 use groundswell_protocol::node::event::ServiceStep;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_proxy::control::{Report, Route, Served, ask_all};
 use groundswell_proxy::process::{MODEL_PROXY_COMMAND, PROXY_COMMAND, SETTINGS_VARIABLE, Settings};
 use groundswell_release::definition::{Definition, Network, OpenedBy, Passing, Protocol, Ready, Runs};
@@ -150,7 +151,7 @@ fn proxy_settings(version: &Version, program: &Program) -> Settings {
         ports: ports.map(|port| port.name.clone()).collect(),
         environment: if is_container { BTreeMap::new() } else { unresolved_variables(version, program) },
         ready_path: ready_path.map(str::to_owned),
-        ready_headers: ready_probe.map(|probe| probe.headers.clone()).unwrap_or_default(),
+        ready_headers: ready_probe.map_or_else(|| client_headers(version), |probe| probe.headers.clone()),
         answers,
         // The program needs some of the grace too.
         finish_within: if is_container { definition.grace() } else { program.grace.mul_f64(0.9) },
@@ -159,6 +160,14 @@ fn proxy_settings(version: &Version, program: &Program) -> Settings {
         trusted_proxies: trusted_proxies(definition),
         must_answer: matches!(definition.ready, Ready::Proxy { must_answer: true, .. }),
     }
+}
+
+/// Returns what a client of the version's host sends. Without that, a framework may refuse or redirect the default probe,
+/// which then learns nothing of the front page.
+fn client_headers(version: &Version) -> Vec<(String, String)> {
+    let here = Select { rings: Vec::from_iter(version.ring.clone()), ..Select::default() };
+    let Some(site) = version.definition.sites(&here).into_iter().next() else { return Vec::new() };
+    vec![("Host".to_owned(), site.host.name), ("X-Forwarded-Proto".to_owned(), "https".to_owned())]
 }
 
 /// A port with a name speaks HTTP. With `auto`, a client could have its connection pass unread, with any headers.
