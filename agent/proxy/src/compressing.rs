@@ -10,7 +10,7 @@ use groundswell_http::Body;
 use hyper::body::{Body as HttpBody, Bytes, Frame};
 use hyper::header::{
     ACCEPT_ENCODING, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG,
-    HeaderMap, HeaderName, HeaderValue, TRAILER, VARY,
+    Entry, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH, TRAILER, VARY,
 };
 use hyper::{Method, Request, Response, StatusCode};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -23,6 +23,61 @@ const LEVEL: u32 = 3;
 const TEXT_ENDINGS: [&str; 6] = ["/json", "+json", "/xml", "+xml", "javascript", "/wasm"];
 /// An encoder has large tables, and a slow client holds them for long. Further answers pass as they are.
 static ENCODERS: Semaphore = Semaphore::const_new(32);
+/// How the tag of a compressed answer ends. It must differ from that of the plain bytes (RFC 9110, 8.8.3.3), and a weak
+/// one would fail every `If-Match`.
+const TAG_END: &str = "-swell-gzip\"";
+
+/// Compresses the answer of a program that knows nothing of it.
+pub(crate) struct Compressor {
+    accepts_gzip: bool,
+    has_compressed_copy: bool,
+}
+
+impl Compressor {
+    /// Puts the program's own tags into the request's conditions. `If-Range` stays, so no range mixes two codings.
+    pub(crate) fn begin<B>(request: &mut Request<B>) -> Self {
+        restore_tags(request.headers_mut(), IF_MATCH);
+        let has_compressed_copy = restore_tags(request.headers_mut(), IF_NONE_MATCH);
+        Self { accepts_gzip: accepts_gzip(request), has_compressed_copy }
+    }
+
+    pub(crate) fn finish(self, mut response: Response<Body>) -> Response<Body> {
+        // A cache finds the copy to refresh by this tag.
+        if response.status() == StatusCode::NOT_MODIFIED && self.has_compressed_copy && self.accepts_gzip {
+            mark_tag(response.headers_mut());
+        }
+        compress(response, self.accepts_gzip)
+    }
+}
+
+/// Returns the tags as they were before compression.
+pub(crate) fn plain_tags(tags: &str) -> String {
+    tags.replace(TAG_END, "\"")
+}
+
+/// Returns whether the header had the tag of a compressed answer.
+fn restore_tags(headers: &mut HeaderMap, name: HeaderName) -> bool {
+    let Entry::Occupied(lines) = headers.entry(name) else { return false };
+    let mut had_one = false;
+    for line in lines {
+        let marked = line.to_str().ok().filter(|tags| tags.contains(TAG_END));
+        if let Some(plain) = marked.and_then(|tags| HeaderValue::try_from(plain_tags(tags)).ok()) {
+            *line = plain;
+            had_one = true;
+        }
+    }
+    had_one
+}
+
+/// A weak tag may stand for both codings, so only a strong one changes.
+fn mark_tag(headers: &mut HeaderMap) {
+    let Some(tag) = headers.get_mut(ETAG) else { return };
+    let strong = tag.to_str().ok().filter(|text| text.starts_with('"'));
+    let Some(unclosed) = strong.and_then(|text| text.strip_suffix('"')) else { return };
+    if let Ok(marked) = HeaderValue::try_from(format!("{unclosed}{TAG_END}")) {
+        *tag = marked;
+    }
+}
 
 pub(crate) fn accepts_gzip<B>(request: &Request<B>) -> bool {
     request.method() != Method::HEAD && accepts(request.headers(), "gzip")
@@ -62,13 +117,7 @@ pub(crate) fn compress(mut response: Response<Body>, accepts_gzip: bool) -> Resp
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     headers.remove(CONTENT_LENGTH);
     headers.remove(ACCEPT_RANGES);
-    // RFC 9110, 8.8.1: a strong tag stands for the very bytes.
-    if let Some(tag) = headers.get_mut(ETAG)
-        && !tag.as_bytes().starts_with(b"W/")
-        && let Ok(weak) = HeaderValue::from_bytes(&[&b"W/"[..], tag.as_bytes()].concat())
-    {
-        *tag = weak;
-    }
+    mark_tag(headers);
     let encoder = GzEncoder::new(Vec::new(), Compression::new(LEVEL));
     response
         .map(|body| Body::new(Compressed { body, encoder: Some(encoder), is_flushed: true, _permit: permit }))
@@ -153,13 +202,29 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn text_arrives_whole_under_a_weak_tag() {
+    async fn text_arrives_whole_under_a_tag_of_its_own() {
         let text = "some words ".repeat(20_000);
         let (head, body) = compress(page(text.clone().into()), true).into_parts();
-        assert_eq!(head.headers[ETAG], "W/\"1\"");
+        assert_eq!(head.headers[ETAG], "\"1-swell-gzip\"");
         assert_eq!(head.headers[VARY], "accept-encoding");
         let bytes = body.collect().await.unwrap().to_bytes();
         assert_eq!(io::read_to_string(flate2::read::GzDecoder::new(&bytes[..])).unwrap(), text);
+    }
+
+    #[test]
+    fn the_program_finds_its_own_tag_in_conditions_and_the_client_its_own_in_a_304() {
+        let tag = compress(page(Body::empty()), true).headers()[ETAG].clone();
+        for (condition, answered) in [(IF_MATCH, "\"1\""), (IF_NONE_MATCH, tag.to_str().unwrap())] {
+            let request = Request::get("/").header(ACCEPT_ENCODING, "gzip").header("if-range", &tag);
+            let mut request = request.header(&condition, &tag).body(()).unwrap();
+            let compressor = Compressor::begin(&mut request);
+            assert_eq!(request.headers()[&condition], "\"1\"");
+            assert_eq!(request.headers()["if-range"], tag);
+
+            let mut response = page(Body::empty());
+            *response.status_mut() = StatusCode::NOT_MODIFIED;
+            assert_eq!(compressor.finish(response).headers()[ETAG], answered);
+        }
     }
 
     #[test]

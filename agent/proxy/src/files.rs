@@ -16,7 +16,7 @@ use hyper::{Method, Request, Response, StatusCode};
 use tokio::io::AsyncReadExt;
 use tokio_util::io::ReaderStream;
 
-use crate::compressing::{accepts_gzip, compress, items};
+use crate::compressing::{accepts_gzip, compress, items, plain_tags};
 
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -35,12 +35,12 @@ impl Content {
     /// Answers a GET or a HEAD, in the order of RFC 9110, 13.2.2.
     pub(crate) fn answer(mut self, request: &Request<()>) -> io::Result<Response<Body>> {
         let asked = request.headers();
-        if asked.contains_key(IF_MATCH) && !items(asked, &IF_MATCH).any(|tag| tag == "*" || tag == self.tag) {
+        let is_own = |tag: &str| tag == "*" || plain_tags(tag) == self.tag;
+        if asked.contains_key(IF_MATCH) && !items(asked, &IF_MATCH).any(is_own) {
             return Ok(empty(StatusCode::PRECONDITION_FAILED));
         }
         self.headers.insert(VARY, HeaderValue::from_static("accept-encoding"));
-        let known =
-            items(asked, &IF_NONE_MATCH).find(|tag| *tag == "*" || tag.trim_start_matches("W/") == self.tag);
+        let known = items(asked, &IF_NONE_MATCH).find(|tag| is_own(tag.trim_start_matches("W/")));
         if let Some(known) = known {
             return self.not_modified(known);
         }
@@ -140,6 +140,7 @@ mod tests {
             ("if-none-match: *\nrange: bytes=0-1", 304, ""),
             ("if-none-match: \"b\"", 200, whole),
             ("if-modified-since: Fri, 01 Jan 2100 00:00:00 GMT", 200, whole),
+            ("if-match: \"a-swell-gzip\"\nif-none-match: \"a-swell-gzip\"", 304, ""),
             ("if-match: W/\"a\"\nif-none-match: *", 412, ""),
             ("if-match: \"a\"\nrange: bytes=2-4", 206, "234"),
             ("range: bytes=-2", 206, "89"),

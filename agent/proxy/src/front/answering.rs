@@ -26,7 +26,7 @@ use super::quota::Place;
 use super::shared::{Front, Routing};
 use super::table::{CHALLENGE_PATH, Name};
 use crate::activity::{Activity, Busy};
-use crate::compressing::{accepts_gzip, compress};
+use crate::compressing::Compressor;
 use crate::counting::{Counter, Outcome, Progress, Tap};
 use crate::failures::has_type;
 use crate::forwarded::{Peer, Scheme, named_scheme};
@@ -112,7 +112,7 @@ impl Client {
             to_http1(&mut request);
         }
         let upgrade = rewrite_hop_headers(&mut request);
-        let may_compress = accepts_gzip(&request);
+        let compressor = Compressor::begin(&mut request);
         let is_head = request.method() == Method::HEAD;
 
         let destination = self.route(&mut request);
@@ -140,7 +140,7 @@ impl Client {
         if is_head && !is_http1 {
             *response.body_mut() = Body::empty();
         }
-        with_close(compress(response, may_compress), is_http1 && self.front.ending.is_cancelled())
+        with_close(compressor.finish(response), is_http1 && self.front.ending.is_cancelled())
     }
 
     /// Finds who answers, and rewrites a service's request for it.
