@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use groundswell_delta::{Effort, Entry, EntryKind, Options, ReadAt, ReadTree, Tree, WINDOW_BYTES_MAX};
 use rustix::process::{Resource, getrlimit};
@@ -107,21 +107,36 @@ fn available_by(address_space_limit: Option<u64>, data_limit: Option<u64>, read:
         available = available.min(limit.saturating_sub(used_bytes("VmData:")));
     }
 
+    let free = own_groups(read).into_iter().filter_map(|(folder, layout)| layout.free_bytes(&folder, read));
+    free.fold(available, u64::min)
+}
+
+/// Returns the lowest limit of this process's control group and those above it.
+pub fn cap() -> Option<u64> {
+    cap_by(&|path| fs::read_to_string(path).ok())
+}
+
+fn cap_by(read: ReadFile<'_>) -> Option<u64> {
+    let files = own_groups(read).into_iter().map(|(folder, layout)| folder.join(layout.limit_file));
+    files.filter_map(|file| read_number(read, &file, "")).min()
+}
+
+/// Returns the folders of this process's control group and those above it.
+fn own_groups(read: ReadFile<'_>) -> Vec<(PathBuf, &'static CgroupLayout)> {
+    let mut groups = Vec::new();
     for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
         let (own_group, layout) = if let Some(group) = line.strip_prefix("0::/") {
-            (group, CGROUP_V2)
+            (group, &CGROUP_V2)
         } else if let Some((_, group)) = line.split_once(":memory:/") {
-            (group, CGROUP_V1)
+            (group, &CGROUP_V1)
         } else {
             continue;
         };
         for group in Path::new(own_group).ancestors() {
-            if let Some(free) = layout.free_bytes(group, read) {
-                available = available.min(free);
-            }
+            groups.push((Path::new(layout.root).join(group), layout));
         }
     }
-    available
+    groups
 }
 
 /// Reads the number that follows `prefix` at the start of a line.
@@ -155,8 +170,7 @@ const CGROUP_V2: CgroupLayout = CgroupLayout {
 
 impl CgroupLayout {
     /// Returns what the group's limit leaves, or `None` if it has no limit.
-    fn free_bytes(&self, group: &Path, read: ReadFile<'_>) -> Option<u64> {
-        let folder = Path::new(self.root).join(group);
+    fn free_bytes(&self, folder: &Path, read: ReadFile<'_>) -> Option<u64> {
         let number = |file: &str, prefix: &str| read_number(read, &folder.join(file), prefix);
         let limit = number(self.limit_file, "")?;
         let used = number(self.usage_file, "").unwrap_or(0);
@@ -169,6 +183,20 @@ impl CgroupLayout {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cap_above_the_own_group_is_found_in_either_version_of_cgroups() {
+        for (line, file) in [("0::/a/b", "a/memory.max"), ("4:memory:/a/b", "memory/a/memory.limit_in_bytes")]
+        {
+            let read = |path: &Path| {
+                if path == Path::new("/proc/self/cgroup") {
+                    return Some(line.to_owned());
+                }
+                Some(if path.ends_with(file) { "700" } else { "max" }.to_owned())
+            };
+            assert_eq!(cap_by(&read), Some(700));
+        }
+    }
 
     #[test]
     fn available_memory_is_the_tightest_limit() {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use groundswell_http::server::Limits;
+use groundswell_release::memory;
 use rustix::process::{Resource, getrlimit};
 
 use crate::upstream::BUFFER_MAX;
@@ -34,17 +35,9 @@ pub(super) const LIMITS: Limits = Limits {
 pub(super) fn capacity() -> usize {
     let machine = rustix::system::sysinfo();
     let units = usize::try_from(machine.totalram).unwrap_or(usize::MAX);
-    let memory = units.saturating_mul(machine.mem_unit as usize).min(memory_cap().unwrap_or(usize::MAX));
+    let cap = memory::cap().and_then(|cap| usize::try_from(cap).ok());
+    let memory = units.saturating_mul(machine.mem_unit as usize).min(cap.unwrap_or(usize::MAX));
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     let by_files = usize::try_from(files / FILES_PER_CLIENT).unwrap_or(usize::MAX);
     by_files.min(memory / (2 * REQUEST_BYTES)).clamp(CAPACITY_MIN, CAPACITY_MAX)
-}
-
-/// Returns the lowest cap of this process's control group and those above it.
-fn memory_cap() -> Option<usize> {
-    let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
-    let own = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
-    let folder = std::path::Path::new("/sys/fs/cgroup").join(own);
-    let caps = folder.ancestors().filter_map(|group| std::fs::read_to_string(group.join("memory.max")).ok());
-    caps.filter_map(|cap| cap.trim().parse::<usize>().ok()).min()
 }
