@@ -122,9 +122,10 @@ fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, 
     if let Some(found) = recognise(folder, args.choice.as_deref())? {
         let mut port = args.port.or(found.fixed_port);
         let mut what = found.what.clone();
-        if let Some(host) = args.hosts.first() {
+        if !args.hosts.is_empty() {
             check_takes_host(&found, port)?;
-            what += &format!(", for clients at {}", host.url());
+            let urls: Vec<String> = args.hosts.iter().map(Host::url).collect();
+            what += &format!(", for clients at {}", urls.join(", "));
         } else if !found.has_no_port {
             let number = port.get_or_insert_with(|| free_port_beside(folder));
             what += &format!(", for clients on port {number}");

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::audiences::{self, describe};
-use groundswell_release::definition::{Https, is_private_name};
+use groundswell_release::definition::{Authority, Https, Site, is_private_name};
 use groundswell_release::release_set::ReleaseSet;
+use groundswell_settings::certificates::component_of;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::Publisher;
@@ -34,6 +35,8 @@ pub(super) fn check(
 
     let old = claims::in_fleet(agent, publisher.fleet)?;
     let staying: Vec<&Claim> = old.iter().filter(|claim| !is_replaced(claim, set)).collect();
+    let served: Vec<&Claim> = staying.iter().copied().chain(&new).collect();
+    warnings.extend(old.iter().filter_map(|claim| given_up(claim, &served)));
     let mut objections = Vec::new();
     for (index, claim) in new.iter().enumerate() {
         objections.extend(unservable(claim, node));
@@ -60,6 +63,23 @@ pub(super) fn check(
 fn is_replaced(claim: &Claim, set: &ReleaseSet) -> bool {
     let mut successors = set.manifests().filter(|manifest| manifest.component == claim.component);
     successors.any(|manifest| claim.machines.iter().all(|machine| manifest.select.selects(machine)))
+}
+
+/// Warns of a host that nothing will serve, since somebody who meant to add a name may have replaced one.
+fn given_up(claim: &Claim, served: &[&Claim]) -> Option<String> {
+    let Site { host, https, .. } = &claim.site;
+    if served.iter().any(|other| other.site.host == *host) {
+        return None;
+    }
+    let warning = format!("{} will no longer be served, unless `host` lists it too", host.url());
+    let is_supplied = https.certificate.is_some() || https.authority == Authority::Own;
+    if !is_supplied || served.iter().any(|other| other.site.host.name == host.name) {
+        return Some(warning);
+    }
+    let certificate = component_of(&host.name);
+    Some(format!(
+        "{warning}; its certificate stays for a rollback, until `swell component remove {certificate}`"
+    ))
 }
 
 /// Warns of an environment that `host` leaves out, which may be misspelt there.

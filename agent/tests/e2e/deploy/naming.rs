@@ -56,6 +56,9 @@ fn two_applications_share_a_machine_but_not_a_host() {
     assert_eq!(fleet.json(&format!("{DEPLOY} api"))["hosts"][0]["url"], format!("{url}/api"));
     assert_eq!(fetch(front, &format!("{url}/api/"), None), (200, "the api".to_owned()));
     fleet.says(&format!("{DEPLOY} site"), 0, &["serves https://shop.test"]);
+
+    define("host = 'shop.test/v2'\nhttps.authority = 'own'");
+    fleet.says(&format!("{DEPLOY} api --dry-run"), 0, &["https://shop.test/api will no longer be served"]);
 }
 
 #[test]
