@@ -16,6 +16,7 @@ Summary: Software updates for fleets, without a server
 License: MIT OR Apache-2.0
 Packager: %{swell_packager}
 Requires(pre,post): coreutils
+Recommends: nftables
 
 %description
 %include description
