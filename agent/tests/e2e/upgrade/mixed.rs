@@ -4,10 +4,12 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use groundswell_protocol::version::AgentVersion;
+use groundswell_terminal::failure::Code;
 use rustix::process::Signal;
 
 use super::get;
-use crate::support::{Fleet, SWELL, until};
+use crate::support::https::{fetch, front_section};
+use crate::support::{Fleet, SWELL, component, until};
 
 const MEMBERS: [&str; 4] = ["a", "b", "c", "d"];
 const RELEASED_AGENTS: [&str; 3] = ["b", "d", "device"];
@@ -144,5 +146,32 @@ fn a_migration_runs_once_and_replicas_move_between_agents_of_both_versions() {
         for name in drained {
             fleet.ok(&format!("fleet drain {name} --lift @b"));
         }
+    }
+}
+
+#[test]
+#[ignore = "needs a released program"]
+fn a_name_is_refused_for_released_agents_and_served_beside_them() {
+    let mut fleet = mixed_fleet();
+    for name in ["a", "c"] {
+        fleet.ok(&format!("fleet enrol {name} --labels class=new @a"));
+        fleet.stop(name, Signal::TERM);
+        let config = fleet.machine(name).config() + &component("shop.test.certificate") + &front_section();
+        fleet.write(&format!("{name}/agent.toml"), config);
+        fleet.start(name);
+    }
+    fleet.write(
+        "web/component.toml",
+        "name = 'web'\nserve = '.'\nhost = 'shop.test'\nhttps.authority = 'own'",
+    );
+    fleet.write("web/index.html", "the site");
+    fleet.says(&format!("{DEPLOY} --class default @a"), Code::Refused as i32, &["0.4.0"]);
+    fleet.says(&format!("{DEPLOY} --class new @a"), 0, &["serves https://shop.test"]);
+    for name in ["a", "c"] {
+        let front = fleet.machine(name).front("https");
+        assert_eq!(fetch(front, "https://shop.test", None), (200, "the site".to_owned()));
+    }
+    for name in MEMBERS {
+        released_ok(&fleet, &format!("status @{name}"));
     }
 }
