@@ -48,8 +48,14 @@ pub(super) async fn serve(
             .map(|(index, address)| settings.target(index, address))
             .collect();
         let opening = async {
-            if let Some(first) = targets.first_mut() {
-                *first = readiness::wait(&proxy, *first, settings.ready_check(*first), None).await;
+            if let Some(first) = targets.first().copied() {
+                let ready = readiness::wait(&proxy, first, settings.ready_check(first), None).await;
+                // The first port may have a second socket, for IPv6.
+                for target in &mut targets {
+                    if target.address == first.address && target.passing == first.passing {
+                        *target = ready;
+                    }
+                }
             }
             accept_clients(&proxy, direct, sockets, targets)?;
             std::future::pending().await

@@ -2,6 +2,7 @@
 //!
 //! An archive in the tree that asks for none of this runs on the machine's network, with the machine's users.
 
+mod labels;
 mod options;
 #[cfg(test)]
 mod tests;

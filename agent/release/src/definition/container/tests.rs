@@ -91,3 +91,34 @@ fn no_option_gets_around_a_permission() {
         assert_eq!(asked(&format!("container.volumes = ['{path}:/x:ro']")), "[EngineSocket]");
     }
 }
+
+#[test]
+fn ports_get_a_second_socket_for_ipv6_only_where_a_label_asks() {
+    let text = "container.options = ['--label=swell.ipv6=web,local,direct']
+        [ports]
+        web = { address = 81, inside = 8080 }
+        local = '127.0.0.1:82'
+        direct = { address = 83, opened_by = 'program' }
+        other = 84";
+    let mut web = named(text).unwrap();
+    assert_eq!(web.min_agent(), named("").unwrap().min_agent());
+    web.add_ipv6_ports(4);
+    assert_eq!(web.ports.len(), 4);
+
+    web.add_ipv6_ports(16);
+    web.add_ipv6_ports(16);
+    let [added] = &web.ports[4..] else { panic!("{:?}", web.ports) };
+    assert_eq!(added.address.to_string(), "[::]:81");
+    assert_eq!(web.container().unwrap().inside_of(added), 8080);
+    assert_eq!(web.proxied[&added.name], web.proxied["web"]);
+}
+
+#[test]
+fn a_container_cannot_ask_for_the_name_of_another_components() {
+    for (name, is_given) in
+        [("shop_db.1", true), ("--help", false), ("a/b", false), ("swell-db-00_1.0.0", false)]
+    {
+        let web = named(&format!("container.options = ['--label=swell.name={name}']")).unwrap();
+        assert_eq!(web.container().unwrap().name_in_engine().is_some(), is_given, "{name}");
+    }
+}
