@@ -214,7 +214,7 @@ impl Observer for Container {
 
     async fn look(&mut self, site: &mut Site<'_>, _: bool) -> Vec<Request> {
         let has_container = site.running().is_some_and(|version| version.definition.image().is_some());
-        if has_container && let Some(what) = image::take_killed_note(&site.installed().service_folder()) {
+        if has_container && let Some(what) = image::take_note(&site.installed().service_folder()) {
             site.warn(what).await;
         }
         Vec::new()

@@ -1,8 +1,8 @@
 //! `swell exec-service --container`: the wrapper, a foreground process that runs one container and ends with it.
 //!
 //! A container need not descend from the engine's client, so a runner's signals do not reliably reach it. This process
-//! stops it through the engine. The container is named after the service's main process, so that others can remove it after
-//! a kill.
+//! stops it through the engine. The container is created under the name of the service's main process, so that others
+//! can remove it after a kill.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -21,9 +21,11 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::engine::{ContainerInfo, Engine};
-use super::killed_note::leave_killed_note;
+use super::engine::{ContainerInfo, Engine, RENAMED_LABEL};
+use super::gate::Gate;
 use super::links::LinkTable;
+use super::naming::Naming;
+use super::note::leave_note;
 use super::proxy_channel::{News, ProxyChannel};
 use super::readiness::{RunningContainer, addresses_for_proxy};
 use super::setup::{Serving, Setup};
@@ -45,7 +47,11 @@ const KILLED_EXIT_CODE: u8 = 137;
 /// The state of the wrapper.
 struct Container {
     engine: Engine,
+    /// The name under which the container is created.
     name: String,
+    /// The container's id, if it may be renamed.
+    id: OnceLock<String>,
+    gate: OnceLock<Gate>,
     program: Program,
     /// Receives the container's sd_notify(3) messages.
     notify: NotifySocket,
@@ -83,6 +89,8 @@ pub(crate) async fn run_container(words: &[OsString]) -> io::Result<u8> {
         notify: NotifySocket::open(private.path())?,
         links: Mutex::new(LinkTable::new(&name)),
         ending: CancellationToken::new(),
+        id: OnceLock::new(),
+        gate: OnceLock::new(),
         pid: OnceLock::new(),
         signalled_at: OnceLock::new(),
         engine,
@@ -133,6 +141,11 @@ impl Container {
         self.program.container.as_deref()
     }
 
+    /// Returns what the engine knows the container by for all its life.
+    fn id(&self) -> &str {
+        self.id.get().unwrap_or(&self.name)
+    }
+
     /// Returns whether the service may, or must, exit with 0 instead of running on.
     fn completes(&self) -> Completes {
         match self.setup() {
@@ -156,7 +169,7 @@ impl Container {
 
         self.proxy.hang_up();
         self.links.lock().await.remove().await;
-        let removed = self.engine.remove(&self.name).await;
+        let removed = self.engine.remove(self.id()).await;
         let code = code?;
         warn_if_not_removed(removed);
 
@@ -195,6 +208,7 @@ impl Container {
             let files = self.program.slot.join(image);
             id = super::load(&files, &setup.component, &setup.data).await.map_err(io::Error::other)?;
             volumes::make_missing(engine, setup, &id, &files, &self.name).await?;
+            command.args(self.prepare_health_check(setup, &id).await?);
             if !setup.container.networks.is_empty() {
                 lock = Some(network::lock(&setup.data).await?);
                 network::make_missing(engine, setup).await?;
@@ -203,12 +217,34 @@ impl Container {
             command.args(self.links.lock().await.add_links(setup).await);
         }
 
+        let wanted_name = self.setup().and_then(Setup::wanted_name);
+        if let Some(wanted) = wanted_name {
+            command.arg(format!("--label={RENAMED_LABEL}={wanted}/{}", self.name));
+        }
         options::add_all(&mut command, engine, &id, &self.program, &self.private, self.notify.path())?;
-        tool::output(&mut command, tool::SLOW).await.map_err(io::Error::other)?;
+        let printed = tool::output(&mut command, tool::SLOW).await.map_err(io::Error::other)?;
+        if wanted_name.is_some() {
+            self.id.get_or_init(|| printed.trim().to_owned());
+        }
         if let Some(setup) = self.setup() {
             network::connect_remaining(engine, setup, &self.name).await?;
         }
         Ok(lock)
+    }
+
+    /// Returns the options for the engine's health check. The agent runs the program's checks itself, so it is only a gate.
+    async fn prepare_health_check(&self, setup: &Setup, image: &str) -> io::Result<Vec<String>> {
+        // With no other version to serve and no check to pass, a gate would only keep clients away for longer.
+        let overlaps = self.program.nonblocking;
+        let gains_by_gate = setup.serving().is_some_and(|serving| overlaps || serving.check.is_some());
+        if gains_by_gate
+            && setup.container.is_behind_traefik()
+            && let Some(gate) =
+                Gate::create(&self.engine, setup, image, &self.name, self.private.path()).await?
+        {
+            return Ok(self.gate.get_or_init(|| gate).options());
+        }
+        Ok(vec!["--no-healthcheck".to_owned()])
     }
 
     /// Starts the created container, and returns its exit code once it has ended.
@@ -230,7 +266,7 @@ impl Container {
             return Ok(code);
         }
 
-        let state = self.engine.inspect(&self.name).await;
+        let state = self.engine.inspect(self.id()).await;
         if state.is_err() || self.engine.started_at() != engine_started_at {
             print_error(&"the container has ended with its engine");
             // Whatever it answered to the signal, it has not completed.
@@ -256,9 +292,9 @@ impl Container {
         let note = format!(
             "version {version} ignored its stop signal for {grace:?}, and was killed: let it handle that, or give it the option --init, in Compose `init: true`"
         );
-        print_error(&note);
-        if let Some(setup) = self.setup() {
-            leave_killed_note(setup, &note);
+        match self.setup() {
+            Some(setup) => leave_note(setup, &note),
+            None => print_error(&note),
         }
     }
 
@@ -269,7 +305,7 @@ impl Container {
         loop {
             let mut client = self.engine.command();
             client.current_dir(self.private.path()).stdin(Stdio::null()).kill_on_drop(true);
-            let status = client.args(words).arg(&self.name).status().await?;
+            let status = client.args(words).arg(self.id()).status().await?;
 
             let living = self.pid.get().filter(|pid| identity(**pid).is_some());
             let Some(exit) = living.and_then(|pid| watch_exit(*pid).ok()) else { return Ok(status) };
@@ -304,6 +340,7 @@ impl Container {
         };
         tokio::select! {
             failure = self.serve(setup, serving, &info, pid) => return failure,
+            never = self.hold_name(setup) => match never {},
             () = ended => {}
         }
         self.proxy.hang_up();
@@ -311,11 +348,17 @@ impl Container {
         std::future::pending().await
     }
 
+    async fn hold_name(&self, setup: &Setup) -> Infallible {
+        let naming = Naming { engine: &self.engine, setup, id: self.id(), own_name: &self.name };
+        naming.hold_until(&self.ending).await;
+        std::future::pending().await
+    }
+
     /// Polls the engine until the container has a first process, and remembers that.
     async fn wait_until_started(&self) -> (ContainerInfo, Pid) {
         loop {
             sleep(POLL_PAUSE).await;
-            if let Ok(info) = self.engine.inspect(&self.name).await
+            if let Ok(info) = self.engine.inspect(self.id()).await
                 && let Some(pid) = info.pid()
             {
                 return (info, *self.pid.get_or_init(|| pid));
@@ -333,6 +376,11 @@ impl Container {
                 Err(error) => return error,
             }
             self.links.lock().await.start_routing(setup, info).await;
+            if let Some(gate) = self.gate.get()
+                && let Some(Err(error)) = self.ending.run_until_cancelled(gate.open(self.id())).await
+            {
+                return error;
+            }
             if self.decides_readiness() {
                 self.report_ready();
             }
@@ -360,7 +408,7 @@ impl Container {
     fn running(&self, pid: Pid) -> RunningContainer<'_> {
         RunningContainer {
             engine: &self.engine,
-            name: &self.name,
+            name: self.id(),
             program: &self.program,
             pid,
             proxy: &self.proxy,
@@ -374,7 +422,10 @@ impl Container {
         let had_links = self.links.lock().await.stop_routing().await;
         // Clients are waited for only where another version serves meanwhile.
         let overlaps_next_version = self.program.nonblocking;
-        if had_links
+        if overlaps_next_version && let Some(gate) = self.gate.get() {
+            gate.hand_over(self.id(), self.program.grace).await;
+        }
+        if (had_links || self.gate.get().is_some())
             && overlaps_next_version
             && let Some(pid) = self.pid.get()
         {
@@ -387,7 +438,7 @@ impl Container {
         // Repeated, because it does nothing to a container that is only about to start.
         loop {
             let _ =
-                tool::output(self.engine.command().args(["stop", "-t", &seconds, &self.name]), limit).await;
+                tool::output(self.engine.command().args(["stop", "-t", &seconds, self.id()]), limit).await;
             sleep(POLL_PAUSE).await;
         }
     }

@@ -26,6 +26,8 @@ const SETTING_VARIABLES: [&str; 6] = [
 ];
 /// The oldest podman that is accepted: the first whose manual has `rm --time`, and quotes in `--mount`.
 const PODMAN_MIN: (u32, u32) = (4, 1);
+/// Marks a container that may be renamed, as `WANTED NAME/OWN NAME`.
+pub(super) const RENAMED_LABEL: &str = "swell.renamed";
 const TAG_LENGTH: usize = 8;
 const VERSION_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -39,7 +41,15 @@ pub struct Engine {
 }
 
 /// The JSON that `container inspect` prints for one container.
-pub(super) struct ContainerInfo(Value);
+pub(super) struct ContainerInfo(pub(super) Value);
+
+/// One of a component's containers.
+pub(super) struct Listed {
+    /// The identity of the process that runs it.
+    pub(super) owner: String,
+    /// What the engine knows it by for all its life: its name or, if that may change, its id.
+    pub(super) id: String,
+}
 
 /// A container's address in one of its networks.
 pub(super) struct NetworkAddress<'a> {
@@ -136,7 +146,7 @@ impl Engine {
         tool::output(self.command().args(arguments), QUICK).await
     }
 
-    /// Returns the name of the container that the process with the identity `owner` runs.
+    /// Returns the name under which the process with the identity `owner` creates its container.
     pub(super) fn container_name(&self, owner: &str) -> String {
         self.container_prefix() + owner
     }
@@ -157,27 +167,71 @@ impl Engine {
         self.run(&[&["rm", "--force", "--volumes"], at_once, &[container]].concat()).await.map(drop)
     }
 
-    /// Returns the identities of the processes that own the component's containers. `options` are passed to `ps`.
-    pub(super) async fn owners(&self, options: &[&str]) -> Result<Vec<String>, String> {
+    /// Lists the component's containers. `options` are passed to `ps`.
+    pub(super) async fn containers(&self, options: &[&str]) -> Result<Vec<Listed>, String> {
+        let look_up = if self.is_podman() { "index .Labels" } else { ".Label" };
+        let format = format!("--format={{{{.Names}}}} {{{{.ID}}}} {{{{{look_up} {RENAMED_LABEL:?}}}}}");
+        let lines = self.run(&[&["ps", "--no-trunc", &format], options].concat()).await?;
         let prefix = self.container_prefix();
-        let filter = format!("--filter=name={prefix}");
-        let arguments = [&["ps", &filter, "--format", "{{.Names}}"], options].concat();
-        let names = self.run(&arguments).await?;
-        Ok(names.lines().filter_map(|name| Some(name.strip_prefix(&prefix)?.to_owned())).collect())
+        Ok(lines.lines().filter_map(|line| Listed::parse(line, &prefix)).collect())
+    }
+
+    /// Returns the [`Listed::id`] of the container that the process with the identity `owner` runs.
+    pub(super) async fn find(&self, owner: &str) -> Result<String, String> {
+        let found = self.containers(&["--all"]).await?.into_iter().find(|listed| listed.owner == owner);
+        found.map(|listed| listed.id).ok_or_else(|| "its container does not run".to_owned())
     }
 
     /// Removes the component's containers whose process was killed, or lost in a power cut.
     pub(super) async fn remove_abandoned(&self) -> Result<(), String> {
         links::remove_abandoned(&self.container_prefix()).await;
         let mut outcome = Ok(());
-        for owner in self.owners(&["--all"]).await?.iter().filter(|owner| !is_alive(owner)) {
-            outcome = outcome.and(self.remove(&self.container_name(owner)).await);
+        for listed in self.containers(&["--all"]).await?.iter().filter(|listed| !is_alive(&listed.owner)) {
+            outcome = outcome.and(self.remove(&listed.id).await);
         }
         outcome
     }
 }
 
+impl Listed {
+    /// Reads a container's name, id and [`RENAMED_LABEL`]. Returns `None` unless its own name begins with `prefix`.
+    fn parse(line: &str, prefix: &str) -> Option<Self> {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        // Docker adds a name with a slash for each `--link` to it.
+        let name = words.first()?.split(',').find(|name| !name.contains('/'))?;
+        // The label alone proves nothing, since `docker commit` passes it on to the operator's own containers.
+        if let [_, id, label] = words[..]
+            && let Some((wanted, own)) = label.split_once('/')
+            && (name == wanted || name == own)
+        {
+            return Some(Self { owner: own.strip_prefix(prefix)?.to_owned(), id: id.to_owned() });
+        }
+        Some(Self { owner: name.strip_prefix(prefix)?.to_owned(), id: name.to_owned() })
+    }
+}
+
 impl ContainerInfo {
+    pub(super) fn id(&self) -> &str {
+        self.0["Id"].as_str().unwrap_or_default()
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.0["Name"].as_str().unwrap_or_default().trim_start_matches('/')
+    }
+
+    pub(super) fn label(&self, name: &str) -> Option<&str> {
+        self.0["Config"]["Labels"][name].as_str()
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        matches!(self.0["State"]["Status"].as_str(), Some("created" | "exited" | "stopped"))
+    }
+
+    /// Returns what its health check has found, if it has one.
+    pub(super) fn health(&self) -> Option<&str> {
+        self.0["State"]["Health"]["Status"].as_str().filter(|status| !status.is_empty())
+    }
+
     /// Returns the container's first process, while it runs.
     pub(super) fn pid(&self) -> Option<Pid> {
         Pid::from_raw(self.0["State"]["Pid"].as_i64().filter(|pid| *pid > 0)?.try_into().ok()?)
@@ -206,5 +260,28 @@ impl ContainerInfo {
         on_loopback
             .find_map(|binding| binding["HostPort"].as_str()?.parse().ok())
             .ok_or_else(|| io::Error::other(format!("the engine has not published the port {port}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_is_found_under_either_name_and_a_copy_of_it_is_not() {
+        for (line, expected) in [
+            ("swell-db_7 abc ", Some("7 swell-db_7")),
+            ("swell-db_7 abc db/swell-db_7", Some("7 abc")),
+            ("db abc db/swell-db_7", Some("7 abc")),
+            ("client/db,db abc db/swell-db_7", Some("7 abc")),
+            ("copy abc db/swell-db_7", None),
+            ("db abc db/swell-other_7", None),
+            ("db abc ", None),
+            ("", None),
+        ] {
+            let found =
+                Listed::parse(line, "swell-db_").map(|listed| format!("{} {}", listed.owner, listed.id));
+            assert_eq!(found.as_deref(), expected, "{line}");
+        }
     }
 }

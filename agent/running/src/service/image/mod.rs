@@ -13,17 +13,22 @@
 //! | `setup`, `options` | the settings of a container of its own; the engine's options for a program |
 //! | `container` | the wrapper |
 //! | `readiness`, `proxy_channel` | waits until a container can serve; tells the proxy so |
-//! | `killed_note` | tells the agent that a container had to be killed |
+//! | `note` | gives the agent a warning to show |
+//! | `labels`, `gate` | tell Traefik how to route to a container, and when |
+//! | `naming` | gives it the name that its definition asks for |
 //! | `serving`, `inside` | finds the container that serves; runs a probe in it |
 //! | `volumes`, `network`, `links` | its folders; its networks; addresses that outlast an update |
 
 mod container;
 mod engine;
+mod gate;
 mod inside;
-mod killed_note;
+mod labels;
 mod links;
 mod loading;
+mod naming;
 mod network;
+mod note;
 mod options;
 mod proxy_channel;
 mod readiness;
@@ -43,9 +48,9 @@ use super::shim::{CLEANUP_FLAG, CONTAINER_FLAG, INSIDE_FLAG, SHIM_COMMAND, own_c
 pub(super) use container::{clean_up, run_container};
 pub use engine::Engine;
 pub(super) use inside::run_inside;
-pub use killed_note::take_killed_note;
 pub use links::can_steer;
 pub use loading::LoadError;
+pub use note::take_note;
 pub use proxy_channel::News;
 pub use serving::ServingContainer;
 pub use setup::{Role, Serving, Setup};
@@ -121,6 +126,15 @@ fn inherited_program() -> io::Result<Program> {
     })
 }
 
+/// Whether both are wrappers, whose containers must not run at once because of their labels.
+pub(super) fn routes_conflict(old: &Program, new: &Program) -> bool {
+    let setup_of = |wrapper: &Program| {
+        let text = wrapper.environment.get(PROGRAM_VARIABLE)?;
+        serde_json::from_str::<Program>(text).ok()?.container
+    };
+    setup_of(old).zip(setup_of(new)).is_some_and(|(old, new)| labels::routes_conflict(&old, &new))
+}
+
 /// Returns the path of `swell` and the engine, if `command` ends in a wrapper's. A proxy or a watcher may stand before
 /// that.
 fn parse_wrapper_command(command: &[String]) -> Option<(&String, Engine)> {
@@ -156,7 +170,7 @@ pub(super) async fn remove_after_kill(command: &[String]) {
 pub async fn container_pid(program: &Program, main: u32) -> Result<u32, String> {
     let (_, engine) = parse_wrapper_command(&program.command).ok_or("it is no container")?;
     let owner = Pid::from_raw(main.cast_signed()).and_then(identity).ok_or("its process has ended")?;
-    let state = engine.inspect(&engine.container_name(&owner)).await?;
+    let state = engine.inspect(&engine.find(&owner).await?).await?;
     state
         .pid()
         .map(|pid| pid.as_raw_nonzero().get().unsigned_abs())

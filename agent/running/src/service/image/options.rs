@@ -1,6 +1,6 @@
 //! Translates a [`Program`] into the options of `podman create` and `docker create`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -8,6 +8,7 @@ use groundswell_release::definition::Resources;
 use tokio::process::Command;
 
 use super::engine::Engine;
+use super::labels;
 use super::setup::{Role, Setup};
 use super::volumes::{self, Access, Mount};
 use crate::service::runner::Program;
@@ -55,12 +56,9 @@ pub(super) fn add_all(
         environment.insert("WATCHDOG_USEC".to_owned(), interval.as_micros().to_string());
     }
 
-    // The runner keeps the output. The engine needs the grace when it is stopped itself.
-    command.args([
-        "--pull=never",
-        "--log-driver=none",
-        &format!("--stop-timeout={}", grace_seconds(program)),
-    ]);
+    // The engine needs the grace when it is stopped itself.
+    command.args(["--pull=never", &format!("--stop-timeout={}", grace_seconds(program))]);
+    command.args(log_options(engine, program));
     command.args(mounts.iter().map(|mount| mount.option(engine)));
     command.args([read_only_root(program, &mounts), privileges(program), limits(program.resources)].concat());
     let secret = secrets::fill_in(&program.secret_variables, &program.secrets)?;
@@ -76,6 +74,17 @@ pub(super) fn add_all(
         }
     }
     Ok(())
+}
+
+/// The runner keeps the output. For `docker logs`, the engine keeps up to 10 MB of a service's too.
+fn log_options(engine: &Engine, program: &Program) -> &'static [&'static str] {
+    if program.container.as_ref().is_some_and(|setup| setup.serving().is_none()) {
+        &["--log-driver=none"]
+    } else if engine.is_podman() {
+        &["--log-driver=k8s-file", "--log-opt=max-size=10mb"]
+    } else {
+        &["--log-driver=json-file", "--log-opt=max-size=5m", "--log-opt=max-file=2"]
+    }
 }
 
 /// Adds the mounts of the program's volumes and secrets, and the variable that says where the secrets are.
@@ -132,9 +141,9 @@ fn setup_options(engine: &Engine, setup: &Setup, program: &Program) -> Vec<Strin
     let is_service = setup.serving().is_some();
     let given =
         setup.container.options.iter().filter(|option| is_service || !option.starts_with("--publish="));
+    let given = given.filter(|option| !option.starts_with("--label="));
     let mut options: Vec<String> = given.flat_map(|option| spelled_for(engine, option)).collect();
-    // The agent runs the health checks itself.
-    options.push("--no-healthcheck".to_owned());
+    options.extend(labels::options(setup));
     if let Some(user) = &setup.user {
         options.push(format!("--user={user}"));
     }
@@ -145,9 +154,15 @@ fn setup_options(engine: &Engine, setup: &Setup, program: &Program) -> Vec<Strin
     if let Some(serving) = setup.serving() {
         options.push(format!("--label={}", version_label(program)));
         options.extend(serving.published.iter().map(|ports| format!("--publish={ports}")));
+        // This opens nothing. Traefik and its like choose among these ports.
+        if setup.container.option_values("--network").next().is_none() {
+            let exposed = setup.container.expose.iter().chain(&serving.proxied).filter(|port| **port > 0);
+            options.extend(exposed.map(|port| format!("--expose={port}")));
+        }
         if !can_reach_containers() {
             // The proxy then connects through ports on loopback, which the engine chooses.
-            options.extend(serving.proxied.iter().map(|port| format!("--publish=127.0.0.1::{port}")));
+            let distinct: BTreeSet<&u16> = serving.proxied.iter().collect();
+            options.extend(distinct.iter().map(|port| format!("--publish=127.0.0.1::{port}")));
         }
     }
     options

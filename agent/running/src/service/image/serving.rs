@@ -69,7 +69,7 @@ fn exec_words(engine: &Engine, container: String, invocation: &Invocation, varia
     words
 }
 
-/// Returns the name of the container that serves the program's version.
+/// Returns the name or id of the container that serves the program's version.
 pub(super) async fn of_version(engine: &Engine, program: &Program) -> io::Result<String> {
     if program.container.is_none() {
         // A program that is only wrapped in an image has no label, and no containers but its service's.
@@ -81,10 +81,10 @@ pub(super) async fn of_version(engine: &Engine, program: &Program) -> io::Result
 
 /// An older container may still be leaving, as after a change of settings.
 async fn newest(engine: &Engine, filters: &[&str]) -> io::Result<String> {
-    let owners = engine.owners(filters).await.map_err(io::Error::other)?;
-    let newest = owners.iter().filter(|owner| is_alive(owner)).max_by_key(|owner| started_ticks(owner));
-    let owner = newest.ok_or_else(|| io::Error::other("its container does not run"))?;
-    Ok(engine.container_name(owner))
+    let all = engine.containers(filters).await.map_err(io::Error::other)?;
+    let living = all.into_iter().filter(|listed| is_alive(&listed.owner));
+    let newest = living.max_by_key(|listed| started_ticks(&listed.owner));
+    newest.map(|listed| listed.id).ok_or_else(|| io::Error::other("its container does not run"))
 }
 
 #[cfg(test)]

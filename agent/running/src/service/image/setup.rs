@@ -76,6 +76,12 @@ impl Setup {
         if let Role::Service(serving) = &self.role { Some(serving) } else { None }
     }
 
+    /// Returns the name that the container asks for. Only the service's does.
+    pub(super) fn wanted_name(&self) -> Option<&str> {
+        self.serving()?;
+        self.container.name_in_engine()
+    }
+
     /// Where the agent keeps what it knows of the service.
     pub(super) fn service_folder(&self) -> PathBuf {
         self.data.join("services").join(&self.component)
@@ -92,7 +98,13 @@ impl Serving {
             if port.opened_by == OpenedBy::Agent {
                 proxied.push(inside);
             } else if !container.has_host_network() {
-                published.push(format!("{}:{inside}", port.address));
+                // Given only a number, the engine opens it for IPv6 too, if it can.
+                let outside = if container.wants_ipv6(port) {
+                    port.address.port().to_string()
+                } else {
+                    port.address.to_string()
+                };
+                published.push(format!("{outside}:{inside}"));
             }
         }
 
