@@ -8,6 +8,7 @@ mod runner;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::{Ipv6Addr, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -90,7 +91,11 @@ impl Version {
         data: &Path,
     ) -> Result<Self, WorkError> {
         let released = verdict.released();
-        let definition = verdict.definition().clone();
+        let mut definition = verdict.definition().clone();
+        // A kernel may have no IPv6.
+        if definition.container().is_some() && UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok() {
+            definition.add_ipv6_ports(LISTEN_MAX);
+        }
         let folders = Folders::of(data, config.name.as_str());
         let mut base = Program {
             version: name.clone(),

@@ -15,7 +15,7 @@ use super::{Sockets, Supervisor};
 use crate::service::deployment::{OpenPort, Service, socket_spec};
 use crate::service::runner::{RunnerKind, SocketSpec};
 use crate::service::traffic::{self, PreviewPort};
-use crate::service::{ServiceError, binding, port_owner};
+use crate::service::{ServiceError, binding, image, port_owner};
 
 /// The sockets for a version that is about to start.
 pub(super) struct OpenedPorts {
@@ -61,12 +61,18 @@ impl Supervisor {
     /// Whether `service` can start while the current version still runs.
     pub fn can_overlap(&self, service: &Service) -> bool {
         let changes_address = |port: &Port| {
+            // A socket for IPv6 alone can be opened beside one for IPv4.
+            let v6_only = socket_spec(port, &service.ports).v6_only;
+            let rivals = self.ports.iter().filter(|open| !v6_only || open.address().is_ipv6());
             let mut same_number =
-                self.ports.iter().filter(|open| open.address().port() == port.address.port()).peekable();
+                rivals.filter(|open| open.address().port() == port.address.port()).peekable();
             same_number.peek().is_some() && !same_number.any(|open| open.has_address_of(port))
         };
         let old_overlaps = match &self.current {
-            Some(current) => current.service.switch_mode == SwitchMode::Overlap,
+            Some(current) => {
+                current.service.switch_mode == SwitchMode::Overlap
+                    && !image::routes_conflict(&current.service.program, &service.program)
+            }
             // Only the agent's own runner can take over an orphan's sockets.
             None => service.runner == RunnerKind::Agent,
         };
