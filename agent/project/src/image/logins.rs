@@ -1,7 +1,7 @@
-//! What Docker and podman know of a registry on this machine: its login, its certificates, and whether it needs TLS.
+//! What Docker and podman know of a registry on this machine: its login, certificates and mirrors, and whether it needs TLS.
 
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use docker_credential::{CredentialRetrievalError as Error, DockerCredential};
 use oci_client::client::{Certificate, CertificateEncoding};
@@ -58,24 +58,54 @@ fn in_home(path: &str) -> Option<PathBuf> {
     Some(PathBuf::from(std::env::var_os("HOME")?).join(path))
 }
 
-/// Returns the certificate authorities that the engines trust for a registry.
-pub(super) fn certificates_for(registry: &str) -> Vec<Certificate> {
+/// Returns the files with this ending that the engines keep for a registry.
+fn certificate_files(registry: &str, ending: &str) -> Vec<PathBuf> {
     let mut folders: Vec<PathBuf> = vec!["/etc/docker/certs.d".into(), "/etc/containers/certs.d".into()];
     folders.extend(in_home(".docker/certs.d"));
+    folders.extend(in_home(".config/docker/certs.d"));
     folders.extend(in_home(".config/containers/certs.d"));
 
-    let mut certificates = Vec::new();
+    let mut files = Vec::new();
     for folder in folders {
         for entry in readable_entries(&folder.join(registry)) {
-            let path = entry.path();
-            if path.extension().is_some_and(|ending| ending == "crt")
-                && let Ok(data) = std::fs::read(&path)
-            {
-                certificates.push(Certificate { encoding: CertificateEncoding::Pem, data });
-            }
+            files.push(entry.path());
         }
     }
-    certificates
+    files.retain(|file| file.extension().is_some_and(|found| found == ending));
+    files
+}
+
+/// Returns the certificate authorities that the engines trust for a registry.
+pub(super) fn certificates_for(registry: &str) -> Vec<Certificate> {
+    let contents = certificate_files(registry, "crt").into_iter().filter_map(|file| std::fs::read(file).ok());
+    contents.map(|data| Certificate { encoding: CertificateEncoding::Pem, data }).collect()
+}
+
+/// Returns whether the engines show a client certificate to this registry, or to one of its mirrors.
+pub(super) fn has_client_certificate(registry: &str) -> bool {
+    let has_file = |host: &str| !certificate_files(host, "cert").is_empty();
+    has_file(registry) || mirrors_of(registry).iter().any(|mirror| has_file(&mirror.registry))
+}
+
+/// An entry of Docker's `registry-mirrors`.
+pub(super) struct Mirror {
+    pub(super) registry: String,
+    pub(super) has_tls: bool,
+}
+
+/// Returns a registry's mirrors, in the order in which to ask them. As in Docker, only Docker Hub has any.
+pub(super) fn mirrors_of(registry: &str) -> Vec<Mirror> {
+    if !HUB_HOSTS.contains(&registry) {
+        return Vec::new();
+    }
+    let mut mirrors = Vec::new();
+    for url in daemon_setting("registry-mirrors") {
+        if let Some((scheme, rest)) = url.split_once("://") {
+            mirrors
+                .push(Mirror { registry: rest.trim_end_matches('/').to_owned(), has_tls: scheme != "http" });
+        }
+    }
+    mirrors
 }
 
 pub(super) fn is_on_this_machine(registry: &str) -> bool {
@@ -88,23 +118,25 @@ pub(super) fn is_insecure(registry: &str) -> bool {
     if is_on_this_machine(registry) {
         return true;
     }
+    // An entry may begin with `http://`.
+    daemon_setting("insecure-registries").iter().any(|entry| entry.rsplit("//").next() == Some(registry))
+}
+
+/// Returns the entries of a list in Docker's `daemon.json`.
+fn daemon_setting(key: &str) -> Vec<String> {
     let files = [
         in_home(".docker/daemon.json"),
         in_home(".config/docker/daemon.json"),
         Some("/etc/docker/daemon.json".into()),
     ];
-    files.iter().flatten().any(|file| lists_as_insecure(file, registry))
-}
-
-fn lists_as_insecure(daemon_json: &Path, registry: &str) -> bool {
-    let Ok(bytes) = std::fs::read(daemon_json) else { return false };
-    let Ok(settings) = serde_json::from_slice::<serde_json::Value>(&bytes) else { return false };
-    let Some(entries) = settings["insecure-registries"].as_array() else { return false };
-    // An entry may begin with `http://`.
+    let mut entries = Vec::new();
+    for file in files.iter().flatten() {
+        let Ok(bytes) = std::fs::read(file) else { continue };
+        let Ok(settings) = serde_json::from_slice::<serde_json::Value>(&bytes) else { continue };
+        let listed = settings[key].as_array().into_iter().flatten();
+        entries.extend(listed.filter_map(serde_json::Value::as_str).map(str::to_owned));
+    }
     entries
-        .iter()
-        .filter_map(serde_json::Value::as_str)
-        .any(|entry| entry.rsplit("//").next() == Some(registry))
 }
 
 #[cfg(test)]

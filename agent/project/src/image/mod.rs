@@ -172,11 +172,10 @@ impl<'a> Images<'a> {
             return self.use_local(local, name, &reference, wanted);
         }
 
-        let Failure { error, is_absent } =
-            match registry::pull(name, &reference, wanted, &self.cache, self.screen) {
-                Ok(pulled) => return Ok(pulled),
-                Err(failure) => failure,
-            };
+        let Failure { error, is_absent } = match self.pull(name, &reference, wanted) {
+            Ok(pulled) => return Ok(pulled),
+            Err(failure) => failure,
+        };
         let names_registry = name.starts_with(reference.registry());
         if let Some(local) = &local
             && (is_absent || !names_registry)
@@ -186,6 +185,33 @@ impl<'a> Images<'a> {
             return Ok(image);
         }
         Err(error)
+    }
+
+    /// Pulls an image from its registry. Where that takes a client certificate, the local engine pulls: often only it
+    /// can read the key, and `oci-client` could not use one.
+    fn pull(
+        &self,
+        name: &str,
+        reference: &Reference,
+        wanted: &WantedPlatforms,
+    ) -> Result<CachedImage, Failure> {
+        if !logins::has_client_certificate(reference.registry()) {
+            return registry::pull(name, reference, wanted, &self.cache, self.screen);
+        }
+        let engine = Engine::for_building();
+        let pulled = self.build(Some(engine), name, wanted, |platform| {
+            let mut command = Tools::command(engine.program(), Path::new("."));
+            command.args(["pull", &format!("--platform=linux/{platform}"), "--", name]);
+            let todo = "the local engine pulls it, with the client certificate in its certs.d: check both";
+            self.tools.run(&format!("pulling {name} for {platform}"), &mut command, todo)
+        })?;
+        Ok(CachedImage {
+            name: if reference.digest().is_some() { name.to_owned() } else { pulled.name },
+            tag: reference.tag().map(str::to_owned),
+            origin: "its registry",
+            builds: pulled.builds,
+            warnings: pulled.warnings,
+        })
     }
 
     /// Takes an image from the local engine, and asks no registry.

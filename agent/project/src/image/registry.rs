@@ -28,7 +28,7 @@ use tempfile::NamedTempFile;
 
 use super::cache::Cache;
 use super::challenge;
-use super::logins::{self, Login};
+use super::logins::{self, Login, Mirror};
 use super::{CachedImage, Choice, ImageBuild, WantedPlatforms, without_digest};
 use crate::UNBUILT;
 
@@ -159,12 +159,13 @@ impl From<Error> for DownloadError {
 struct Pull<'a> {
     name: &'a str,
     reference: &'a Reference,
+    protocol: ClientProtocol,
     client: Client,
     login: Login,
     cache: &'a Cache,
 }
 
-/// Pulls the wanted builds of the image `name`, whose parsed form is `reference`.
+/// Pulls the wanted builds of the image `name`, whose parsed form is `reference`. Mirrors are asked first.
 pub(super) fn pull(
     name: &str,
     reference: &Reference,
@@ -172,30 +173,48 @@ pub(super) fn pull(
     cache: &Cache,
     screen: Screen,
 ) -> Result<CachedImage, Failure> {
-    let login = logins::login_for(reference.registry());
     groundswell_terminal::runtime::single_threaded("pull an image")?.block_on(async {
         let progress = ProgressDisplay::new(screen);
         progress.set_bytes(&format!("asking for {name}"), 0, None);
+
+        let mut warnings = Vec::new();
+        for mirror in logins::mirrors_of(reference.registry()) {
+            let mirrored = on_mirror(reference, &mirror);
+            let pulled = async {
+                Pull::begin_at_mirror(name, &mirrored, &mirror, cache).await?.run(wanted, &progress).await
+            };
+            match pulled.await {
+                Ok(image) => {
+                    return Ok(CachedImage { origin: "a mirror of its registry", warnings, ..image });
+                }
+                Err(failure) => warnings.push(format!("a mirror was passed over: {}", failure.error.why)),
+            }
+        }
+
         let protocol = protocol_for(reference).await?;
-        let client = new_client(reference.resolve_registry(), protocol.clone())?;
-        let mut pull = Pull { name, reference, client, login, cache };
-        pull.withhold_unsafe_login(protocol).await?;
-
-        let (document, digest) = pull.fetch_document(reference).await?;
-        let resolved = match &document.manifests {
-            Some(manifests) => pull.resolve_index(manifests, wanted).await?,
-            None => pull.resolve_manifest(document, wanted).await?,
-        };
-        pull.fetch_missing_layers(&resolved, &progress).await?;
-
-        Ok(CachedImage {
-            name: format!("{}@{digest}", without_digest(name)),
-            tag: reference.tag().map(str::to_owned),
-            origin: "its registry",
-            builds: resolved.into_iter().map(|resolved| resolved.build).collect(),
-            warnings: Vec::new(),
-        })
+        let mut pull = Pull::new(name, reference, protocol, cache)?;
+        match pull.run(wanted, &progress).await {
+            Ok(image) => Ok(CachedImage { warnings, ..image }),
+            Err(mut failure) => {
+                warnings.insert(0, failure.error.why);
+                failure.error.why = warnings.join("; ");
+                Err(failure)
+            }
+        }
     })
+}
+
+/// Returns an image's name on a mirror. That counts as a registry of its own, so it never gets Docker Hub's login.
+fn on_mirror(reference: &Reference, mirror: &Mirror) -> Reference {
+    let registry = mirror.registry.clone();
+    let repository = reference.repository().to_owned();
+    match (reference.tag(), reference.digest()) {
+        (Some(tag), Some(digest)) => {
+            Reference::with_tag_and_digest(registry, repository, tag.to_owned(), digest.to_owned())
+        }
+        (None, Some(digest)) => Reference::with_digest(registry, repository, digest.to_owned()),
+        (tag, None) => Reference::with_tag(registry, repository, tag.unwrap_or("latest").to_owned()),
+    }
 }
 
 /// Returns HTTPS, or HTTP if the registry may be insecure and HTTPS fails.
@@ -291,14 +310,67 @@ impl RequestError {
     }
 }
 
-impl Pull<'_> {
+impl<'a> Pull<'a> {
+    fn new(
+        name: &'a str,
+        reference: &'a Reference,
+        protocol: ClientProtocol,
+        cache: &'a Cache,
+    ) -> Result<Self, CliError> {
+        let client = new_client(reference.resolve_registry(), protocol.clone())?;
+        Ok(Self { name, reference, protocol, client, login: logins::login_for(reference.registry()), cache })
+    }
+
+    /// Fails without retries if the mirror does not answer, since there are others to ask.
+    async fn begin_at_mirror(
+        name: &'a str,
+        reference: &'a Reference,
+        mirror: &Mirror,
+        cache: &'a Cache,
+    ) -> Result<Self, Failure> {
+        let protocol = if mirror.has_tls { ClientProtocol::Https } else { ClientProtocol::Http };
+        let mut pull = Self::new(name, reference, protocol.clone(), cache)?;
+        if !mirror.has_tls && !logins::is_insecure(&mirror.registry) {
+            pull.login.auth = RegistryAuth::Anonymous;
+        }
+        // A client keeps the first login that it is given, so another one asks.
+        let anonymous = new_client(&mirror.registry, protocol)?;
+        let answer = anonymous.auth(reference, &RegistryAuth::Anonymous, RegistryOperation::Pull).await;
+        if let Err(error @ Error::RequestError(_)) = answer {
+            return Err(pull.failure(error.into()));
+        }
+        Ok(pull)
+    }
+
+    async fn run(
+        &mut self,
+        wanted: &WantedPlatforms,
+        progress: &ProgressDisplay,
+    ) -> Result<CachedImage, Failure> {
+        self.withhold_unsafe_login().await?;
+        let (document, digest) = self.fetch_document(self.reference).await?;
+        let resolved = match &document.manifests {
+            Some(manifests) => self.resolve_index(manifests, wanted).await?,
+            None => self.resolve_manifest(document, wanted).await?,
+        };
+        self.fetch_missing_layers(&resolved, progress).await?;
+
+        Ok(CachedImage {
+            name: format!("{}@{digest}", without_digest(self.name)),
+            tag: self.reference.tag().map(str::to_owned),
+            origin: "its registry",
+            builds: resolved.into_iter().map(|resolved| resolved.build).collect(),
+            warnings: Vec::new(),
+        })
+    }
+
     /// Goes on without the login if it would reach others than its registry. A public image needs none.
-    async fn withhold_unsafe_login(&mut self, protocol: ClientProtocol) -> Result<(), Failure> {
+    async fn withhold_unsafe_login(&mut self) -> Result<(), Failure> {
         if self.login.auth == RegistryAuth::Anonymous {
             return Ok(());
         }
         let registry = self.reference.resolve_registry();
-        let config = client_config(registry, protocol);
+        let config = client_config(registry, self.protocol.clone());
         let mut backoff = Backoff::default();
         let problem = loop {
             match challenge::objection(registry, &config).await {
