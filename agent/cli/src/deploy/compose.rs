@@ -64,7 +64,7 @@ pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
     let deployment = Deployment::new(args, &session, &project, &deployed)?;
     let fleet = Fleet {
         machines: &|service| deployment.machines(service).len(),
-        runs_beside: &|service, other| deployment.machines(service).is_superset(&deployment.machines(other)),
+        runs_beside: &|service, other| deployment.runs_beside(service, other),
         owners: owners.clone().into(),
     };
 
@@ -188,6 +188,15 @@ impl<'a> Deployment<'a> {
 
     fn machines(&self, service: &str) -> BTreeSet<NodeId> {
         audiences::members(&self.session.node, self.audience_of(service)).map(|member| member.node).collect()
+    }
+
+    /// Returns whether `service` runs on every machine on which `other` does.
+    fn runs_beside(&self, service: &str, other: &str) -> bool {
+        let machines = self.machines(service);
+        if machines.len() > 1 && self.project.may_be_placed_apart(service, other) {
+            return false;
+        }
+        machines.is_superset(&self.machines(other))
     }
 
     /// Adds the services as the project has them now.

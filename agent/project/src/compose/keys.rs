@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
+/// The key of a service that holds what Compose has no word for.
+pub(super) const EXTENSION: &str = "x-swell";
+
 /// A refusal or a warning about one key.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Remark {
@@ -42,6 +45,7 @@ fn why_unsupported(key: &str) -> &'static str {
         "ipv4_address" | "ipv6_address" | "link_local_ips" | "mac_address" | "ipam" => {
             "two versions run at once, so a container has no fixed address; use its service's name"
         }
+        EXTENSION => "it belongs directly under a service",
         "volumes_from" => "name the volumes in both services",
         "external_links" => "only the project's own services have names here",
         "post_start" | "pre_stop" => "put that into the image's entrypoint",
@@ -160,6 +164,11 @@ impl<'a> Keys<'a> {
         self.remark(&self.findings.refusals, key, why.into());
     }
 
+    /// Refuses a key further down.
+    pub(super) fn refuse_below(&self, path: &[&str], why: String) {
+        self.inner(&Value::Null, path).refuse("", why);
+    }
+
     /// Refuses the whole table, with no further remarks on its keys.
     pub(super) fn refuse_all(&mut self, why: impl Into<String>) {
         self.unread.clear();
@@ -194,9 +203,15 @@ fn is_set(value: &Value) -> bool {
 impl Drop for Keys<'_> {
     fn drop(&mut self) {
         for (key, value) in &self.unread {
-            let is_extension = key.starts_with("x-");
-            if !is_extension && is_set(value) {
+            let is_for_other_tools = key.starts_with("x-") && key != EXTENSION;
+            if is_for_other_tools {
+                continue;
+            }
+            if is_set(value) {
                 self.refuse(key, why_unsupported(key));
+            } else if value.is_boolean() && key != "external" {
+                // Compose leaves out a `false` that is the default, except that older versions print `external`.
+                self.note(key, "it has no effect here");
             }
         }
     }

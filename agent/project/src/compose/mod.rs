@@ -9,7 +9,8 @@
 //! | `tool` | runs Compose itself |
 //! | `source_files` | what the files say before Compose resolves them, and on which line |
 //! | `keys` | reads a table so that no key is lost |
-//! | `translation` | writes a service's definition, with the next four |
+//! | `translation` | writes a service's definition, with the next ones |
+//! | `extension`, `hosts` | the `x-swell` block, and the port of its host |
 //! | `options` | options of `docker run`, limits and GPUs |
 //! | `networks` | networks, ports and dependencies |
 //! | `mounts` | volumes, mounted files and secrets |
@@ -17,6 +18,7 @@
 //! | `sealing` | which values are kept out of the definition |
 //! | [`placement`] | which machines a service names |
 
+mod extension;
 mod hosts;
 mod keys;
 mod lifecycle;
@@ -44,7 +46,7 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::literal;
 use serde_json::Value;
 
-use self::keys::{Findings, Keys, Remark, Remarks};
+use self::keys::{EXTENSION, Findings, Keys, Remark, Remarks};
 use self::placement::Placement;
 pub use self::sealing::{Sealed, is_password};
 use self::source_files::SourceFiles;
@@ -178,9 +180,7 @@ impl Compose {
             tool,
             warnings,
         };
-        // Any other key at the top is refused.
-        Keys::new(&project.model, &[], &project.findings)
-            .skip(&["name", "version", "services", "networks", "volumes", "secrets", "configs"]);
+        project.check_top_level();
         for name in project.names_in_dependency_order() {
             let service = project.read_service(name);
             project.services.extend(service);
@@ -196,6 +196,13 @@ impl Compose {
             ));
         }
         Ok(project)
+    }
+
+    /// Refuses the keys at the top of the file that nothing reads.
+    fn check_top_level(&self) {
+        let mut keys = Keys::new(&self.model, &[], &self.findings);
+        keys.skip(&["name", "version", "services", "networks", "volumes", "secrets", "configs"]);
+        keys.note_unused(&[EXTENSION], "only a service's own is read; give an anchor another name");
     }
 
     fn service_models(&self) -> impl Iterator<Item = (&String, &Value)> {
@@ -236,7 +243,8 @@ impl Compose {
         };
 
         // Mistakes in the placement are reported when the service is translated.
-        let placement = Placement::take(&mut Keys::new(&model["deploy"], &[], &Findings::default()));
+        let mut placement = Placement::take(&mut Keys::new(&model["deploy"], &[], &Findings::default()));
+        placement.is_global |= model[EXTENSION]["replicas"] == "all";
         Some(Service { name, component, values, placement })
     }
 

@@ -84,9 +84,6 @@ impl Translation<'_> {
             self.options.push(format!("--ulimit={name}={}", ulimit_value(&limit)));
         }
         for (name, value) in keys.pairs("labels") {
-            if self.take_host_label(keys, &name, &text_of(&value)) {
-                continue;
-            }
             let value = self.sealing.seal_value("label", &name, &text_of(&value));
             self.options.push(format!("--label={name}={value}"));
         }

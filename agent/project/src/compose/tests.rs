@@ -277,16 +277,16 @@ fn a_healthcheck_can_be_disabled_whether_or_not_the_image_has_one() {
 }
 
 #[test]
-fn labels_give_a_service_its_host() {
-    for (labels, more, address, inside) in [
-        ("swell.host: 'A.test, b.test'", "", "127.0.0.1:0", 8000),
-        ("swell.host.staging: a.test, swell.port: '9000'", "", "127.0.0.1:0", 9000),
-        ("swell.host: a.test", "expose: ['4000']", "127.0.0.1:0", 4000),
-        ("swell.host: a.test", "ports: [{ target: 22, published: '2222' }]", "127.0.0.1:0", 8000),
-        ("swell.host: a.test", "ports: [{ target: 80, published: '8080' }]", "0.0.0.0:8080", 80),
+fn the_extension_gives_a_service_its_host() {
+    for (block, more, address, inside) in [
+        ("host: [A.test, b.test]", "", "127.0.0.1:0", 8000),
+        ("host: { staging: a.test, other: '' }, port: 9000", "", "127.0.0.1:0", 9000),
+        ("host: a.test", "expose: ['4000']", "127.0.0.1:0", 4000),
+        ("host: a.test", "ports: [{ target: 22, published: '2222' }]", "127.0.0.1:0", 8000),
+        ("host: a.test", "ports: [{ target: 80, published: '8080' }]", "0.0.0.0:8080", 80),
     ] {
-        let text =
-            format!("services:\n  a:\n    labels: {{ {labels}, swell.https.fronts: role=edge }}\n    {more}");
+        let https = "https: { fronts: { role: edge } }";
+        let text = format!("services:\n  a:\n    x-swell: {{ {block}, {https} }}\n    {more}");
         let (definition, _) = translate(&text).remove(0);
         let port = definition.host_port().unwrap();
         assert_eq!(port.address.to_string(), address, "{text}");
@@ -298,10 +298,70 @@ fn labels_give_a_service_its_host() {
 }
 
 #[test]
-fn a_label_sets_the_certificate_of_one_environment() {
-    let labels = "swell.host.a: a.test, swell.host.b: b.test, swell.https.environments.b.certificate: tls";
-    let (definition, _) = translate(&format!("services:\n  a:\n    labels: {{ {labels} }}")).remove(0);
+fn the_extension_sets_the_certificate_of_one_environment() {
+    let block = "host: { a: a.test, b: b.test }, https: { environments: { b: { certificate: tls } } }";
+    let (definition, _) = translate(&format!("services:\n  a:\n    x-swell: {{ {block} }}")).remove(0);
     let sites = definition.sites(&Select::default());
     assert_eq!(sites[0].https.certificate, None);
     assert_eq!(sites[1].https.certificate.as_deref(), Some("tls"));
+}
+
+#[test]
+fn the_extension_has_the_keys_of_a_definition_and_its_commands_are_sealed() {
+    let text = "services:
+  a:
+    ports: [{ target: 80, published: '8080' }]
+    healthcheck: { test: [CMD, check] }
+    x-swell:
+      replicas: '${N}'
+      placement: { beside: b, require: { rack: 1 } }
+      ready: { http: /up, within: 20s }
+      tasks: { clean: { run: 'clean ${P}', schedule: '0 3 * * *' }, rest: [sleep, 5] }
+  b:
+    volumes: [{ type: volume, source: data, target: /data }]
+    x-swell: { replicas: 1, state: { every: 5m, copies: 1 } }";
+    let folder = tempfile::tempdir().unwrap();
+    let project = project(folder.path(), text, &[("${N}", "3"), ("${P}", "Hidden-1")]);
+    let all = translate_on(1, &project, &json!({}));
+    project.check().unwrap();
+
+    let (definition, own) = &all[0];
+    for line in ["replicas = 3", r#"beside = "shop-b""#] {
+        assert!(own.definition.contains(line), "{}", own.definition);
+    }
+    assert_eq!((definition.ready_path(), definition.ready.within().as_secs()), (Some("/up"), 20));
+    assert_eq!(definition.tasks["clean"], ["/bin/sh", "-c", "${secret:tasks-clean-run-word}"]);
+    assert_eq!(definition.tasks["rest"], ["sleep", "5"]);
+    assert!(definition.schedules.contains_key("clean"));
+    assert_eq!(all[1].0.state.as_ref().unwrap().copies, 1);
+    assert!(project.may_be_placed_apart("a", "b"));
+    assert!(!project.may_be_placed_apart("b", "a"));
+}
+
+#[test]
+fn a_mistake_in_the_extension_is_named_with_its_line() {
+    let text = "services:
+  a:
+    x-swell:
+      replica: 3
+      backups: daily
+      ready:
+        within: soon
+    deploy:
+      x-swell: { replicas: 3 }
+  b:
+    x-swell: 3";
+    let folder = tempfile::tempdir().unwrap();
+    let project = project(folder.path(), text, &[]);
+    translate_on(1, &project, &json!({}));
+    let why = project.check().unwrap_err().why;
+    for expected in [
+        ":4: a.x-swell.replica: there is no such key: did you mean",
+        ":5: a.x-swell.backups: there is no such key: use",
+        ":7: a.x-swell.ready.within: ",
+        ":9: a.deploy.x-swell: it belongs",
+        ":11: b.x-swell: it holds keys",
+    ] {
+        assert!(why.contains(expected), "{expected}\n{why}");
+    }
 }

@@ -8,6 +8,7 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::literal;
 use serde_json::{Value, json};
 
+use super::keys::EXTENSION;
 use crate::UNBUILT;
 use crate::tools::Tools;
 
@@ -62,7 +63,7 @@ impl Tool {
 
     /// Returns the resolved project, and Compose's warnings.
     pub(super) fn resolve(&self) -> Result<(Value, Vec<String>), CliError> {
-        run_config(self.command(), "").map_err(|why| {
+        self.read_project().map_err(|why| {
             CliError::new(
                 Code::BadInput,
                 UNBUILT,
@@ -72,6 +73,22 @@ impl Tool {
         })
     }
 
+    fn read_project(&self) -> Result<(Value, Vec<String>), String> {
+        let (json, warnings) = run_config(self.command(), "--format=json", "")?;
+        let mut model: Value =
+            serde_json::from_str(&json).map_err(|error| format!("its output is no JSON: {error}"))?;
+
+        // Compose prints the extensions of a service only as YAML.
+        let (yaml, _) = run_config(self.command(), "--format=yaml", "")?;
+        if yaml.contains(EXTENSION) {
+            // The parser's message would quote lines, which may have passwords by now.
+            let extended: Value =
+                serde_saphyr::from_str(&yaml).map_err(|_| "its output is no YAML".to_owned())?;
+            copy_extensions(&extended, &mut model);
+        }
+        Ok((model, warnings))
+    }
+
     /// Returns a variable as Compose finds it, in the environment or in `.env` of the project's `folder`.
     pub(super) fn variable(&self, folder: &Path, name: &str) -> Option<String> {
         // Compose resolves a tiny project whose only label is that variable.
@@ -79,18 +96,35 @@ impl Tool {
             json!({ "services": { "a": { "image": "a", "labels": { "value": format!("${{{name}?}}") } } } });
         let mut command = self.command_without_project();
         command.args(["--project-name=a", "--file=-", "--project-directory"]).arg(folder);
-        let (model, _) = run_config(command, &probe.to_string()).ok()?;
+        let (text, _) = run_config(command, "--format=json", &probe.to_string()).ok()?;
+        let model: Value = serde_json::from_str(&text).ok()?;
         model["services"]["a"]["labels"]["value"].as_str().map(str::to_owned)
     }
 }
 
+/// Copies each `x-swell` to the same place in `model`. One in a wrong place is refused later.
+fn copy_extensions(extended: &Value, model: &mut Value) {
+    match model {
+        Value::Object(table) => {
+            for (key, inner) in &mut *table {
+                copy_extensions(&extended[key], inner);
+            }
+            if let Some(block) = extended.get(EXTENSION) {
+                table.insert(EXTENSION.to_owned(), block.clone());
+            }
+        }
+        Value::Array(items) => {
+            for (index, item) in items.iter_mut().enumerate() {
+                copy_extensions(&extended[index], item);
+            }
+        }
+        _ => {}
+    }
+}
+
 /// Runs `compose config`. Returns the project and the warnings, or why it failed.
-fn run_config(mut command: Command, input: &str) -> Result<(Value, Vec<String>), String> {
-    command
-        .args(["config", "--format=json"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
+fn run_config(mut command: Command, format: &str, input: &str) -> Result<(String, Vec<String>), String> {
+    command.args(["config", format]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|error| error.to_string())?;
     if let Some(mut stdin) = child.stdin.take() {
         // A Compose that does not read its input says why itself.
@@ -110,8 +144,7 @@ fn run_config(mut command: Command, input: &str) -> Result<(Value, Vec<String>),
 
     // Its output can be read as a Compose file again, so each dollar sign is doubled.
     let text = String::from_utf8_lossy(&output.stdout).replace("$$", "$");
-    let model = serde_json::from_str(&text).map_err(|error| format!("its output is no JSON: {error}"))?;
-    Ok((model, messages))
+    Ok((text, messages))
 }
 
 /// Returns the message of a line like `time="…" level=warning msg="…"`.

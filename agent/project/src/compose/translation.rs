@@ -77,6 +77,7 @@ pub(super) fn translate(
     skip_untranslated(&mut keys, &mut deploy);
     translation.take_command(&mut keys);
     translation.take_process(&mut keys, &mut deploy);
+    translation.take_extension(&mut keys);
     translation.take_options(&mut keys);
     translation.take_resources(&mut keys, &mut deploy);
     let networks = translation.take_networks(&mut keys);
@@ -167,12 +168,13 @@ impl<'a> Translation<'a> {
         self.write_lists();
         defaults::add_volumes(&mut self.definition, self.image);
 
-        match Definition::parse(&self.definition.to_string()) {
+        let text = self.definition.to_string();
+        match Definition::parse(&text) {
             Ok(parsed) if self.must_overlap(&parsed) => self.definition["switch"] = "overlap".into(),
             Ok(_) => {}
             Err(mistakes) => {
                 for mistake in mistakes {
-                    keys.refuse("", format!("as a component, {}", mistake.what));
+                    self.refuse_mistake(keys, &text, &mistake);
                 }
             }
         }
@@ -210,6 +212,9 @@ impl<'a> Translation<'a> {
 
     /// Returns whether two versions must run at once, because other containers are its clients and must not find it gone.
     fn must_overlap(&self, parsed: &Definition) -> bool {
+        if parsed.switch.is_some() || parsed.is_exclusive {
+            return false;
+        }
         let is_internal_server = self.is_server && !self.has_ports;
         let can_run_twice = parsed.state.is_none()
             && parsed.container().is_some_and(|container| !container.shares_with_itself());
