@@ -8,6 +8,10 @@ use super::keys::Keys;
 use super::translation::Translation;
 use crate::image::defaults::{self, section};
 
+/// Compose ends no container for starting slowly, and one that is ended in a migration may leave data that no version
+/// can read. So a start gets at least this long. One that exits still fails at once.
+const START_MS: u64 = 10 * 60_000;
+
 /// What `restart` and `deploy.restart_policy` say together.
 struct RestartPolicy {
     /// When to restart, such as `always`. It is empty if the service does not say.
@@ -57,6 +61,8 @@ impl Translation<'_> {
             return;
         }
         self.is_server = !exposed.is_empty() || self.project.is_needed(&self.service.name);
+
+        self.allow_slow_start(&health);
 
         let runs_for_ever =
             restart.always_restarts() || self.has_ports || health.has_own_test || !exposed.is_empty();
@@ -125,6 +131,21 @@ impl Translation<'_> {
         if let Some(restarts) = restarts {
             heal.insert("restarts", i64::from(restarts).into());
         }
+    }
+
+    /// Sets `within`, unless `x-swell` does. Without a port or a probe it stays short, since it then only ends the wait
+    /// for a port that the image exposes, and may never open.
+    fn allow_slow_start(&mut self, health: &Health) {
+        let has_check = defaults::command_of(&health.check).is_some();
+        let has_proxy =
+            section(&mut self.definition, "ports").iter().any(|(_, port)| port.get("opened_by").is_none());
+        if !has_check && !has_proxy && !self.definition.contains_key("ready") {
+            return;
+        }
+        let within_ms = START_MS.max(defaults::unhealthy_after_ms(&health.check));
+        section(&mut self.definition, "ready")
+            .entry("within")
+            .or_insert(defaults::duration_value(within_ms).into());
     }
 
     fn add_probe(&mut self, health: &Health) {

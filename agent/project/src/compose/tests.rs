@@ -365,3 +365,19 @@ fn a_mistake_in_the_extension_is_named_with_its_line() {
         assert!(why.contains(expected), "{expected}\n{why}");
     }
 }
+
+#[test]
+fn a_service_may_take_minutes_to_start() {
+    for (service, seconds) in [
+        ("ports: [{ target: 80, published: '80' }]", 600),
+        ("x-swell: { host: a.test }", 600),
+        ("x-swell: { ready: { exec: [check] } }", 600),
+        ("healthcheck: { test: [CMD, check], interval: 1s }", 600),
+        ("healthcheck: { test: [CMD, check], interval: 1s, start_period: 1h }", 3603),
+        ("healthcheck: { test: [CMD, check] }, x-swell: { ready: { within: 5s } }", 5),
+        ("restart: always", 30),
+    ] {
+        let (definition, _) = translate(&format!("services: {{ a: {{ {service} }} }}")).remove(0);
+        assert_eq!(definition.ready.within().as_secs(), seconds, "{service}");
+    }
+}

@@ -171,6 +171,11 @@ impl ProbeTimes {
     }
 }
 
+/// Returns the time after which Docker would call a starting container unhealthy.
+pub(crate) fn unhealthy_after_ms(check: &HealthCheck) -> u64 {
+    ProbeTimes::new(check).within_ms
+}
+
 fn probe_ms(nanoseconds: u64, default_ms: u64) -> u64 {
     match nanoseconds / 1_000_000 {
         0 => default_ms,
