@@ -14,11 +14,12 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences::{self, describe};
-use groundswell_release::definition::{Source, Volume};
+use groundswell_release::definition::{Definition, Source, Volume};
 use groundswell_release::rollback::PastRelease;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::parts::Parts;
+use super::present_images::PresentImage;
 use super::publication::roll_out;
 use super::session::{ScratchLocation, Session, several_audiences};
 use super::{DeployArgs, FleetArgs, UNDEPLOYED};
@@ -36,6 +37,8 @@ struct Deployment<'a> {
     args: &'a DeployArgs,
     session: &'a Session,
     project: &'a Compose,
+    /// These services are deployed. The others stay as they are.
+    chosen: Vec<&'a Service>,
     /// This is the project's audience, which each service may narrow.
     audience: Select,
     audience_by_service: BTreeMap<&'a str, Select>,
@@ -70,9 +73,10 @@ pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
 
     // A translation without the images finds mistakes before anything is fetched. It must leave no owners behind.
     let rough: Vec<Translated> =
-        project.services.iter().map(|service| project.translate_roughly(service, &fleet)).collect();
+        deployment.chosen.iter().map(|service| project.translate_roughly(service, &fleet)).collect();
     project.check()?;
     fleet.owners.replace(owners);
+    deployment.refuse_absent_needs(&rough)?;
 
     let mut parts = Parts::new(&session, &args.fleet, &args.secrets_key, deployment.audience.clone());
     match &args.same_as {
@@ -179,7 +183,8 @@ impl<'a> Deployment<'a> {
         for service in &project.services {
             audience_by_service.insert(service.name.as_str(), service_audience(service, &audience, session)?);
         }
-        Ok(Self { args, session, project, audience, audience_by_service })
+        let chosen = project.choose_services(&args.service)?;
+        Ok(Self { args, session, project, chosen, audience, audience_by_service })
     }
 
     fn audience_of(&self, service: &str) -> &Select {
@@ -199,6 +204,40 @@ impl<'a> Deployment<'a> {
         machines.is_superset(&self.machines(other))
     }
 
+    /// Returns the services that `--service` leaves out.
+    fn left_out(&self) -> Vec<&'a Service> {
+        let is_chosen = |service: &Service| self.chosen.iter().any(|chosen| chosen.name == service.name);
+        self.project.services.iter().filter(|service| !is_chosen(service)).collect()
+    }
+
+    /// Returns the newest definition that a service's machines have.
+    fn definition_in_force(&self, service: &Service) -> Option<String> {
+        let current = self.session.predecessors(&service.component, self.audience_of(&service.name));
+        let release = current.in_force.iter().find(|release| !is_removal(&release.manifest))?;
+        release.manifest.definition.clone()
+    }
+
+    /// Refuses a service that would wait for one which is neither deployed nor chosen.
+    fn refuse_absent_needs(&self, rough: &[Translated]) -> Result<(), CliError> {
+        let mut absent = self.left_out();
+        absent.retain(|service| self.definition_in_force(service).is_none());
+        for (service, translated) in self.chosen.iter().zip(rough) {
+            let definition = Definition::parse(&translated.definition).unwrap_or_default();
+            for need in definition.needs.iter().filter(|need| !need.optional) {
+                if let Some(other) = absent.iter().find(|other| other.component == need.component) {
+                    let why = format!("{} depends on {}, which is not deployed", service.name, other.name);
+                    return Err(CliError::new(
+                        Code::Refused,
+                        UNDEPLOYED,
+                        why,
+                        format!("add --service {}", other.name),
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Adds the services as the project has them now.
     fn add_new(&self, parts: &mut Parts<'_>, fleet: &Fleet<'_>) -> Result<(), CliError> {
         let screen = self.session.context.screen;
@@ -207,7 +246,13 @@ impl<'a> Deployment<'a> {
         let mut services = self.resolve_services(&images, fleet)?;
         self.project.check()?;
 
-        link_restarts(&mut services);
+        let mut digests = BTreeMap::new();
+        for service in self.left_out() {
+            if let Some(definition) = self.definition_in_force(service) {
+                digests.insert(service.name.clone(), digest_of(&definition));
+            }
+        }
+        link_restarts(&mut services, digests);
         for resolved in services {
             self.add_service(parts, resolved, &images)?;
         }
@@ -223,7 +268,7 @@ impl<'a> Deployment<'a> {
         let project = self.project;
         let mut fetched: BTreeMap<_, CachedImage> = BTreeMap::new();
         let mut services = Vec::new();
-        for service in &project.services {
+        for &service in &self.chosen {
             // A service may run what another one builds.
             let name = project.image_name(service);
             let builder = project
@@ -233,17 +278,49 @@ impl<'a> Deployment<'a> {
             let platforms =
                 self.session.targets(&service.component, self.audience_of(&service.name))?.platforms;
 
-            let key = (name, platforms.known.clone());
-            let image = match fetched.get(&key) {
-                Some(image) => image.clone(),
-                None => project.fetch(builder.unwrap_or(service), platforms, images).map_err(|error| {
-                    CliError { what: format!("{}, since {} has no image", error.what, service.name), ..error }
-                })?,
+            let source = builder.unwrap_or(service);
+            let policy = project.pull_policy(source);
+            let kept = if builder.is_some() { None } else { self.image_to_keep(service, &name) };
+
+            let pinned = kept.as_ref().map(|present| present.pinned.clone());
+            let key = (name.clone(), pinned, policy, platforms.known.clone());
+            let outcome = match (fetched.get(&key), kept) {
+                (Some(image), _) => Ok(image.clone()),
+                (None, Some(present)) => present.fetch(self.session, policy, &platforms, images),
+                (None, None) => project.fetch(source, platforms, images),
             };
+            let mut image = outcome.map_err(|error| CliError {
+                what: format!("{}, since {} has no image", error.what, service.name),
+                ..error
+            })?;
             fetched.insert(key, image.clone());
+
+            if builder.is_none() {
+                let before = PresentImage::find(
+                    self.session,
+                    &service.component,
+                    self.audience_of(&service.name),
+                    &name,
+                );
+                let moved = before.iter().find_map(|present| present.describe_move(&service.name, &image));
+                image.warnings.extend(moved);
+            }
             services.push(Resolved { service, translated: project.translate(service, &image, fleet), image });
         }
         Ok(services)
+    }
+
+    /// Returns the fleet's image of that name, if the service's `pull_policy` keeps it. A new service gets the one that
+    /// another service runs on its machines.
+    fn image_to_keep(&self, service: &Service, name: &str) -> Option<PresentImage> {
+        let project = self.project;
+        let audience = self.audience_of(&service.name);
+        let sharing = project.services.iter().filter(|other| project.image_name(other) == name);
+        let present = std::iter::once(service)
+            .chain(sharing)
+            .flat_map(|holder| PresentImage::find(self.session, &holder.component, audience, name))
+            .next()?;
+        if project.pull_policy(service).keeps(&present.pinned) { Some(present) } else { None }
     }
 
     fn add_service(
@@ -290,7 +367,7 @@ impl<'a> Deployment<'a> {
         rough: &[Translated],
         environment: &str,
     ) -> Result<(), CliError> {
-        for (service, translated) in self.project.services.iter().zip(rough) {
+        for (service, translated) in self.chosen.iter().zip(rough) {
             parts.audience = self.audience_of(&service.name).clone();
             let original = parts.find_original(&service.component, environment)?;
             let definition = definition_of(&original.manifest).unwrap_or_default();
@@ -315,7 +392,9 @@ impl<'a> Deployment<'a> {
 
     /// Warns if a release keeps running where the project no longer wants it. Nothing is removed unasked.
     fn describe_leftover(&self, deployed: &Deployed) -> Option<String> {
-        if deployed.project_audience() != self.audience {
+        let is_left_out =
+            self.left_out().iter().any(|service| service.component == deployed.manifest.component);
+        if is_left_out || deployed.project_audience() != self.audience {
             return None;
         }
         let Deployed { manifest, mark } = deployed;
@@ -347,14 +426,18 @@ impl<'a> Deployment<'a> {
 }
 
 /// Writes into each definition the digests of the services that it restarts with, so that it changes when they do.
-fn link_restarts(services: &mut [Resolved<'_>]) {
-    let mut digests: BTreeMap<&str, Digest> = BTreeMap::new();
+/// `digests` has those of the services that stay as they are.
+fn link_restarts(services: &mut [Resolved<'_>], mut digests: BTreeMap<String, Digest>) {
     for Resolved { service, translated, .. } in services {
         for other in &translated.follows {
             if let Some(digest) = digests.get(other.as_str()) {
                 translated.definition += &format!("# restarts with {other} {}\n", digest.short());
             }
         }
-        digests.insert(&service.name, Digest::of_parts("definition", &[translated.definition.as_bytes()]));
+        digests.insert(service.name.clone(), digest_of(&translated.definition));
     }
+}
+
+fn digest_of(definition: &str) -> Digest {
+    Digest::of_parts("definition", &[definition.as_bytes()])
 }

@@ -11,6 +11,7 @@ mod compose;
 mod hosts;
 mod overview;
 mod parts;
+mod present_images;
 mod processes;
 mod publication;
 pub(crate) mod removal;
@@ -52,6 +53,7 @@ EXAMPLES:
   swell deploy
   swell deploy ./shop --dry-run
   swell deploy --definition compose.prod.yaml --class db
+  swell deploy --service web
   swell deploy --ring staging
   swell deploy --ring production --same-as staging
   swell deploy --yes --key release.key --agent ssh://web-1   # with $SWELL_FLEET")]
@@ -71,6 +73,9 @@ pub struct DeployArgs {
     /// The component, or the Compose project [default: `name` in the definition]
     #[arg(long, value_parser = ComponentName::new)]
     component: Option<ComponentName>,
+    /// Only this service of the Compose project; may be repeated
+    #[arg(long, value_name = "NAME")]
+    service: Vec<String>,
     #[command(flatten)]
     fleet: FleetArgs,
     #[command(flatten)]
@@ -127,6 +132,15 @@ pub(crate) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
     }
     if args.is_compose_project() {
         return compose::run(args, context);
+    }
+    if !args.service.is_empty() {
+        let why = "--service is for a Compose project, and this is none";
+        return Err(CliError::new(
+            Code::Usage,
+            UNDEPLOYED,
+            why,
+            "leave it out, or name a Compose file with --definition",
+        ));
     }
 
     let mut project = args.open_project()?;

@@ -15,6 +15,7 @@
 //! | `networks` | networks, ports and dependencies |
 //! | `mounts` | volumes, mounted files and secrets |
 //! | `lifecycle` | restarts, health checks, and whether a service completes |
+//! | `pulling` | where its image comes from |
 //! | `sealing` | which values are kept out of the definition |
 //! | [`placement`] | which machines a service names |
 
@@ -26,6 +27,7 @@ mod mounts;
 mod networks;
 mod options;
 pub mod placement;
+mod pulling;
 mod sealing;
 mod source_files;
 #[cfg(test)]
@@ -52,7 +54,7 @@ pub use self::sealing::{Sealed, is_password};
 use self::source_files::SourceFiles;
 use self::tool::Tool;
 use super::UNBUILT;
-use super::image::{CachedImage, Images, WantedPlatforms, build_advice};
+use super::image::{CachedImage, Images, PullPolicy, WantedPlatforms, build_advice};
 
 /// The names of a Compose file, in the order in which Compose looks for them.
 const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
@@ -441,6 +443,24 @@ impl Compose {
         model["build"].is_object() && (model["image"].is_null() || model["pull_policy"] != "always")
     }
 
+    pub fn pull_policy(&self, service: &Service) -> PullPolicy {
+        // A mistake in it is reported when the service is translated.
+        let findings = Findings::default();
+        let mut keys = self.keys_of(&service.name, &findings);
+        pulling::take_policy(&mut keys)
+    }
+
+    /// Returns the services with these names in the order of their dependencies, or all if none is named.
+    pub fn choose_services(&self, names: &[String]) -> Result<Vec<&Service>, CliError> {
+        let known: Vec<&str> = self.services.iter().map(|service| service.name.as_str()).collect();
+        if let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) {
+            let why = format!("the project runs no service {name}; it has {}", known.join(", "));
+            let todo = "correct --service, or turn its profile on with $COMPOSE_PROFILES";
+            return Err(CliError::new(Code::NotFound, UNBUILT, why, todo));
+        }
+        Ok(self.services.iter().filter(|service| names.is_empty() || names.contains(&service.name)).collect())
+    }
+
     /// Pulls or builds a service's image.
     pub fn fetch(
         &self,
@@ -455,10 +475,7 @@ impl Compose {
             wanted.has_unknown = false;
         }
         if !self.is_built(service) {
-            if model["pull_policy"] == "never" {
-                return images.export_local(&name, &wanted);
-            }
-            return images.fetch(&name, &wanted);
+            return images.fetch_by(self.pull_policy(service), &name, &wanted);
         }
 
         if let Some(context) = model["build"]["context"].as_str() {

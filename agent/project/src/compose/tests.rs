@@ -381,3 +381,21 @@ fn a_service_may_take_minutes_to_start() {
         assert_eq!(definition.ready.within().as_secs(), seconds, "{service}");
     }
 }
+
+#[test]
+fn every_pull_policy_is_read() {
+    let hours = |count: u64| PullPolicy::Every(std::time::Duration::from_secs(count * 3600));
+    let folder = tempfile::tempdir().unwrap();
+    for (written, expected) in [
+        ("always", PullPolicy::Always),
+        ("never", PullPolicy::Never),
+        ("if_not_present", PullPolicy::Missing),
+        ("daily", hours(24)),
+        ("every_1w2h", hours(170)),
+        ("refresh, pull_refresh_after: 3h", hours(3)),
+    ] {
+        let project =
+            project(folder.path(), &format!("services: {{ a: {{ pull_policy: {written} }} }}"), &[]);
+        assert_eq!(project.pull_policy(&project.services[0]), expected, "{written}");
+    }
+}

@@ -14,7 +14,7 @@ use toml_edit::{DocumentMut, Value};
 use super::keys::{Findings, Keys, text_of};
 use super::placement::Placement;
 use super::sealing::Sealing;
-use super::{Compose, Fleet, Service, Translated};
+use super::{Compose, Fleet, Service, Translated, pulling};
 use crate::image::defaults::{self, section};
 
 /// How long Docker waits for a container to stop, by default.
@@ -92,18 +92,10 @@ pub(super) fn translate(
 
 /// Takes the keys that have no place in a definition.
 fn skip_untranslated(keys: &mut Keys<'_>, deploy: &mut Keys<'_>) {
+    // Compose has resolved the first three, and the last is for its own terminal.
+    keys.skip(&["profiles", "env_file", "label_file", "attach"]);
     // These are read when the image is fetched, and the machines are chosen.
-    keys.skip(&[
-        "image",
-        "build",
-        "pull_policy",
-        "pull_refresh_after",
-        "platform",
-        "profiles",
-        "env_file",
-        "label_file",
-        "attach",
-    ]);
+    pulling::take_source(keys);
     Placement::take(deploy);
 
     keys.note_unused(&["logging"], "the agent keeps the output");

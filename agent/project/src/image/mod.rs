@@ -6,6 +6,7 @@
 //! |---|---|
 //! | [`cache`] | keeps layers between deployments |
 //! | `registry`, `logins` | pulls an image; finds the login and certificates for that |
+//! | `policy` | decides whether the image that the fleet runs stays |
 //! | `challenge` | checks where a registry would have its login sent |
 //! | `engine` | runs Docker or podman |
 //! | `defaults` | writes an image's ports, volumes and health check into its definition |
@@ -15,6 +16,7 @@ mod challenge;
 pub(crate) mod defaults;
 mod engine;
 mod logins;
+mod policy;
 mod registry;
 
 use std::collections::BTreeSet;
@@ -31,6 +33,7 @@ use oci_client::Reference;
 
 use self::cache::Cache;
 use self::engine::{Engine, LocalImage};
+pub use self::policy::PullPolicy;
 use self::registry::Failure;
 use super::UNBUILT;
 use super::tools::Tools;
@@ -139,7 +142,7 @@ fn pinned(name: &str, builds: &[ImageBuild]) -> String {
     format!("{name}@sha256:{digest}")
 }
 
-fn without_digest(name: &str) -> &str {
+pub fn without_digest(name: &str) -> &str {
     name.split('@').next().unwrap_or(name)
 }
 
