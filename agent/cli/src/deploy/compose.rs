@@ -85,6 +85,11 @@ pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
     }
     parts.warnings.splice(..0, project.check()?);
     parts.warnings.extend(deployed.iter().filter_map(|release| deployment.describe_leftover(release)));
+    if deployed.is_empty() {
+        let warning =
+            "what a container writes outside its volumes is lost at each restart, unlike under Compose";
+        parts.warnings.push(warning.to_owned());
+    }
     parts.audience = deployment.audience.clone();
     parts.add_certificates(&args.folder)?;
     roll_out(&parts, &project.name)

@@ -60,7 +60,8 @@ impl Translation<'_> {
             self.set_in_container("completes", "must".into());
             return;
         }
-        self.is_server = !exposed.is_empty() || self.project.is_needed(&self.service.name);
+        self.is_server =
+            !exposed.is_empty() || self.is_behind_traefik() || self.project.is_needed(&self.service.name);
 
         self.allow_slow_start(&health);
 
@@ -72,17 +73,22 @@ impl Translation<'_> {
         }
 
         self.add_probe(&health);
-        if !self.has_ports && !exposed.is_empty() {
+        if (!self.has_ports || self.is_behind_traefik()) && !exposed.is_empty() {
             self.set_in_container("expose", exposed.iter().map(|port| i64::from(*port)).collect());
         }
     }
 
-    /// Returns the ports of `expose`, or else those of the image.
+    /// Returns the ports of Traefik's labels, else of `expose`, or else those of the image.
     fn take_exposed_ports(&self, keys: &mut Keys<'_>) -> Vec<u16> {
         let ranges = keys.list("expose").unwrap_or_default();
+        let routed = self.traefik_ports();
+        if !routed.is_empty() {
+            return routed;
+        }
         let exposed: Vec<u16> = ranges.iter().filter_map(|range| first_port(range)).collect();
         // A worker often has the image of a server.
-        let is_worker = self.has_own_command && !self.project.is_needed(&self.service.name);
+        let is_worker =
+            self.has_own_command && !self.is_behind_traefik() && !self.project.is_needed(&self.service.name);
         if exposed.is_empty() && !is_worker {
             return self.image.ports("tcp");
         }
@@ -139,7 +145,9 @@ impl Translation<'_> {
         let has_check = defaults::command_of(&health.check).is_some();
         let has_proxy =
             section(&mut self.definition, "ports").iter().any(|(_, port)| port.get("opened_by").is_none());
-        if !has_check && !has_proxy && !self.definition.contains_key("ready") {
+        // Traefik itself has such labels too, often with a port that nothing opens.
+        let is_routed = !self.has_ports && !self.traefik_ports().is_empty();
+        if !has_check && !has_proxy && !is_routed && !self.definition.contains_key("ready") {
             return;
         }
         let within_ms = START_MS.max(defaults::unhealthy_after_ms(&health.check));

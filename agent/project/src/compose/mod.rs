@@ -15,6 +15,7 @@
 //! | `networks` | networks, ports and dependencies |
 //! | `mounts` | volumes, mounted files and secrets |
 //! | `lifecycle` | restarts, health checks, and whether a service completes |
+//! | `traefik` | what Traefik's labels imply |
 //! | `pulling` | where its image comes from |
 //! | `sealing` | which values are kept out of the definition |
 //! | [`placement`] | which machines a service names |
@@ -33,6 +34,7 @@ mod source_files;
 #[cfg(test)]
 mod tests;
 mod tool;
+mod traefik;
 mod translation;
 
 use std::cell::RefCell;

@@ -4,19 +4,26 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::Container;
 use toml_edit::{InlineTable, Value};
 
 use super::keys::Keys;
 use super::translation::Translation;
 use crate::image::defaults::{PORTS_MAX, port_order, section};
 
-/// A port that the service's proxy listens on.
-#[derive(PartialEq)]
-struct ProxiedPort {
+/// Servers on these ports usually speak TLS themselves.
+const TLS_PORTS: [u16; 8] = [443, 465, 636, 853, 993, 995, 8443, 8883];
+
+/// A TCP port with a fixed number on the machine.
+struct FixedPort {
     inside: u16,
     outside: u16,
     /// `None` stands for all addresses of the machine.
     host: Option<IpAddr>,
+    /// Whether all addresses include those of IPv6.
+    has_ipv6: bool,
+    /// Whether the engine publishes it, and not the proxy.
+    is_direct: bool,
 }
 
 /// An entry of `depends_on`: another service, which this one needs.
@@ -56,7 +63,10 @@ impl Translation<'_> {
             self.options.push(format!("--hostname={hostname}"));
             names.insert(hostname);
         }
-        names.extend(keys.text("container_name"));
+        if let Some(name) = keys.text("container_name") {
+            self.options.push(format!("--label={}={name}", Container::NAME_LABEL));
+            names.insert(name);
+        }
         names.extend(self.project.link_names_of(&self.service.name));
         if !networks.is_empty() {
             self.set_in_container("networks", Value::from_iter(&networks));
@@ -95,33 +105,43 @@ impl Translation<'_> {
         self.has_ports = !ports.is_empty();
         let is_job = self.project.is_job(&self.service.name);
 
-        let mut proxied = Vec::new();
+        let mut fixed = Vec::new();
         for mut port in ports {
-            port.skip(&["mode", "name", "app_protocol"]);
+            // Docker does nothing with these either.
+            port.skip(&["name", "app_protocol"]);
+            let is_direct = port.text("mode").is_some_and(|mode| mode == "host");
             let Some(inside) = port.number::<u16>("target") else { continue };
             let published = port.text("published").unwrap_or_default();
             let protocol = port.text("protocol").unwrap_or("tcp".to_owned());
             let host =
                 port.text("host_ip").and_then(|text| text.trim_matches(['[', ']']).parse::<IpAddr>().ok());
 
-            let can_proxy = protocol == "tcp" && proxied.len() < PORTS_MAX && !is_job;
-            if can_proxy && let Ok(outside @ 1..) = published.parse::<u16>() {
+            let has_place = protocol == "tcp" && fixed.len() < PORTS_MAX && !is_job;
+            if has_place && let Ok(outside @ 1..) = published.parse::<u16>() {
+                let is_all_ipv6 = host.is_some_and(|host| host.is_ipv6() && host.is_unspecified());
+                if is_all_ipv6 {
+                    port.note("", "[::] is opened for IPv4 as well as IPv6");
+                }
+                let has_ipv6 = host.is_none() || is_all_ipv6;
                 let host = host.filter(|host| !host.is_unspecified());
-                proxied.push(ProxiedPort { inside, outside, host });
+                let new = FixedPort { inside, outside, host, has_ipv6, is_direct };
+                new.note_clients(&port);
+                new.add_to(&mut fixed);
             } else {
                 let outside = publish_prefix(host, &published);
                 self.add_option(&port, "", format!("--publish={outside}{inside}/{protocol}"));
             }
         }
-        self.add_proxied_ports(proxied);
+        self.add_fixed_ports(keys, fixed);
     }
 
-    fn add_proxied_ports(&mut self, mut proxied: Vec<ProxiedPort>) {
-        proxied.sort_by_key(|port| port_order(port.inside));
-        proxied.dedup();
+    fn add_fixed_ports(&mut self, keys: &Keys<'_>, mut fixed: Vec<FixedPort>) {
+        fixed.sort_by_key(|port| (port.is_direct, port_order(port.inside)));
 
+        let mut with_ipv6 = Vec::new();
         let ports = section(&mut self.definition, "ports");
-        for (index, ProxiedPort { inside, outside, host }) in proxied.into_iter().enumerate() {
+        for (index, FixedPort { inside, outside, host, has_ipv6, is_direct }) in fixed.into_iter().enumerate()
+        {
             let address: Value = match host {
                 Some(host) => SocketAddr::new(host, outside).to_string().into(),
                 None => i64::from(outside).into(),
@@ -130,8 +150,25 @@ impl Translation<'_> {
             if ports.contains_key(&name) {
                 name = format!("port-{outside}-{index}");
             }
-            let port = InlineTable::from_iter([("address", address), ("inside", i64::from(inside).into())]);
+            let mut port =
+                InlineTable::from_iter([("address", address), ("inside", i64::from(inside).into())]);
+            if is_direct {
+                port.insert("opened_by", "program".into());
+            }
             ports.insert(&name, port.into());
+            if has_ipv6 {
+                with_ipv6.push(name);
+            }
+        }
+
+        if ports.len() + with_ipv6.len() > PORTS_MAX {
+            keys.note(
+                "ports",
+                format!("a service has at most {PORTS_MAX} sockets, so its last ports get no IPv6"),
+            );
+        }
+        if !with_ipv6.is_empty() {
+            self.options.push(format!("--label={}={}", Container::IPV6_LABEL, with_ipv6.join(",")));
         }
     }
 
@@ -192,6 +229,29 @@ impl Translation<'_> {
         let [network] = networks else { return false };
         let shares_network = self.project.networks_of(&dependency.name).contains(network);
         dependency.runs_beside && shares_network && !self.project.is_job(&dependency.name)
+    }
+}
+
+impl FixedPort {
+    /// Says how clients from other machines arrive, where that may surprise.
+    fn note_clients(&self, keys: &Keys<'_>) {
+        if self.host.is_some_and(|host| host.is_loopback()) {
+            return;
+        }
+        if self.is_direct {
+            keys.note("mode", "the engine publishes it, past the machine's firewall, and an update stops the old version first");
+        } else if TLS_PORTS.contains(&self.inside) || TLS_PORTS.contains(&self.outside) {
+            keys.note("", "a server that speaks TLS itself sees the proxy as its client; for the clients' own addresses, give the port `mode: host`");
+        }
+    }
+
+    /// Adds it to the list. A port that is written once for IPv4 and once for IPv6 becomes one.
+    fn add_to(self, ports: &mut Vec<Self>) {
+        let mapping = |port: &Self| (port.host, port.outside, port.inside);
+        match ports.iter_mut().find(|other| mapping(other) == mapping(&self)) {
+            Some(same) => same.has_ipv6 |= self.has_ipv6,
+            None => ports.push(self),
+        }
     }
 }
 

@@ -1,9 +1,10 @@
 //! Translates the keys of a service that become options of `docker run`, or limits.
 
-use groundswell_release::definition::is_known_option;
+use groundswell_release::definition::{Container, is_known_option};
 use serde_json::Value;
 
 use super::keys::{Keys, text_of};
+use super::traefik;
 use super::translation::Translation;
 use crate::image::defaults::section;
 
@@ -84,9 +85,14 @@ impl Translation<'_> {
             self.options.push(format!("--ulimit={name}={}", ulimit_value(&limit)));
         }
         for (name, value) in keys.pairs("labels") {
-            let value = self.sealing.seal_value("label", &name, &text_of(&value));
+            let mut value = text_of(&value);
+            if name != traefik::NETWORK_LABEL {
+                value = self.sealing.seal_value("label", &name, &value);
+            }
             self.options.push(format!("--label={name}={value}"));
         }
+        self.options.push(format!("--label={}={}", Container::PROJECT_LABEL, self.project.name));
+        self.options.push(format!("--label={}={}", Container::SERVICE_LABEL, self.service.name));
         for mut device in keys.tables("devices", "source") {
             let mut parts: Vec<String> =
                 ["source", "target", "permissions"].into_iter().filter_map(|key| device.text(key)).collect();

@@ -185,8 +185,11 @@ fn ports_limits_and_options_keep_their_meaning() {
         [
             "--add-host=host.docker.internal:host-gateway",
             "--ulimit=nofile=1024:2048",
+            "--label=com.docker.compose.project=shop",
+            "--label=com.docker.compose.service=a",
             "--gpus=all",
-            "--publish=53:53/udp"
+            "--publish=53:53/udp",
+            "--label=swell.ipv6=port-8080"
         ]
     );
     assert_eq!(
@@ -397,5 +400,35 @@ fn every_pull_policy_is_read() {
         let project =
             project(folder.path(), &format!("services: {{ a: {{ pull_policy: {written} }} }}"), &[]);
         assert_eq!(project.pull_policy(&project.services[0]), expected, "{written}");
+    }
+}
+
+#[test]
+fn a_service_behind_traefik_overlaps_on_the_network_that_both_have() {
+    let (definition, _) = translate(
+        "services:
+  a:
+    command: [serve]
+    labels: { traefik.http.services.a.loadbalancer.server.port: '3000' }
+    networks: { back: {}, front: {} }
+  b: { image: 'traefik:v3', networks: { front: {} } }",
+    )
+    .remove(0);
+    let container = definition.container().unwrap();
+    assert_eq!(definition.switch_mode(), SwitchMode::Overlap);
+    assert_eq!(container.expose, [3000]);
+    assert!(container.option_values("--label").any(|label| label == "traefik.docker.network=front"));
+}
+
+#[test]
+fn a_server_with_tls_is_told_how_to_see_its_clients() {
+    let folder = tempfile::tempdir().unwrap();
+    for (mode, has_proxy, warning) in [("ingress", true, "mode: host"), ("host", false, "firewall")] {
+        let text =
+            format!("services: {{ a: {{ ports: [{{ target: 443, published: '443', mode: {mode} }}] }} }}");
+        let project = project(folder.path(), &text, &[]);
+        let (definition, _) = translate_on(1, &project, &json!({})).remove(0);
+        assert!(project.check().unwrap()[0].contains(warning), "{mode}");
+        assert_eq!(definition.proxied.len(), usize::from(has_proxy));
     }
 }

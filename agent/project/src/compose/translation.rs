@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use groundswell_release::definition::{Definition, Source, Volume};
+use groundswell_release::definition::{Definition, Source, SwitchMode, Volume};
 use groundswell_release::image::Defaults;
 use toml_edit::{DocumentMut, Value};
 
@@ -81,6 +81,7 @@ pub(super) fn translate(
     translation.take_options(&mut keys);
     translation.take_resources(&mut keys, &mut deploy);
     let networks = translation.take_networks(&mut keys);
+    translation.choose_traefik_network(&keys, &networks);
     translation.take_ports(&mut keys);
     translation.take_host_port(&keys);
     translation.take_needs(&mut keys, &networks);
@@ -98,7 +99,10 @@ fn skip_untranslated(keys: &mut Keys<'_>, deploy: &mut Keys<'_>) {
     pulling::take_source(keys);
     Placement::take(deploy);
 
-    keys.note_unused(&["logging"], "the agent keeps the output");
+    keys.note_unused(
+        &["logging"],
+        "the output is kept within fixed bounds, for `swell logs` and `docker logs`",
+    );
     keys.note_unused(&["develop"], "it is for `docker compose watch`");
     deploy.note_unused(&["update_config", "rollback_config"], "the rollout's plan decides that");
     deploy.note_unused(&["labels", "endpoint_mode"], "it is for Swarm");
@@ -163,6 +167,12 @@ impl<'a> Translation<'a> {
         let text = self.definition.to_string();
         match Definition::parse(&text) {
             Ok(parsed) if self.must_overlap(&parsed) => self.definition["switch"] = "overlap".into(),
+            Ok(parsed) if self.is_behind_traefik() && parsed.switch_mode() == SwitchMode::InTurn => {
+                keys.note(
+                    "labels",
+                    "its old version stops before a new one starts, and Traefik fails requests meanwhile",
+                );
+            }
             Ok(_) => {}
             Err(mistakes) => {
                 for mistake in mistakes {
