@@ -16,6 +16,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences::{self, describe};
 use groundswell_release::definition::{Definition, Source, Volume};
 use groundswell_release::rollback::PastRelease;
+use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::parts::Parts;
@@ -215,17 +216,20 @@ impl<'a> Deployment<'a> {
         self.project.services.iter().filter(|service| !is_chosen(service)).collect()
     }
 
-    /// Returns the newest definition that a service's machines have.
-    fn definition_in_force(&self, service: &Service) -> Option<String> {
+    /// Returns the newest definition that a service's machines have, without what a build adds to the manifest's.
+    fn translation_in_force(&self, service: &Service) -> Option<String> {
         let current = self.session.predecessors(&service.component, self.audience_of(&service.name));
         let release = current.in_force.iter().find(|release| !is_removal(&release.manifest))?;
-        release.manifest.definition.clone()
+        String::from_utf8(current.holders.open(release)?.read(DEFINITION_FILE)?).ok()
     }
 
     /// Refuses a service that would wait for one which is neither deployed nor chosen.
     fn refuse_absent_needs(&self, rough: &[Translated]) -> Result<(), CliError> {
         let mut absent = self.left_out();
-        absent.retain(|service| self.definition_in_force(service).is_none());
+        absent.retain(|service| {
+            let current = self.session.predecessors(&service.component, self.audience_of(&service.name));
+            current.in_force.iter().all(|release| is_removal(&release.manifest))
+        });
         for (service, translated) in self.chosen.iter().zip(rough) {
             let definition = Definition::parse(&translated.definition).unwrap_or_default();
             for need in definition.needs.iter().filter(|need| !need.optional) {
@@ -253,7 +257,9 @@ impl<'a> Deployment<'a> {
 
         let mut digests = BTreeMap::new();
         for service in self.left_out() {
-            if let Some(definition) = self.definition_in_force(service) {
+            let is_followed =
+                services.iter().any(|resolved| resolved.translated.follows.contains(&service.name));
+            if is_followed && let Some(definition) = self.translation_in_force(service) {
                 digests.insert(service.name.clone(), digest_of(&definition));
             }
         }

@@ -2,7 +2,7 @@
 //! what happens when it fails.
 
 use groundswell_release::image::HealthCheck;
-use toml_edit::Value;
+use toml_edit::{Item, Value};
 
 use super::keys::Keys;
 use super::translation::Translation;
@@ -74,7 +74,16 @@ impl Translation<'_> {
 
         self.add_probe(&health);
         if (!self.has_ports || self.is_behind_traefik()) && !exposed.is_empty() {
-            self.set_in_container("expose", exposed.iter().map(|port| i64::from(*port)).collect());
+            // It is ready once it listens on any of these, and may open only those that it publishes.
+            let mut ports: Vec<i64> = exposed.into_iter().map(i64::from).collect();
+            for (_, port) in section(&mut self.definition, "ports").iter() {
+                if let Some(inside) = port.get("inside").and_then(Item::as_integer)
+                    && !ports.contains(&inside)
+                {
+                    ports.push(inside);
+                }
+            }
+            self.set_in_container("expose", Value::from_iter(ports));
         }
     }
 
