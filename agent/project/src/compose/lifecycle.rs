@@ -57,6 +57,9 @@ impl Translation<'_> {
         self.add_healing(keys, &restart);
 
         if self.project.is_job(&self.service.name) {
+            if health.has_own_test {
+                keys.note("healthcheck", "it has no effect, since others wait for this service to complete");
+            }
             self.set_in_container("completes", "must".into());
             return;
         }
@@ -116,8 +119,7 @@ impl Translation<'_> {
                 *field = time.as_nanos().try_into().unwrap_or(u64::MAX);
             }
         }
-        // While it starts, it is asked more often anyway.
-        table.skip(&["start_interval"]);
+        table.note_unused(&["start_interval"], "a starting container is checked every half second");
         check.retries = table.number("retries").unwrap_or(check.retries);
 
         let test = table.list("test").filter(|test| !test.is_empty());

@@ -32,6 +32,8 @@ mod pulling;
 mod sealing;
 mod source_files;
 #[cfg(test)]
+mod specification_tests;
+#[cfg(test)]
 mod tests;
 mod tool;
 mod traefik;

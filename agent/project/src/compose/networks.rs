@@ -53,6 +53,7 @@ impl Translation<'_> {
         let mut names = BTreeSet::from([self.service.name.clone()]);
         for (name, mut attachment) in keys.named_tables("networks") {
             names.extend(attachment.list("aliases").unwrap_or_default());
+            attachment.note_unused(&["gw_priority", "interface_name"], "the engine chooses that");
             let priority: i64 = attachment.number("priority").unwrap_or_default();
             ranked.push((-priority, self.take_declared_network(name)));
         }
@@ -90,6 +91,11 @@ impl Translation<'_> {
             addresses.refuse_all("each machine's engine chooses the addresses");
         }
         network.skip(&["attachable"]);
+        if network.flag("enable_ipv4") == Some(false) {
+            network.note("enable_ipv4", "it has no effect, since every network has IPv4");
+        }
+        network
+            .note_unused(&["enable_ipv6"], "containers have IPv4 only; their published ports have IPv6 too");
         network.note_unused(&["labels"], "the agent makes the network");
         network.text("name").unwrap_or(name)
     }
@@ -201,7 +207,12 @@ impl Translation<'_> {
             entry.skip(&["condition"]);
             let is_required = entry.flag("required") != Some(false);
             let has_restart = entry.flag("restart") == Some(true);
-            let Some(other) = self.project.services.iter().find(|other| other.name == name) else { continue };
+            let Some(other) = self.project.services.iter().find(|other| other.name == name) else {
+                if is_required {
+                    entry.note("", "it has no effect, since that service is not released");
+                }
+                continue;
+            };
 
             let runs_beside = (self.fleet.runs_beside)(&name, &self.service.name);
             if !runs_beside {

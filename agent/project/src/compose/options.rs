@@ -111,7 +111,8 @@ impl Translation<'_> {
         let mut limits = resources.table("limits");
         let mut reservations = resources.table("reservations");
 
-        let cpu_max = cores([limits.number("cpus"), keys.number("cpus")]);
+        let quota = take_cpu_quota(keys);
+        let cpu_max = cores([limits.number("cpus"), keys.number("cpus").or(quota)]);
         let shares = keys.number::<f64>("cpu_shares").map(|shares| shares / 1024.0);
         if let Some(cpu) = cores([reservations.number("cpus"), shares]) {
             self.set_resource("cpu", cpu.min(cpu_max.unwrap_or(cpu)));
@@ -140,7 +141,7 @@ impl Translation<'_> {
     fn take_gpus(&mut self, keys: &mut Keys<'_>, reservations: &mut Keys<'_>) {
         let mut devices = keys.tables("gpus", "count");
         for mut device in reservations.tables("devices", "count") {
-            let capabilities = device.list("capabilities").unwrap_or_default();
+            let capabilities = take_capabilities(&mut device);
             if capabilities.iter().any(|capability| capability == "gpu" || capability == "compute") {
                 devices.push(device);
             } else {
@@ -155,7 +156,7 @@ impl Translation<'_> {
         }
 
         for mut device in devices {
-            device.skip(&["capabilities"]);
+            take_capabilities(&mut device);
             if device.text("driver").is_some_and(|driver| driver != "nvidia") {
                 device.refuse("driver", "only NVIDIA's is supported; name other GPUs under `devices`");
             }
@@ -168,6 +169,31 @@ impl Translation<'_> {
             self.options.push(format!("--gpus={gpus}"));
         }
     }
+}
+
+/// Returns the cores that `cpu_quota` and `cpu_period` amount to.
+fn take_cpu_quota(keys: &mut Keys<'_>) -> Option<f64> {
+    const USUAL_PERIOD_MICROS: f64 = 100_000.0;
+
+    let Some(quota) = keys.number::<f64>("cpu_quota") else {
+        keys.note_unused(&["cpu_period"], "there is no `cpu_quota`");
+        return None;
+    };
+    Some(quota / keys.number::<f64>("cpu_period").unwrap_or(USUAL_PERIOD_MICROS))
+}
+
+/// Takes a device's capabilities, and warns of those that `--gpus` does not give by default.
+fn take_capabilities(device: &mut Keys<'_>) -> Vec<String> {
+    let capabilities = device.list("capabilities").unwrap_or_default();
+    for capability in &capabilities {
+        if !["gpu", "compute", "utility"].contains(&capability.as_str()) {
+            device.note(
+                "capabilities",
+                format!("{capability} has no effect; name it in the variable NVIDIA_DRIVER_CAPABILITIES"),
+            );
+        }
+    }
+    capabilities
 }
 
 /// Formats a limit as one number, or as `SOFT:HARD`.

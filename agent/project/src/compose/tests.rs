@@ -9,7 +9,7 @@ use serde_json::json;
 use super::*;
 
 /// `DIR` in the text is the project's folder. `resolved` stands for what Compose makes of variables.
-fn project(folder: &Path, text: &str, resolved: &[(&str, &str)]) -> Compose {
+pub(super) fn project(folder: &Path, text: &str, resolved: &[(&str, &str)]) -> Compose {
     let file = folder.join("compose.yaml");
     let text = text.replace("DIR", &folder.to_string_lossy());
     fs::write(&file, &text).unwrap();
@@ -19,7 +19,11 @@ fn project(folder: &Path, text: &str, resolved: &[(&str, &str)]) -> Compose {
     Compose::from_model(model, vec![file], Tool::default(), Vec::new()).unwrap()
 }
 
-fn translate_on(machines: usize, project: &Compose, image: &Value) -> Vec<(Definition, Translated)> {
+pub(super) fn translate_on(
+    machines: usize,
+    project: &Compose,
+    image: &Value,
+) -> Vec<(Definition, Translated)> {
     let fleet = Fleet { machines: &|_| machines, runs_beside: &|_, _| true, owners: RefCell::default() };
     let image: Defaults = serde_json::from_value(image.clone()).unwrap();
     let translate =

@@ -103,6 +103,11 @@ fn skip_untranslated(keys: &mut Keys<'_>, deploy: &mut Keys<'_>) {
         &["logging"],
         "the output is kept within fixed bounds, for `swell logs` and `docker logs`",
     );
+    keys.note_unused(&["cpu_count", "cpu_percent", "credential_spec", "isolation"], "it is for Windows");
+    keys.note_unused(
+        &["annotations", "blkio_config", "cgroup_parent", "cpu_rt_period", "cpu_rt_runtime", "storage_opt"],
+        "a release cannot pass it to the engine",
+    );
     keys.note_unused(&["develop"], "it is for `docker compose watch`");
     deploy.note_unused(&["update_config", "rollback_config"], "the rollout's plan decides that");
     deploy.note_unused(&["labels", "endpoint_mode"], "it is for Swarm");
