@@ -1,0 +1,112 @@
+//! Which image a Compose service gets. Compose is a script that prints its file, and no rollout begins, so this needs no
+//! engine.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use super::project::begin;
+use super::registries::image;
+use crate::support::Fleet;
+
+const DOCKER: &str = r#"#!/bin/sh
+case "$*" in
+    compose*--help) echo --format ;;
+    compose*) cat compose.yaml ;;
+    *) exit 1 ;;
+esac
+"#;
+
+/// Answers for every name with the image that the file `pushed` stands for.
+fn answer(mut stream: &TcpStream, pushed: &Path) -> std::io::Result<()> {
+    let mut reader = BufReader::new(stream);
+    if !reader.fill_buf()?.starts_with(b"GET") {
+        return stream.write_all(b"HTTP/1.1 400 No TLS\r\n\r\n");
+    }
+    let head: Vec<String> =
+        reader.lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    let [manifest, config, layer] = image(&std::fs::read_to_string(pushed)?);
+    let is_asked = |blob: &String| head[0].contains(&groundswell_release::image::sha256(blob.as_bytes()));
+    let body = [config, layer].into_iter().find(is_asked).unwrap_or(manifest);
+    write!(stream, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+}
+
+/// Returns a fleet, and the address of a registry.
+fn begin_with_registry() -> (Fleet, String) {
+    let fleet = begin(1);
+    let tomorrow = jiff::Timestamp::now() + jiff::SignedDuration::from_hours(24);
+    fleet.write("later.toml", format!("start = '{}'", tomorrow.strftime("%Y-%m-%d %H:%M UTC")));
+    fleet.write_all(&[("bin/docker", DOCKER), ("bin/podman", DOCKER), ("pushed", "sixteen")]);
+
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let registry = listener.local_addr().unwrap().to_string();
+    let pushed = fleet.path("pushed");
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let _ = answer(&stream, &pushed);
+        }
+    });
+    (fleet, registry)
+}
+
+/// Deploys from a computer with an empty cache, and returns all output.
+fn deploy(fleet: &Fleet, registry: &str, services: &Value, options: &str) -> String {
+    fleet.write("shop/compose.yaml", json!({ "name": "shop", "services": services }).to_string());
+    let cache = tempfile::tempdir().unwrap();
+    // The machine allows no container.
+    let mut command = fleet.command(&format!("deploy shop --force --plan later.toml {options}"));
+    command.env("HOME", fleet.path("home")).env("XDG_CACHE_HOME", cache.path());
+    command.env("DOCKER_CONFIG", fleet.path("home/.docker"));
+    // Even if a mirror fails, nothing reaches Docker Hub.
+    for name in ["HTTPS_PROXY", "https_proxy"] {
+        command.env(name, format!("http://{registry}"));
+    }
+    let output = command.output().unwrap();
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+}
+
+#[test]
+fn a_moved_tag_is_announced_or_kept_from_the_database() {
+    let (fleet, registry) = begin_with_registry();
+    let says = |services: &Value, options: &str, expected: &str| {
+        let said = deploy(&fleet, &registry, services, options);
+        assert!(said.contains(expected), "{options}: {expected}\n{said}");
+        said
+    };
+    let volume = json!({ "type": "volume", "source": "data", "target": "/data" });
+    let mut services = json!({
+        "db": { "image": format!("{registry}/db:stable"), "volumes": [volume] },
+        "web": { "image": format!("{registry}/web:1"), "depends_on": { "db": {} } },
+    });
+    says(&services, "--service wep --dry-run", "no service wep");
+    says(&services, "--service web --dry-run", "add --service db");
+    let first = says(&services, "--service db --yes --detach", "rollout wait");
+    assert!(!first.contains("shop-web"), "{first}");
+
+    fleet.write("pushed", "seventeen");
+    says(&services, "--service db --dry-run", "has moved");
+    let alone = says(&services, "--service web --dry-run", "nothing was signed");
+    assert!(!alone.contains("has moved"), "{alone}");
+    for policy in ["missing", "never"] {
+        services["db"]["pull_policy"] = policy.into();
+        let kept = says(&services, "--service db --dry-run", "from the fleet");
+        assert!(!kept.contains("has moved"), "{kept}");
+    }
+}
+
+#[test]
+fn mirrors_and_client_certificates_are_those_of_docker() {
+    let (fleet, registry) = begin_with_registry();
+    // It speaks no TLS, so the first fails.
+    let mirrors = [format!("https://{registry}"), format!("http://{registry}/")];
+    fleet.write("home/.docker/daemon.json", json!({ "registry-mirrors": mirrors }).to_string());
+    let said = deploy(&fleet, &registry, &json!({ "db": { "image": "db:1" } }), "--dry-run");
+    assert!(said.contains("from a mirror") && said.contains("passed over"), "{said}");
+
+    fleet.write(&format!("home/.docker/certs.d/{registry}/client.cert"), "");
+    let said =
+        deploy(&fleet, &registry, &json!({ "db": { "image": format!("{registry}/db:1") } }), "--dry-run");
+    assert!(said.contains("the local engine pulls it"), "{said}");
+}
