@@ -82,11 +82,12 @@ services:
   web:
     build: .
     depends_on: [store]
-    labels:
-      swell.host: blog.test
-      swell.https.authority: $authority
-      swell.https.authority_ca: |
-$(sed 's/^/        /' pebble/ca.pem)
+    x-swell:
+      host: blog.test
+      https:
+        authority: $authority
+        authority_ca: |
+$(sed 's/^/          /' pebble/ca.pem)
   store:
     build: .
 END

@@ -109,7 +109,7 @@ fn report_compose_file(file: &Path, hosts: &[Host], next: &str) -> CommandOutput
     if !hosts.is_empty() {
         let names: Vec<String> = hosts.iter().map(ToString::to_string).collect();
         let note =
-            format!("give the service that takes the clients the label swell.host={}", names.join(","));
+            format!("give the service that takes the clients `x-swell: {{ host: [{}] }}`", names.join(", "));
         lines += &format!("note: {note}\n");
         notes.push(note);
     }

@@ -97,7 +97,7 @@ impl<'a> Parts<'a> {
 }
 
 impl<'a> Original<'a> {
-    fn open(rollout: RolloutId, current: &Predecessors<'a>) -> Option<Self> {
+    pub(super) fn open(rollout: RolloutId, current: &Predecessors<'a>) -> Option<Self> {
         let release =
             current.in_force.iter().find(|release| release.rollout == rollout && !release.withdrawn)?;
         let mut builds = Vec::new();
@@ -109,7 +109,7 @@ impl<'a> Original<'a> {
     }
 
     /// Writes each build into a new tree of the session.
-    fn fetch(&self, session: &Session) -> Result<Vec<PlatformTree>, Problem> {
+    pub(super) fn fetch(&self, session: &Session) -> Result<Vec<PlatformTree>, Problem> {
         let progress = ProgressDisplay::new(session.context.screen);
         let mut trees = Vec::new();
         for (platform, files) in &self.builds {

@@ -101,7 +101,7 @@ fn unservable(claim: &Claim, node: &Status) -> Option<Objection> {
         return Some(Objection {
             why: format!("no public authority issues a certificate for {name}"),
             todo: "write authority = \"own\" in [https], or for one environment in [https.environments.NAME]; \
-                   in a Compose file, that is the label swell.https.authority=own",
+                   in a Compose file, that key goes under x-swell",
         });
     }
     if audiences::members(node, &claim.site.fronts).next().is_none() {

@@ -290,7 +290,7 @@ impl Definition {
         if passes_http && self.trusted_proxies.is_none() && !matches!(self.runs, Runs::Folder(_)) {
             return Some(
                 "any client can forge its address and scheme: write trusted_proxies = [], or list the proxies before \
-                 it, like [\"127.0.0.1\"]; in a Compose file, that is the label swell.trusted_proxies",
+                 it, like [\"127.0.0.1\"]; in a Compose file, that key goes under x-swell",
             );
         }
         None

@@ -1,6 +1,7 @@
 //! `swell init`, `swell deploy` and what follows them, on real agents that take any component.
 
 mod acme;
+mod compose_images;
 mod deploying;
 mod front_ends;
 mod fronts;

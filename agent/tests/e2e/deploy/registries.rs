@@ -14,7 +14,7 @@ use super::project::begin;
 const LOGIN: &str = "bWU6cmlnaHQ=";
 
 /// Its manifest, its configuration and its layer.
-fn image(name: &str) -> [String; 3] {
+pub(super) fn image(name: &str) -> [String; 3] {
     let layer = name.repeat(1000);
     let named =
         |text: &str| json!({ "digest": format!("sha256:{}", sha256(text.as_bytes())), "size": text.len() });

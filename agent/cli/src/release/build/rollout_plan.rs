@@ -148,10 +148,19 @@ fn allow_time_for_readers(
             // A probe has twice the trial for its answer, and an engine may take seconds to start one.
             plan.trial_s = plan.trial_s.max((probe.timeout_ms / 2_000).min(PROBED_TRIAL_MAX_S));
         }
+        if inputs.plan_file.is_none() {
+            allow_for_start(plan, &reader);
+        }
         if reader.application.is_some() {
             plan_file::allow_for_grace(plan, reader.grace());
         }
     }
+}
+
+/// Keeps a rollout from being stopped as stalled while its service may still be starting.
+fn allow_for_start(plan: &mut Plan, service: &Definition) {
+    let within_s = u32::try_from(service.ready.within().as_secs()).unwrap_or(0);
+    plan.hold_s = plan.hold_s.max(within_s.saturating_mul(2));
 }
 
 /// Lengthens the plan's times for liveness probes and for a migration.
@@ -170,6 +179,9 @@ fn allow_time_for_definition(
 
     if definition.application.is_some() {
         plan_file::fit_to_process(plan, definition);
+    }
+    if inputs.plan_file.is_none() {
+        allow_for_start(plan, definition);
     }
     if definition.migrates() && inputs.plan_file.is_none() {
         // No machine advances while the migration runs.
