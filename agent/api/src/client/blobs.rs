@@ -18,6 +18,7 @@ use super::{
     json_request, read_body, request,
 };
 use crate::batch;
+use crate::compression::{Level, compress};
 use crate::messages::{DIGESTS_MAX, DigestList, EgressRequest, MissingAnswer};
 
 impl Client {
@@ -89,16 +90,34 @@ impl Client {
     /// # Errors
     /// As [`Self::put_blob`].
     pub async fn put_blobs(&self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), ClientError> {
+        let plain = batch::encode(&blobs);
+        if self.put_compressed(&plain).await? {
+            return Ok(());
+        }
         let post = |body| self.send(request(Method::POST, "/v1/blobs", body), IMPORT_TIMEOUT);
         // An empty batch goes first: an older agent would hang up on a long body before its answer could be read.
         match post(Body::empty()).await {
-            Ok(_) => post(Body::from(batch::encode(&blobs))).await.map(drop),
+            Ok(_) => post(Body::from(plain)).await.map(drop),
             Err(error) if error.kind == ClientErrorKind::NotFound => {
                 for (digest, content) in blobs {
                     self.put_blob(digest, content.len() as u64, io::Cursor::new(content)).await?;
                 }
                 Ok(())
             }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Uploads a batch compressed. Returns false if that saves nothing, or the agent is older than 0.4.0.
+    async fn put_compressed(&self, plain: &[u8]) -> Result<bool, ClientError> {
+        let Ok(compressed) = compress(plain, Level::Quick) else { return Ok(false) };
+        if compressed.len() >= plain.len() {
+            return Ok(false);
+        }
+        let post = |body| self.send(request(Method::POST, "/v1/compressed-blobs", body), IMPORT_TIMEOUT);
+        match post(Body::empty()).await {
+            Ok(_) => post(Body::from(compressed)).await.map(|_| true),
+            Err(error) if error.kind == ClientErrorKind::NotFound => Ok(false),
             Err(error) => Err(error),
         }
     }

@@ -3,14 +3,18 @@
 use std::time::Duration;
 
 use axum::Json;
+use axum::body::Bytes;
 use axum::extract::{Path, Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use groundswell_api::batch;
+use groundswell_api::compression::decompress;
 use groundswell_api::messages::{
     BLOB_MAX, DIGESTS_MAX, DigestList, EgressRequest, JSON_BODY_MAX, MissingAnswer,
 };
 use groundswell_protocol::digest::{Digest, NotHex};
+use groundswell_storage::copies::blocking;
 use tokio::io::AsyncReadExt;
+use tokio::sync::Semaphore;
 use tokio_util::io::StreamReader;
 
 use super::body::{declared_length, drain, read_body, with_stall_timeout};
@@ -19,6 +23,9 @@ use crate::control::ImportError;
 
 /// How long the rest of a refused blob is read and dropped.
 const BLOB_DRAIN: Duration = Duration::from_secs(30);
+
+/// Limits the memory of decompressed batches, which the budget for bodies does not see.
+static DECOMPRESSED: Semaphore = Semaphore::const_new(2);
 
 /// Answers which of the named blobs the store lacks.
 pub(super) async fn missing(
@@ -67,7 +74,28 @@ pub(super) async fn import_many(
     request: Request,
 ) -> Result<StatusCode, ApiError> {
     let body = read_body(request, batch::BODY_MAX, "batch of blobs").await?;
-    let blobs = batch::decode(&body).ok_or_else(|| {
+    store_batch(&shared, &body).await
+}
+
+/// Stores a compressed batch. An empty body asks whether this agent can.
+pub(super) async fn import_compressed(
+    State(shared): State<RouterState>,
+    request: Request,
+) -> Result<StatusCode, ApiError> {
+    let body = read_body(request, batch::BODY_MAX, "batch of blobs").await?;
+    if body.is_empty() {
+        return Ok(StatusCode::NO_CONTENT);
+    }
+    let _turn = DECOMPRESSED.acquire().await;
+    let plain = blocking(move || decompress(&body, batch::BODY_MAX)).await.map_err(|error| {
+        let todo = "send it with `swell release publish`";
+        ApiError::bad_request("the batch of blobs cannot be decompressed", error.to_string(), todo)
+    })?;
+    store_batch(&shared, &Bytes::from(plain)).await
+}
+
+async fn store_batch(shared: &RouterState, body: &Bytes) -> Result<StatusCode, ApiError> {
+    let blobs = batch::decode(body).ok_or_else(|| {
         let why = format!("it is cut short, or has more than {} blobs", batch::BLOBS_MAX);
         ApiError::bad_request(
             "the batch of blobs cannot be read",

@@ -1,0 +1,40 @@
+//! Compresses the files of releases for their way: from a publisher to its agent, and from one agent to another.
+
+use std::io;
+
+/// Matches reach back 16 MiB, which is all of a batch or a pack.
+const WINDOW_LOG: u32 = 24;
+
+/// Levels of zstd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Level {
+    /// Its default.
+    Quick = 3,
+    /// Saves enough beside the default to pay for the headers of packets and pieces.
+    Thorough = 9,
+}
+
+pub fn compress(plain: &[u8], level: Level) -> io::Result<Vec<u8>> {
+    let mut compressor = zstd::bulk::Compressor::new(level as i32)?;
+    compressor.window_log(WINDOW_LOG)?;
+    compressor.long_distance_matching(true)?;
+    compressor.compress(plain)
+}
+
+/// Fails rather than allocate more than `bytes_max`.
+pub fn decompress(compressed: &[u8], bytes_max: usize) -> io::Result<Vec<u8>> {
+    zstd::bulk::decompress(compressed, bytes_max)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_cut_short_or_grows_beyond_its_limit_is_refused() {
+        let compressed = compress(&[7; 1_000], Level::Quick).unwrap();
+        assert_eq!(decompress(&compressed, 1_000).unwrap(), [7; 1_000]);
+        assert!(decompress(&compressed, 999).is_err());
+        assert!(decompress(&compressed[..compressed.len() - 1], 1_000).is_err());
+    }
+}
