@@ -1,7 +1,7 @@
 //! Fetch jobs: request from the transfer the blobs that a rollout's recipe needs and this node lacks.
 //!
 //! Deltas are one blob or a few. Chunks take two rounds: the tree's index, then the chunks that are in neither a slot
-//! nor the store. A job ends with a result for the core, or is cancelled.
+//! nor the store. Those come in packs as far as they can. A job ends with a result for the core, or is cancelled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use groundswell_protocol::trust::lane::Lane;
 use groundswell_storage::store::blobs::BlobStore;
 
 use super::choice::BandwidthMeter;
+use super::packs::{PACKED_BYTES_MIN, PackFetch, PackJob, Packs};
 use super::wanted::WantedBlobs;
 use super::{Content, StagingError};
 
@@ -35,13 +36,14 @@ pub(crate) struct FetchResult {
 /// All fetch jobs.
 pub(crate) struct Fetcher {
     content: Content,
+    pub(crate) packs: Packs,
     jobs: BTreeMap<RolloutId, Job>,
     pub(super) bandwidth: BandwidthMeter,
 }
 
 impl Fetcher {
-    pub(super) fn new(content: Content) -> Self {
-        Self { content, jobs: BTreeMap::new(), bandwidth: BandwidthMeter::default() }
+    pub(super) fn new(content: Content, packs: Packs) -> Self {
+        Self { content, packs, jobs: BTreeMap::new(), bandwidth: BandwidthMeter::default() }
     }
 
     /// Starts a job, or updates the holders of a running one. Returns the result if the job ends at once.
@@ -60,6 +62,9 @@ impl Fetcher {
                 job.began = Instant::now();
             }
             holders.clone_into(&mut job.holders);
+            if let Packing::Running(fetch) = &job.packing {
+                fetch.set_holders(holders);
+            }
             job.request(&self.content.transfer, job.missing.requested(), lane);
             return None;
         }
@@ -91,9 +96,10 @@ impl Fetcher {
         }
     }
 
-    /// Handles blobs from a local publisher, offers them to peers, and returns the jobs that they end.
+    /// Handles blobs from a local publisher or a pack, offers them to peers, and returns the jobs that they end.
     pub(crate) fn uploaded(&mut self, blobs: Vec<Digest>) -> Vec<FetchResult> {
-        let ended = blobs.iter().flat_map(|blob| self.arrived(*blob)).collect();
+        let mut ended: Vec<_> = blobs.iter().flat_map(|blob| self.arrived(*blob)).collect();
+        ended.extend(self.resume_after_packs());
         if self.content.transfer.announce(blobs).is_err() {
             tracing::debug!("Transfer queue full; peers will ask again.");
         }
@@ -116,7 +122,7 @@ impl Fetcher {
             FetchError::Store(error) => StagingError::from(error),
             FetchError::TooMany => StagingError::local(why.to_string()),
         };
-        let affected = self.rollouts_where(|job| job.missing.is_requested(&blob));
+        let affected = self.rollouts_where(|job| job.is_requested(&blob));
         affected.into_iter().map(|rollout| self.fail(rollout, error.clone())).collect()
     }
 
@@ -141,16 +147,68 @@ impl Fetcher {
         let job = self.jobs.get_mut(&rollout)?;
         let outcome = job.prepare_round(&self.content);
         if outcome.is_ok() && !job.missing.is_empty() {
-            let wants = job.missing.refill();
-            job.request(&self.content.transfer, wants, job.lane);
+            self.request_more(rollout);
             return None;
         }
 
         if outcome.is_ok() && !job.was_held_back {
-            self.bandwidth.record_fetch(job.bytes, job.began.elapsed());
+            self.bandwidth
+                .record_fetch(job.bytes.saturating_sub(job.packing.saved_bytes()), job.began.elapsed());
         }
         self.jobs.remove(&rollout);
         Some(FetchResult { rollout, outcome })
+    }
+
+    fn request_more(&mut self, rollout: RolloutId) {
+        let Some(mut job) = self.jobs.remove(&rollout) else { return };
+        if job.has_index && matches!(job.packing, Packing::Undecided) {
+            job.packing = self.choose_packing(&job);
+            job.was_held_back |= matches!(job.packing, Packing::Behind(_));
+        }
+        if matches!(job.packing, Packing::Undecided | Packing::Over { .. }) {
+            let wants = job.missing.refill();
+            job.request(&self.content.transfer, wants, job.lane);
+        }
+        self.jobs.insert(rollout, job);
+    }
+
+    fn choose_packing(&self, job: &Job) -> Packing {
+        if !self.packs.are_of_use(&job.work, job.missing.bytes()) {
+            return Packing::Over { saved_bytes: 0 };
+        }
+        // Two images on one base would each bring that base in packs of their own.
+        let mut ahead =
+            self.jobs.values().filter(|other| other.packing.is_running() && other.lane >= job.lane);
+        if let Some(other) =
+            ahead.find(|other| other.missing.bytes_shared_with(&job.missing) >= PACKED_BYTES_MIN)
+        {
+            return Packing::Behind(other.work.rollout);
+        }
+        let wanted = PackJob {
+            rollout: job.work.rollout,
+            tree: job.work.tree,
+            chunks: job.missing.all().collect(),
+            lane: job.lane,
+            site: job.site.clone(),
+        };
+        Packing::Running(PackFetch::start(self.packs.clone(), wanted, job.holders.clone()))
+    }
+
+    /// Goes on with the jobs that have no more packs to wait for.
+    fn resume_after_packs(&mut self) -> Vec<FetchResult> {
+        let running = self.rollouts_where(|job| job.packing.is_running());
+        let mut resumed = Vec::new();
+        for (rollout, job) in &mut self.jobs {
+            job.packing = match &job.packing {
+                Packing::Running(fetch) if !running.contains(rollout) => {
+                    Packing::Over { saved_bytes: fetch.saved_bytes() }
+                }
+                Packing::Behind(other) if !running.contains(other) => Packing::Undecided,
+                _ => continue,
+            };
+            resumed.push(*rollout);
+        }
+        resumed.into_iter().filter_map(|rollout| self.advance(rollout)).collect()
     }
 
     /// Polls progress and fails stalled delta chains: the holders of older deltas may be gone, and chunks will do. A
@@ -165,7 +223,11 @@ impl Fetcher {
         let stalled = self
             .rollouts_where(|job| job.is_delta_chain() && now - job.last_progress_at >= DELTA_CHAIN_TIMEOUT);
         let error = DriverError::Unreachable("no peer has the deltas of the earlier releases".to_owned());
-        stalled.into_iter().map(|rollout| self.fail(rollout, error.clone().into())).collect()
+        let mut ended: Vec<_> =
+            stalled.into_iter().map(|rollout| self.fail(rollout, error.clone().into())).collect();
+        // A job may wait behind one that has been cancelled.
+        ended.extend(self.resume_after_packs());
+        ended
     }
 
     /// Returns the rollouts that had made progress, or waited for a higher lane, at the last [`Self::fail_stalled`].
@@ -204,10 +266,36 @@ impl Fetcher {
         self.jobs.get(&rollout).map_or(&[], |job| &job.holders)
     }
 
-    /// Returns the blobs that jobs still need.
+    /// Returns the blobs that jobs still need, and the packs that peers may ask for.
     pub(crate) fn needed(&self) -> BTreeSet<Digest> {
         let trees = self.jobs.values().map(|job| job.work.tree);
-        trees.chain(self.jobs.values().flat_map(|job| job.missing.all())).collect()
+        trees.chain(self.jobs.values().flat_map(|job| job.missing.all())).chain(self.packs.in_use()).collect()
+    }
+}
+
+/// How far a job is with fetching its chunks in packs. It requests none of them singly until that is over.
+enum Packing {
+    /// It fetches deltas, or the index.
+    Undecided,
+    /// The packs of another job bring some of its chunks.
+    Behind(RolloutId),
+    Running(PackFetch),
+    Over {
+        saved_bytes: u64,
+    },
+}
+
+impl Packing {
+    fn is_running(&self) -> bool {
+        matches!(self, Self::Running(fetch) if !fetch.is_over())
+    }
+
+    fn saved_bytes(&self) -> u64 {
+        match self {
+            Self::Undecided | Self::Behind(_) => 0,
+            Self::Running(fetch) => fetch.saved_bytes(),
+            Self::Over { saved_bytes } => *saved_bytes,
+        }
     }
 }
 
@@ -220,6 +308,7 @@ struct Job {
     /// When the job first had a holder to ask.
     began: Instant,
     missing: WantedBlobs,
+    packing: Packing,
     /// Total size of the blobs wanted in all rounds so far.
     bytes: u64,
     /// The index has arrived, and the chunk round has begun.
@@ -244,6 +333,7 @@ impl Job {
             site,
             began: Instant::now(),
             missing: WantedBlobs::default(),
+            packing: Packing::Undecided,
             bytes: 0,
             has_index: false,
             space_checked: false,
@@ -290,7 +380,7 @@ impl Job {
     /// Notes the progress since the last poll, and asks again if there was none.
     fn poll(&mut self, transfer: &Transfer, downloads: &[DownloadProgress], now: Instant) {
         let received = self.done_bytes(downloads);
-        let is_held_back = transfer.holds_back(self.lane);
+        let is_held_back = transfer.holds_back(self.lane) || matches!(self.packing, Packing::Behind(_));
         self.was_held_back |= is_held_back;
         self.is_receiving = received > self.received_bytes || is_held_back;
         if received != self.received_bytes || is_held_back {
@@ -313,13 +403,22 @@ impl Job {
     /// Returns the bytes received, including those of partial blobs.
     fn done_bytes(&self, downloads: &[DownloadProgress]) -> u64 {
         let complete = self.bytes.saturating_sub(self.missing.bytes());
-        (complete + self.missing.partial_bytes(downloads)).min(self.bytes)
+        let own = downloads.iter().filter(|download| self.is_requested(&download.blob));
+        let partial: u64 = own.map(|download| download.done_bytes).sum();
+        (complete + partial).min(self.bytes)
+    }
+
+    fn is_requested(&self, blob: &Digest) -> bool {
+        match &self.packing {
+            Packing::Running(fetch) => fetch.is_requested(blob),
+            _ => self.missing.is_requested(blob),
+        }
     }
 
     fn view(&self, downloads: &[DownloadProgress], shortages: &[MissingView]) -> TransferView {
-        let own_downloads = downloads.iter().filter(|download| self.missing.is_requested(&download.blob));
+        let own_downloads = downloads.iter().filter(|download| self.is_requested(&download.blob));
         let peers = own_downloads.map(|download| download.peers).max().unwrap_or(0);
-        let own_shortages = shortages.iter().filter(|shortage| self.missing.is_requested(&shortage.blob));
+        let own_shortages = shortages.iter().filter(|shortage| self.is_requested(&shortage.blob));
         TransferView {
             rollout: self.work.rollout,
             bytes: self.bytes,

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `content` | where files are: the blob store, the slots, and peers |
 //! | `fetcher`, `wanted` | fetch jobs, and the blobs that each still lacks |
+//! | `packs` | lets chunks travel compressed |
 //! | `stager`, `build` | the task that stages one tree, and its work on the disk |
 //! | `choice` | whether a delta or chunks yield the version sooner |
 //! | `error` | why a fetch or a build has failed |
@@ -16,6 +17,7 @@ mod choice;
 mod content;
 mod error;
 mod fetcher;
+mod packs;
 mod stager;
 mod wanted;
 
@@ -37,8 +39,10 @@ pub(crate) use self::choice::was_built;
 pub(crate) use self::content::Content;
 pub(crate) use self::error::StagingError;
 pub(crate) use self::fetcher::{FetchResult, Fetcher};
+pub(crate) use self::packs::Packs;
 pub(crate) use self::stager::Stager;
-use crate::mailbox::{Responder, respond};
+use crate::mailbox::{Mailbox, Responder, respond};
+use crate::peers::Peers;
 use crate::uplink::UplinkLimits;
 
 /// How many results of builds may wait for the event loop.
@@ -69,9 +73,14 @@ pub(crate) struct Staged {
 }
 
 impl Staging {
-    pub(crate) fn new(content: Content, data: PathBuf) -> (Self, mpsc::Receiver<Staged>) {
+    pub(crate) fn new(
+        content: Content,
+        data: PathBuf,
+        peers: Peers,
+        mailbox: Mailbox,
+    ) -> (Self, mpsc::Receiver<Staged>) {
         let (results, receiver) = mpsc::channel(RESULTS_MAX);
-        let fetcher = Fetcher::new(content.clone());
+        let fetcher = Fetcher::new(content.clone(), Packs::new(content.clone(), peers, mailbox));
         (Self { content, fetcher, choices: Choices::default(), data, results }, receiver)
     }
 

@@ -86,6 +86,11 @@ impl WantedBlobs {
         own.map(|download| download.done_bytes).sum()
     }
 
+    /// Returns the size of the blobs that both want.
+    pub(super) fn bytes_shared_with(&self, other: &Self) -> u64 {
+        self.sizes.keys().filter_map(|blob| other.sizes.get(blob)).sum()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.sizes.is_empty()
     }

@@ -16,18 +16,20 @@ pub const SMALL_BYTES_MAX: u64 = groundswell_delta::CHUNK_BYTES_MAX as u64;
 /// Up to this many are synced individually, because `syncfs` also waits for other programs' writes.
 const SYNCED_SINGLY_MAX: usize = 16;
 
+fn verify(expected: Digest, content: &[u8]) -> Result<(), StoreError> {
+    let found = Digest::of(content);
+    if found != expected {
+        return Err(StoreError::WrongContent { expected, why: format!("its digest is {found}") });
+    }
+    Ok(())
+}
+
 impl BlobStore {
     /// Stores all `blobs` durably. Stores none if a digest is wrong or they do not all fit.
     pub fn import_many(&self, blobs: &[(Digest, impl AsRef<[u8]>)]) -> Result<(), StoreError> {
         let mut new = Vec::new();
         for (digest, content) in blobs {
-            let found = Digest::of(content.as_ref());
-            if found != *digest {
-                return Err(StoreError::WrongContent {
-                    expected: *digest,
-                    why: format!("its digest is {found}"),
-                });
-            }
+            verify(*digest, content.as_ref())?;
             if !self.is_complete(digest) {
                 new.push((*digest, content.as_ref()));
             }
@@ -57,6 +59,12 @@ impl BlobStore {
             });
         }
         self.inner.folder.publish_all(written)
+    }
+
+    /// Verifies and stores a chunk from a peer, without waiting for the disk.
+    pub fn import_unsynced(&self, digest: Digest, content: &[u8]) -> Result<(), StoreError> {
+        verify(digest, content)?;
+        self.insert_unsynced(digest, content)
     }
 
     /// Stores a verified blob that can be fetched again, without waiting for the disk.
