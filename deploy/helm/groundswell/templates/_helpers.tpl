@@ -7,3 +7,11 @@ swell-{{ .Release.Name | replace "." "-" }}
 app.kubernetes.io/name: groundswell
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
+
+{{- define "groundswell.nodeLabels" -}}
+{{- $labels := list }}
+{{- range $key, $value := .Values.labels }}
+{{- $labels = append $labels (printf "%s=%s" $key $value) }}
+{{- end }}
+{{- join "," $labels }}
+{{- end }}

@@ -1,7 +1,3 @@
-{{- $labels := list }}
-{{- range $key, $value := .Values.labels }}
-{{- $labels = append $labels (printf "%s=%s" $key $value) }}
-{{- end }}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -45,8 +41,8 @@ spec:
             {{- with .Values.components }}
             - {{ join "," . | printf "--component=%s" | quote }}
             {{- end }}
-            {{- with $labels }}
-            - {{ join "," . | printf "--labels=%s" | quote }}
+            {{- with include "groundswell.nodeLabels" . }}
+            - {{ printf "--labels=%s" . | quote }}
             {{- end }}
             {{- if not .Values.elector }}
             - --no-elector
