@@ -20,6 +20,7 @@
 //! | `POST /v1/blobs/missing` with a [`DigestList`] | [`MissingAnswer`] |
 //! | `PUT /v1/blobs/{64 hex digits}` with `Content-Length` | 204; 422 if the digest differs, 507 if the disk is full |
 //! | `POST /v1/blobs` with up to 8,192 blobs in 16 MiB, as `batch.rs` writes them | the same, for all together |
+//! | `POST /v1/compressed-blobs` with such a batch as a zstd frame | the same; since 0.4.0 |
 //! | `PUT /v1/egress` with an [`EgressRequest`] | 204; 422 if the budget is out of bounds |
 //! | `POST /v1/imports` with facts and their rollouts in the codec's form | 204; 409 if they do not prove each done |
 //! | `POST /v1/busy` with a [`BusyRequest`] | `null` |

@@ -16,7 +16,7 @@ use groundswell_storage::snapshots::Snapshots;
 use crate::record::{ComponentRecord, StoppedBy, parse_definition};
 use crate::status::Statuses;
 use crate::version::choose_runner;
-use crate::{dependencies, drivers, memory, permission};
+use crate::{bare_system, dependencies, drivers, memory, permission};
 
 /// Checks that this machine may and can take the release. The error says why not, for operators.
 pub fn admit(
@@ -54,6 +54,7 @@ fn check_not_stopped(name: &ComponentName, statuses: &Statuses) -> Result<(), St
 pub async fn would_accept(definition: &str, config: &ComponentConfig, data: &Path) -> Result<(), String> {
     let definition = parse_definition(Some(definition))?.unwrap_or_default();
     config.check_allowed(&definition)?;
+    bare_system::check_commands(&config.resolve(Some(&definition)))?;
     if definition.image().is_some() {
         Engine::of(config.name.as_str(), data).check().await?;
     }

@@ -72,7 +72,7 @@
 //! | | `ring_check`, `one_offs` | runs a ring's check, migrations and tasks beside the service |
 //! | | `entering`, [`entrance`] | leads `swell run` and `swell forward` to the version that runs |
 //! | commands | `lifecycle` | try a release, go back, start, stop, restart |
-//! | the switch | [`admission`], `dependencies`, `preflight` | checks before a release is fetched, and before its switch |
+//! | the switch | [`admission`], `bare_system`, `dependencies`, `preflight` | checks before a release is fetched, and before its switch |
 //! | | `switch`, `state` | the recorded steps; snapshots and restores |
 //! | what runs | `processes`, `exits`, [`memory`], `delivered_settings` | starts a version, and moves traffic to it |
 //! | | `probes`, `own_health`, `measuring_task` | judges its health, and has it measured |
@@ -92,6 +92,7 @@ mod actions;
 pub mod admission;
 mod autoscaler;
 mod backup;
+mod bare_system;
 pub mod decryption;
 mod delivered_settings;
 mod dependencies;

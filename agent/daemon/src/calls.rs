@@ -6,6 +6,7 @@ use std::io;
 use std::sync::{Arc, LazyLock};
 
 use groundswell_api::calls::message::{self, refusal};
+use groundswell_api::calls::packs::PackRequest;
 use groundswell_api::calls::{Call, CopyStep, Request as _, request};
 use groundswell_api::jury::{JurorView, ViewRequest};
 use groundswell_http::budget::Budget;
@@ -34,6 +35,7 @@ use crate::orders::Orders;
 use crate::peers::{MESSAGE_TIMEOUT, Peers, write_message};
 use crate::platform;
 use crate::schedules::RunGrantor;
+use crate::staging::Packs;
 use crate::tunnels::Tunnels;
 
 /// How many calls of other members are served at once.
@@ -55,6 +57,7 @@ pub(crate) struct CallServer {
     pub(crate) membership: Arc<Membership>,
     pub(crate) access: Access,
     pub(crate) blobs: Blobs,
+    pub(crate) packs: Packs,
     pub(crate) certificates: Certificates,
     pub(crate) copies: Arc<Copies>,
     pub(crate) discovery: Discovery,
@@ -205,6 +208,10 @@ impl CallServer {
                 request::Accepts::answer(&why_not)
             }
             Call::Blobs { digests } => message::answer((), &self.blobs.read_batch(digests).await?),
+            Call::Packs { rollout, tree, known } => {
+                let request = PackRequest { rollout, tree, selection: bytes, known };
+                PackRequest::answer(&self.packs.answer(request).await)
+            }
             Call::Outcome { rollout } => {
                 let facts = self.mailbox.ask(|answer| Request::Outcome(rollout, answer)).await?;
                 message::answer((), &codec::encode(&facts))

@@ -265,7 +265,9 @@ impl JoinArgs {
                 || before.elector != record.elector
                 || before.device != record.device
         });
-        if is_member && !self.new_key && changes_enrolment {
+        // In a container no agent runs yet that could be asked.
+        let may_be_member = is_member || (running.is_none() && config.data.join("fleet").exists());
+        if may_be_member && !self.new_key && changes_enrolment {
             print_note("note: a member keeps the labels of the census: change them with `swell fleet enrol`");
         }
 

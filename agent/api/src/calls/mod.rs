@@ -31,6 +31,7 @@ mod error;
 #[cfg(any(test, feature = "testing"))]
 pub mod memory;
 pub mod message;
+pub mod packs;
 pub mod permit;
 pub mod request;
 #[cfg(test)]

@@ -32,6 +32,7 @@ pub enum Call {
     Challenge,
     Permitted { permit: Signed },
     Blobs { digests: Vec<Digest> },
+    Packs { rollout: RolloutId, tree: Digest, known: Option<usize> },
     Outcome { rollout: RolloutId },
     JurorView { rollout: RolloutId, known: Vec<Digest> },
     Copies,

@@ -28,6 +28,9 @@ impl Version {
         if self.definition.has_own_user() {
             // That user has no home, and many programs want one.
             environment.insert("HOME".to_owned(), self.folders.cache.display().to_string());
+            if !crate::bare_system::has_shared_tmp() {
+                environment.insert("TMPDIR".to_owned(), self.folders.cache.display().to_string());
+            }
         }
         if let Some(dependencies) = self.definition.build.as_ref().and_then(|build| build.dependencies) {
             let path = std::env::var("PATH").unwrap_or_else(|_| SYSTEM_PATH.to_owned());

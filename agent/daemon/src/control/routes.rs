@@ -49,6 +49,7 @@ pub(super) fn control(backend: Arc<dyn Backend>, stop: CancellationToken) -> Rou
         .route("/v1/blobs", post(blobs::import_many))
         .route("/v1/blobs/missing", post(blobs::missing))
         .route("/v1/blobs/{digest}", put(blobs::import))
+        .route("/v1/compressed-blobs", post(blobs::import_compressed))
         .route("/v1/egress", put(blobs::egress))
         // Rollouts, and what has become of them.
         .route("/v1/rollouts", get(facts::rollouts))

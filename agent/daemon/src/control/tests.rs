@@ -246,6 +246,7 @@ async fn invalid_requests_get_a_status_and_a_remedy() {
         ("POST /v1/facts", "Content-Length: 3\r\n\r\nabc".into(), 400),
         ("POST /v1/facts", format!("Content-Length: {}\r\n\r\n", FACT_BODY_MAX + 1), 413),
         ("POST /v1/blobs/missing", "Content-Length: 2\r\n\r\n{}".into(), 400),
+        ("POST /v1/compressed-blobs", "Content-Length: 2\r\n\r\n{}".into(), 400),
         ("PUT /v1/blobs/abc", "Content-Length: 0\r\n\r\n".into(), 400),
         (&blob, format!("Content-Length: {}\r\n\r\n", BLOB_MAX + 1), 413),
         (&blob, "Transfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n".into(), 411),

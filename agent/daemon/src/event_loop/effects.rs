@@ -202,6 +202,9 @@ impl Agent {
 
     pub(super) fn clean(&mut self, request: CleanRequest, responder: Option<Responder<CleanReport>>) {
         self.update_hub();
+        if request.versions == Some(0) && !request.dry_run {
+            self.staging.fetcher.packs.give_way();
+        }
         let in_use = InUse {
             fetching: self.staging.fetcher.needed(),
             paused: self.device.as_ref().map(Device::over_budget).unwrap_or_default(),

@@ -107,7 +107,8 @@ pub(super) async fn start(
     let (content, transfer_events) =
         Content::start(&config.transfer, store.clone(), Arc::clone(&slots), &links.link, incoming.pieces);
     let uplink = UplinkLimits::start(&config, content.transfer.clone(), links.link.clone());
-    let (staging, staged) = Staging::new(content, data.clone());
+    let (mailbox, requests) = Mailbox::new();
+    let (staging, staged) = Staging::new(content, data.clone(), peers.clone(), mailbox.clone());
     let retention = Retention::new(store, slots, data.clone(), &head.restored);
 
     // The core's time begins here.
@@ -128,7 +129,6 @@ pub(super) async fn start(
     let (fronts, front_driver) = Fronts::new(&config, &node, statuses.clone(), peers.clone(), certificates);
 
     // The parts that reach the loop through its mailbox
-    let (mailbox, requests) = Mailbox::new();
     let (migrations, migration_runner) =
         Migrations::open(data, Arc::clone(&membership), peers.clone(), mailbox.clone());
     let shared = SharedParts {
@@ -264,6 +264,7 @@ impl Spawner<'_> {
                 statuses: self.agent.components.statuses().clone(),
             },
             blobs: self.backend.blobs.clone(),
+            packs: self.agent.staging.fetcher.packs.clone(),
             certificates: self.agent.fronts.certificates.clone(),
             copies: Arc::clone(&shared.copies),
             discovery: shared.discovery.clone(),

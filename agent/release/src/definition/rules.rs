@@ -251,7 +251,7 @@ impl Definition {
     }
 
     /// Returns every command with its key, except the one that starts a container.
-    pub(crate) fn commands(&self) -> Vec<(String, &[String])> {
+    pub fn commands(&self) -> Vec<(String, &[String])> {
         let mut commands: Vec<_> = self
             .hooks
             .commands

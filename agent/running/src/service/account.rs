@@ -106,6 +106,19 @@ impl RunAs {
             }
         }
 
+        let is_root = matches!(wanted.as_str(), "0" | "root") && geteuid().is_root();
+        if is_root && self.group.is_none() && !Path::new("/etc/passwd").exists() {
+            // The agent's own image begins without any users.
+            let rights =
+                Rights { user: 0, group: 0, groups: vec![0], no_new_privileges: self.no_new_privileges };
+            return Ok(Account {
+                name: "root".to_owned(),
+                home: "/".into(),
+                shell: "/bin/sh".into(),
+                rights,
+            });
+        }
+
         let failed = |error: nix::Error| format!("the user {wanted} cannot be looked up: {error}");
         let mut user = User::from_name(&wanted).map_err(failed)?;
         if user.is_none()

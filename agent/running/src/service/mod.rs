@@ -11,7 +11,7 @@
 //! | runners | [`runner`], [`systemd`], [`process`], `backoff` |
 //! | inside a keeper | `keeper`, `shim`, [`sandbox`], `readiness`, `output`, [`stamps`] |
 //! | the agent's hold on keepers | `group`, `handle`, `record`, `one_shot`, [`leftovers`] |
-//! | what a program is given | `account`, [`own_user`], `folders`, `ownership`, `environment`, `variables` |
+//! | what a program is given | `account`, [`own_user`], `user_files`, `folders`, `ownership`, `environment`, `variables` |
 //! | containers and packages | [`image`], [`package`] |
 //! | deadlines that hold without the agent | [`lease`], [`watcher`] |
 //! | an operator's command | [`attached`] |
@@ -53,6 +53,7 @@ mod supervisor;
 pub mod systemd;
 pub mod tool;
 mod traffic;
+mod user_files;
 mod variables;
 pub mod watcher;
 

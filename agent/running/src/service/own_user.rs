@@ -9,7 +9,7 @@ use groundswell_release::definition::OWN_USER_PREFIX;
 use nix::unistd::{Group, User};
 
 use super::ownership::chown_folder;
-use super::{RunAs, proc, tool};
+use super::{RunAs, proc, tool, user_files};
 
 /// With the prefix of the name, these two tell a user that an agent has made from an operator's.
 const HOME: &str = "/nonexistent";
@@ -41,13 +41,12 @@ pub(super) fn make_if_missing(name: &str) -> Result<(), String> {
     if exists() {
         return Ok(());
     }
-    if find("useradd").is_none() && find("adduser").is_none() {
-        let why = "there is neither useradd nor adduser";
-        return Err(format!("the user {name} cannot be made ({why}): create it, or change `user`"));
-    }
 
     let made = if find("useradd").is_some() {
         run("useradd", &["--system", "--user-group", "-M", "--home-dir", HOME, "--shell", SHELL, name])
+    } else if find("adduser").is_none() {
+        let added = user_files::add(Path::new("/etc"), name, HOME, SHELL);
+        added.map_err(|error| format!("there is no useradd, and adding it to /etc/passwd failed: {error}"))
     } else {
         // BusyBox. The group may be left from an earlier attempt.
         let _ = run("addgroup", &["-S", name]);

@@ -15,6 +15,7 @@ mod history;
 mod limits;
 mod operator_commands;
 mod organisation;
+mod packs;
 mod partitions;
 mod releases;
 mod rollback;
