@@ -17,7 +17,7 @@ use groundswell_release::signed::Signed;
 
 use super::transfer::{ReadObject, push};
 use super::{Cipher, Head, StateCopy, blocking};
-use crate::snapshots::{Export, Snapshot, Snapshots};
+use crate::snapshots::{Export, Snapshot, SnapshotError, Snapshots};
 
 /// Members that are tried beyond the number wanted.
 const SPARE_HOLDERS: usize = 8;
@@ -119,7 +119,15 @@ impl Outgoing {
         for candidate in candidates.iter().take(wanted + SPARE_HOLDERS) {
             match push(caller, *candidate, &self.copy, &self.names, &self.read, throttle).await {
                 Ok(()) => holders.push(*candidate),
-                Err(error) => problem = Some(format!("{} took no copy: {error}", candidate.short())),
+                Err(error) => match error.downcast::<SnapshotError>() {
+                    // On a slow link, newer snapshots push this one out. The next resumes with the same member.
+                    Ok(error) => {
+                        problem =
+                            Some(format!("its snapshot was removed or damaged before it was sent: {error}"));
+                        break;
+                    }
+                    Err(error) => problem = Some(format!("{} took no copy: {error}", candidate.short())),
+                },
             }
             if holders.len() >= wanted {
                 problem = None;

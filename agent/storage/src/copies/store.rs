@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `TIME.list` | the names of a copy's objects |
 //! | `TIME.head` | written last and removed first |
+//! | `overflowed` | an empty folder: the latest copy did not fit |
 //! | `objects/NAME` | an object and its checksum |
 //!
 //! A copy arrives in three steps: [`CopyStore::begin`], [`CopyStore::put`] for each batch of objects, and
@@ -34,6 +35,10 @@ const DAY_MS: u64 = 86_400_000;
 const KEEP_RETIRED: Duration = Duration::from_secs(30 * 86_400);
 /// Others' copies never take the last tenth of a disk, or if that is less, this much.
 const RESERVE_MAX: u64 = 2 << 30;
+/// The largest chunk of a snapshot.
+const OBJECT_BYTES_MAX: u64 = 1 << 20;
+/// Marks a component whose latest copy did not fit.
+const OVERFLOWED: &str = "overflowed";
 
 /// A folder of copies, with an optional limit on its size.
 #[derive(Clone)]
@@ -65,19 +70,30 @@ impl CopyStore {
         write_atomic(&self.file(head, "list"), list, 0o600).map_err(io::Error::other)?;
         self.prune(head, &mut used, |_, _| true)?;
         let names: BTreeSet<Digest> = decode_names(list).into_iter().collect();
-        Ok(names.into_iter().filter(|name| !self.object(head, name).exists()).collect())
+        let missing: Vec<Digest> =
+            names.iter().copied().filter(|name| !self.object(head, name).exists()).collect();
+        // Without this, every attempt would send all that fits. The estimate is too high for sparse files, so it counts
+        // only once a copy has really failed.
+        if !missing.is_empty() && self.folder(head).join(OVERFLOWED).exists() {
+            let average = (head.bytes / names.len() as u64).min(OBJECT_BYTES_MAX);
+            self.make_room(head, average * missing.len() as u64, &mut used)?;
+        }
+        Ok(missing)
     }
 
-    /// Stores a batch of objects. If space is short, this component's copies but the newest are removed first.
+    /// Stores a batch of objects. A copy that does not fit is dropped, since its part would keep all others out.
     pub fn put(&self, head: &Head, batch: &[u8]) -> io::Result<()> {
         let objects: Vec<_> = batch_items(batch)
             .map(|(name, bytes)| (name.to_string(), [bytes, &Digest::of(bytes).0].concat()))
             .collect();
         let bytes = objects.iter().map(|(_, bytes)| bytes.len() as u64).sum();
         let mut used = self.lock();
-        if self.check_space(bytes, &mut used).is_err() {
-            self.prune(head, &mut used, |index, _| index == 0)?;
-            self.check_space(bytes, &mut used)?;
+        if let Err(error) = self.make_room(head, bytes, &mut used) {
+            let folder = self.folder(head);
+            let complete: Vec<Head> = copies_in(&folder).into_iter().map(|copy| copy.head).collect();
+            self.remove_unused(&folder, &complete, &mut used)?;
+            fs::create_dir_all(folder.join(OVERFLOWED))?;
+            return Err(error);
         }
         write_many(&self.folder(head).join("objects"), &objects)?;
         *used = used.map(|used| used + bytes);
@@ -91,6 +107,8 @@ impl CopyStore {
             return Err(damaged("an object of the copy"));
         }
         write_atomic(&self.file(head, "head"), &codec::encode(signed), 0o600).map_err(io::Error::other)?;
+        // Mostly there is none.
+        let _ = fs::remove_dir(self.folder(head).join(OVERFLOWED));
         let mut days = BTreeSet::new();
         self.prune(head, &mut used, |index, other| {
             let is_last_of_day = days.insert(other.unix_ms / DAY_MS);
@@ -148,6 +166,32 @@ impl CopyStore {
             }
         }
         Ok(())
+    }
+
+    /// Removes older copies until `bytes` more fit: first this component's, then those of others. Each keeps its newest.
+    fn make_room(&self, head: &Head, bytes: u64, used: &mut Option<u64>) -> io::Result<()> {
+        if self.check_space(bytes, used).is_ok() {
+            return Ok(());
+        }
+        self.prune(head, used, |index, _| index == 0)?;
+
+        let own = self.folder(head);
+        let folders = self.component_folders().filter(|folder| *folder != own);
+        let others: Vec<Vec<StateCopy>> = folders.map(|folder| copies_in(&folder)).collect();
+        let newest_sizes = others.iter().filter_map(|copies| copies.first()).map(|copy| copy.head.bytes);
+        let least = newest_sizes.fold(head.bytes, u64::saturating_add);
+        // Nobody gives up a copy for one that could not fit anyway.
+        if self.bytes_max.is_some_and(|limit| least > limit) {
+            return self.check_space(bytes, used);
+        }
+        for copies in &others {
+            if let [newest, _, ..] = &copies[..]
+                && self.check_space(bytes, used).is_err()
+            {
+                self.prune(&newest.head, used, |_, _| false)?;
+            }
+        }
+        self.check_space(bytes, used)
     }
 
     /// Keeps `head`, and those copies beside it that `keep` chooses, which sees the newest first.

@@ -66,6 +66,10 @@ impl Fleet {
     }
 
     async fn copy(&self, content: &[u8], unix_ms: u64) -> (StateCopy, CopyView) {
+        self.copy_of(1, content, unix_ms).await
+    }
+
+    async fn copy_of(&self, machine: u8, content: &[u8], unix_ms: u64) -> (StateCopy, CopyView) {
         fs::write(self.path("old/state/db/customers"), content).unwrap();
         let snapshots = Snapshots::new(&self.path("old"), "db");
         let snapshot = Snapshot {
@@ -73,7 +77,7 @@ impl Fleet {
             ..snapshots.create(&[self.path("old/state/db")], "1", Reason::Manual).unwrap()
         };
         let owner = Owner {
-            identity: KeyPair::from_seed(&[1; 32]),
+            identity: KeyPair::from_seed(&[machine; 32]),
             name: "old".to_owned(),
             recovery_key: recovery_key().public(),
         };
@@ -157,4 +161,27 @@ async fn a_full_holder_drops_older_copies_but_never_the_newest() {
     }
     assert!(fleet.copy(&noise(4, 200_000), 4).await.1.problem.unwrap().contains("copies_bytes_max"));
     assert!(fleet.restore(&fleet.stores[0].copies()[0]).await == noise(3, 100_000));
+}
+
+#[tokio::test]
+async fn older_copies_of_others_make_way_only_for_one_that_can_fit() {
+    let fleet = Fleet::new(Some(250_000));
+    for time in 1..=2 {
+        fleet.copy(&noise(time, 100_000), time.into()).await;
+    }
+    assert!(fleet.copy_of(3, &noise(3, 200_000), 3).await.1.is_failing);
+    assert_eq!(fleet.stores[0].copies().len(), 2);
+    assert_eq!(fleet.copy_of(3, &noise(4, 100_000), 4).await.1.holders, HOLDERS);
+    assert!(fleet.stores[0].copies().iter().any(|copy| copy.head.unix_ms == 2));
+}
+
+#[tokio::test]
+async fn a_copy_that_is_too_large_neither_travels_again_nor_keeps_others_out() {
+    let fleet = Fleet::new(Some(7 << 19));
+    let large = noise(0, 5 << 20);
+    assert!(fleet.copy(&large, 1).await.1.is_failing);
+    fleet.sent.store(0, Relaxed);
+    assert!(fleet.copy(&large, 2).await.1.is_failing);
+    assert!(fleet.sent.load(Relaxed) < 100_000);
+    assert_eq!(fleet.copy_of(3, &noise(1, 2 << 20), 3).await.1.holders, HOLDERS);
 }
