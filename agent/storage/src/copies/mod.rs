@@ -6,6 +6,7 @@
 
 mod cipher;
 pub mod fetching;
+pub mod frames;
 pub mod sending;
 mod store;
 #[cfg(test)]

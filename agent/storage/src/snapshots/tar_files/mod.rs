@@ -1,0 +1,181 @@
+//! Makes a snapshot from a tar stream, and writes one as such.
+//!
+//! No path of a stream is ever opened. `reading` turns the stream into a checked tree in memory and chunks on the disk,
+//! `owners` fits that tree to this machine, and an ordinary restore puts it in place.
+
+mod owners;
+mod reading;
+#[cfg(test)]
+mod tests;
+mod writing;
+
+use std::collections::HashMap;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Component, Path, PathBuf};
+
+use groundswell_api::calls::tar::{ImportRules, Scope};
+
+use self::reading::{Body, Tree};
+use super::content::Content;
+use super::error::{At, SnapshotError};
+use super::flush::Flush;
+use super::index::{self, Kind, Record, to_bytes};
+use super::{Reason, Snapshot, Snapshots};
+
+/// The folder of a container's named volumes, in its state.
+const VOLUMES: &str = "volumes";
+
+/// Where on this machine a tar stream belongs. All paths are absolute.
+pub struct Place {
+    /// The component's `$STATE_DIRECTORY`.
+    state: PathBuf,
+    /// The folder that the top of the stream stands for.
+    pub top: PathBuf,
+    /// The folders that an import replaces: `top`, or the state folders below it.
+    roots: Vec<PathBuf>,
+    /// What the component's snapshots leave out, and its restores leave alone.
+    pub excluded: Vec<PathBuf>,
+}
+
+impl Place {
+    /// Finds `scope` among the state `folders` of a definition. Without any, all of `state` counts.
+    pub fn find(state: &Path, folders: &[PathBuf], scope: &Scope) -> io::Result<Self> {
+        let below = match scope {
+            Scope::Whole => PathBuf::new(),
+            Scope::Volume(name) => Path::new(VOLUMES).join(name),
+            Scope::Folder(path) => PathBuf::from(path),
+        };
+        let top: PathBuf = state.join(&below).components().collect();
+        let mut roots: Vec<PathBuf> = folders.iter().map(|folder| state.join(folder)).collect();
+        if roots.is_empty() {
+            roots.push(state.to_owned());
+        }
+        let outside = io::Error::other(format!("{top:?} is not part of its state, which is in {roots:?}"));
+
+        if roots.iter().any(|root| top.starts_with(root)) {
+            roots = vec![top.clone()];
+        }
+        roots.retain(|root| root.starts_with(&top));
+        roots.sort();
+        roots.dedup_by(|inner, outer| inner.starts_with(outer));
+        if roots.is_empty() || below.components().any(|part| part == Component::ParentDir) {
+            return Err(outside);
+        }
+        Ok(Self { state: state.to_owned(), top, roots, excluded: Vec::new() })
+    }
+
+    pub fn is_excluded(&self) -> bool {
+        self.excluded.iter().any(|path| self.top.starts_with(path))
+    }
+
+    /// Lists the named volumes that exist.
+    pub fn volumes(&self) -> Vec<String> {
+        let entries = fs::read_dir(self.state.join(VOLUMES)).into_iter().flatten().flatten();
+        let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
+        let mut names: Vec<String> = names.filter(|name| !name.starts_with('.')).collect();
+        names.sort();
+        names
+    }
+
+    /// Refuses a tree that was evidently made for another folder, since the service would start on empty data.
+    fn check_fit(&self, tree: &Tree) -> io::Result<()> {
+        let mut volumes = self.volumes();
+        volumes.retain(|name| !self.excluded.contains(&self.state.join(VOLUMES).join(name)));
+        let has_volume = |name: &String| tree.paths.contains_key(&self.state.join(VOLUMES).join(name));
+        if self.top == self.state && !volumes.is_empty() && !volumes.iter().any(has_volume) {
+            return Err(io::Error::other(format!(
+                "it has no folder {VOLUMES}/NAME for any of {volumes:?}; name one with --volume"
+            )));
+        }
+
+        for (path, node) in &tree.paths {
+            if !self.is_excluded() && self.excluded.contains(path) {
+                return Err(io::Error::other(format!(
+                    "{path:?} is in `state.exclude`; take it out of the source, and import it alone with --folder"
+                )));
+            }
+            let leads_to_root = self.roots.iter().any(|root| root.starts_with(path));
+            let fits = if leads_to_root {
+                matches!(tree.nodes[*node].body, Body::Folder)
+            } else {
+                self.roots.iter().any(|root| path.starts_with(root))
+            };
+            if !fits {
+                return Err(io::Error::other(format!(
+                    "{path:?} would be in none of the state folders {:?}; name one with --folder",
+                    self.roots
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Snapshots {
+    /// Makes a snapshot whose restore fills `place` from a tar stream. A failure leaves nothing behind.
+    pub fn import_tar(
+        &self,
+        stream: &mut dyn Read,
+        place: &Place,
+        rules: ImportRules,
+    ) -> Result<Snapshot, SnapshotError> {
+        self.add("imported", Reason::Fetched, |_, snapshot| {
+            let content = Content::of(self, snapshot.id);
+            let mut flush = Flush::default();
+            let mut tree = reading::read(stream, &place.top, &content, &mut flush)?;
+            if !rules.allows_outside_links {
+                tree.check_links().map_err(SnapshotError::Import)?;
+            }
+            place.check_fit(&tree).map_err(SnapshotError::Import)?;
+            owners::settle(&mut tree, place, rules.owners).at(&place.top)?;
+
+            let mut writer = index::Writer::create(self, snapshot.id)?;
+            for root in &place.roots {
+                self.write_root(&tree, root, &mut writer, snapshot)?;
+            }
+            flush.add(writer.finish()?);
+            flush.add(File::open(self.chunks()).at(&self.root)?);
+            flush.finish().at(&self.root)
+        })
+    }
+
+    /// Writes the records of one state folder. A folder that the tree lacks gets none, and so stays as it is.
+    fn write_root(
+        &self,
+        tree: &Tree,
+        root: &Path,
+        writer: &mut index::Writer,
+        snapshot: &mut Snapshot,
+    ) -> Result<(), SnapshotError> {
+        let mut first_names: HashMap<usize, &Path> = HashMap::new();
+        for (path, number) in &tree.paths {
+            let Ok(below) = path.strip_prefix(root) else { continue };
+            let node = &tree.nodes[*number];
+            let attributes = node.attributes();
+            if path == root {
+                let path = to_bytes(root.strip_prefix(&self.data).unwrap_or(root));
+                writer.push(&Record::Root { path, attributes: Some(attributes) })?;
+                continue;
+            }
+
+            let first = *first_names.entry(*number).or_insert(below);
+            let kind = match &node.body {
+                _ if first != below => Kind::HardLink { first: to_bytes(first) },
+                Body::Folder => Kind::Folder,
+                Body::File { length, .. } => Kind::File { length: *length, stamp: None },
+                Body::Symlink(target) => Kind::Symlink { target: to_bytes(target) },
+                Body::Pipe => Kind::Pipe,
+            };
+            writer.push(&Record::Entry { path: to_bytes(below), attributes, kind })?;
+            if first == below
+                && let Body::File { length, parts } = &node.body
+            {
+                snapshot.files += 1;
+                snapshot.bytes += length;
+                parts.iter().try_for_each(|part| writer.push(&Record::Part(*part)))?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,280 @@
+//! Reads a tar stream into a tree, and refuses one that is cut short or leads outside.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::path::{Component, Path, PathBuf};
+
+use groundswell_protocol::digest::Digest;
+use rustix::fs::FileType;
+use tar::{Archive, Entry, EntryType};
+
+use crate::snapshots::attributes::Attributes;
+use crate::snapshots::content::Content;
+use crate::snapshots::error::SnapshotError;
+use crate::snapshots::flush::Flush;
+use crate::snapshots::folder::{STAGE, check_length};
+use crate::snapshots::index::Part;
+
+const CHUNK: usize = 1 << 20;
+/// The library holds an entry's long names and extensions in memory.
+const HEADER_BYTES_MAX: u64 = 8 << 20;
+/// The tree is in memory, since a stream may list its entries in any order.
+const TREE_BYTES_MAX: usize = 512 << 20;
+/// What an entry takes in memory, besides its names.
+const ENTRY_BYTES: usize = 256;
+
+pub(super) enum Body {
+    Folder,
+    File { length: u64, parts: Vec<Part> },
+    Symlink(PathBuf),
+    Pipe,
+}
+
+pub(super) struct Node {
+    pub(super) user: u32,
+    pub(super) group: u32,
+    pub(super) mode: u32,
+    mtime: i64,
+    pub(super) body: Body,
+}
+
+impl Node {
+    fn read(header: &tar::Header, body: Body) -> io::Result<Self> {
+        Ok(Self {
+            user: u32::try_from(header.uid()?).map_err(io::Error::other)?,
+            group: u32::try_from(header.gid()?).map_err(io::Error::other)?,
+            mode: header.mode()?,
+            mtime: header.mtime()?.cast_signed(),
+            body,
+        })
+    }
+
+    pub(super) fn attributes(&self) -> Attributes {
+        let kind = match self.body {
+            Body::Folder => FileType::Directory,
+            Body::File { .. } => FileType::RegularFile,
+            Body::Symlink(_) => FileType::Symlink,
+            Body::Pipe => FileType::Fifo,
+        };
+        // The right to fill state is no right to run programs as another user.
+        let allowed = if kind == FileType::Directory { 0o7777 } else { 0o777 };
+        Attributes {
+            user: self.user,
+            group: self.group,
+            mode: kind.as_raw_mode() | (self.mode & allowed),
+            mtime: [self.mtime, 0],
+            extended: Vec::new(),
+        }
+    }
+}
+
+/// The entries of a stream. The parent of each is a folder of the tree.
+pub(super) struct Tree {
+    top: PathBuf,
+    /// Each path on this machine, and its place in `nodes`. Hard links share one. Paths sort as an index needs them.
+    pub(super) paths: BTreeMap<PathBuf, usize>,
+    pub(super) nodes: Vec<Node>,
+    bytes: usize,
+}
+
+/// Reads all of a stream that stands for the folder `top`, and stores its files' content.
+pub(super) fn read(
+    stream: &mut dyn Read,
+    top: &Path,
+    content: &Content,
+    flush: &mut Flush,
+) -> Result<Tree, SnapshotError> {
+    let mut tree = Tree { top: top.to_owned(), paths: BTreeMap::new(), nodes: Vec::new(), bytes: 0 };
+    let allowance = Cell::new(HEADER_BYTES_MAX);
+    let mut archive = Archive::new(Guarded { stream: &mut *stream, allowance: &allowance });
+    for entry in archive.entries().map_err(unreadable)? {
+        let mut entry = entry.map_err(unreadable)?;
+        if entry.header().entry_type().is_pax_global_extensions() {
+            continue;
+        }
+        check_not_pax_sparse(&mut entry).map_err(SnapshotError::Import)?;
+        allowance.set(u64::MAX);
+        let file = store(&mut entry, content, flush)?;
+        allowance.set(HEADER_BYTES_MAX);
+        tree.add(&entry, file).map_err(SnapshotError::Import)?;
+    }
+
+    check_only_padding(stream).map_err(unreadable)?;
+    if tree.paths.len() <= 1 {
+        return Err(SnapshotError::Import(io::Error::other("it is empty")));
+    }
+    Ok(tree)
+}
+
+fn unreadable(error: io::Error) -> SnapshotError {
+    if error.kind() == io::ErrorKind::UnexpectedEof {
+        return SnapshotError::Import(error);
+    }
+    // The library's text may quote the data, and errors travel unencrypted through another agent.
+    SnapshotError::Import(io::Error::other("it is damaged, or no tar file"))
+}
+
+/// Fails at the end of its stream. The library would take that for the end of the archive, but a whole one has a mark.
+struct Guarded<'a> {
+    stream: &'a mut dyn Read,
+    allowance: &'a Cell<u64>,
+}
+
+impl Read for Guarded<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let count = self.stream.read(into)?;
+        if count == 0 && !into.is_empty() {
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it is cut short, or no tar file"));
+        }
+        let left = self.allowance.get().checked_sub(count as u64);
+        self.allowance.set(left.ok_or(io::ErrorKind::InvalidData)?);
+        Ok(count)
+    }
+}
+
+/// Refuses data after the end mark, since a header that damage has zeroed looks like that mark.
+fn check_only_padding(stream: &mut dyn Read) -> io::Result<()> {
+    let mut block = [0; 4096];
+    loop {
+        let count = stream.read(&mut block)?;
+        if count == 0 {
+            return Ok(());
+        }
+        if !is_zeros(&block[..count]) {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+    }
+}
+
+fn is_zeros(bytes: &[u8]) -> bool {
+    bytes.iter().all(|byte| *byte == 0)
+}
+
+/// The library would take the map of such a file for its content.
+fn check_not_pax_sparse(entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
+    let Some(extensions) = entry.pax_extensions()? else { return Ok(()) };
+    if extensions.flatten().any(|extension| extension.key_bytes().starts_with(b"GNU.sparse.")) {
+        return Err(io::Error::other("it has sparse files in pax format; unpack it, and import the folder"));
+    }
+    Ok(())
+}
+
+/// Stores an entry's content in chunks. Those of zeros become holes.
+fn store(entry: &mut impl Read, content: &Content, flush: &mut Flush) -> Result<Body, SnapshotError> {
+    let mut length = 0;
+    let mut parts = Vec::new();
+    let mut chunk = Vec::new();
+    while entry.by_ref().take(CHUNK as u64).read_to_end(&mut chunk).map_err(unreadable)? > 0 {
+        if !is_zeros(&chunk) {
+            let part = Part::Chunk { offset: length, length: chunk.len() as u64, digest: Digest::of(&chunk) };
+            if !content.has(&part) {
+                content.add_chunk(&part, &chunk, flush)?;
+            }
+            parts.push(part);
+        }
+        length += chunk.len() as u64;
+        chunk.clear();
+    }
+    parts.shrink_to_fit();
+    Ok(Body::File { length, parts })
+}
+
+impl Tree {
+    /// Adds an entry. `file` is its body if it is a file.
+    fn add(&mut self, entry: &Entry<'_, impl Read>, file: Body) -> io::Result<()> {
+        let name = entry.path()?;
+        let path = self.resolve(&name)?;
+        // A restore leaves these alone, and so could not put others in their place.
+        if [STAGE, "lost+found"].iter().any(|own| path.starts_with(self.top.join(own))) {
+            return Ok(());
+        }
+
+        let target = entry.link_name()?.unwrap_or_default().into_owned();
+        self.bytes += target.as_os_str().len();
+        let body = match entry.header().entry_type() {
+            EntryType::Directory => Body::Folder,
+            EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => file,
+            EntryType::Symlink => Body::Symlink(target),
+            EntryType::Fifo => Body::Pipe,
+            EntryType::Link => {
+                return match self.paths.get(&self.resolve(&target)?).copied() {
+                    Some(node) if !self.is_folder(node) => self.insert(path, node),
+                    _ => Err(io::Error::other(format!(
+                        "{name:?} is a hard link to {target:?}, which it lacks"
+                    ))),
+                };
+            }
+            _ => return Err(io::Error::other(format!("{name:?} is no file, folder, link or pipe"))),
+        };
+        self.nodes.push(Node::read(entry.header(), body)?);
+        self.insert(path, self.nodes.len() - 1)
+    }
+
+    fn resolve(&self, name: &Path) -> io::Result<PathBuf> {
+        if name.components().any(|part| !matches!(part, Component::Normal(_) | Component::CurDir)) {
+            return Err(io::Error::other(format!("the path {name:?} leads outside")));
+        }
+        let path: PathBuf = self.top.join(name).components().collect();
+        check_length(&path).map_err(io::Error::other)?;
+        Ok(path)
+    }
+
+    /// Gives a node a path, and adds the folders above it that the stream has not listed. As with tar, a later entry
+    /// replaces one of the same name.
+    fn insert(&mut self, path: PathBuf, node: usize) -> io::Result<()> {
+        if path != self.top
+            && let Some(parent) = path.parent()
+        {
+            match self.paths.get(parent).copied() {
+                Some(above) if self.is_folder(above) => {}
+                Some(_) => {
+                    let name = self.name_of(&path);
+                    return Err(io::Error::other(format!("{name:?} lies below a link or a file")));
+                }
+                None => {
+                    let Node { user, group, mtime, .. } = self.nodes[node];
+                    self.nodes.push(Node { user, group, mode: 0o755, mtime, body: Body::Folder });
+                    self.insert(parent.to_owned(), self.nodes.len() - 1)?;
+                }
+            }
+        }
+
+        if self.paths.get(&path).is_some_and(|earlier| self.is_folder(*earlier) != self.is_folder(node)) {
+            let name = self.name_of(&path);
+            return Err(io::Error::other(format!("{name:?} is both a folder and something else")));
+        }
+        self.bytes += ENTRY_BYTES + path.as_os_str().len();
+        if self.bytes > TREE_BYTES_MAX {
+            return Err(io::Error::other("it has too many files; import its folders singly, with --folder"));
+        }
+        self.paths.insert(path, node);
+        Ok(())
+    }
+
+    fn is_folder(&self, node: usize) -> bool {
+        matches!(self.nodes[node].body, Body::Folder)
+    }
+
+    fn name_of<'a>(&self, path: &'a Path) -> &'a Path {
+        path.strip_prefix(&self.top).unwrap_or(path)
+    }
+
+    /// Refuses symbolic links that may lead outside.
+    pub(super) fn check_links(&self) -> io::Result<()> {
+        for (path, node) in &self.paths {
+            let Body::Symlink(target) = &self.nodes[*node].body else { continue };
+            let name = self.name_of(path);
+            let parts = || target.components().filter(|part| *part != Component::CurDir);
+            let ups = parts().take_while(|part| *part == Component::ParentDir).count();
+            // After a name, which may be a link itself, `..` can lead anywhere.
+            let only_descends = parts().skip(ups).all(|part| matches!(part, Component::Normal(_)));
+            if ups >= name.iter().count() || !only_descends {
+                return Err(io::Error::other(format!(
+                    "the link {name:?} leads outside, to {target:?}; if it is meant to, add --outside-links"
+                )));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,141 @@
+//! Imports tar streams into a data folder, and exports them from it.
+
+use std::os::unix::fs::{FileExt, MetadataExt, chown};
+
+use groundswell_api::calls::tar::Owners;
+use tar::EntryType::{self, Char, Directory, Link, Regular, Symlink};
+
+use super::*;
+
+/// Makes a stream of entries with their content or target. It writes names that a builder would refuse.
+fn stream(user: u64, entries: &[(EntryType, &str, &str)]) -> Vec<u8> {
+    let mut builder = tar::Builder::new(Vec::new());
+    for (kind, name, text) in entries {
+        let mut header = tar::Header::new_gnu();
+        let content = if *kind == Regular { text.as_bytes() } else { &[] };
+        header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
+        header.set_link_name_literal(text).unwrap();
+        header.set_entry_type(*kind);
+        header.set_size(content.len() as u64);
+        header.set_uid(user);
+        header.set_gid(user);
+        header.set_mode(0o4750);
+        header.set_mtime(1_000);
+        header.set_cksum();
+        builder.append(&header, content).unwrap();
+    }
+    builder.into_inner().unwrap()
+}
+
+struct Machine {
+    _data: tempfile::TempDir,
+    state: PathBuf,
+    snapshots: Snapshots,
+}
+
+impl Machine {
+    fn new() -> Self {
+        let data = tempfile::tempdir().unwrap();
+        Self {
+            state: data.path().join("state/db"),
+            snapshots: Snapshots::new(data.path(), "db"),
+            _data: data,
+        }
+    }
+
+    fn import(&self, scope: &Scope, mut stream: &[u8]) -> Result<(), SnapshotError> {
+        let place = Place::find(&self.state, &[], scope).unwrap();
+        let rules = ImportRules { owners: Owners::Fitting, allows_outside_links: false };
+        self.snapshots.restore(self.snapshots.import_tar(&mut stream, &place, rules)?.id)
+    }
+
+    fn entry(&self, path: &str) -> fs::Metadata {
+        self.state.join(path).metadata().unwrap()
+    }
+}
+
+fn volume(name: &str) -> Scope {
+    Scope::Volume(name.to_owned())
+}
+
+#[test]
+fn a_volume_goes_in_and_out_with_its_links_modes_and_holes() {
+    let first = Machine::new();
+    let unordered = [(Regular, "./z/rows", "Ada"), (Link, "a", "./z/rows"), (Symlink, "z/up", "../a")];
+    first.import(&volume("data"), &stream(0, &unordered)).unwrap();
+    first.import(&volume("other"), &stream(0, &[(Regular, "photo", "Bob")])).unwrap();
+    let long_name = "n".repeat(200);
+    let sparse = first.state.join("volumes/data").join(&long_name);
+    File::create(&sparse).unwrap().write_all_at(b"end", 2 << 20).unwrap();
+
+    let id = first.snapshots.create(std::slice::from_ref(&first.state), "1", Reason::Manual).unwrap().id;
+    let place = Place::find(&first.state, &[], &volume("data")).unwrap();
+    assert_eq!(first.snapshots.contents(id, &place).unwrap().files, 2);
+    let mut exported = Vec::new();
+    first.snapshots.export_tar(id, &place, &mut exported).unwrap();
+
+    let second = Machine::new();
+    second.import(&Scope::Whole, &exported).unwrap();
+    assert_eq!(fs::read(second.state.join("z/up")).unwrap(), b"Ada");
+    assert!(fs::read(second.state.join(long_name)).unwrap() == fs::read(sparse).unwrap());
+    let rows = second.entry("z/rows");
+    assert_eq!((rows.nlink(), rows.mode() & 0o7777, rows.mtime()), (2, 0o750, 1_000));
+    assert_eq!(second.entry("").mode() & 0o777, 0o700);
+}
+
+#[test]
+fn a_bad_stream_is_refused_and_leaves_nothing() {
+    let machine = Machine::new();
+    let good = stream(0, &[(Regular, "rows", "Ada")]);
+    machine.import(&volume("data"), &good).unwrap();
+    for (bad, why) in [
+        (stream(0, &[(Regular, "../x", "")]), "leads outside"),
+        (stream(0, &[(Link, "x", "../y")]), "leads outside"),
+        (stream(0, &[(Symlink, "x", "/y")]), "leads outside"),
+        (stream(0, &[(Symlink, "a/x", "../../y")]), "leads outside"),
+        (stream(0, &[(Symlink, "a", "."), (Symlink, "x", "a/..")]), "leads outside"),
+        (stream(0, &[(Symlink, "a", "b"), (Regular, "a/x", "")]), "below a link"),
+        (stream(0, &[(Regular, "a/x", ""), (Symlink, "a", "b")]), "both a folder"),
+        (stream(0, &[(Char, "x", "")]), "is no file"),
+        (stream(0, &[(Directory, ".", "")]), "empty"),
+        (good[..513].to_vec(), "cut short"),
+        (good[..1024].to_vec(), "cut short"),
+        (good.repeat(2), "damaged"),
+        (vec![b'x'; 2048], "no tar file"),
+        (good, "--volume"),
+    ] {
+        let error = machine.import(&Scope::Whole, &bad).unwrap_err().to_string();
+        assert!(error.contains(why), "{why}: {error}");
+    }
+    assert_eq!(fs::read(machine.state.join("volumes/data/rows")).unwrap(), b"Ada");
+    assert_eq!(machine.snapshots.list().unwrap().len(), 1);
+}
+
+#[test]
+fn only_state_folders_are_places() {
+    let folders = [PathBuf::from("db"), PathBuf::from("/srv/uploads")];
+    let find = |path: &str| Place::find(Path::new("/state"), &folders, &Scope::Folder(path.to_owned()));
+    assert_eq!(find("").unwrap().roots, [PathBuf::from("/state/db")]);
+    assert!(find("/srv/uploads/2026").is_ok());
+    for path in ["other", "db/../..", "/srv/other"] {
+        assert!(find(path).is_err(), "{path}");
+    }
+}
+
+#[test]
+fn a_containers_numbers_stay_and_a_laptops_do_not() {
+    if !rustix::process::geteuid().is_root() {
+        return;
+    }
+    let container = Machine::new();
+    for user in [999, 501] {
+        container.import(&volume("data"), &stream(user, &[(Regular, "rows", "")])).unwrap();
+        assert_eq!(container.entry("volumes/data/rows").uid(), 999);
+    }
+
+    let service = Machine::new();
+    fs::create_dir_all(&service.state).unwrap();
+    chown(&service.state, Some(1_234), None).unwrap();
+    service.import(&Scope::Whole, &stream(501, &[(Regular, "rows", "")])).unwrap();
+    assert_eq!(service.entry("rows").uid(), 1_234);
+}
