@@ -97,14 +97,19 @@ impl RecoveryArgs {
 }
 
 impl RecoveryKey<'_> {
+    /// Returns the key. `what` and `todo` are for the error if its file is missing.
+    pub(crate) fn unlock(&self, what: &str, todo: &str) -> Result<KeyPair, Problem> {
+        if !self.path.exists() {
+            return Err(Problem::not_found(what, format!("there is no {}", self.path.display()), todo));
+        }
+        self.key.get_or_init(|| keys::unlock(&self.path, &*self.context.passphrases()?)).clone()
+    }
+
     /// Decrypts the secret with which a copy is encrypted.
     pub(crate) fn secret(&self, head: &Head) -> Result<[u8; 32], Problem> {
         let what = format!("cannot decrypt the state of {} on {}", head.component, owner_of(head));
         let todo = format!("name the key {} with --recovery-key", head.recovery_key.short());
-        if !self.path.exists() {
-            return Err(Problem::not_found(what, format!("there is no {}", self.path.display()), todo));
-        }
-        let key = self.key.get_or_init(|| keys::unlock(&self.path, &*self.context.passphrases()?)).clone()?;
+        let key = self.unlock(&what, &todo)?;
         unseal(&head.sealed_secret, &key).ok_or_else(|| {
             Problem::bad_input(what, format!("it is not encrypted for {}", self.path.display()), todo)
         })

@@ -1,6 +1,10 @@
 //! `swell snapshot`: lists, makes, verifies, restores and removes the snapshots of a component's state on one machine.
+//! `transfer` moves state between this computer and any machine.
 
 mod copies;
+mod destination;
+mod source;
+mod transfer;
 
 use clap::{Args, Subcommand};
 use groundswell_api::components::Action;
@@ -21,7 +25,7 @@ use serde_json::json;
 use crate::context::Context;
 use crate::daemon::Daemon;
 
-/// Lists, makes, verifies and restores snapshots of a component's state on this machine
+/// Snapshots, restores, imports and exports a component's state
 #[derive(Subcommand, Debug)]
 pub enum SnapshotVerb {
     /// Lists snapshots, the oldest first
@@ -79,6 +83,8 @@ EXAMPLES:
     #[command(after_help = "EXAMPLES:\n  swell snapshot copies")]
     Copies,
     Fetch(copies::FetchArgs),
+    Import(transfer::ImportArgs),
+    Export(transfer::ExportArgs),
 }
 
 #[derive(Args, Debug)]
@@ -102,6 +108,8 @@ pub(crate) fn run(verb: SnapshotVerb, context: &Context) -> Result<CommandOutput
         }
         SnapshotVerb::Copies => copies::list(&context.daemon()?, &context.names(), context.screen),
         SnapshotVerb::Fetch(args) => copies::fetch(&args, context),
+        SnapshotVerb::Import(args) => transfer::import(&args, context),
+        SnapshotVerb::Export(args) => transfer::export(&args, context),
         SnapshotVerb::Create(target) => act(&target, &Action::Snapshot, "making a snapshot", context),
         SnapshotVerb::Verify { target, id } => verify(&target.component, id, context),
         SnapshotVerb::Restore { target, id, yes } => restore(&target, id, yes, context),
@@ -145,6 +153,7 @@ fn row(listed: &ListedSnapshot, names: &Admitted) -> [String; 7] {
         Reason::BeforeRestore => "before a restore",
         Reason::Manual => "manual",
         Reason::Scheduled => "scheduled",
+        Reason::Fetched if snapshot.copy_of.is_none() => "import or export",
         Reason::Fetched => {
             &format!("copy of {}", snapshot.copy_of.map(|owner| names.describe(&owner)).unwrap_or_default())
         }

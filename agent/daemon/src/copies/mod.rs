@@ -2,11 +2,13 @@
 //!
 //! A machine has three roles. As an *owner* it sends its snapshots away (`sender`). As a *holder* it keeps those of
 //! others. And when it replaces a machine or gets its replica, it fetches a copy. `groundswell_storage::copies` has the
-//! format and moves the bytes.
+//! format and moves the bytes. `tar_orders` and `transfers` move state to and from an operator.
 
 mod sender;
+mod tar_orders;
 #[cfg(test)]
 mod tests;
+mod transfers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -30,6 +32,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use self::sender::CopySender;
+use self::transfers::Transfers;
 use crate::components::not_configured;
 use crate::mailbox::{Mailbox, Request};
 use crate::membership::Membership;
@@ -46,6 +49,7 @@ pub(crate) struct Copies {
     views: Mutex<BTreeMap<ComponentName, CopyView>>,
     /// Fetches take turns, since they share one folder.
     fetch_lock: tokio::sync::Mutex<()>,
+    pub(crate) transfers: Transfers,
     is_drill: bool,
     statuses: Statuses,
     membership: Arc<Membership>,
@@ -67,6 +71,7 @@ impl Copies {
             store: CopyStore::new(config.data.join("copies"), Some(config.copies_bytes_max)),
             views: Mutex::default(),
             fetch_lock: tokio::sync::Mutex::default(),
+            transfers: Transfers::default(),
             is_drill: process.is_drill,
             statuses,
             membership,

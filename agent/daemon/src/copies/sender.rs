@@ -120,11 +120,12 @@ impl CopySender {
 
         let name = membership.join_record().map_or_else(host_name, JoinRecord::name);
         let owner = Owner { identity: membership.identity.clone(), name, recovery_key };
-        let upload_cap = config.transfer.caps_at(unix_ms()).upload_bytes_per_second;
+        let mut upload_cap = config.transfer.caps_at(unix_ms()).upload_bytes_per_second;
         let mut candidates = holders_for(peers.own_node(), &census);
         if candidates.is_empty() {
             // A machine that is alone holds its own copy, for `swell fleet backup`.
             candidates.push(peers.own_node());
+            upload_cap = None;
         }
 
         let earlier_problem = self.view.problem.take();
@@ -155,7 +156,9 @@ async fn newest(snapshots: Snapshots) -> Option<Snapshot> {
         match snapshot.reason {
             // What a restore has set aside is not the component's state.
             Reason::BeforeRestore => was_restored = true,
-            // Nor is a fetched snapshot, unless a restore has followed it.
+            // That of an import or export may hold only one of its folders.
+            Reason::Fetched if snapshot.copy_of.is_none() => was_restored = false,
+            // A fetched snapshot counts only if a restore has followed it.
             Reason::Fetched if !was_restored => {}
             _ => return Some(snapshot),
         }

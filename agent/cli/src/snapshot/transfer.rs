@@ -1,0 +1,324 @@
+//! `swell snapshot import` and `export`: moves state between this computer and any machine, through any agent.
+
+use std::io;
+use std::path::PathBuf;
+
+use clap::Args;
+use groundswell_api::calls::permit::{Order, Permit};
+use groundswell_api::calls::request::{Challenge, Obey};
+use groundswell_api::calls::tar::{
+    Contents, ImportRules, Imported, Owners, Scope, TarFrame, TarOrder, TarStep,
+};
+use groundswell_api::calls::{CallError, CallErrorKind, Request};
+use groundswell_explain::health::components::installations;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::encryption::sealing::seal;
+use groundswell_release::keys::{self, Signer};
+use groundswell_release::signed::Signed;
+use groundswell_release::signers::choose_signers;
+use groundswell_storage::copies::Cipher;
+use groundswell_storage::copies::frames::{FRAME_BYTES, FrameReader, FrameWriter, transfer_id};
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::{ProgressDisplay, spinner};
+use groundswell_terminal::prompt;
+use groundswell_terminal::screen::{CommandOutput, literal};
+use groundswell_units::formatting::bytes;
+
+use super::destination::Destination;
+use super::source::Source;
+use crate::context::Context;
+use crate::copies::RecoveryArgs;
+use crate::daemon::Daemon;
+use crate::local_bundle::LocalBundleArgs;
+use crate::members::{Machine, find, list};
+use crate::orders::call_error_with_name;
+
+/// Replaces a component's state with a folder or tar file from this computer
+#[derive(Args, Debug)]
+#[command(after_help = "Needs the enrol key. The service is stopped once all has arrived, and its
+present state is snapshotted first.
+
+EXAMPLES:
+  swell snapshot import web ./data
+  swell snapshot import shop-db pgdata.tar.gz --volume pgdata
+  swell snapshot import web ./uploads --folder uploads --machine web-1")]
+pub struct ImportArgs {
+    #[command(flatten)]
+    state: StateArgs,
+    /// A folder, a tar file (also with gzip, zstd, xz or bzip2), or - for standard input
+    source: PathBuf,
+    /// Who gets the files: UID:GID, or "keep" for the source's numbers [default: what fits the service]
+    #[arg(long, value_parser = parse_owners)]
+    owner: Option<Owners>,
+    /// Keep symbolic links that lead outside; the agent does not follow them
+    #[arg(long)]
+    outside_links: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+/// Writes a component's state to a folder or tar file on this computer
+#[derive(Args, Debug)]
+#[command(after_help = "Needs the recovery key. It makes a snapshot as `swell snapshot create` does.
+What it writes is not encrypted.
+
+EXAMPLES:
+  swell snapshot export web web.tar.zst
+  swell snapshot export shop-web ./uploads --volume uploads
+  swell snapshot export db db.tar --machine db-1 --snapshot 7")]
+pub struct ExportArgs {
+    #[command(flatten)]
+    state: StateArgs,
+    /// A new folder, a new file that ends in .tar, .tar.gz or .tar.zst, or - for standard output
+    destination: PathBuf,
+    /// Write this snapshot instead of the present state
+    #[arg(long, value_name = "ID")]
+    snapshot: Option<u64>,
+    #[command(flatten)]
+    recovery: RecoveryArgs,
+}
+
+#[derive(Args, Debug)]
+struct StateArgs {
+    /// The component
+    #[arg(value_parser = ComponentName::new)]
+    component: ComponentName,
+    /// Which machine, by name or id [default: the only one that has the component]
+    #[arg(long, value_name = "MACHINE")]
+    machine: Option<String>,
+    /// Only this volume of a container
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    volume: Option<String>,
+    /// Only this folder of the state: below its state directory, or absolute
+    #[arg(long, value_name = "PATH", conflicts_with = "volume")]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    folder: Option<String>,
+    #[command(flatten)]
+    own: LocalBundleArgs,
+}
+
+fn parse_owners(text: &str) -> Result<Owners, String> {
+    if text == "keep" {
+        return Ok(Owners::Kept);
+    }
+    let number =
+        |text: &str| text.parse::<u32>().map_err(|_| "write numbers, as in 999:999, or keep".to_owned());
+    let (user, group) = text.split_once(':').unwrap_or((text, text));
+    Ok(Owners::Given { user: number(user)?, group: number(group)? })
+}
+
+pub(super) fn import(args: &ImportArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let source = Source::open(&args.source)?;
+    let daemon = context.daemon()?;
+    let transfer = Transfer::new(&args.state, "import", &daemon, context)?;
+    let keys = context.keys(RoleName::Enrol)?;
+    let signers = choose_signers(transfer.bundle.newest_policy(), RoleName::Enrol, &keys, &transfer.what)?;
+    let subject = &transfer.subject;
+    if !args.yes {
+        let question =
+            format!("Stop the service, snapshot {subject}, and replace it with {}?", args.source.display());
+        prompt::confirm(&question, "nothing was imported")?;
+    }
+
+    transfer.order::<()>(TarStep::Upload, &signers)?;
+    transfer.upload(source, context)?;
+
+    let rules = ImportRules {
+        owners: args.owner.unwrap_or(Owners::Fitting),
+        allows_outside_links: args.outside_links,
+    };
+    let _spinner = spinner("putting it in place", context.screen);
+    let imported = transfer.order::<Imported>(TarStep::Import { rules }, &signers).map_err(|mut error| {
+        if error.code == Code::Unreachable {
+            error.todo =
+                "the machine may still complete it: look at the service before you repeat this".to_owned();
+        }
+        error
+    })?;
+    let before =
+        imported.replaced.map(|id| format!("; what it replaced is snapshot {id}")).unwrap_or_default();
+    Ok(CommandOutput::new(format!("filled {subject} with {}{before}\n", bytes(imported.bytes)), &imported))
+}
+
+pub(super) fn export(args: &ExportArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let destination = Destination::prepare(&args.destination, context.screen)?;
+    let is_pipe = matches!(destination, Destination::Pipe);
+    let daemon = context.daemon()?;
+    let transfer = Transfer::new(&args.state, "export", &daemon, context)?;
+    let key = args.recovery.key(context).unlock(&transfer.what, "name it with --recovery-key")?;
+    let contents = {
+        let _spinner = spinner("preparing the snapshot", context.screen);
+        transfer.order::<Contents>(TarStep::Export { snapshot: args.snapshot }, &[&key])?
+    };
+    for folder in &contents.lacks {
+        prompt::print_note(&format!("this lacks {}; export that with --folder", literal(folder)));
+    }
+
+    transfer.download(destination, contents.bytes, context)?;
+    if is_pipe {
+        return Ok(CommandOutput::new(String::new(), &contents));
+    }
+    let text =
+        format!("wrote {} to {} ({})\n", transfer.subject, args.destination.display(), bytes(contents.bytes));
+    Ok(CommandOutput::new(text, &contents))
+}
+
+/// One stream to or from a machine.
+struct Transfer<'a> {
+    daemon: &'a Daemon,
+    state: &'a StateArgs,
+    bundle: FleetBundle,
+    machine: Machine,
+    secret: [u8; 32],
+    /// Such as "the state of web on web-1".
+    subject: String,
+    /// The headline of any error.
+    what: String,
+}
+
+impl<'a> Transfer<'a> {
+    fn new(
+        state: &'a StateArgs,
+        verb: &str,
+        daemon: &'a Daemon,
+        context: &Context,
+    ) -> Result<Self, CliError> {
+        // The secret is sealed for the machine's key, so an agent that could make one up could read the data.
+        let bundle = state.own.verify(daemon.bundle()?, &[], context)?;
+        let machine = state.find_machine(&bundle, daemon, context)?;
+        let part = match state.scope() {
+            Scope::Whole => "state".to_owned(),
+            Scope::Volume(name) => format!("volume {name}"),
+            Scope::Folder(path) => format!("folder {path}"),
+        };
+        let subject = format!("the {part} of {} on {machine}", state.component);
+        let what = format!("cannot {verb} {subject}");
+        Ok(Self { daemon, state, bundle, machine, secret: keys::generate()?.seed(), subject, what })
+    }
+
+    fn order<A>(&self, step: TarStep, signers: &[&impl Signer]) -> Result<A, CliError>
+    where
+        Obey<A>: Request<Answer = A>,
+    {
+        let node = self.machine.node;
+        let Some(sealed_secret) = seal(&self.secret, &node) else {
+            return Err(CliError::new(
+                Code::BadInput,
+                &self.what,
+                "its id is no valid key",
+                "name another machine",
+            ));
+        };
+        let order = TarOrder {
+            component: self.state.component.clone(),
+            scope: self.state.scope(),
+            sealed_secret,
+            step,
+        };
+        let challenge = self.daemon.ask(node, &Challenge).map_err(|error| self.call_error(&error))?;
+        let permit = Signed::new(&Permit { node, challenge, order: Order::Tar { order } }, signers)?;
+        self.daemon.ask(node, &Obey::<A>::permitted(permit)).map_err(|error| self.call_error(&error))
+    }
+
+    fn upload(&self, source: Source, context: &Context) -> Result<(), CliError> {
+        let progress = ProgressDisplay::new(context.screen);
+        let mut failure = None;
+        let mut stream = FrameWriter::new(Cipher::new(&self.secret), |number, frame| {
+            progress.set_bytes("sending", number * FRAME_BYTES as u64, None);
+            self.exchange(number, frame, &mut failure).map(drop)
+        });
+        let sent = source.write_to(&mut stream).and_then(|()| stream.finish());
+        let Err(error) = sent else { return Ok(()) };
+        let todo = "check the source; the state is as it was";
+        Err(failure.unwrap_or_else(|| CliError::new(Code::BadInput, &self.what, error.to_string(), todo)))
+    }
+
+    fn download(&self, destination: Destination, total: u64, context: &Context) -> Result<(), CliError> {
+        let progress = ProgressDisplay::new(context.screen);
+        let mut failure = None;
+        let mut stream = FrameReader::new(Cipher::new(&self.secret), |number| {
+            progress.set_bytes("fetching", total.min(number * FRAME_BYTES as u64), Some(total));
+            self.exchange(number, Vec::new(), &mut failure)
+        });
+        let written = destination.fill(&mut stream);
+        drop(stream);
+        written.map_err(|problem| failure.unwrap_or_else(|| problem.into()))
+    }
+
+    /// Makes the call for one frame. It notes a `failure`, since the libraries above it would blame the local file.
+    fn exchange(&self, number: u64, frame: Vec<u8>, failure: &mut Option<CliError>) -> io::Result<Vec<u8>> {
+        let request = TarFrame { transfer: transfer_id(&Cipher::new(&self.secret)), number, bytes: frame };
+        self.daemon.ask_for_bytes(self.machine.node, &request).map_err(|error| {
+            *failure = Some(self.call_error(&error));
+            io::Error::other(error)
+        })
+    }
+
+    fn call_error(&self, error: &CallError) -> CliError {
+        if error.kind() == CallErrorKind::TooOld {
+            return CliError::new(
+                Code::Refused,
+                &self.what,
+                "this needs agent 0.4.0 there",
+                "update its agent",
+            );
+        }
+        call_error_with_name(&self.what, error, &self.machine.to_string())
+    }
+}
+
+impl StateArgs {
+    fn scope(&self) -> Scope {
+        if let Some(name) = &self.volume {
+            return Scope::Volume(name.clone());
+        }
+        self.folder.clone().map_or(Scope::Whole, Scope::Folder)
+    }
+
+    /// Finds the machine among the members of `bundle`. It never chooses among several, since each has its own state.
+    fn find_machine(
+        &self,
+        bundle: &FleetBundle,
+        daemon: &Daemon,
+        context: &Context,
+    ) -> Result<Machine, CliError> {
+        let inventory = bundle.inventory().map(|(inventory, _)| inventory);
+        let members = bundle.census().map(|census| census.joined(inventory).enrolments()).unwrap_or_default();
+        let names = context.names().with_names_of(&members);
+        let mut machines: Vec<Machine> =
+            members.iter().map(|member| Machine::of(member.node, &names)).collect();
+        if let Some(text) = &self.machine {
+            return Ok(find(text, machines, "member")?);
+        }
+
+        let holders = self.holders(daemon, context)?;
+        machines.retain(|machine| holders.contains(&machine.node));
+        let why = match &machines[..] {
+            [only] => return Ok(only.clone()),
+            [] => format!("none is known to have {}", self.component),
+            several => format!("{} is on {}", self.component, list(several)),
+        };
+        Err(CliError::new(Code::Usage, "cannot choose a machine", why, "name one with --machine"))
+    }
+
+    fn holders(&self, daemon: &Daemon, context: &Context) -> Result<Vec<NodeId>, CliError> {
+        let status = daemon.fleet_status(context.screen)?;
+        let mut holders = Vec::new();
+        for group in &status.node.placement.groups {
+            if group.component == self.component {
+                holders.extend(group.fixed.iter().flatten().copied());
+            }
+        }
+        // Another environment may run it without a placement.
+        for installation in installations(&status, &[]) {
+            if *installation.component == self.component && installation.version.is_some() {
+                holders.push(installation.node());
+            }
+        }
+        Ok(holders)
+    }
+}
