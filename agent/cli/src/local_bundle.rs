@@ -8,7 +8,9 @@ use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::{FleetId, RoleName};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
+use groundswell_release::keys::{AnySigner, Signer};
 use groundswell_release::problem::Problem;
+use groundswell_terminal::failure::{CliError, Code};
 
 use crate::context::Context;
 
@@ -38,6 +40,29 @@ impl LocalBundle {
 impl LocalBundleArgs {
     pub(crate) fn trusts_agent(&self) -> bool {
         self.trust_agent
+    }
+
+    /// Returns the newest documents that follow from the operator's own. An agent could make up a whole fleet.
+    pub(crate) fn verify(
+        &self,
+        of_agent: FleetBundle,
+        keys: &[AnySigner],
+        context: &Context,
+    ) -> Result<FleetBundle, CliError> {
+        if self.trusts_agent() {
+            return Ok(of_agent);
+        }
+        let what = "cannot verify the machine's key";
+        let keys: Vec<PublicKey> = keys.iter().map(Signer::public).collect();
+        let Some(local) = self.read(&keys, of_agent.fleet(), context)? else {
+            let todo =
+                "name your fleet directory with --dir, or put a copy of its fleet.bundle beside your key";
+            return Err(CliError::new(Code::NotFound, what, "no fleet bundle is here", todo));
+        };
+        local.bundle.newer_of(&of_agent).map_err(|why| {
+            let why = format!("your fleet bundle and the agent's differ: {why}");
+            CliError::new(Code::Refused, what, why, "name another --agent or --dir")
+        })
     }
 
     /// Reads the bundle in `--dir`, else the one next to `--key`, else the usual one. Returns `None` if there is none,

@@ -463,6 +463,7 @@ impl Installation {
             status.reads.clone_from(&definition.config);
             status.reads.extend(variables_source);
             status.copies = definition.state.as_ref().map_or(0, |state| state.copies);
+            status.excluded_state = definition.state.iter().flat_map(|state| state.exclude.clone()).collect();
             status.state_folders = definition.state.iter().flat_map(|state| state.folders.clone()).collect();
             let reserves = current.is_some() && !definition.has_replicas();
             status.reservation = if reserves { definition.reservation() } else { Default::default() };

@@ -62,6 +62,8 @@ pub struct ComponentStatus {
     pub copies: u8,
     /// Its state folders, as its definition names them.
     pub state_folders: Vec<PathBuf>,
+    /// What its snapshots leave out, as its definition names it.
+    pub excluded_state: Vec<PathBuf>,
     /// Its state is saved at intervals, given that the fleet can hold copies.
     pub has_schedule: bool,
     /// What its current version takes of the machine, unless it has replicas.
@@ -133,6 +135,10 @@ pub(crate) struct Remarks {
 }
 
 impl ComponentStatus {
+    pub fn is_meant_to_run(&self) -> bool {
+        self.has_process && self.stopped.is_none()
+    }
+
     /// Returns whether its task has yet to say which version it has, or why it cannot.
     pub(crate) fn is_opening(&self) -> bool {
         !self.is_open && self.blocked_by.is_none()

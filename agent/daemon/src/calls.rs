@@ -7,6 +7,7 @@ use std::sync::{Arc, LazyLock};
 
 use groundswell_api::calls::message::{self, refusal};
 use groundswell_api::calls::packs::PackRequest;
+use groundswell_api::calls::tar::TarFrame;
 use groundswell_api::calls::{Call, CopyStep, Request as _, request};
 use groundswell_api::jury::{JurorView, ViewRequest};
 use groundswell_http::budget::Budget;
@@ -237,6 +238,9 @@ impl CallServer {
             Call::Copy { head, step } => {
                 let bytes = self.copies.serve(caller, request::MoveCopy { head, step, bytes }).await?;
                 message::answer((), &bytes)
+            }
+            Call::TarFrame { transfer, number } => {
+                message::answer((), &self.copies.transfers.serve(TarFrame { transfer, number, bytes }).await?)
             }
             Call::State => {
                 let mut views = self.copies.views();

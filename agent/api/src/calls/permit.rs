@@ -85,6 +85,8 @@ pub enum Order {
     Clean { request: CleanRequest },
     /// Answered with what a task had printed when it last failed.
     TaskLines { component: ComponentName, name: String },
+    /// A step in filling state from a tar stream, or in writing it out as one.
+    Tar { order: super::tar::TarOrder },
 }
 
 /// The challenges that this node has given out, the newest first.

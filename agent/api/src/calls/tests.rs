@@ -58,6 +58,8 @@ fn requests_have_the_json_that_released_agents_read() {
     );
     assert_json(&request::RecordAccess { permit: signed() }, r#"{"call":"record_access","permit":SIGNED}"#);
     assert_json(&request::Copies, r#"{"call":"copies"}"#);
+    let frame = tar::TarFrame { transfer: Digest([0; 32]), number: 1, bytes: Vec::new() };
+    assert_json(&frame, &format!(r#"{{"call":"tar_frame","transfer":"{}","number":1}}"#, frame.transfer));
     assert_json(
         &request::MoveCopy { head: signed(), step: CopyStep::Put, bytes: Vec::new() },
         r#"{"call":"copy","head":SIGNED,"step":"put"}"#,

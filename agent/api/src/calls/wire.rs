@@ -37,6 +37,7 @@ pub enum Call {
     JurorView { rollout: RolloutId, known: Vec<Digest> },
     Copies,
     Copy { head: Signed, step: CopyStep },
+    TarFrame { transfer: Digest, number: u64 },
     State,
     Receivers,
     Witness { step: receivers::Step, items: Vec<(receivers::Item, u64)> },
@@ -65,7 +66,7 @@ pub enum Call {
 impl Call {
     /// Whether it or its answer may have megabytes.
     pub fn is_bulk(&self) -> bool {
-        matches!(self, Self::Blobs { .. } | Self::Outcome { .. } | Self::Copy { .. })
+        matches!(self, Self::Blobs { .. } | Self::Outcome { .. } | Self::Copy { .. } | Self::TarFrame { .. })
     }
 }
 

@@ -10,13 +10,12 @@ use groundswell_api::messages::AgentStatus;
 use groundswell_api::silence::lacks_beacons;
 use groundswell_explain::health::components::{Installation, installations};
 use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::identity::{NodeId, PublicKey};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::{Policy, RoleName};
 use groundswell_protocol::version::AgentVersion;
-use groundswell_release::bundle::FleetBundle;
-use groundswell_release::keys::{AnySigner, Signer};
+use groundswell_release::keys::AnySigner;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::truncated_list;
 
@@ -63,7 +62,7 @@ impl TargetArgs {
     pub(super) fn find(&self, context: &Context) -> Result<Target, CliError> {
         let daemon = context.daemon()?;
         let keys = context.keys(RoleName::Operator)?;
-        let bundle = self.verify(daemon.bundle()?, &keys, context)?;
+        let bundle = self.own.verify(daemon.bundle()?, &keys, context)?;
         let inventory = bundle.inventory().map(|(inventory, _)| inventory);
         let members = bundle.census().map(|census| census.joined(inventory).enrolments()).unwrap_or_default();
         let names = context.names().with_names_of(&members);
@@ -88,29 +87,6 @@ impl TargetArgs {
             policy: Arc::clone(bundle.newest_policy()),
             keys,
             are_keys_named: context.has_named_keys(),
-        })
-    }
-
-    /// Returns the newest documents that follow from the operator's own. An agent could make up a whole fleet.
-    fn verify(
-        &self,
-        of_agent: FleetBundle,
-        keys: &[AnySigner],
-        context: &Context,
-    ) -> Result<FleetBundle, CliError> {
-        if self.own.trusts_agent() {
-            return Ok(of_agent);
-        }
-        let what = "cannot verify the machine's key";
-        let keys: Vec<PublicKey> = keys.iter().map(Signer::public).collect();
-        let Some(local) = self.own.read(&keys, of_agent.fleet(), context)? else {
-            let todo =
-                "name your fleet directory with --dir, or put a copy of its fleet.bundle beside your key";
-            return Err(CliError::new(Code::NotFound, what, "no fleet bundle is here", todo));
-        };
-        local.bundle.newer_of(&of_agent).map_err(|why| {
-            let why = format!("your fleet bundle and the agent's differ: {why}");
-            CliError::new(Code::Refused, what, why, "name another --agent or --dir")
         })
     }
 

@@ -100,6 +100,9 @@ impl Orders {
 
     /// Carries out an order from this machine's own socket, which needs no permit.
     pub(crate) async fn obey_local(&self, order: Order, stream: &mut PieceStream) -> io::Result<Vec<u8>> {
+        if matches!(order, Order::Tar { .. }) {
+            return Err(refusal("state is imported and exported only with a key"));
+        }
         self.record(&order, "a user of this machine's socket", "").await?;
         self.obey(order, Recipient::Local, stream).await
     }
@@ -156,6 +159,7 @@ impl Orders {
                 }
                 Err(refusal("`log_readers` in its agent.toml does not allow this key"))
             }
+            Order::Tar { order } => self.copies.authorise_tar(order.step, signers, policy),
             Order::FetchCopy { head, .. } => {
                 if signers.satisfy(policy.role(RoleName::Enrol)) && self.membership.awaits_state() {
                     return Ok(());
@@ -242,6 +246,7 @@ impl Orders {
                 let report = self.mailbox.ask(|answer| Request::Clean(request, answer)).await?;
                 message::answer(report, &[])
             }
+            Order::Tar { order } => self.copies.obey_tar(&order).await,
             Order::FetchCopy { head, holders, secret } => {
                 let snapshot = self.copies.fetch(&open_copy(head)?, &holders, &secret).await?;
                 message::answer(snapshot, &[])

@@ -1,6 +1,7 @@
 //! The words with which orders stand in the history.
 
 use groundswell_api::calls::permit::{ExplainedPermit, Order};
+use groundswell_api::calls::tar::TarStep;
 use groundswell_api::components::Action;
 use groundswell_history::audit::{Entry, Kind};
 use groundswell_protocol::identity::PublicKey;
@@ -19,6 +20,11 @@ pub(super) fn describe(order: &Order, who: &str, reason: &str) -> Option<Note> {
     let (component, wish) = match order {
         Order::Act { component, action } => (Some(component), describe_action(action)),
         Order::Task { component, name } => (Some(component), format!("the task {}", to_note(name))),
+        Order::Tar { order } => match order.step {
+            TarStep::Export { .. } => (Some(&order.component), "an export of its state".to_owned()),
+            TarStep::Import { .. } => (Some(&order.component), "an import of its state".to_owned()),
+            TarStep::Upload => return None,
+        },
         Order::Vacate { component } => (Some(component), "its replica to move".to_owned()),
         Order::Clean { request } if !request.dry_run => {
             (request.component.as_ref(), "the removal of old versions".to_owned())
@@ -55,5 +61,9 @@ pub(super) fn forwarded(permit: &Signed, operators: &Role) -> Option<Entry> {
 pub(super) fn name_signers(signers: &Signers, role: &Role) -> String {
     let keys: Vec<String> =
         role.keys.iter().filter(|key| signers.include(key)).map(PublicKey::short).collect();
+    if keys.is_empty() {
+        let others: Vec<String> = signers.keys().iter().map(PublicKey::short).collect();
+        return format!("key {}", others.join(" and "));
+    }
     format!("operator {}", keys.join(" and "))
 }

@@ -19,13 +19,13 @@ const EXTENDED_BYTES_MAX: usize = 3 << 20;
 
 #[derive(PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub(super) struct Attributes {
-    user: u32,
-    group: u32,
-    mode: u32,
+    pub(super) user: u32,
+    pub(super) group: u32,
+    pub(super) mode: u32,
     /// The time of the last modification, in seconds and nanoseconds.
-    mtime: [i64; 2],
+    pub(super) mtime: [i64; 2],
     /// The names and values of the extended attributes.
-    extended: Vec<(Vec<u8>, Vec<u8>)>,
+    pub(super) extended: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Attributes {

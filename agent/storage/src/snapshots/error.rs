@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 pub enum SnapshotError {
     #[error("there is no snapshot {id}; `swell snapshot list` shows those that exist")]
     NotFound { id: u64 },
+    #[error("the source is refused, and the state is as it was: {0}")]
+    Import(io::Error),
     #[error(
         "snapshot {id} is damaged: {path:?} is missing or altered; check the disk and use another snapshot"
     )]

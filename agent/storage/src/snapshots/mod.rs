@@ -23,6 +23,7 @@ mod folder;
 mod import;
 mod index;
 mod restore;
+mod tar_files;
 #[cfg(test)]
 mod tests;
 
@@ -42,6 +43,7 @@ use error::{At, optional};
 pub(crate) use export::Export;
 pub use groundswell_api::snapshots::{Reason, Snapshot};
 use index::{Part, Record};
+pub use tar_files::Place;
 
 const SUMMARY: &str = "summary.json";
 const LAST_ID: &str = "last-id";
