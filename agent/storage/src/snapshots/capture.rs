@@ -1,63 +1,63 @@
-//! Walks state folders and writes a snapshot's index and content.
-//!
-//! A file's content is stored in the cheapest way that works: shared with the previous snapshot if the file has not
-//! changed, else as a reflink (a copy-on-write clone), else in chunks. `shown` is always the path that errors name.
+//! Walks state folders, and lists their entries for a draft's index. `shown` is always the path that errors name.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
-use std::fs::{File, Metadata};
-use std::io::{self, Read, Seek, SeekFrom};
-use std::ops::Range;
+use std::fs::Metadata;
+use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
-
-use fastcdc::v2020::FastCDC;
-use groundswell_protocol::digest::Digest;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::attributes::Attributes;
-use super::content::{Content, next_data};
 use super::error::{At, SnapshotError, optional};
-use super::flush::Flush;
+use super::files::{Files, Stored};
 use super::folder::{Handle, IfMissing, check_length, names};
-use super::index::{self, Kind, Part, Record, Stamp, to_bytes};
+use super::index::{Kind, Record, Stamp, to_bytes};
+use super::limits::Limits;
 use super::{Reason, Snapshot, Snapshots};
 
-/// Chunks are larger than a release's, since each is a file to create while the service is down.
-const CHUNK_MIN: usize = 64 * 1024;
-const CHUNK_AVERAGE: usize = 256 * 1024;
-const CHUNK_MAX: usize = 1024 * 1024;
-const BUFFER: usize = 4 * CHUNK_MAX;
 /// How many characters of a path a message shows.
 const SHOWN_MAX: usize = 120;
 /// ext4, XFS and btrfs, by their magic numbers. On others, such as tmpfs, a mapped file can change under its ctime.
 const RELIABLE_CTIME: [i128; 3] = [0xEF53, 0x5846_5342, 0x9123_683E];
 
-/// Records `folders` in a new snapshot. Makes everything but the summary durable, and adds the counts to `snapshot`.
-pub(super) fn capture(
-    snapshots: &Snapshots,
-    folders: &[PathBuf],
-    previous: Option<u64>,
-    snapshot: &mut Snapshot,
-) -> Result<(), SnapshotError> {
-    let mut flush = Flush::default();
-    for folder in [snapshots.chunks(), snapshots.folder(snapshot.id)] {
-        flush.add(File::open(&folder).at(&folder)?);
+pub(super) enum Found {
+    Record(Record),
+    /// That of the file before it.
+    Content(Stored),
+}
+
+/// One walk through all state folders.
+pub(super) struct Walk<'a> {
+    pub(super) snapshots: &'a Snapshots,
+    pub(super) snapshot: &'a mut Snapshot,
+    pub(super) files: &'a mut Files,
+    pub(super) found: &'a mut Vec<Found>,
+    pub(super) limits: &'a Limits,
+    /// The latest ctime of a file at rest, in Unix seconds.
+    pub(super) settled: i64,
+    /// Nothing may have been written since then.
+    pub(super) frozen_at: Option<SystemTime>,
+}
+
+impl Walk<'_> {
+    /// Adds the entries of `folders` to `found`, and counts them in `snapshot`.
+    pub(super) fn run(self, folders: &[PathBuf]) -> Result<(), SnapshotError> {
+        self.snapshot.files = 0;
+        self.snapshot.bytes = 0;
+        self.snapshot.left_out = None;
+        let mut capture = Capture {
+            walk: self,
+            root: PathBuf::new(),
+            excluded: Vec::new(),
+            has_reliable_ctime: false,
+            links: HashMap::new(),
+        };
+        for root in distinct_roots(folders, capture.walk.snapshot)? {
+            capture.add_root(root)?;
+        }
+        Ok(())
     }
-    let mut capture = Capture {
-        snapshots,
-        index: index::Writer::create(snapshots, snapshot.id)?,
-        content: Content::of(snapshots, snapshot.id),
-        previous: previous.and_then(|id| Previous::read(snapshots, id).ok()),
-        snapshot,
-        flush,
-        root: PathBuf::new(),
-        links: HashMap::new(),
-    };
-    for root in distinct_roots(folders, capture.snapshot)? {
-        capture.add_root(root)?;
-    }
-    capture.flush.add(capture.index.finish()?);
-    capture.flush.finish().at(&snapshots.root)
 }
 
 /// A state folder.
@@ -106,42 +106,13 @@ fn distinct_roots(folders: &[PathBuf], snapshot: &mut Snapshot) -> Result<Vec<Ro
     Ok(roots)
 }
 
-/// The files that were at rest in the snapshot before.
-struct Previous {
-    content: Content,
-    files: HashMap<Stamp, Vec<Part>>,
-}
-
-impl Previous {
-    fn read(snapshots: &Snapshots, id: u64) -> Result<Self, SnapshotError> {
-        let mut files = HashMap::new();
-        let mut parts: Option<&mut Vec<Part>> = None;
-        for record in index::read(snapshots, id)? {
-            match record? {
-                Record::Entry { kind: Kind::File { stamp: Some(stamp), .. }, .. } => {
-                    parts = Some(files.entry(stamp).insert_entry(Vec::with_capacity(1)).into_mut());
-                }
-                Record::Part(part) => {
-                    if let Some(parts) = &mut parts {
-                        parts.push(part);
-                    }
-                }
-                _ => parts = None,
-            }
-        }
-        Ok(Self { content: Content::of(snapshots, id), files })
-    }
-}
-
 /// The state of the walk.
 struct Capture<'a> {
-    snapshots: &'a Snapshots,
-    snapshot: &'a mut Snapshot,
-    index: index::Writer,
-    content: Content,
-    previous: Option<Previous>,
-    flush: Flush,
+    walk: Walk<'a>,
     root: PathBuf,
+    /// The paths from this root that are left out.
+    excluded: Vec<PathBuf>,
+    has_reliable_ctime: bool,
     /// The first name of each file in this root that has several.
     links: HashMap<Stamp, Vec<u8>>,
 }
@@ -149,49 +120,83 @@ struct Capture<'a> {
 impl Capture<'_> {
     /// Records a state folder and all that is in it.
     fn add_root(&mut self, Root { named, handle, .. }: Root) -> Result<(), SnapshotError> {
-        // Relative, so that a data directory can be moved or copied.
-        let path = to_bytes(named.strip_prefix(&self.snapshots.data).unwrap_or(&named));
-        let Some(folder) = handle else { return self.index.push(&Record::Root { path, attributes: None }) };
-        folder.check_replaceable(&self.snapshots.root).at(&named)?;
-        let found = folder.metadata().at(&named)?;
-        let _unlocked = folder.unlock(&found);
-        let mut attributes = Attributes::read(&folder.at("."), &found).at(&named)?;
-        attributes.limit().or_else(|why| leave_out(self.snapshot, &named, why))?;
-        self.index.push(&Record::Root { path, attributes: Some(attributes) })?;
-
+        let snapshots = self.walk.snapshots;
+        if snapshots.is_excluded(&named) {
+            return Ok(());
+        }
+        self.excluded = snapshots.excluded_below(&named);
         self.root = named;
         self.links.clear();
+
+        let Some(folder) = handle else {
+            self.push_root(None);
+            return Ok(());
+        };
+        folder.check_replaceable(&snapshots.root, &self.excluded).at(&self.root)?;
+        self.has_reliable_ctime =
+            rustix::fs::statfs(folder.path()).is_ok_and(|disk| RELIABLE_CTIME.contains(&disk.f_type.into()));
+        let found = folder.metadata().at(&self.root)?;
+        let unlocked = folder.unlock(&found);
+        let mut attributes = Attributes::read(&folder.at("."), &found).at(&self.root)?;
+        attributes.limit().or_else(|why| leave_out(self.walk.snapshot, &self.root, why))?;
+        self.push_root(Some(attributes));
+
         for name in folder.state_names().at(&self.root)? {
             self.add(&folder, Path::new(""), &name)?;
         }
+        if unlocked.is_none() {
+            self.check_unwritten(&folder, &self.root)?;
+        }
         Ok(())
+    }
+
+    fn push_root(&mut self, attributes: Option<Attributes>) {
+        // Relative, so that a data directory can be moved or copied.
+        let path = to_bytes(self.root.strip_prefix(&self.walk.snapshots.data).unwrap_or(&self.root));
+        self.walk.found.push(Found::Record(Record::Root { path, attributes }));
+        for path in &self.excluded {
+            self.walk.found.push(Found::Record(Record::Excluded { path: to_bytes(path) }));
+        }
     }
 
     /// Records the entry `name` of `folder`, and all below it. `above` is the folder's path from the root. An entry
     /// that vanishes meanwhile is skipped.
     fn add(&mut self, folder: &Handle, above: &Path, name: &OsStr) -> Result<(), SnapshotError> {
+        self.walk.limits.check_time()?;
         let path = above.join(name);
         let shown = self.root.join(&path);
         if let Err(why) = check_length(&path) {
-            return leave_out(self.snapshot, &shown, why);
+            return leave_out(self.walk.snapshot, &shown, why);
         }
 
         let Some(entry) = optional(folder.child(name)).at(&shown)? else { return Ok(()) };
         let found = entry.metadata().at(&shown)?;
-        let _unlocked = entry.unlock(&found);
+        let is_excluded = self.excluded.contains(&path);
+        if is_excluded && !found.is_dir() {
+            return Ok(());
+        }
+        let unlocked = entry.unlock(&found);
         let attributes = optional(Attributes::read(&folder.at(name), &found)).at(&shown)?;
         let Some(mut attributes) = attributes else { return Ok(()) };
-        attributes.limit().or_else(|why| leave_out(self.snapshot, &shown, why))?;
+        attributes.limit().or_else(|why| leave_out(self.walk.snapshot, &shown, why))?;
 
         let Some(kind) = self.classify(&entry, &found, &path).at(&shown)? else { return Ok(()) };
         let has_content = matches!(kind, Kind::File { .. });
-        self.index.push(&Record::Entry { path: to_bytes(&path), attributes, kind })?;
+        self.walk.found.push(Found::Record(Record::Entry { path: to_bytes(&path), attributes, kind }));
+        // It is recorded as an empty folder, which a service on a new machine may expect.
+        if is_excluded {
+            return Ok(());
+        }
         if has_content {
             self.add_content(&entry, &found, &shown)?;
         } else if found.is_dir() {
             for name in optional(names(&entry.path())).at(&shown)?.unwrap_or_default() {
                 self.add(&entry, &path, &name)?;
             }
+        }
+        // Unlocking has changed the ctime itself.
+        if unlocked.is_none() {
+            self.check_unwritten(&entry, &shown)?;
         }
         Ok(())
     }
@@ -204,9 +209,7 @@ impl Capture<'_> {
         }
         let kind = match found.file_type() {
             kind if kind.is_dir() => return Ok(Some(Kind::Folder)),
-            kind if kind.is_file() => {
-                Kind::File { length: found.len(), stamp: self.is_at_rest(entry, found).then_some(stamp) }
-            }
+            kind if kind.is_file() => Kind::File { length: found.len(), stamp: self.stamp_at_rest(found) },
             kind if kind.is_symlink() => Kind::Symlink { target: to_bytes(&entry.target()?) },
             kind if kind.is_fifo() => Kind::Pipe,
             _ => return Ok(None),
@@ -217,83 +220,31 @@ impl Capture<'_> {
         Ok(Some(kind))
     }
 
-    /// Whether any later write to the file is sure to change its ctime.
-    fn is_at_rest(&self, entry: &Handle, found: &Metadata) -> bool {
-        let settled = (self.snapshot.unix_ms / 1000).saturating_sub(self.snapshots.settle_time.as_secs());
-        found.ctime() <= settled.cast_signed()
-            && rustix::fs::statfs(entry.path()).is_ok_and(|disk| RELIABLE_CTIME.contains(&disk.f_type.into()))
+    /// Returns a file's stamp if any later write is sure to change that.
+    fn stamp_at_rest(&self, found: &Metadata) -> Option<Stamp> {
+        let is_at_rest = self.has_reliable_ctime && found.ctime() <= self.walk.settled;
+        is_at_rest.then(|| Stamp::of(found))
     }
 
     fn add_content(&mut self, entry: &Handle, found: &Metadata, shown: &Path) -> Result<(), SnapshotError> {
-        self.snapshot.files += 1;
-        self.snapshot.bytes = self.snapshot.bytes.saturating_add(found.len());
-        if let Some(parts) = self.adopt_unchanged(found) {
-            return parts.into_iter().try_for_each(|part| self.add_part(part));
-        }
-
-        let file = entry.open().at(shown)?;
-        if found.len() > CHUNK_MIN as u64 {
-            let reflink = self.content.add_reflink(&file, self.snapshot.files, &mut self.flush);
-            if let Some(part) = reflink.at(&self.snapshots.root)? {
-                return self.add_part(part);
-            }
-        }
-
-        let mut offset = 0;
-        while let Some(data) = next_data(&file, offset..found.len()).at(shown)? {
-            offset = data.end;
-            self.add_range(&file, data, shown)?;
-        }
+        self.walk.snapshot.files += 1;
+        self.walk.snapshot.bytes = self.walk.snapshot.bytes.saturating_add(found.len());
+        let stamp = self.stamp_at_rest(found);
+        let stored = self.walk.files.store(entry, found, stamp, shown)?;
+        self.walk.found.push(Found::Content(stored));
         Ok(())
     }
 
-    /// Takes over a file's parts from the previous snapshot, if it has not changed since.
-    fn adopt_unchanged(&mut self, found: &Metadata) -> Option<Vec<Part>> {
-        let previous = self.previous.as_mut()?;
-        let parts = previous.files.remove(&Stamp::of(found))?;
-        parts
-            .into_iter()
-            .map(|part| self.content.adopt(&previous.content, part, self.snapshot.files))
-            .collect()
-    }
-
-    /// Cuts a range of a file into chunks, and stores them. It has its own buffer, since `StreamCDC` would clear a
-    /// buffer of the largest chunk's size for every small file.
-    fn add_range(&mut self, mut file: &File, range: Range<u64>, shown: &Path) -> Result<(), SnapshotError> {
-        let mut offset = file.seek(SeekFrom::Start(range.start)).at(shown)?;
-        let mut source = file.take(range.end - range.start);
-        let mut buffer = Vec::with_capacity(usize::try_from(source.limit()).unwrap_or(BUFFER).min(BUFFER));
-        loop {
-            (&mut source).take((BUFFER - buffer.len()) as u64).read_to_end(&mut buffer).at(shown)?;
-            let mut used = 0;
-            // The end of a full buffer is no boundary of the content.
-            let chunks = FastCDC::new(&buffer, CHUNK_MIN, CHUNK_AVERAGE, CHUNK_MAX);
-            for chunk in chunks.take_while(|chunk| chunk.offset + chunk.length < BUFFER) {
-                used += chunk.length;
-                self.add_chunk(offset, &buffer[chunk.offset..used])?;
-                offset += chunk.length as u64;
-            }
-            if used == buffer.len() {
-                return Ok(());
-            }
-            buffer.drain(..used);
+    /// Checks that an entry that has just been read is as it was when its writers were frozen.
+    fn check_unwritten(&self, entry: &Handle, shown: &Path) -> Result<(), SnapshotError> {
+        let Some(frozen_at) = self.walk.frozen_at else { return Ok(()) };
+        let found = entry.metadata().at(shown)?;
+        let seconds = Duration::from_secs(found.ctime().max(0).unsigned_abs());
+        let changed_at = UNIX_EPOCH + seconds + Duration::from_nanos(found.ctime_nsec().unsigned_abs());
+        // A time in the future stems from before the clock was set back.
+        if frozen_at < changed_at && changed_at <= SystemTime::now() {
+            return Err(SnapshotError::Written { path: shown.to_owned() });
         }
-    }
-
-    fn add_chunk(&mut self, offset: u64, bytes: &[u8]) -> Result<(), SnapshotError> {
-        let length = bytes.len() as u64;
-        let part = Part::Chunk { offset, length, digest: Digest::of(bytes) };
-        if !self.content.has(&part) {
-            self.content.add_chunk(&part, bytes, &mut self.flush)?;
-            self.snapshot.added_bytes += length;
-        }
-        self.add_part(part)
-    }
-
-    fn add_part(&mut self, part: Part) -> Result<(), SnapshotError> {
-        if let Part::Reflink { length, .. } = part {
-            self.snapshot.reflinked_bytes = self.snapshot.reflinked_bytes.saturating_add(length);
-        }
-        self.index.push(&Record::Part(part))
+        Ok(())
     }
 }

@@ -29,6 +29,8 @@ pub(super) fn is_unchanged(snapshots: &Snapshots, id: u64, deadline: Instant) ->
                 is_as_recorded(&path, &attributes, &kind).at(&path)?
             }
             Record::Part(_) => true,
+            // Nothing tells what was written there.
+            Record::Excluded { .. } => false,
         };
         if !is_same || Instant::now() >= deadline {
             return Ok(false);

@@ -99,6 +99,11 @@ impl Content {
         Some(own)
     }
 
+    /// Removes a part that no snapshot names.
+    pub(super) fn remove(&self, part: &Part) -> io::Result<()> {
+        optional(fs::remove_file(self.path(part))).map(drop)
+    }
+
     /// Verifies a part against its digest.
     pub(super) fn check(&self, part: &Part) -> Result<(), SnapshotError> {
         match part {

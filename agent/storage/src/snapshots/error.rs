@@ -16,6 +16,12 @@ pub enum SnapshotError {
     Damaged { id: u64, path: PathBuf },
     #[error("the disk is full at {path:?}; free some space there")]
     Full { path: PathBuf },
+    #[error("it was interrupted")]
+    Interrupted,
+    #[error(
+        "another program wrote {path:?} while the service was frozen; end it, or list that in `state.exclude`"
+    )]
+    Written { path: PathBuf },
     #[error("cannot use {path:?}: {error}")]
     Io { path: PathBuf, error: io::Error },
 }

@@ -197,14 +197,14 @@ impl Handle {
         Ok(names(&self.path())?.into_iter().filter(|name| name != STAGE && name != "lost+found").collect())
     }
 
-    /// Refuses a state folder whose contents a restore could not replace.
-    pub(super) fn check_replaceable(&self, store: &Path) -> io::Result<()> {
+    /// Refuses a state folder whose contents a restore could not replace. The `excluded` paths in it stay anyway.
+    pub(super) fn check_replaceable(&self, store: &Path, excluded: &[PathBuf]) -> io::Result<()> {
         let real = self.real_path()?;
         let store = store.canonicalize()?;
         if store.starts_with(&real) || real.starts_with(&store) {
             return Err(io::Error::other("it holds the snapshots themselves; name other folders in [state]"));
         }
-        match mount_below(&fs::read("/proc/self/mountinfo")?, &real) {
+        match mount_below(&fs::read("/proc/self/mountinfo")?, &real, excluded) {
             Some(mount) => Err(io::Error::other(format!(
                 "{mount:?} in it is a mount point; name that and the folders beside it in [state] instead"
             ))),
@@ -239,15 +239,20 @@ pub(super) fn check_length(path: &Path) -> Result<(), String> {
 }
 
 /// Finds a mount point below `folder` in the text of /proc/self/mountinfo, where it is the fifth field of a line.
-pub(super) fn mount_below<'a>(mountinfo: &'a [u8], folder: &Path) -> Option<&'a Path> {
+pub(super) fn mount_below<'a>(mountinfo: &'a [u8], folder: &Path, excluded: &[PathBuf]) -> Option<&'a Path> {
     let escape = |byte| match byte {
         b' ' | b'\t' | b'\n' | b'\\' => format!("\\{byte:03o}").into_bytes(),
         _ => vec![byte],
     };
     let prefix: Vec<u8> = to_bytes(folder).into_iter().flat_map(escape).chain(*b"/").collect();
+    let excluded: Vec<Vec<u8>> = excluded
+        .iter()
+        .map(|path| to_bytes(&folder.join(path)).into_iter().flat_map(escape).collect())
+        .collect();
+    let is_excluded = |mount: &[u8]| excluded.iter().any(|path| to_path(mount).starts_with(to_path(path)));
     let lines = mountinfo.split(|byte| *byte == b'\n');
     let mut mounts = lines.filter_map(|line| line.split(|byte| *byte == b' ').nth(4));
-    mounts.find(|mount| mount.starts_with(&prefix)).map(to_path)
+    mounts.find(|mount| mount.starts_with(&prefix) && !is_excluded(mount)).map(to_path)
 }
 
 /// Lists a folder's names, sorted, and each once even if the folder is changing.

@@ -91,7 +91,7 @@ fn check(record: &Record, allowed: &[PathBuf], folders: &mut HashSet<PathBuf>) -
                 folders.insert(path.to_owned());
             }
         }
-        Record::Part(_) => {}
+        Record::Part(_) | Record::Excluded { .. } => {}
     }
     Ok(())
 }

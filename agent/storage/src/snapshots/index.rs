@@ -26,6 +26,8 @@ pub(super) enum Record {
     Entry { path: Vec<u8>, attributes: Attributes, kind: Kind },
     /// Content of the file before it. What no part covers is a hole.
     Part(Part),
+    /// A path from the root before it that was left out, and that a restore leaves alone.
+    Excluded { path: Vec<u8> },
 }
 
 /// The type of an entry.

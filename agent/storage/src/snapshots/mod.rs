@@ -16,14 +16,18 @@ mod attributes;
 mod capture;
 mod compare;
 mod content;
+mod draft;
 mod error;
 mod export;
+mod files;
 mod flush;
 mod folder;
 mod import;
 mod index;
+mod limits;
 mod restore;
 mod tar_files;
+mod spans;
 #[cfg(test)]
 mod tests;
 
@@ -38,12 +42,14 @@ use groundswell_release::disk::{parent, sync_directory};
 use groundswell_units::clock::unix_ms;
 
 use content::Content;
+pub use draft::Draft;
 pub use error::SnapshotError;
 use error::{At, optional};
 pub(crate) use export::Export;
 pub use groundswell_api::snapshots::{Reason, Snapshot};
 use index::{Part, Record};
 pub use tar_files::Place;
+pub use limits::Limits;
 
 const SUMMARY: &str = "summary.json";
 const LAST_ID: &str = "last-id";
@@ -57,13 +63,35 @@ pub struct Snapshots {
     data: PathBuf,
     root: PathBuf,
     settle_time: Duration,
+    excluded: Vec<PathBuf>,
 }
 
 impl Snapshots {
     pub fn new(data: &Path, component: &str) -> Self {
         // Fails only for an empty path.
         let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
-        Self { root: data.join("snapshots").join(component), data, settle_time: SETTLE_TIME }
+        Self {
+            root: data.join("snapshots").join(component),
+            data,
+            settle_time: SETTLE_TIME,
+            excluded: Vec::new(),
+        }
+    }
+
+    /// Leaves these absolute paths out of new snapshots. A restore leaves them alone, like those that its snapshot
+    /// has left out.
+    #[must_use]
+    pub fn excluding(self, excluded: Vec<PathBuf>) -> Self {
+        Self { excluded, ..self }
+    }
+
+    fn is_excluded(&self, folder: &Path) -> bool {
+        self.excluded.iter().any(|path| folder.starts_with(path))
+    }
+
+    /// Returns what is left out of a state folder, as paths from there.
+    fn excluded_below(&self, folder: &Path) -> Vec<PathBuf> {
+        self.excluded.iter().filter_map(|path| path.strip_prefix(folder).ok()).map(Path::to_owned).collect()
     }
 
     /// Makes a durable snapshot of `folders`. A missing folder counts as empty. A failure leaves nothing behind.
@@ -73,20 +101,9 @@ impl Snapshots {
         version: &str,
         reason: Reason,
     ) -> Result<Snapshot, SnapshotError> {
-        self.add(version, reason, |previous, snapshot| capture::capture(self, folders, previous, snapshot))
-    }
-
-    /// Does what [`Self::create`] does, for a scheduled maintenance job.
-    pub fn create_for_job(
-        &self,
-        folders: &[PathBuf],
-        version: &str,
-        job: &str,
-    ) -> Result<Snapshot, SnapshotError> {
-        self.add(version, Reason::Scheduled, |previous, snapshot| {
-            snapshot.job = Some(job.to_owned());
-            capture::capture(self, folders, previous, snapshot)
-        })
+        let mut draft = self.draft(folders, version, reason)?;
+        draft.capture(&Limits::default())?;
+        draft.finish(&Limits::default())
     }
 
     /// Adds a snapshot under the lock. `fill` writes the index and the content. It gets the id of the snapshot
@@ -97,18 +114,19 @@ impl Snapshots {
         reason: Reason,
         fill: impl FnOnce(Option<u64>, &mut Snapshot) -> Result<(), SnapshotError>,
     ) -> Result<Snapshot, SnapshotError> {
-        self.create_root().at(&self.root)?;
-        let _lock = self.lock()?;
-        // Chunks of an interrupted snapshot may be torn, and must not be shared.
-        self.collect_garbage()?;
-        let snapshot = self.write(version, reason, fill).inspect_err(|_| {
+        let _lock = self.lock_to_add()?;
+        self.write(version, reason, fill).inspect_err(|_| {
             // If this fails too, the next writer tries again.
             let _ = self.collect_garbage();
-        })?;
-        if snapshot.reflinked_bytes > 0 {
-            self.hash_reflinks_later(snapshot.id);
-        }
-        Ok(snapshot)
+        })
+    }
+
+    fn lock_to_add(&self) -> Result<Option<File>, SnapshotError> {
+        self.create_root().at(&self.root)?;
+        let lock = self.lock()?;
+        // Chunks of an interrupted snapshot may be torn, and must not be shared.
+        self.collect_garbage()?;
+        Ok(lock)
     }
 
     /// Lists the complete snapshots, the oldest first.
@@ -248,9 +266,18 @@ impl Snapshots {
         let mut snapshot =
             Snapshot { id, version: version.to_owned(), reason, unix_ms: unix_ms(), ..Snapshot::default() };
         fill(previous, &mut snapshot)?;
-        let path = self.folder(id).join(SUMMARY);
-        write_durably(&path, &serde_json::to_vec(&snapshot).at(&path)?).at(&path)?;
+        self.commit(&snapshot)?;
         Ok(snapshot)
+    }
+
+    /// Writes the summary of a snapshot whose index and content are durable.
+    fn commit(&self, snapshot: &Snapshot) -> Result<(), SnapshotError> {
+        let path = self.folder(snapshot.id).join(SUMMARY);
+        write_durably(&path, &serde_json::to_vec(snapshot).at(&path)?).at(&path)?;
+        if snapshot.reflinked_bytes > 0 {
+            self.hash_reflinks_later(snapshot.id);
+        }
+        Ok(())
     }
 
     /// Takes the next id. Its folder is durable before any chunk is written, as the sign of an interruption.

@@ -1,6 +1,7 @@
 //! Unpacks a snapshot into a private stage in each state folder, then swaps the entries by renaming.
 //!
-//! Nothing depends on what an earlier attempt left, so a restore can always begin again.
+//! Nothing depends on what an earlier attempt left, so a restore can always begin again. An excluded folder never
+//! enters a stage, since the next attempt would delete it with that.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
@@ -14,7 +15,7 @@ use rustix::process::geteuid;
 use super::Snapshots;
 use super::attributes::{Attributes, clear_extended};
 use super::content::Content;
-use super::error::{At, SnapshotError};
+use super::error::{At, SnapshotError, optional};
 use super::flush::Flush;
 use super::folder::{self, Handle, IfMissing, STAGE};
 use super::index::{self, Kind, Record, to_path};
@@ -29,7 +30,7 @@ pub(super) fn restore(snapshots: &Snapshots, id: u64) -> Result<(), SnapshotErro
     let mut stages = Vec::new();
     let mut moves = Vec::new();
     let swapped = unpack(snapshots, id, &mut stages)
-        .and_then(|()| stages.iter().try_for_each(|stage| stage.swap(&mut moves).at(&stage.shown)));
+        .and_then(|()| stages.iter_mut().try_for_each(|stage| stage.swap(&mut moves).at(&stage.shown)));
     if swapped.is_ok() {
         return stages.iter().try_for_each(|stage| stage.finish().at(&stage.shown));
     }
@@ -50,15 +51,24 @@ fn undo(moves: &[(PathBuf, PathBuf)]) -> io::Result<()> {
 /// Fills a stage for each state folder. After a failure, `stages` has those that were begun.
 fn unpack(snapshots: &Snapshots, id: u64, stages: &mut Vec<Stage>) -> Result<(), SnapshotError> {
     let content = Content::of(snapshots, id);
-    for record in index::read(snapshots, id)? {
+    let mut records = index::read(snapshots, id)?.peekable();
+    while let Some(record) = records.next() {
         match (record?, stages.last_mut()) {
             (Record::Root { path, attributes }, _) => {
                 let path = snapshots.data.join(to_path(&path));
+                let mut excluded = snapshots.excluded_below(&path);
+                if snapshots.is_excluded(&path) {
+                    excluded.push(PathBuf::new());
+                }
+                while let Some(Ok(Record::Excluded { path })) = records.peek() {
+                    excluded.push(to_path(path).to_owned());
+                    records.next();
+                }
                 let if_missing = if attributes.is_some() { IfMissing::Create } else { IfMissing::Stop };
                 if let Some(folder) = Handle::resolve(&path, if_missing).at(&path)? {
-                    folder.check_replaceable(&snapshots.root).at(&path)?;
+                    folder.check_replaceable(&snapshots.root, &excluded).at(&path)?;
                     check_apart(&folder, stages).at(&path)?;
-                    stages.push(Stage::begin(folder, &path, attributes).at(&path)?);
+                    stages.push(Stage::begin(folder, &path, attributes, excluded).at(&path)?);
                 }
             }
             (Record::Entry { path, attributes, kind }, Some(stage)) => {
@@ -101,15 +111,34 @@ struct Stage {
     /// The latest entry, if it is a file.
     file: Option<File>,
     flush: Flush,
+    /// The paths from the state folder that are left alone.
+    excluded: Vec<PathBuf>,
+    /// The folders above those, with the attributes that they are to get. Noted renames lead through their handles.
+    entered: Vec<(Handle, Option<Attributes>)>,
 }
 
 impl Stage {
-    fn begin(folder: Handle, shown: &Path, attributes: Option<Attributes>) -> io::Result<Self> {
+    fn begin(
+        folder: Handle,
+        shown: &Path,
+        attributes: Option<Attributes>,
+        excluded: Vec<PathBuf>,
+    ) -> io::Result<Self> {
         folder.remove_stage()?;
         let private = create_private(&folder).inspect_err(|_| drop(folder.remove_stage()))?;
         let shown = shown.to_owned();
         let flush = Flush::default();
-        Ok(Self { shown, folder, attributes, private, unfinished: Vec::new(), file: None, flush })
+        Ok(Self {
+            shown,
+            folder,
+            attributes,
+            private,
+            unfinished: Vec::new(),
+            file: None,
+            flush,
+            excluded,
+            entered: Vec::new(),
+        })
     }
 
     fn staged(&self, path: &Path) -> PathBuf {
@@ -156,14 +185,79 @@ impl Stage {
 
     /// Moves the present entries out of the state folder, and the unpacked ones in. Notes every rename, so that it
     /// can be undone.
-    fn swap(&self, moves: &mut Vec<(PathBuf, PathBuf)>) -> io::Result<()> {
-        let present = self.folder.path();
-        let old = self.private.at(OLD);
-        let new = self.private.at(NEW);
-        let present_names = self.folder.state_names()?;
-        let new_names = folder::names(&new)?;
-        move_entries(&present_names, &present, &old, moves)?;
-        move_entries(&new_names, &new, &present, moves)
+    fn swap(&mut self, moves: &mut Vec<(PathBuf, PathBuf)>) -> io::Result<()> {
+        if self.excluded.contains(&PathBuf::new()) {
+            return Ok(());
+        }
+        let top = self.folder.child(".".as_ref())?;
+        let swapped = self.swap_entries(&top, Path::new(""), moves);
+        self.entered.push((top, None));
+        swapped
+    }
+
+    /// Swaps the entries of the folder `present`, which is at `path` from the state folder.
+    fn swap_entries(
+        &mut self,
+        present: &Handle,
+        path: &Path,
+        moves: &mut Vec<(PathBuf, PathBuf)>,
+    ) -> io::Result<()> {
+        let old = self.private.at(OLD).join(path);
+        let new = self.staged(path);
+        let names =
+            if path == Path::new("") { present.state_names()? } else { folder::names(&present.path())? };
+        let mut leaving = Vec::new();
+        let mut arriving = folder::names(&new)?;
+        for name in names {
+            let inner = path.join(&name);
+            let leads_to_excluded = self.excluded.iter().any(|excluded| excluded.starts_with(&inner));
+            if leads_to_excluded && self.keep_in_place(present.child(&name)?, &inner, moves)? {
+                arriving.retain(|other| *other != name);
+            } else {
+                leaving.push(name);
+            }
+        }
+        move_entries(&leaving, &present.path(), &old, moves)?;
+        move_entries(&arriving, &new, &present.path(), moves)
+    }
+
+    /// Returns whether an entry stays that is excluded, or above such a one. In the latter, the rest is swapped.
+    fn keep_in_place(
+        &mut self,
+        entry: Handle,
+        path: &Path,
+        moves: &mut Vec<(PathBuf, PathBuf)>,
+    ) -> io::Result<bool> {
+        let new = self.staged(path);
+        let staged = optional(new.symlink_metadata())?;
+        let is_folder = entry.metadata()?.is_dir();
+        if self.excluded.iter().any(|excluded| excluded == path) {
+            // An empty folder has nothing to lose, and this is how an import fills it.
+            let are_folders = is_folder && staged.is_some_and(|staged| staged.is_dir());
+            let is_filled = are_folders && is_empty(&entry.path())? && !is_empty(&new)?;
+            return Ok(!is_filled);
+        }
+        if !is_folder {
+            return Ok(false);
+        }
+
+        let attributes = match staged {
+            Some(staged) if staged.is_dir() => Some(Attributes::read(&new, &staged)?),
+            Some(_) => {
+                let why = format!(
+                    "{path:?} holds an excluded path, and is no folder in the snapshot; move it away"
+                );
+                return Err(io::Error::other(why));
+            }
+            None => {
+                fs::create_dir(&new)?;
+                None
+            }
+        };
+        fs::create_dir(self.private.at(OLD).join(path))?;
+        let swapped = self.swap_entries(&entry, path, moves);
+        self.entered.push((entry, attributes));
+        swapped.map(|()| true)
     }
 
     fn remove(&self) -> io::Result<()> {
@@ -173,14 +267,26 @@ impl Stage {
     /// Removes the stage, and gives the state folder its own attributes back.
     fn finish(&self) -> io::Result<()> {
         self.remove()?;
-        // An agent that is not root may have been given a folder that is not its own.
-        let may_change = geteuid().is_root() || self.folder.metadata()?.uid() == geteuid().as_raw();
-        if may_change && let Some(attributes) = &self.attributes {
-            clear_extended(&self.folder.at("."))?;
-            attributes.apply(&self.folder.at("."))?;
+        for (folder, attributes) in &self.entered {
+            complete_folder(folder, attributes.as_ref())?;
         }
-        self.folder.open()?.sync_all()
+        complete_folder(&self.folder, self.attributes.as_ref())
     }
+}
+
+/// Gives a folder that has stayed in place its attributes, and makes its entries durable.
+fn complete_folder(folder: &Handle, attributes: Option<&Attributes>) -> io::Result<()> {
+    // An agent that is not root may have been given a folder that is not its own.
+    let may_change = geteuid().is_root() || folder.metadata()?.uid() == geteuid().as_raw();
+    if may_change && let Some(attributes) = attributes {
+        clear_extended(&folder.at("."))?;
+        attributes.apply(&folder.at("."))?;
+    }
+    folder.open()?.sync_all()
+}
+
+fn is_empty(folder: &Path) -> io::Result<bool> {
+    Ok(fs::read_dir(folder)?.next().is_none())
 }
 
 /// Moves entries from one folder to another, and notes each rename in `moves`.

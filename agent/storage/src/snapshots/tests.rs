@@ -38,6 +38,10 @@ impl Machine {
         self.create(&[""]).unwrap()
     }
 
+    fn draft(&self) -> Draft {
+        self.snapshots.draft(std::slice::from_ref(&self.state), "1.0", Reason::Scheduled).unwrap()
+    }
+
     fn chunks(&self) -> usize {
         fs::read_dir(self.snapshots.chunks()).unwrap().count()
     }
@@ -264,8 +268,13 @@ fn a_services_link_is_not_followed() {
 #[test]
 fn folders_that_cannot_be_replaced_are_refused() {
     assert!(Machine::new().create(&[".."]).unwrap_err().to_string().contains("snapshots themselves"));
-    let below = |folder| folder::mount_below(b"1 2 0:3 / /my\\040state/db rw\n", Path::new(folder)).is_some();
+    let below =
+        |folder| folder::mount_below(b"1 2 0:3 / /my\\040state/db rw\n", Path::new(folder), &[]).is_some();
     assert_eq!(["/my state", "/my state/db", "/my"].map(below), [true, false, false]);
+    assert!(
+        folder::mount_below(b"1 2 0:3 / /state/photos rw\n", Path::new("/state"), &["photos".into()])
+            .is_none()
+    );
 }
 
 #[test]
@@ -316,4 +325,109 @@ fn every_write_since_a_snapshot_is_noticed_and_a_read_is_not() {
         write(&machine.state).unwrap();
         assert!(!machine.snapshots.is_unchanged_since(id, PATIENCE).unwrap(), "write {number}");
     }
+}
+
+#[test]
+fn a_draft_has_the_state_of_its_capture_whatever_was_copied_ahead() {
+    let machine = Machine::new();
+    let limits = Limits::default();
+    let open = |name: &str| File::options().write(true).open(machine.write(name, noise(3 << 20))).unwrap();
+    let [edited, grown, cut, sparse] = ["edited", "grown", "cut", "sparse"].map(open);
+    sparse.write_all_at(b"end", 9 << 20).unwrap();
+    machine.write("small", "one");
+    let gone = machine.write("gone", "copied in vain");
+
+    let mut draft = machine.draft();
+    for round in 0..3 {
+        draft.copy_ahead(&limits).unwrap();
+        edited.write_all_at(&[round; 20_000], 1_000_000 + 9_000 * u64::from(round)).unwrap();
+    }
+    grown.write_all_at(b"more", 3 << 20).unwrap();
+    cut.set_len(2_000_001).unwrap();
+    sparse.write_all_at(b"no hole", 6 << 20).unwrap();
+    machine.write("small", "two");
+    fs::remove_file(gone).unwrap();
+    fs::rename(machine.state.join("edited"), machine.state.join("renamed")).unwrap();
+    let captured = picture(&machine.state);
+    draft.capture_frozen(&limits).unwrap();
+    edited.write_all_at(b"after the thaw", 1_000_000).unwrap();
+    let snapshot = draft.finish(&limits).unwrap();
+
+    machine.snapshots.restore(snapshot.id).unwrap();
+    assert_eq!(picture(&machine.state), captured);
+    let chunks = machine.chunks();
+    machine.snapshots.remove_chunks_except_of(&[snapshot.id]).unwrap();
+    assert_eq!(machine.chunks(), chunks);
+}
+
+#[test]
+fn scattered_writes_cost_no_chunk_during_a_capture() {
+    let machine = Machine::new();
+    let file = File::options().write(true).open(machine.write("db", noise(8 << 20))).unwrap();
+    let mut draft = machine.draft();
+    draft.copy_ahead(&Limits::default()).unwrap();
+    let chunks = machine.chunks();
+    for page in 0..80 {
+        file.write_all_at(b"row", page * 100_000).unwrap();
+    }
+    draft.capture(&Limits::default()).unwrap();
+    assert_eq!(machine.chunks(), chunks);
+}
+
+#[test]
+fn what_was_only_copied_ahead_never_becomes_a_snapshot() {
+    let machine = Machine::new();
+    machine.write("db", "rows");
+    let mut draft = machine.draft();
+    draft.copy_ahead(&Limits::default()).unwrap();
+    let late = Limits { deadline: Some(Instant::now()), ..Limits::default() };
+    assert!(matches!(draft.capture(&late), Err(SnapshotError::Interrupted)));
+    assert!(draft.finish(&Limits::default()).is_err());
+    assert_eq!((machine.chunks(), machine.snapshots.ids().unwrap()), (0, vec![]));
+}
+
+#[test]
+fn a_writer_that_was_not_frozen_is_noticed() {
+    let machine = Machine::new();
+    let mut draft = machine.draft();
+    let mut is_noticed =
+        || matches!(draft.capture_frozen(&Limits::default()), Err(SnapshotError::Written { .. }));
+    std::thread::scope(|scope| {
+        // On a busy machine the writer may get no turn during a capture.
+        let reader = scope.spawn(|| (0..500).any(|_| is_noticed()));
+        while !reader.is_finished() {
+            machine.write("db", "rows");
+        }
+        assert!(reader.join().unwrap());
+    });
+}
+
+#[test]
+fn a_restore_leaves_alone_what_is_excluded_now_or_was_then() {
+    let machine = Machine::new();
+    let photos = machine.state.join("volume/photos");
+    let rows = machine.write("volume/rows", "old");
+    machine.write("volume/photos/first", "picture");
+    let whole = machine.snapshot();
+    let excluding = machine.snapshots.clone().excluding(vec![photos.clone()]);
+    let partial = excluding.create(std::slice::from_ref(&machine.state), "1.0", Reason::Manual).unwrap();
+    assert_eq!(partial.files, 1);
+
+    machine.write("volume/photos/second", "picture");
+    let before = picture(&photos);
+    for (snapshots, id) in [(&machine.snapshots, partial.id), (&excluding, whole.id)] {
+        machine.write("volume/rows", "new");
+        let added = machine.write("volume/added", "new");
+        snapshots.restore(id).unwrap();
+        assert_eq!(picture(&photos), before);
+        assert_eq!(fs::read(&rows).unwrap(), b"old");
+        assert!(!added.exists());
+    }
+
+    // A new machine gets the folder empty, and only then can it be filled.
+    fs::remove_dir_all(&machine.state).unwrap();
+    excluding.restore(partial.id).unwrap();
+    assert!(picture(&photos).is_empty());
+    excluding.restore(whole.id).unwrap();
+    assert_eq!(picture(&photos).len(), 1);
 }

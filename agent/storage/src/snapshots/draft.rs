@@ -1,0 +1,172 @@
+//! A snapshot while it is made, in three steps. Only for the second must its writers stand still.
+//!
+//! 1. [`Draft::copy_ahead`] stores the files while they are in use.
+//! 2. [`Draft::capture`] reads those that may have changed since.
+//! 3. [`Draft::finish`] makes it all durable, and reads no state.
+
+use std::fs::File;
+use std::io;
+use std::path::PathBuf;
+use std::time::{Duration, Instant, SystemTime};
+
+use groundswell_units::clock::unix_ms;
+
+use super::capture::{Found, Walk};
+use super::error::{At, SnapshotError};
+use super::files::Files;
+use super::folder::{Handle, IfMissing};
+use super::index::{self, Record};
+use super::limits::Limits;
+use super::{Reason, Snapshot, Snapshots};
+
+/// The first round copies, the second catches up, and the third shows how long a capture takes.
+const ROUNDS_MAX: usize = 3;
+/// After a round as short as this, another would gain nothing.
+const SHORT_ROUND: Duration = Duration::from_millis(200);
+/// Some file systems keep times in whole seconds.
+const COARSEST_TIME: Duration = Duration::from_secs(2);
+/// The clock of file times lags by up to one tick of the kernel, which is at most 10 ms.
+const TWO_TICKS: Duration = Duration::from_millis(20);
+
+/// Locks out other writers of snapshots. One that is dropped leaves nothing behind. All methods block.
+pub struct Draft {
+    snapshots: Snapshots,
+    folders: Vec<PathBuf>,
+    snapshot: Snapshot,
+    files: Files,
+    /// What the latest walk has found, in the order of the index.
+    found: Vec<Found>,
+    is_captured: bool,
+    /// A file whose ctime is no later than this, in Unix seconds, cannot be written without getting another.
+    settled: i64,
+    _lock: Option<File>,
+}
+
+impl Snapshots {
+    /// Begins a snapshot of `folders`.
+    pub fn draft(&self, folders: &[PathBuf], version: &str, reason: Reason) -> Result<Draft, SnapshotError> {
+        let lock = self.lock_to_add()?;
+        let previous = self.ids()?.pop();
+        let id = self.begin(previous).at(&self.root)?;
+        Ok(Draft {
+            snapshots: self.clone(),
+            folders: folders.to_vec(),
+            snapshot: Snapshot { id, version: version.to_owned(), reason, ..Snapshot::default() },
+            files: Files::new(self, id, previous)?,
+            found: Vec::new(),
+            is_captured: false,
+            settled: unix_seconds_before(self.settle_time),
+            _lock: lock,
+        })
+    }
+}
+
+impl Draft {
+    /// Names the maintenance job that will remove it.
+    pub fn set_job(&mut self, job: Option<String>) {
+        self.snapshot.job = job;
+    }
+
+    /// Stores what it can while the files are in use, and returns about how long a capture will take. After a failure
+    /// the draft can still be captured.
+    pub fn copy_ahead(&mut self, limits: &Limits) -> Result<Duration, SnapshotError> {
+        let mut shortest = Duration::MAX;
+        for round in 0..ROUNDS_MAX {
+            if round > 0 {
+                self.settle().at(&self.snapshots.root)?;
+            }
+            let began = Instant::now();
+            self.walk(limits, None)?;
+            shortest = shortest.min(began.elapsed());
+            self.files.sync()?;
+            if shortest < SHORT_ROUND {
+                break;
+            }
+        }
+        Ok(shortest)
+    }
+
+    /// Makes the ctime of recent files reliable. A mapped page that was written back is write-protected, so that the
+    /// next write to it sets the file's times.
+    fn settle(&mut self) -> io::Result<()> {
+        let settled = unix_seconds_before(COARSEST_TIME);
+        for folder in &self.folders {
+            if let Some(folder) = Handle::resolve(&std::path::absolute(folder)?, IfMissing::Stop)? {
+                rustix::fs::syncfs(folder.open()?)?;
+            }
+        }
+        self.settled = self.settled.max(settled);
+        Ok(())
+    }
+
+    /// Records the folders as they are now.
+    pub fn capture(&mut self, limits: &Limits) -> Result<(), SnapshotError> {
+        self.walk(limits, None)?;
+        self.is_captured = true;
+        Ok(())
+    }
+
+    /// Like [`Self::capture`], but fails if an entry is written before it has been read. So the snapshot is of one
+    /// instant, even if a writer was overlooked.
+    pub fn capture_frozen(&mut self, limits: &Limits) -> Result<(), SnapshotError> {
+        let frozen_at = SystemTime::now();
+        std::thread::sleep(TWO_TICKS);
+        self.walk(limits, Some(frozen_at))?;
+        self.is_captured = true;
+        Ok(())
+    }
+
+    fn walk(&mut self, limits: &Limits, frozen_at: Option<SystemTime>) -> Result<(), SnapshotError> {
+        self.is_captured = false;
+        self.snapshot.unix_ms = unix_ms();
+        self.files.set_limits(limits);
+        for found in self.found.drain(..) {
+            if let Found::Content(stored) = found {
+                self.files.remember(stored);
+            }
+        }
+        let walk = Walk {
+            snapshots: &self.snapshots,
+            snapshot: &mut self.snapshot,
+            files: &mut self.files,
+            found: &mut self.found,
+            limits,
+            settled: self.settled,
+            frozen_at,
+        };
+        walk.run(&self.folders)
+    }
+
+    /// Makes what was captured a durable snapshot.
+    pub fn finish(mut self, limits: &Limits) -> Result<Snapshot, SnapshotError> {
+        if !self.is_captured {
+            return Err(SnapshotError::Interrupted);
+        }
+        self.files.set_limits(limits);
+        let mut index = index::Writer::create(&self.snapshots, self.snapshot.id)?;
+        for found in self.found.drain(..) {
+            match found {
+                Found::Record(record) => index.push(&record)?,
+                Found::Content(stored) => {
+                    for part in self.files.complete(stored, &mut self.snapshot)? {
+                        index.push(&Record::Part(part))?;
+                    }
+                }
+            }
+        }
+        self.files.finish(index.finish()?)?;
+        self.snapshots.commit(&self.snapshot)?;
+        Ok(self.snapshot.clone())
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        // If this fails, the next writer tries again.
+        let _ = self.snapshots.collect_garbage();
+    }
+}
+
+fn unix_seconds_before(time: Duration) -> i64 {
+    (unix_ms() / 1000).saturating_sub(time.as_secs()).cast_signed()
+}
