@@ -1,0 +1,58 @@
+//! What a deployment says about the snapshots of a release's state.
+
+use groundswell_protocol::node::Status;
+use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_protocol::version::AgentVersion;
+use groundswell_release::definition::{Definition, Hook};
+use groundswell_units::formatting::{count, span};
+
+use crate::agents::OutdatedAgents;
+use crate::catalog::definition_of;
+
+/// Returns lines for the overview, or nothing for a release without state.
+pub(super) fn describe(definition: &Definition) -> String {
+    let Some(state) = &definition.state else { return String::new() };
+    let Some(interval) = definition.snapshot_interval() else {
+        return "backup  only at updates and by hand\n".to_owned();
+    };
+
+    let every = span(u64::try_from(interval.as_millis()).unwrap_or(u64::MAX));
+    let hook = if definition.hooks.commands.contains_key(&Hook::Backup) { " after its hook" } else { "" };
+    let copies = match state.copies {
+        0 => "not copied".to_owned(),
+        copies => format!("copied to up to {}", count(copies, "other machine")),
+    };
+    let mut text = format!("backup  every {every}, frozen for a moment{hook}; {copies}\n");
+    for path in &state.exclude {
+        text += &format!("        without {}\n", path.display());
+    }
+    text
+}
+
+/// Warns if some agents will not do what [`describe`] says.
+pub(super) fn warning(services: &[&Manifest], node: &Status) -> Option<String> {
+    let mut definitions = services.iter().copied().filter_map(definition_of);
+    let older = OutdatedAgents::of(node, AgentVersion::UNRELEASED).older;
+    if older.is_empty() || !definitions.any(|definition| definition.snapshot_interval().is_some()) {
+        return None;
+    }
+    Some(format!(
+        "on {} with an agent before {}, scheduled backups need a `backup` hook, or `every`, which stops the service",
+        count(older.len() as u64, "machine"),
+        AgentVersion::UNRELEASED
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_schedule_and_what_it_lacks_are_shown() {
+        let shown = |text: &str| describe(&Definition::parse(text).unwrap().for_new_release());
+        assert_eq!(shown("run = 's'"), "");
+        assert!(shown("run = 's'\n[state]").starts_with("backup  every 5 min"));
+        assert!(shown("state.exclude = ['photos']").ends_with("without photos\n"));
+        assert!(shown("state.every = '0s'").contains("only at updates"));
+    }
+}

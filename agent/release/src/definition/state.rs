@@ -1,0 +1,163 @@
+//! When a component's state is saved, and the defaults that only new releases get.
+//!
+//! An update of the agent must change nothing for a release that runs, and released agents refuse a key that they do not
+//! know. So a build adds a comment, [`LIVE_MARK`], to the manifest's definition. The tree's file stays as it was written.
+
+use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
+
+use super::mistakes::{Mistake, bad_times, goes_up, mistakes_if};
+use super::types::{Definition, Hook, State, SwitchMode};
+
+/// This line is signed with releases, so it must not change.
+const LIVE_MARK: &str = "#swell: live-snapshots";
+/// It leaves two thirds of a quarter of an hour for making the snapshot, a retry, and sending the copy.
+const LIVE_INTERVAL: Duration = Duration::from_secs(300);
+/// That of earlier releases with a `backup` hook.
+const HOOK_INTERVAL: Duration = Duration::from_secs(600);
+const FREEZE_MAX: Duration = Duration::from_secs(10);
+
+pub(super) fn has_live_mark(text: &str) -> bool {
+    text.lines().any(|line| line == LIVE_MARK)
+}
+
+/// Returns a definition's text as the manifest of a new release has it.
+pub fn text_for_new_release(text: &str) -> String {
+    let Ok(written) = Definition::parse(text) else { return text.to_owned() };
+    if written.state.is_none() || written.has_live_snapshots() {
+        return text.to_owned();
+    }
+
+    let mut released = format!("{text}\n{LIVE_MARK}\n");
+    if written.overlaps_only_by_its_hook() {
+        // Released agents obey this key. Comments stay first, since they may say where the definition came from.
+        let comments = text.split_inclusive('\n').take_while(|line| line.starts_with('#'));
+        released.insert_str(comments.map(str::len).sum(), "switch = \"in_turn\"\n");
+    }
+    released
+}
+
+impl Definition {
+    /// Returns it as machines will read it from [`text_for_new_release`].
+    #[must_use]
+    pub fn for_new_release(mut self) -> Self {
+        if !self.has_live_snapshots() && self.overlaps_only_by_its_hook() {
+            self.switch = Some(SwitchMode::InTurn);
+        }
+        if let Some(state) = &mut self.state {
+            state.is_live = true;
+        }
+        self
+    }
+
+    /// A hook that dumps a database does not make two of them safe on the same files.
+    fn overlaps_only_by_its_hook(&self) -> bool {
+        if self.state.is_none() || self.switch.is_some() || self.switch_mode() != SwitchMode::Overlap {
+            return false;
+        }
+        // Other keys may ask for overlap, as a model's comparisons do.
+        let in_turn = Self { switch: Some(SwitchMode::InTurn), ..self.clone() };
+        in_turn.contradictions().is_empty()
+    }
+
+    pub fn has_live_snapshots(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| state.is_live)
+    }
+
+    /// Returns how often the state is saved without being asked for, in a fleet that can hold copies.
+    pub fn snapshot_interval(&self) -> Option<Duration> {
+        let state = self.state.as_ref()?;
+        if let Some(every) = state.every {
+            return if every.is_zero() { None } else { Some(every) };
+        }
+        if state.is_live {
+            return Some(LIVE_INTERVAL);
+        }
+
+        // An earlier release's service is stopped unless it has a backup hook, so then the definition must ask for it.
+        let stops_service = self.has_process() && !self.hooks.commands.contains_key(&Hook::Backup);
+        if state.copies > 0 && !stops_service { Some(HOOK_INTERVAL) } else { None }
+    }
+
+    /// Returns how long the writers of its state may stand still for a snapshot.
+    pub fn freeze_max(&self) -> Duration {
+        self.state.as_ref().and_then(|state| state.freeze_max).unwrap_or(FREEZE_MAX)
+    }
+}
+
+impl State {
+    pub(super) fn has_unreleased_keys(&self) -> bool {
+        !self.exclude.is_empty() || self.freeze_max.is_some()
+    }
+
+    pub(super) fn bad_values(&self) -> Vec<Mistake> {
+        let mut found = mistakes_if(&[(
+            !self.exclude.iter().all(|path| self.can_exclude(path)),
+            "state.exclude",
+            "write a folder inside the state, without patterns, like \"photos\"; in a container \"volumes/NAME/photos\"",
+        )]);
+        found.extend(bad_times(&[("state.freeze_max", self.freeze_max)]));
+        found
+    }
+
+    fn can_exclude(&self, path: &Path) -> bool {
+        let text = path.to_string_lossy();
+        if goes_up(path) || path.file_name().is_none() || text.starts_with(['$', '~']) || text.contains('*') {
+            return false;
+        }
+        if self.folders.is_empty() {
+            return path.is_relative();
+        }
+        let path = without_dots(path);
+        self.folders
+            .iter()
+            .map(|folder| without_dots(folder))
+            .any(|folder| path.starts_with(&folder) && path != folder)
+    }
+}
+
+fn without_dots(path: &Path) -> PathBuf {
+    path.components().filter(|part| *part != Component::CurDir).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::version::AgentVersion;
+
+    use super::*;
+
+    fn released(text: &str) -> Definition {
+        let written = Definition::parse(text).unwrap();
+        let released = Definition::parse(&text_for_new_release(text)).unwrap();
+        assert_eq!(released.min_agent(), written.min_agent());
+        assert_eq!(released, written.for_new_release());
+        released
+    }
+
+    #[test]
+    fn only_a_new_release_gets_a_schedule() {
+        let text = "run = 's'\n[state]";
+        assert_eq!(Definition::parse(text).unwrap().snapshot_interval(), None);
+        assert_eq!(released(text).snapshot_interval(), Some(LIVE_INTERVAL));
+        assert_eq!(released("run = 's'\nstate.every = '0s'").snapshot_interval(), None);
+        assert_eq!(text_for_new_release("run = 's'"), "run = 's'");
+    }
+
+    #[test]
+    fn a_backup_hook_gives_a_new_release_no_overlap() {
+        let text = "# first\nrun = 's'\nports.a = 1\nhooks.backup = ['b']\n[state]";
+        assert_eq!(Definition::parse(text).unwrap().switch_mode(), SwitchMode::Overlap);
+        assert_eq!(released(text).switch, Some(SwitchMode::InTurn));
+        assert!(text_for_new_release(text).starts_with("# first\n"));
+        assert_eq!(released(&format!("switch = 'overlap'\n{text}")).switch_mode(), SwitchMode::Overlap);
+    }
+
+    #[test]
+    fn only_a_part_of_the_state_can_be_excluded() {
+        let parse = |path: &str| Definition::parse(&format!("state.exclude = ['{path}']"));
+        assert_eq!(parse("volumes/data/photos").unwrap().min_agent(), AgentVersion::UNRELEASED);
+        for path in ["", ".", "../other", "/var/lib/photos", "*.jpg"] {
+            assert!(parse(path).is_err(), "{path}");
+        }
+    }
+}
