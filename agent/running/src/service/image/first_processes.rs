@@ -1,0 +1,27 @@
+//! Finds the processes by which a component's containers are frozen.
+
+use std::path::Path;
+
+use rustix::process::Pid;
+
+use super::engine::Engine;
+use crate::service::proc;
+
+/// Returns the first process of each of the component's containers that runs.
+pub(crate) async fn first_processes(component: &str, data: &Path) -> Result<Vec<Pid>, String> {
+    let engine = Engine::of(component, data);
+    let mut found = Vec::new();
+    for listed in engine.containers(&[]).await? {
+        let info = engine.inspect(&listed.id).await?;
+        let Some(pid) = info.pid() else { continue };
+
+        // To an agent that is in a container itself, the engine's number may mean another process.
+        let path = format!("/proc/{}/cgroup", pid.as_raw_nonzero());
+        let groups = proc::read_bounded(Path::new(&path));
+        if !groups.is_ok_and(|groups| groups.contains(info.id()) || !proc::shares_namespace(pid)) {
+            return Err(format!("the agent does not see the processes of {component}"));
+        }
+        found.push(pid);
+    }
+    Ok(found)
+}
