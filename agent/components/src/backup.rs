@@ -5,18 +5,27 @@ use std::time::Duration;
 
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::Hook;
-use groundswell_storage::snapshots::{Reason, Snapshot};
+use groundswell_storage::snapshots::{Reason, Snapshot, Snapshots};
 use groundswell_units::clock::unix_ms;
-use tokio::time::Instant;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
-use crate::jobs::{BackupOutcome, BackupRequest};
+use crate::jobs::{BackupOutcome, BackupRequest, Job};
 use crate::lifecycle::Lifecycle;
+use crate::live_snapshot::{LiveSnapshot, Wanted};
+use crate::state::complete;
 use crate::version::{Copies, Version, snapshot_interval};
 
 /// How long after its start a component without any snapshot gets its first.
 const FIRST_AFTER: Duration = Duration::from_secs(30);
+/// The pause after a skipped snapshot doubles, since each attempt may copy all of the state in vain.
+const RETRY_FIRST: Duration = Duration::from_secs(60);
+const RETRY_INTERVALS_MAX: u32 = 3;
+/// How long a job waits for an interrupted snapshot, which may hang in a sync.
+const INTERRUPTION_WAIT: Duration = Duration::from_secs(5);
 
 /// Saves the state for a maintenance job, unless an old version still runs beside the new one for its trial.
 pub(crate) async fn for_job(component: &mut Lifecycle, request: BackupRequest) -> BackupOutcome {
@@ -56,13 +65,20 @@ async fn save_for_job(
     let has_process = version.definition.has_process();
     let uses_hook = version.has_hook(Hook::Backup) && (component.processes().is_running() || !has_process);
     let must_stop = has_process && !uses_hook && component.installed().record().stopped.is_none();
-    if uses_hook {
+    let wanted = Wanted {
+        job: Some(request.job.clone()),
+        ..Wanted::of(component.installed(), version, Reason::Scheduled)
+    };
+    let created = if uses_hook {
         component.state().run_backup_hook(version).await?;
-    } else if must_stop {
-        component.pause().await;
-    }
-
-    let created = create_for_job(component.installed(), version, request).await;
+        component.state().save_after_hook(version, wanted).await
+    } else {
+        let draft = component.state().copy_ahead(wanted, CancellationToken::new()).await?;
+        if must_stop {
+            component.pause().await;
+        }
+        complete(draft).await
+    };
     // The service must run again even if the snapshot has failed.
     let started = if must_stop { component.start_again().await } else { Ok(()) };
     let snapshot = created?;
@@ -79,43 +95,95 @@ async fn save_for_job(
     Ok(snapshot)
 }
 
-async fn create_for_job(
-    installed: &Installation,
-    version: &Version,
-    request: &BackupRequest,
-) -> Result<Snapshot, WorkError> {
-    let snapshots = installed.snapshots();
-    let folders = version.state_folders_or_default();
-    let name = version.name.clone();
-    let job = request.job.clone();
-    let created = blocking(move || snapshots.create_for_job(&folders, &name, &job)).await?;
-    created.map_err(|error| WorkError::Failed(format!("no snapshot could be made: {error}")))
-}
-
 /// Makes a component's snapshots at intervals.
 pub(crate) struct Schedule {
     copies: Copies,
     due: Option<Instant>,
+    /// After a skipped snapshot, how long the next one waits.
+    retry_pause: Option<Duration>,
+    under_way: Option<UnderWay>,
+}
+
+/// A snapshot in the background, so that the component is probed and healed meanwhile.
+struct UnderWay {
+    task: JoinHandle<Result<(), WorkError>>,
+    stop: DropGuard,
+    interval: Duration,
 }
 
 impl Schedule {
     pub(crate) fn new(copies: Copies) -> Self {
-        Self { copies, due: None }
+        Self { copies, due: None, retry_pause: None, under_way: None }
+    }
+
+    /// Interrupts a snapshot for a job that may stop the service or change its state.
+    pub(crate) async fn give_way_to(&mut self, job: &Job) {
+        match job {
+            Job::Activate { .. } | Job::Revert(_) | Job::EndReplica => {
+                self.interrupt().await;
+                // A switch makes a snapshot itself, and the new version may cure what made others fail.
+                self.retry_pause = None;
+                self.due = None;
+            }
+            Job::Act(..) | Job::BackUp(..) | Job::Settings(..) | Job::Drain { .. } => self.interrupt().await,
+            _ => {}
+        }
+    }
+
+    /// Ends the snapshot that is under way, which is then due again.
+    pub(crate) async fn interrupt(&mut self) {
+        let Some(UnderWay { task, stop, .. }) = self.under_way.take() else { return };
+        drop(stop);
+        let _ = timeout(INTERRUPTION_WAIT, task).await;
+        self.due = None;
+    }
+
+    /// Shows how the snapshot in the background went, if it has ended.
+    async fn collect(&mut self, installed: &Installation) {
+        let Some(ended) = self.under_way.take_if(|under_way| under_way.task.is_finished()) else { return };
+        let saved = ended.task.await.unwrap_or_else(|panic| Err(WorkError::Failed(format!("BUG: {panic}"))));
+        if saved.is_ok() {
+            self.retry_pause = None;
+        } else {
+            let pause = self.retry_pause.map_or(RETRY_FIRST, |pause| pause.saturating_mul(2));
+            let pause = pause.min(ended.interval.saturating_mul(RETRY_INTERVALS_MAX));
+            self.retry_pause = Some(pause);
+            self.due = Some(Instant::now() + pause);
+        }
+        show_problem(
+            installed,
+            saved.err().map(|error| format!("the scheduled snapshot was skipped: {error}")),
+        );
     }
 
     pub(crate) async fn snapshot_if_due(&mut self, component: &mut Lifecycle) {
+        self.collect(component.installed()).await;
+        if self.under_way.is_some() {
+            return;
+        }
         let processes = component.processes();
         let Some(version) = processes.running() else { return };
         if version.definition.has_process() && !processes.is_running() {
             return;
         }
-        let Some(interval) = snapshot_interval(&version.definition, self.copies) else { return };
+        let Some(interval) = snapshot_interval(&version.definition, self.copies) else {
+            show_problem(component.installed(), None);
+            return;
+        };
 
         let due = self.due.unwrap_or_else(|| Instant::now() + first_pause(component.installed(), interval));
         // The interval may have become shorter since then.
-        let due = due.min(Instant::now() + interval);
+        let due = due.min(Instant::now() + self.retry_pause.unwrap_or(interval));
         self.due = Some(due);
         if Instant::now() < due {
+            return;
+        }
+        if version.definition.has_live_snapshots() {
+            // After an interrupted restore the state may be half of each.
+            if component.installed().record().restoring.is_none() {
+                self.under_way = Some(begin_live_snapshot(component, version, interval));
+                self.due = Some(Instant::now() + interval);
+            }
             return;
         }
         let is_switching = processes.supervisor().previous().is_some();
@@ -129,11 +197,27 @@ impl Schedule {
     }
 }
 
+fn begin_live_snapshot(component: &Lifecycle, version: &Version, interval: Duration) -> UnderWay {
+    let installed = component.installed();
+    let wanted = Wanted::of(installed, version, Reason::Scheduled);
+    let live = LiveSnapshot::new(installed, component.processes(), version, wanted);
+    let snapshots = installed.snapshots();
+    // Healing may leave the version without any job.
+    let token = component.processes().until_left();
+    let stop = token.clone().drop_guard();
+    let task = tokio::spawn(async move {
+        live.take_after_hook(token).await?;
+        prune(snapshots).await
+    });
+    UnderWay { task, stop, interval }
+}
+
 /// Returns how long this agent waits for its first snapshot. It counts from the newest one, so that restarts of the
 /// agent neither put snapshots off nor bring them forward.
 fn first_pause(installed: &Installation, interval: Duration) -> Duration {
     let snapshots = installed.snapshots().list().unwrap_or_default();
-    if let Some(newest) = snapshots.iter().rfind(|snapshot| snapshot.reason != Reason::Fetched) {
+    let is_own = |snapshot: &&Snapshot| !matches!(snapshot.reason, Reason::Fetched | Reason::BeforeRestore);
+    if let Some(newest) = snapshots.iter().rfind(is_own) {
         return interval.saturating_sub(time_since(newest.unix_ms));
     }
     let current = installed.current().and_then(|tree| installed.record().version(tree));
@@ -149,7 +233,7 @@ fn stops_for_snapshot(version: &Version) -> bool {
     version.definition.has_process() && !version.has_hook(Hook::Backup)
 }
 
-/// Saves the state, with the service stopped if need be, and shows a failure in the status.
+/// Saves the state of a release from before 0.4.0, with the service stopped if need be, and shows a failure in the status.
 async fn take_scheduled_snapshot(component: &mut Lifecycle, version: &Version) {
     // A forbidden version could not start again, and its snapshot is refused anyway.
     let must_stop = stops_for_snapshot(version) && version.base.forbidden.is_none();
@@ -163,21 +247,25 @@ async fn take_scheduled_snapshot(component: &mut Lifecycle, version: &Version) {
     }
 
     let problem = saved.err().map(|error| format!("the scheduled snapshot failed: {error}"));
+    show_problem(component.installed(), problem);
+}
+
+fn show_problem(installed: &Installation, problem: Option<String>) {
     if let Some(why) = &problem {
-        tracing::warn!(component = component.installed().name(), "{why}");
+        tracing::warn!(component = installed.name(), "{why}");
     }
-    component.installed().outbox().show(|status| &mut status.snapshot_problem, problem);
+    installed.outbox().show(|status| &mut status.snapshot_problem, problem);
 }
 
 async fn save_on_schedule(component: &mut Lifecycle, version: &Version) -> Result<(), WorkError> {
     version.check_snapshot_permitted()?;
     component.state().run_backup_hook(version).await?;
-    let snapshots = component.installed().snapshots();
-    let folders = version.state_folders();
-    let name = version.name.clone();
-    let saved = blocking(move || {
-        snapshots.create(&folders, &name, Reason::Scheduled)?;
-        snapshots.prune_scheduled()
-    });
-    saved.await?.map_err(|error| WorkError::Failed(error.to_string()))
+    let wanted = Wanted::of(component.installed(), version, Reason::Scheduled);
+    component.state().save_after_hook(version, wanted).await?;
+    prune(component.installed().snapshots()).await
+}
+
+async fn prune(snapshots: Snapshots) -> Result<(), WorkError> {
+    let pruned = blocking(move || snapshots.prune_scheduled()).await?;
+    pruned.map_err(|error| WorkError::Failed(format!("older ones were not removed: {error}")))
 }

@@ -9,13 +9,15 @@ use std::time::Duration;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::{Hook, SwitchMode};
-use groundswell_storage::snapshots::{Reason, SnapshotError};
+use groundswell_storage::snapshots::{Draft, Limits, Reason, Snapshot, SnapshotError};
 use rustix::fs::statvfs;
+use tokio_util::sync::CancellationToken;
 
 use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
+use crate::live_snapshot::{LiveSnapshot, Wanted, excluded_by, run_backup_hook};
 use crate::processes::Processes;
-use crate::record::{Direction, Purpose};
+use crate::record::{Direction, Purpose, SwitchStep};
 use crate::version::Version;
 
 /// How long the state may be compared with a snapshot. The machine's vote waits for that.
@@ -67,26 +69,107 @@ impl<'a> State<'a> {
         Ok(Some(id))
     }
 
+    /// Returns what a switch saves.
+    fn wanted_for_switch(
+        &self,
+        from: Digest,
+        old: Option<&Version>,
+        to: &Version,
+        restore: Option<u64>,
+    ) -> Wanted {
+        let mut excluded = excluded_by(self.installed, &to.definition);
+        // The restore leaves alone what either version excludes.
+        if restore.is_some() || to.definition.state.is_none() {
+            excluded.extend(self.excluded_by_version(from));
+        }
+        Wanted {
+            snapshots: self.installed.snapshots().excluding(excluded),
+            folders: state_folders_of_both(old, to),
+            version: self.installed.record().version_name(from),
+            reason: if restore.is_some() { Reason::BeforeRestore } else { Reason::Switch },
+            job: None,
+        }
+    }
+
+    fn excluded_by_version(&self, tree: Digest) -> Vec<PathBuf> {
+        excluded_by(self.installed, &self.installed.definition_of(tree))
+    }
+
+    /// Begins the snapshot of a switch while the old version still serves, if it does and there is state.
+    pub(crate) async fn copy_ahead_of_switch(
+        &self,
+        to: &Version,
+        restore: Option<u64>,
+        stop: CancellationToken,
+    ) -> Result<Option<Draft>, WorkError> {
+        let Some(from) = self.installed.current() else { return Ok(None) };
+        let has_state = to.definition.state.is_some() || self.installed.definition_of(from).state.is_some();
+        if !has_state || !self.processes.is_running() {
+            return Ok(None);
+        }
+        let old = self.installed.load(from).await.ok();
+        let wanted = self.wanted_for_switch(from, old.as_ref(), to, restore);
+        self.copy_ahead(wanted, stop).await.map(Some)
+    }
+
+    /// Begins a snapshot, and copies the state if the service runs, so that it is stopped only for what changes.
+    pub(crate) async fn copy_ahead(
+        &self,
+        wanted: Wanted,
+        stop: CancellationToken,
+    ) -> Result<Draft, WorkError> {
+        let is_running = self.processes.is_running();
+        let copied = blocking(move || -> Result<Draft, WorkError> {
+            let mut draft = wanted.draft()?;
+            let limits = Limits::beside_service(stop);
+            // Once the service is stopped, the snapshot may also use the room that was left to it.
+            if is_running && let Err(error) = draft.copy_ahead(&limits) {
+                tracing::info!("Not all of the state was copied ahead: {error}.");
+            }
+            if limits.stop.is_cancelled() {
+                return Err(WorkError::rollout_stopped());
+            }
+            Ok(draft)
+        });
+        copied.await?
+    }
+
     /// Saves the state folders of both versions, and returns the snapshot unless neither has `[state]`. `restore` is
-    /// the snapshot that this switch brings back.
+    /// the snapshot that this switch brings back. With a draft that was copied `ahead`, the service must be stopped.
     pub(crate) async fn snapshot_for_switch(
         &mut self,
         from: Digest,
         to: &Version,
         restore: Option<u64>,
+        ahead: Option<Draft>,
     ) -> Result<Option<u64>, WorkError> {
         // The old version may be beyond starting, and the new one its cure.
         let old = self.installed.load(from).await.ok();
         let old_state = old.as_ref().and_then(|old| old.definition.state.as_ref());
         let Some(state) = to.definition.state.as_ref().or(old_state) else { return Ok(None) };
-        let folders = state_folders_of_both(old.as_ref(), to);
+        let wanted = self.wanted_for_switch(from, old.as_ref(), to, restore);
+        let folders = wanted.folders.clone();
 
-        match &old {
-            Some(old) => self.make_consistent(old, to.tree).await?,
-            None => self.processes.pause().await,
-        }
-        let reason = if restore.is_some() { Reason::BeforeRestore } else { Reason::Switch };
-        let id = self.snapshot(folders.clone(), from, reason).await?;
+        let snapshot = if let Some(draft) = ahead {
+            complete(draft).await?
+        } else if let Some(old) = &old
+            && self.uses_hook(old)
+        {
+            self.processes.site(self.installed).run_hook(old, Hook::Backup, Some(from), to.tree).await?;
+            match self.save_after_hook(old, wanted.clone()).await {
+                // A version that cannot be frozen must not keep its successor away.
+                Err(error) if old.definition.has_live_snapshots() => {
+                    self.installed
+                        .note(ServiceStep::Snapshot, format!("is stopped for its snapshot, since {error}"))
+                        .await;
+                    self.save_stopped(wanted).await?
+                }
+                saved => saved?,
+            }
+        } else {
+            self.save_stopped(wanted).await?
+        };
+        let id = self.note_saved(snapshot).await;
 
         let mut pinned = self.snapshots_of_linked_versions();
         pinned.extend(restore);
@@ -140,63 +223,77 @@ impl<'a> State<'a> {
         version: &Version,
         restore: Option<u64>,
     ) -> Result<u64, WorkError> {
-        let folders = version.state_folders_or_default();
-        let Some(restore) = restore else {
-            self.make_consistent(version, version.tree).await?;
-            return self.snapshot(folders, version.tree, Reason::Manual).await;
+        let reason = if restore.is_some() { Reason::BeforeRestore } else { Reason::Manual };
+        let wanted = Wanted::of(self.installed, version, reason);
+        let snapshot = if restore.is_none() && self.uses_hook(version) {
+            let tree = version.tree;
+            self.processes.site(self.installed).run_hook(version, Hook::Backup, Some(tree), tree).await?;
+            self.save_after_hook(version, wanted).await?
+        } else {
+            self.save_stopped(wanted).await?
         };
-        self.processes.pause().await;
-        let snapshot = self.snapshot(folders, version.tree, Reason::BeforeRestore).await?;
-        self.restore(restore).await?;
-        self.installed.set_warning(None);
-        Ok(snapshot)
+        let id = self.note_saved(snapshot).await;
+
+        if let Some(restore) = restore {
+            self.restore(restore).await?;
+            self.installed.set_warning(None);
+        }
+        Ok(id)
     }
 
-    /// Makes the state fit for a snapshot: runs the backup hook of a service that runs, and otherwise stops it.
-    async fn make_consistent(&mut self, version: &Version, next: Digest) -> Result<(), WorkError> {
+    /// Returns whether its backup hook spares the service a stop.
+    fn uses_hook(&self, version: &Version) -> bool {
         // A version that may run nothing must not keep its successor away.
         let has_hook = version.has_hook(Hook::Backup) && version.base.forbidden.is_none();
-        if has_hook && (self.processes.is_running() || !version.definition.has_process()) {
-            let mut site = self.processes.site(self.installed);
-            return site.run_hook(version, Hook::Backup, Some(version.tree), next).await;
-        }
-        self.processes.pause().await;
-        Ok(())
+        has_hook && (self.processes.is_running() || !version.definition.has_process())
     }
 
-    /// Runs the backup hook for a routine snapshot. Adds nothing to the history, which those would crowd.
     pub(crate) async fn run_backup_hook(&self, version: &Version) -> Result<(), WorkError> {
-        let Some(hook) = version.hook(Hook::Backup, &version.name, &version.name) else { return Ok(()) };
-        version.prepare_folders().await?;
         let runner = self.processes.supervisor().runner(version.runner);
-        let ran = runner.run_once(Hook::Backup.name(), hook, version.definition.hooks.timeout).await;
-        ran.map_err(|failure| WorkError::Failed(format!("`backup` ended with {}", failure.exit)))
+        run_backup_hook(&*runner, version, CancellationToken::new()).await
     }
 
-    async fn snapshot(
-        &mut self,
-        folders: Vec<PathBuf>,
-        tree: Digest,
-        reason: Reason,
-    ) -> Result<u64, WorkError> {
-        let snapshots = self.installed.snapshots();
-        let version = self.installed.record().version_name(tree);
-        let snapshot = blocking(move || snapshots.create(&folders, &version, reason)).await?;
-        let snapshot =
-            snapshot.map_err(|error| WorkError::Failed(format!("no snapshot could be made: {error}")))?;
+    /// Saves the state without stopping the service. A release from before 0.4.0 relies on its hook, and is not frozen.
+    pub(crate) async fn save_after_hook(
+        &self,
+        version: &Version,
+        wanted: Wanted,
+    ) -> Result<Snapshot, WorkError> {
+        if version.definition.has_live_snapshots() {
+            let live = LiveSnapshot::new(self.installed, self.processes, version, wanted);
+            return live.take(CancellationToken::new()).await;
+        }
+        let draft = blocking(move || wanted.draft()).await??;
+        complete(draft).await
+    }
 
+    async fn save_stopped(&mut self, wanted: Wanted) -> Result<Snapshot, WorkError> {
+        let draft = self.copy_ahead(wanted, CancellationToken::new()).await?;
+        self.processes.pause().await;
+        complete(draft).await
+    }
+
+    /// Adds a snapshot to the history, and returns its id.
+    async fn note_saved(&mut self, snapshot: Snapshot) -> u64 {
         let what = format!("saved the state of {} as snapshot {}", snapshot.version, snapshot.id);
         self.installed.note(ServiceStep::Snapshot, what).await;
         if let Some(what) = snapshot.left_out {
             self.installed.warn(format!("snapshot {} is not whole: it lacks {what}", snapshot.id)).await;
         }
-        Ok(snapshot.id)
+        snapshot.id
     }
 
     /// Checks that a snapshot is whole. The inner result is the verdict.
     pub(crate) async fn verify(&self, id: u64) -> Result<Result<(), SnapshotError>, WorkError> {
         let snapshots = self.installed.snapshots();
         blocking(move || snapshots.verify(id).map(drop)).await
+    }
+
+    /// Returns what the snapshot before a restore has left out, and which the restore must therefore not replace.
+    fn left_alone(&self) -> Vec<PathBuf> {
+        let switch = self.installed.record().switch.filter(|switch| switch.next <= SwitchStep::Restore);
+        let versions = [self.installed.current(), switch.and_then(|switch| switch.from)];
+        versions.into_iter().flatten().flat_map(|tree| self.excluded_by_version(tree)).collect()
     }
 
     /// Brings a snapshot back, and leaves the service stopped.
@@ -206,7 +303,7 @@ impl<'a> State<'a> {
         self.installed.set_restoring(Some(id));
         self.installed.save_or_warn().await;
 
-        let snapshots = self.installed.snapshots();
+        let snapshots = self.installed.snapshots().excluding(self.left_alone());
         let restored = blocking(move || snapshots.restore(id)).await?;
         // A first attempt that fails changes nothing. After an interrupted one, the state may be half of each.
         if restored.is_ok() || !was_interrupted {
@@ -216,6 +313,15 @@ impl<'a> State<'a> {
         self.installed.note(ServiceStep::Restore, format!("restored the state of snapshot {id}")).await;
         Ok(())
     }
+}
+
+/// Captures the state as it is now, and makes the draft a snapshot.
+pub(crate) async fn complete(mut draft: Draft) -> Result<Snapshot, WorkError> {
+    let saved = blocking(move || {
+        draft.capture(&Limits::default())?;
+        draft.finish(&Limits::default())
+    });
+    Ok(saved.await??)
 }
 
 /// Returns the state folders of both versions, without those that lie within another.

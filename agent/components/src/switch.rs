@@ -233,7 +233,13 @@ impl<'a> Switch<'a> {
 
         let restore = self.state().snapshot_to_restore(version, direction, purpose).await;
         let restore = self.tolerate_without_snapshot(purpose, restore).await?;
+        let mut ahead = None;
         if restore.is_some() || !self.processes.can_overlap(self.drivers, version).await {
+            // A version that has failed must not serve any longer.
+            if !is_revert {
+                let stop = self.trial.clone().unwrap_or_default();
+                ahead = self.state().copy_ahead_of_switch(version, restore, stop).await?;
+            }
             self.processes.pause_for_switch(self.installed).await;
         }
 
@@ -241,7 +247,7 @@ impl<'a> Switch<'a> {
         let needs_snapshot = !is_revert || restore.is_some();
         let mut snapshot = None;
         if needs_snapshot && let Some(from) = from {
-            let saved = self.state().snapshot_for_switch(from, version, restore).await;
+            let saved = self.state().snapshot_for_switch(from, version, restore, ahead).await;
             snapshot = self.tolerate_without_snapshot(purpose, saved).await?;
         }
 
