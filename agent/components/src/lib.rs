@@ -110,6 +110,7 @@ pub mod keep;
 mod lifecycle;
 mod links;
 pub mod listing;
+mod live_snapshot;
 pub mod logs;
 mod measuring_task;
 pub mod memory;

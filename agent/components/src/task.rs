@@ -15,7 +15,7 @@ use groundswell_protocol::node::DriverError;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_running::self_update::channel::Launched;
-use groundswell_running::service::{OWN_BINARY, Supervisor};
+use groundswell_running::service::{OWN_BINARY, Supervisor, freeze};
 use groundswell_units::clock::unix_ms;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -82,6 +82,7 @@ pub async fn run(mut setup: Setup, mut queue: mpsc::Receiver<Job>) {
 async fn open(setup: &Setup) -> Result<(Installation, Supervisor), WorkError> {
     let installed =
         Installation::open(setup.config.clone(), setup.host.clone(), setup.outbox.clone()).await?;
+    freeze::thaw_abandoned(&installed.service_folder());
     let supervisor = Supervisor::open(installed.name(), installed.data(), Path::new(OWN_BINARY)).await?;
     Ok((installed, supervisor))
 }
@@ -226,6 +227,7 @@ impl Task {
 
     async fn handle_job(&mut self, job: Job, queue: &mpsc::Receiver<Job>) {
         self.begin_job(&job);
+        self.schedule.give_way_to(&job).await;
         match job {
             Job::Activate { release } => self.activate(&release, queue).await,
             Job::Revert(release) => self.revert(release.as_ref()).await,
@@ -402,6 +404,7 @@ impl Task {
     }
 
     async fn shut_down(mut self, keep_running: bool) {
+        self.schedule.interrupt().await;
         self.component.stop_probes();
         self.checks.close().await;
         self.one_offs.close().await;

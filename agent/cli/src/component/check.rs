@@ -87,7 +87,7 @@ fn check_file(path: &Path, name: Option<&ComponentName>) -> Result<FileReport, C
     let (file, tree) =
         if path.is_dir() { (path.join(DEFINITION_FILE), Some(path)) } else { (path.to_owned(), None) };
     let (definition, mistakes) = match parse(&read_text(&file)?, tree) {
-        Ok(definition) => (Some(definition), Vec::new()),
+        Ok(definition) => (Some(definition.for_new_release()), Vec::new()),
         Err(mistakes) => (None, mistakes),
     };
     let own_name = definition.as_ref().and_then(|definition| definition.name.clone());

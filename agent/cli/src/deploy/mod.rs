@@ -18,6 +18,7 @@ pub(crate) mod removal;
 mod same_as;
 mod session;
 mod settings;
+mod snapshots;
 mod values;
 pub(crate) mod variables;
 

@@ -113,6 +113,7 @@ pub(super) fn describe(set: &ReleaseSet, report: &Report<'_>, session: &Session)
         let machines = count(left_out, "machine");
         warnings.push(format!("it leaves out {machines} with an agent before {}", last.needs_agent));
     }
+    warnings.extend(super::snapshots::warning(&services, &session.node));
     for manifest in set.manifests() {
         if let Some(warning) = root_warning(manifest, session) {
             let prefix = if services.len() > 1 { format!("{}: ", manifest.component) } else { String::new() };
@@ -165,6 +166,7 @@ fn describe_release(manifest: &Manifest, release: &ReleaseReport<'_>, screen: Sc
     if definition.state.is_some() && !definition.processes.is_empty() {
         text += "state   is not shared with its other processes\n";
     }
+    text += &super::snapshots::describe(&definition);
     if manifest.migrates {
         text += "first   its migration runs, on one machine\n";
     }

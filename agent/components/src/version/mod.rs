@@ -32,10 +32,6 @@ use crate::links::Links;
 use crate::offer::OfferedVariables;
 use crate::permission::Verdict;
 
-/// How often state is saved by default. With the time to send it, and a backup every quarter of an hour, at most 30
-/// minutes are lost.
-const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(600);
-
 /// A version that is ready to run. It can be made only from a [`Verdict`], so its permissions have been checked.
 #[derive(Clone, Debug)]
 pub(crate) struct Version {
@@ -70,14 +66,11 @@ pub(crate) enum Copies {
 /// Returns how often the state is saved without being asked for, if at all.
 pub(crate) fn snapshot_interval(definition: &Definition, copies: Copies) -> Option<Duration> {
     let state = definition.state.as_ref()?;
-    if let Some(every) = state.every {
-        return if every.is_zero() { None } else { Some(every) };
+    // The default of earlier releases served only their copies.
+    if copies == Copies::Impossible && !state.is_live && state.every.is_none() {
+        return None;
     }
-
-    // A service is stopped for a snapshot unless it has a backup hook, so then the definition must ask for it.
-    let stops_service = definition.has_process() && !definition.hooks.commands.contains_key(&Hook::Backup);
-    let is_copied = copies == Copies::Possible && state.copies > 0;
-    if is_copied && !stops_service { Some(SNAPSHOT_INTERVAL) } else { None }
+    definition.snapshot_interval()
 }
 
 impl Version {

@@ -44,7 +44,7 @@ pub(crate) use self::source::{
 use self::source::{link_chunks, reject_release_as_tree};
 use crate::audiences::{self, members_of};
 use crate::bundle::FleetBundle;
-use crate::definition::{Definition, DefinitionSource, check_ring_programs};
+use crate::definition::{Definition, DefinitionSource, check_ring_programs, text_for_new_release};
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::disk::NewDirectory;
 use crate::plan_file::Fleet;
@@ -239,7 +239,7 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         note: request.note.clone(),
         needs_agent: min_agent_for_release(request, &totals),
         left_out,
-        definition: request.definition.map(|source| source.text.clone()),
+        definition: request.definition.map(|source| text_for_new_release(&source.text)),
         rolls_back: false,
         migrates: definition.is_some_and(Definition::migrates),
         changes: definition.map(Definition::changes).unwrap_or_default(),

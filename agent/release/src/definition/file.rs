@@ -110,9 +110,8 @@ pub(super) struct DefinitionFile {
     /// `opened_by = "proxy"`, the default is at least 30 s.
     grace: Option<Time>,
     /// With `"overlap"`, the new version is ready before the old one stops. With `"in_turn"`, the old one stops first.
-    /// Default: `"overlap"` if the agent or the proxy opens all ports, unless the component has no port, has `[state]`
-    /// without a `backup` hook, has `restore_on_rollback`, `exclusive` or `packages`, or is a container with a writable
-    /// volume, a device or `--publish`.
+    /// Default: `"overlap"` if the agent or the proxy opens all ports, unless the component has no port, has `[state]`,
+    /// `exclusive` or `packages`, or is a container with a writable volume, a device or `--publish`.
     switch: Option<SwitchMode>,
     /// During a trial, a `GET` or `HEAD` that the new version answers with a server error is sent to the old version,
     /// and the client gets that answer. It needs the proxy, and versions that overlap. Default: `false`.
@@ -167,8 +166,14 @@ struct StateFile {
     restore_on_rollback: bool,
     /// How many automatic snapshots are kept. Default: 3.
     snapshots: Option<u16>,
-    /// The time between scheduled snapshots, or `"0s"` for none. Without a `backup` hook, the service is stopped for
-    /// each. Default: 10 min if other machines keep copies and no service has to be stopped, otherwise none.
+    /// Folders within the state that snapshots leave out and a restore leaves alone, written as in `folders`. A
+    /// container's volume is `"volumes/NAME"`. Needs agent 0.4.0.
+    exclude: Vec<PathBuf>,
+    /// The longest that the service is frozen for a snapshot, and at most a third of `watchdog`. One that needs more is
+    /// skipped. Default: 10 s. Needs agent 0.4.0.
+    freeze_max: Option<Time>,
+    /// The time between scheduled snapshots, or `"0s"` for none. The service is frozen for a moment for each. An agent
+    /// before 0.4.0 stops it instead, unless it has a `backup` hook. Default: 5 min, from agent 0.4.0 on.
     every: Option<Time>,
     /// How many other machines keep an encrypted copy of the newest snapshot. Default: 2.
     copies: Option<u8>,
@@ -179,7 +184,7 @@ struct StateFile {
 struct HooksFile {
     /// Runs once for each release and ring, on one machine, before any switches. If it fails, the rollout stops.
     migrate: Option<Vec<String>>,
-    /// Runs before a snapshot instead of stopping the service. It must leave files that the service can start from.
+    /// Runs before each snapshot of the running service, for example to write a dump into its state.
     backup: Option<Vec<String>>,
     /// Runs before the new version starts.
     before_switch: Option<Vec<String>>,
@@ -340,6 +345,9 @@ impl StateFile {
             snapshots: self.snapshots.unwrap_or(DEFAULT_SNAPSHOTS),
             every: self.every.map(|time| time.0),
             copies: self.copies.unwrap_or(DEFAULT_COPIES),
+            exclude: self.exclude,
+            freeze_max: self.freeze_max.map(|time| time.0),
+            is_live: false,
         }
     }
 }

@@ -26,6 +26,7 @@ mod proxy;
 mod reload;
 mod replicas;
 mod rules;
+mod state;
 mod tasks;
 pub mod template;
 #[cfg(test)]
@@ -52,6 +53,7 @@ pub use proxy::{PORT_VARIABLE, Passing, Protocol};
 pub use reload::{Reload, ReloadBy};
 pub use replicas::{PlacementRules, ReplicaCount};
 pub use rules::{is_secret_name, variable_name};
+pub use state::text_for_new_release;
 pub use types::*;
 
 use crate::diagnostics::{Diagnostic, Diagnostics};
@@ -88,6 +90,9 @@ impl Definition {
         let mut mistakes = Vec::new();
         let tables = std::mem::take(&mut file.processes);
         let mut definition = file.into_definition(folder, &mut mistakes);
+        if let Some(written) = &mut definition.state {
+            written.is_live = state::has_live_mark(text);
+        }
         mistakes.extend(definition.contradictions());
         if diagnostics.has_errors() {
             // These may only follow from the entries that were left out.
@@ -138,7 +143,7 @@ impl DefinitionSource {
                 "correct `image`; if it is an image's name or a Dockerfile, use `swell deploy`",
             ));
         }
-        Ok(Self { path: path.to_owned(), text, definition })
+        Ok(Self { path: path.to_owned(), text, definition: definition.for_new_release() })
     }
 }
 

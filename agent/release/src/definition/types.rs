@@ -124,6 +124,9 @@ impl Definition {
         if self.trusted_proxies.is_some() || self.fallback.is_some() {
             return AgentVersion::UNRELEASED;
         }
+        if self.state.as_ref().is_some_and(State::has_unreleased_keys) {
+            return AgentVersion::UNRELEASED;
+        }
         let is_newer = self.name.is_some()
             || self.build.is_some()
             || !self.proxied.is_empty()
@@ -320,6 +323,12 @@ pub struct State {
     pub every: Option<Duration>,
     /// How many other members keep an encrypted copy of the newest snapshot.
     pub copies: u8,
+    /// Paths like those of `folders`, which snapshots leave out and restores leave alone.
+    pub exclude: Vec<PathBuf>,
+    /// See [`Definition::freeze_max`].
+    pub freeze_max: Option<Duration>,
+    /// Scheduled snapshots are the default, and freeze the service. This holds for releases built since 0.4.0.
+    pub is_live: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,6 +7,7 @@ use super::process::ProcessWatch;
 use super::tally::{Tally, explanation, overall_health};
 use super::{exec, http};
 use crate::service::ServiceStatus;
+use crate::service::freeze::frozen_time;
 use crate::service::runner::Program;
 use groundswell_api::output::WithOutput;
 use groundswell_protocol::facts::health::{HealthNumbers, HealthReport};
@@ -136,8 +137,14 @@ impl Prober {
                 () = stop.cancelled() => break,
                 _ = ticks.tick() => {}
             }
+            let frozen_before = frozen_time();
             let begun = Instant::now();
             let attempt = self.try_once().await.map(|remark| (begun.elapsed(), remark));
+            // Any freeze counts, since a service may wait for its database. A short one is no excuse for a long wait.
+            let was_held_up = begun.elapsed() / 4 < frozen_time().saturating_sub(frozen_before);
+            if was_held_up && self.probe.action != ProbeAction::Process {
+                continue;
+            }
             let outcome = attempt.map_err(|failure| {
                 if let Some(output) =
                     failure.output.filter(|output| last_logged_output.as_ref() != Some(output))

@@ -13,7 +13,7 @@
 //! | the agent's hold on keepers | `group`, `handle`, `record`, `one_shot`, [`leftovers`] |
 //! | what a program is given | `account`, [`own_user`], `user_files`, `folders`, `ownership`, `environment`, `variables` |
 //! | containers and packages | [`image`], [`package`] |
-//! | deadlines that hold without the agent | [`lease`], [`watcher`] |
+//! | deadlines that hold without the agent | [`lease`], [`watcher`], [`freeze`] |
 //! | an operator's command | [`attached`] |
 //! | the machine | [`proc`], `identity`, [`tool`], `own_copy` |
 
@@ -25,6 +25,7 @@ mod deployment;
 mod environment;
 mod error;
 mod folders;
+pub mod freeze;
 mod group;
 mod handle;
 mod identity;

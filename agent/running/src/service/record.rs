@@ -74,6 +74,17 @@ impl Records {
     }
 }
 
+/// Returns the recorded processes that still run, and changes no record.
+pub(super) fn keepers_in(state_directory: &Path) -> Vec<Pid> {
+    let living = |entry: fs::DirEntry| {
+        let number = entry.file_name().to_str()?.parse::<i32>().ok().filter(|number| *number > 0)?;
+        let pid = Pid::from_raw(number)?;
+        let present = format!("{} {}\n", proc::boot_id().ok()?, proc::stat(pid)?.started_ticks);
+        (proc::read_bounded(&entry.path()).ok()? == present).then_some(pid)
+    };
+    crate::directory::readable_entries(state_directory.join(FOLDER)).filter_map(living).collect()
+}
+
 /// Records the calling process in a directory of records. Not synced: after a power cut there is no process.
 pub(super) fn record_self(directory: &Path) -> io::Result<()> {
     let pid = rustix::process::getpid();

@@ -9,7 +9,7 @@ use super::account::{ACCOUNT_VARIABLE, Rights};
 use super::keeper::run_keeper;
 use super::record::record_self;
 use super::sandbox::Confinement;
-use super::{attached, image, lease, package, watcher};
+use super::{attached, freeze, image, lease, package, watcher};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
@@ -34,6 +34,8 @@ pub(super) const LEAD_FLAG: &str = "--lead";
 pub(super) const LEASED_FLAG: &str = "--leased";
 /// Watches that lease.
 pub(super) const GUARD_FLAG: &str = "--guard";
+/// Thaws what the agent has frozen, if that does not.
+pub(super) const THAW_FLAG: &str = "--thaw";
 /// Installs Debian packages.
 pub(super) const INSTALL_FLAG: &str = "--install";
 /// Runs a container.
@@ -79,6 +81,7 @@ pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
         LEAD_FLAG,
         LEASED_FLAG,
         GUARD_FLAG,
+        THAW_FLAG,
         INSTALL_FLAG,
         CONTAINER_FLAG,
         INSIDE_FLAG,
@@ -97,6 +100,7 @@ pub fn exec_shim(args: impl IntoIterator<Item = OsString>) -> io::Error {
         Some(LEAD_FLAG) => attached::lead(program, arguments).map(|never| match never {}),
         Some(LEASED_FLAG) => Err(lease::run_leased(&argv)),
         Some(GUARD_FLAG) => block_on(lease::run_guard(&argv)),
+        Some(THAW_FLAG) => freeze::run_guard(&argv),
         Some(INSTALL_FLAG) => Ok(install(&argv)),
         Some(CONTAINER_FLAG) => block_on(image::run_container(&argv)),
         Some(INSIDE_FLAG) => block_on(image::run_inside(&argv)),

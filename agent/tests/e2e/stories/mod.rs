@@ -5,6 +5,7 @@ mod catching_up;
 mod checks;
 
 mod definitions;
+mod freezing;
 mod healing;
 mod limits;
 mod maintenance;

@@ -22,6 +22,7 @@
 mod container;
 mod engine;
 mod gate;
+mod first_processes;
 mod inside;
 mod labels;
 mod links;
@@ -47,6 +48,7 @@ use super::runner::Program;
 use super::shim::{CLEANUP_FLAG, CONTAINER_FLAG, INSIDE_FLAG, SHIM_COMMAND, own_command};
 pub(super) use container::{clean_up, run_container};
 pub use engine::Engine;
+pub(super) use first_processes::first_processes;
 pub(super) use inside::run_inside;
 pub use links::can_steer;
 pub use loading::LoadError;

@@ -44,6 +44,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::instance::WatchedUnit;
 pub use self::leftovers::AgentUnits;
+pub(super) use self::names::slice_of;
 use self::names::{Label, Names};
 use self::runs::RunTracker;
 use self::socket_passer::SocketPasser;

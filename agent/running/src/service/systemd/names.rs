@@ -91,6 +91,11 @@ impl Names {
     }
 }
 
+/// The slice that holds all of a component's units.
+pub(crate) fn slice_of(component: &str, data: &Path) -> String {
+    Names::new(component, data).slice()
+}
+
 /// The only component that a unit of this name can belong to. [`Names::owns`] says whether it does.
 pub(super) fn component_of(unit: &str) -> Option<&str> {
     unit.strip_prefix("swell-")?.rsplitn(3, '-').nth(2)
