@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use groundswell_api::takeover::Origin;
 use groundswell_release::definition::{Source, Volume};
 use groundswell_release::disk::read_bounded;
 use groundswell_release::problem::Problem;
@@ -240,14 +241,25 @@ impl Translation<'_> {
 
     fn named_volume(&mut self, mount: &Keys<'_>, name: &str) -> Source {
         let mut volume = self.declared("volumes", name);
-        if volume.flag("external") == Some(true) {
-            volume.refuse_all("it is `external`, and here the agent makes each volume, in its service's state; remove that key, or mount a path of the machine for data that is there");
+        let usual = Origin::usual(&self.project.name, name);
+        let in_engine = volume.text("name");
+        let origin = if volume.flag("external") == Some(true) {
+            volume.note(
+                "external",
+                "it is copied into its service's state once, so no other project shares it",
+            );
+            Origin::External(in_engine.unwrap_or_else(|| name.to_owned()))
+        } else {
+            in_engine.map_or_else(|| usual.clone(), Origin::Named)
+        };
+        if origin != usual {
+            self.origins += &origin.comment(name);
         }
+
         let driver = volume.text("driver");
         if volume.take("driver_opts").is_some() || driver.is_some_and(|driver| driver != "local") {
             volume.refuse("", "a volume is a folder in its service's state; mount other storage on the machines, and name its path");
         }
-        volume.skip(&["name"]);
         volume.note_unused(&["labels"], "a volume is a folder in its service's state");
         self.claim_state(mount, name)
     }
@@ -255,7 +267,9 @@ impl Translation<'_> {
     /// Puts the volume `name` into this service's state, or shares it if another service owns it already.
     fn claim_state(&mut self, mount: &Keys<'_>, name: &str) -> Source {
         let machines = (self.fleet.machines)(&self.service.name);
-        if machines > 1 && !self.service.placement.is_global {
+        let has_replicas =
+            !self.project.model["services"][&self.service.name]["x-swell"]["replicas"].is_null();
+        if machines > 1 && !has_replicas && !self.service.placement.is_global {
             let todo = "choose one by `deploy.placement.constraints` or by an option like --label; or write `deploy.mode: global` if that is meant";
             mount.refuse(
                 "",
@@ -313,6 +327,7 @@ impl Translation<'_> {
                 );
                 mount.keys.note("", why);
             }
+            self.origins += &Origin::Folder(shown).comment(&volume);
             return Some(self.claim_state(&mount.keys, &volume));
         }
 
