@@ -75,6 +75,11 @@ impl Mount {
     }
 }
 
+/// Returns where the component `owner` has its volume `name`. `data` is the agent's data folder.
+pub fn volume_folder(data: &Path, owner: &str, name: &str) -> PathBuf {
+    Folders::of(data, owner).state.join(VOLUMES).join(name)
+}
+
 /// Returns the folder of a named volume, or `None` for any other kind.
 fn named_volume_folder(setup: &Setup, volume: &Volume) -> io::Result<Option<PathBuf>> {
     let (owner, name) = match &volume.source {
@@ -91,7 +96,7 @@ fn named_volume_folder(setup: &Setup, volume: &Volume) -> io::Result<Option<Path
         }
         _ => return Ok(None),
     };
-    Ok(Some(Folders::of(&setup.data, owner).state.join(VOLUMES).join(name)))
+    Ok(Some(volume_folder(&setup.data, owner, name)))
 }
 
 /// Resolves the links in `path`, and fails if it then lies outside `root`. The engine follows links with the rights of

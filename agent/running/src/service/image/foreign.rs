@@ -1,0 +1,219 @@
+//! Containers and volumes that the agent has not made, in both engines of a machine. Nothing here removes any.
+
+use std::path::Path;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::engine::{Engine, settings};
+use crate::service::tool;
+
+/// Compose gives its containers one of these. Its other labels also stand on images, and on the agent's containers.
+const COMPOSE_LABELS: [&str; 2] = ["com.docker.compose.config-hash", "io.podman.compose.config-hash"];
+/// Without any of these, `docker` is only a client.
+const SIGNS_OF_DOCKER: [&str; 4] =
+    ["/var/lib/docker", "/var/snap/docker", "/etc/docker/daemon.json", "/run/docker.sock"];
+const DIFF_TIMEOUT: Duration = Duration::from_secs(30);
+const LISTING_TRIES: usize = 3;
+
+/// What the machine's engines have.
+#[derive(Default)]
+pub struct Inventory {
+    pub containers: Vec<Container>,
+    pub volumes: Vec<Volume>,
+}
+
+/// A container as it was found.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Container {
+    /// The path of its engine's program.
+    pub engine: String,
+    pub id: String,
+    pub name: String,
+    /// This is `None` unless it is a service of Compose.
+    pub project: Option<String>,
+    pub service: String,
+    pub is_running: bool,
+    /// Its value of `--restart`, unless that is "no".
+    pub restart: Option<String>,
+    pub mounts: Vec<Mount>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Mount {
+    /// The volume's name, or else the same as `path`.
+    pub name: String,
+    pub path: String,
+    pub target: String,
+    pub is_writable: bool,
+}
+
+pub struct Volume {
+    pub name: String,
+    pub path: String,
+    /// Other volumes have their data at `path` only while a container runs.
+    pub is_plain_folder: bool,
+}
+
+fn engine_at(program: &str) -> Engine {
+    Engine { program: program.to_owned(), scope: String::new() }
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}
+
+fn may_have_data(engine: &Engine) -> bool {
+    engine.is_podman()
+        || engine.program == Engine::of("", Path::new("/")).program
+        || settings().keys().any(|name| name == "DOCKER_HOST" || name == "DOCKER_CONTEXT")
+        || SIGNS_OF_DOCKER.iter().any(|path| Path::new(path).exists())
+}
+
+/// Inspects all containers or all volumes. That fails if one is removed meanwhile, so it is tried again.
+async fn inspect_all(engine: &Engine, list: &[&str], kind: &str) -> Result<Vec<Value>, String> {
+    let mut failure = String::new();
+    for _ in 0..LISTING_TRIES {
+        let names = engine.run(list).await?;
+        if names.trim().is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut arguments = vec![kind, "inspect"];
+        arguments.extend(names.split_whitespace());
+        match engine.run(&arguments).await {
+            Ok(json) => return serde_json::from_str(&json).map_err(|error| error.to_string()),
+            Err(why) => failure = why,
+        }
+    }
+    Err(failure)
+}
+
+impl Inventory {
+    /// Asks podman and Docker, whichever of them the agent uses. An engine that does not answer may have anything, so
+    /// that is an error.
+    pub async fn take() -> Result<Self, String> {
+        let mut inventory = Self::default();
+        for name in ["podman", "docker"] {
+            let Some(program) = tool::find(name) else { continue };
+            let engine = engine_at(&program.to_string_lossy());
+            if let Err(why) = inventory.add(&engine).await
+                && may_have_data(&engine)
+            {
+                return Err(why);
+            }
+        }
+        Ok(inventory)
+    }
+
+    async fn add(&mut self, engine: &Engine) -> Result<(), String> {
+        for json in inspect_all(engine, &["ps", "--all", "--quiet"], "container").await? {
+            let container = Container::read(engine, &json);
+            // `docker` may be another name for podman.
+            if self.containers.iter().all(|known| known.id != container.id) {
+                self.containers.push(container);
+            }
+        }
+        for json in inspect_all(engine, &["volume", "ls", "--quiet"], "volume").await? {
+            self.volumes.push(Volume {
+                name: text(&json["Name"]),
+                path: text(&json["Mountpoint"]),
+                is_plain_folder: json["Driver"] == "local" && json["Options"]["device"].is_null(),
+            });
+        }
+        Ok(())
+    }
+}
+
+impl Mount {
+    fn read(json: &Value) -> Option<Self> {
+        let name = match json["Type"].as_str()? {
+            "volume" => &json["Name"],
+            "bind" => &json["Source"],
+            _ => return None,
+        };
+        Some(Self {
+            name: text(name),
+            path: text(&json["Source"]),
+            target: text(&json["Destination"]).trim_end_matches('/').to_owned(),
+            is_writable: json["RW"] != false,
+        })
+    }
+}
+
+impl Container {
+    fn read(engine: &Engine, json: &Value) -> Self {
+        let labels = &json["Config"]["Labels"];
+        // A container of `compose run --rm` would be deleted by a stop.
+        let is_service = COMPOSE_LABELS.iter().any(|label| labels[*label].is_string())
+            && labels["com.docker.compose.oneoff"] != "True";
+        let policy = &json["HostConfig"]["RestartPolicy"];
+        let retries = policy["MaximumRetryCount"].as_u64().unwrap_or_default();
+        let restart = match policy["Name"].as_str() {
+            None | Some("" | "no" | "never") => None,
+            Some(name) if retries > 0 => Some(format!("{name}:{retries}")),
+            Some(name) => Some(name.to_owned()),
+        };
+        Self {
+            engine: engine.program.clone(),
+            id: text(&json["Id"]),
+            name: text(&json["Name"]).trim_start_matches('/').to_owned(),
+            project: is_service.then(|| text(&labels["com.docker.compose.project"])),
+            service: text(&labels["com.docker.compose.service"]),
+            is_running: ["Running", "Paused", "Restarting"].iter().any(|state| json["State"][*state] == true),
+            restart,
+            mounts: json["Mounts"].as_array().into_iter().flatten().filter_map(Mount::read).collect(),
+        }
+    }
+
+    /// Whether it runs now, or will after a reboot.
+    pub fn is_live(&self) -> bool {
+        self.is_running || self.restart.as_deref() == Some("always")
+    }
+
+    /// Returns the paths outside its mounts that it has added or changed, with the folders above them.
+    pub async fn written(&self) -> Result<Vec<String>, String> {
+        let mut command = engine_at(&self.engine).command();
+        let changes = tool::output(command.arg("diff").arg(&self.id), DIFF_TIMEOUT).await?;
+        let paths = changes.lines().filter_map(|line| line.strip_prefix("A ").or(line.strip_prefix("C ")));
+        Ok(paths.map(str::to_owned).collect())
+    }
+
+    /// Keeps the engine from starting it, as it would at a reboot even after a stop.
+    pub async fn disable(&self) -> Result<(), String> {
+        if self.restart.is_none() {
+            return Ok(());
+        }
+        let updated = engine_at(&self.engine).run(&["update", "--restart=no", &self.id]).await;
+        updated.map(drop).map_err(|why| {
+            format!(
+                "{} would return at a reboot, so let Compose make it without `restart` ({why})",
+                self.name
+            )
+        })
+    }
+
+    /// Stops it with its own signal and grace period.
+    pub async fn stop(&self) -> Result<(), String> {
+        let mut command = engine_at(&self.engine).command();
+        tool::output(command.arg("stop").arg(&self.id), tool::SLOW).await.map(drop)
+    }
+
+    /// Makes it again as it was found. `now` is the same container at present.
+    pub async fn bring_back(&self, now: &Self) -> Result<(), String> {
+        let engine = engine_at(&self.engine);
+        if now.name != self.name {
+            // It serves under either name.
+            let _ = engine.run(&["rename", &self.id, &self.name]).await;
+        }
+        if let Some(restart) = &self.restart
+            && now.restart.is_none()
+        {
+            engine.run(&["update", &format!("--restart={restart}"), &self.id]).await?;
+        }
+        if self.is_running && !now.is_running {
+            engine.run(&["start", &self.id]).await?;
+        }
+        Ok(())
+    }
+}
