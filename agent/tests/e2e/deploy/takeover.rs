@@ -1,0 +1,99 @@
+//! A project moves in from Compose, which `compose_engine.sh` stands in for.
+
+use std::fs;
+
+use crate::support::{Fleet, SWELL, component, read, set_mode, until};
+
+const PROJECT: &str = r#"{ "name": "shop", "volumes": { "data": { "name": "shop_data" } }, "services": {
+  "db": { "image": "app:1", "pull_policy": "never", "volumes": [{ "type": "volume", "source": "data", "target": "/data" }] },
+  "web": { "image": "app:1", "pull_policy": "never" } } }"#;
+const PLAN: &str =
+    "ladder = [{ permille = 1000 }]\ntrial_s = 1\nbake_s = 0\nbeacon_ms = 500\nrevert_spread_s = 0\n";
+const ROWS: &str = "state/shop-db/volumes/data/rows";
+
+fn begin() -> Fleet {
+    let mut fleet = Fleet::enrolled(1, |_| {
+        format!("allow.images = true\n{}{}", component("shop-db"), component("shop-web"))
+    });
+    // The agent must find no real engine.
+    let agent = format!("#!/bin/sh\nPATH='{}' exec '{SWELL}' \"$@\"\n", fleet.path("bin").display());
+    for (path, script) in [
+        ("bin/docker", include_str!("compose_engine.sh")),
+        ("bin/engine", include_str!("../sandbox/docker.sh")),
+        ("bin/agent", agent.as_str()),
+    ] {
+        fleet.write(path, script);
+        set_mode(fleet.path(path), 0o755);
+    }
+    fleet.write_all(&[
+        ("quick.toml", PLAN),
+        ("shop/compose.yaml", PROJECT),
+        ("old/data/rows", "first"),
+        ("old/running", "true"),
+        ("old/restart", "always"),
+    ]);
+    fleet.machine_mut(0).program = fleet.path("bin/agent");
+    fleet.start_all();
+    fleet
+}
+
+/// Returns all that the command has printed.
+#[track_caller]
+fn deploy(fleet: &Fleet, options: &str, succeeds: bool) -> String {
+    let mut command = fleet.command(&format!("deploy shop --yes --plan quick.toml @n01 {options}"));
+    let output = command.env("XDG_CACHE_HOME", fleet.path("cache")).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.success(), succeeds, "{text}");
+    text
+}
+
+fn old_container(fleet: &Fleet) -> [String; 2] {
+    ["old/running", "old/restart"].map(|path| fleet.read(path))
+}
+
+fn until_ended(fleet: &Fleet) {
+    until("the end of the takeover", || {
+        read(fleet.data("takeovers/shop.json")).contains(r#""attempt":null"#)
+    });
+}
+
+#[test]
+fn a_failed_takeover_brings_compose_back_and_the_next_has_its_newer_data() {
+    let fleet = begin();
+    let offer = deploy(&fleet, "", false);
+    for words in ["shop_data", "shop-db-1", "/app/notes.txt", "--take-over"] {
+        assert!(offer.contains(words), "{offer}");
+    }
+
+    fleet.write("old/web-fails", "");
+    deploy(&fleet, "--take-over", false);
+    until_ended(&fleet);
+    assert_eq!(old_container(&fleet), ["true", "always"]);
+    assert_eq!(fleet.read("old/data/rows"), "first flushed");
+    assert!(!fleet.data(ROWS).exists());
+
+    fleet.write("old/data/rows", "second");
+    fs::remove_file(fleet.path("old/web-fails")).unwrap();
+    deploy(&fleet, "--take-over", true);
+    until_ended(&fleet);
+    assert_eq!(old_container(&fleet), ["false", "no"]);
+    assert_eq!(read(fleet.data(ROWS)), "second flushed");
+    assert_eq!(fleet.read("old/data/rows"), "second flushed");
+    assert!(deploy(&fleet, "", true).contains("nothing has changed"));
+}
+
+#[test]
+fn after_a_crash_compose_runs_again_and_the_release_alone_takes_nothing() {
+    let mut fleet = begin();
+    fleet.write("old/is-slow", "");
+    deploy(&fleet, "--take-over --detach", true);
+    until("the stop", || old_container(&fleet) == ["false", "no"]);
+    fleet.kill(0);
+    fs::remove_file(fleet.path("old/is-slow")).unwrap();
+    fleet.start_all();
+
+    until_ended(&fleet);
+    fleet.until_prints("status --json @n01", "--take-over");
+    assert_eq!(old_container(&fleet), ["true", "always"]);
+    assert!(!fleet.data("state/shop-db/volumes/data").exists());
+}
