@@ -30,6 +30,7 @@ pub mod schedules;
 pub mod settings;
 pub mod silence;
 pub mod snapshots;
+pub mod takeover;
 pub mod timeline;
 pub mod versions;
 

@@ -70,6 +70,8 @@ pub enum Job {
     Configure(Box<ComponentConfig>),
     /// Stops its service before a reboot, or starts it again.
     Drain { stops: bool, done: oneshot::Sender<()> },
+    /// Stops its service if a takeover from Compose has failed.
+    GiveWay(oneshot::Sender<()>),
     /// Performs an operator's command.
     Act(Action, oneshot::Sender<Result<ActionOutcome, ActionError>>),
     /// Opens the version that runs for `swell run` or `swell forward`.

@@ -78,6 +78,7 @@
 //! | | `probes`, `own_health`, `measuring_task` | judges its health, and has it measured |
 //! | kinds | `drivers` | all that differs between files, packages, settings, units, models and the others |
 //! | what is there | [`installation`], [`decryption`], `links` | slots and record; decrypted files; links to settings |
+//! | | [`takeover`] | moves the data of a Compose project in |
 //! | | `needs` | waits for other components |
 //! | | `version`, `permission` | a version's programs, and what they may do |
 //! | data | [`jobs`], [`outbox`], `error` | what is asked and answered |
@@ -132,6 +133,7 @@ mod state;
 pub mod status;
 mod summary;
 mod switch;
+pub mod takeover;
 pub mod task;
 mod version;
 pub mod versions;

@@ -10,6 +10,7 @@ use crate::memory::{self, UsedMemory};
 use crate::permission::Permitted;
 use crate::processes::Processes;
 use crate::record::StoppedBy;
+use crate::takeover;
 use crate::version::Version;
 
 /// Records the release, loads its version, and checks that it can start here.
@@ -23,6 +24,16 @@ pub(crate) async fn check<'a>(
     installed.record_release(release);
     installed.count_trial(release.tree);
     let version = installed.load(release.tree).await?;
+
+    if takeover::is_due(installed, release.tree) {
+        // What can fail or take long comes while the containers of Compose still serve.
+        processes.wait_for_needs(installed, &version).await?;
+        for driver in drivers.handling(&version.definition) {
+            driver.check(&mut processes.site(installed), &version, permitted).await?;
+        }
+    }
+    installed.outbox().update(|status| status.rollout_stopped = Some(release.stopped.clone()));
+    takeover::before_trial(installed, release.tree).await?;
 
     let is_current = installed.current() == Some(release.tree);
     if is_current && processes.running().is_none() {

@@ -16,6 +16,7 @@ use groundswell_release::definition::Need;
 use groundswell_release::schedule::Schedule;
 use groundswell_running::service::{Overview, ServiceState, ServiceStatus, WatchedInstance};
 use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
 
 use crate::jobs::Job;
 use crate::listing::{Interest, Listing};
@@ -103,6 +104,8 @@ pub struct ComponentStatus {
     pub last_lines: Vec<String>,
     /// What each task had printed when it last failed here.
     pub task_lines: BTreeMap<String, Vec<String>>,
+    /// This is cancelled when the fleet stops the rollout of its latest trial.
+    pub(crate) rollout_stopped: Option<CancellationToken>,
     /// Its current version is a removal.
     pub(crate) is_removed: bool,
     /// The components whose files it reads.

@@ -109,6 +109,7 @@ async fn refuse(job: Job, error: &WorkError, outbox: &Outbox) {
         Job::Confirm { .. }
         | Job::Probe { .. }
         | Job::Drain { .. }
+        | Job::GiveWay(_)
         | Job::Configure(_)
         | Job::ShutDown { .. } => {}
     }
@@ -262,6 +263,10 @@ impl Task {
                 } else {
                     self.component.undrain();
                 }
+                reply(done, ());
+            }
+            Job::GiveWay(done) => {
+                self.component.give_way().await;
                 reply(done, ());
             }
             // `run` handles this one, since it ends the task.

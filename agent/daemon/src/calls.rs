@@ -7,9 +7,11 @@ use std::sync::{Arc, LazyLock};
 
 use groundswell_api::calls::message::{self, refusal};
 use groundswell_api::calls::packs::PackRequest;
+use groundswell_api::calls::permit::Order;
 use groundswell_api::calls::tar::TarFrame;
 use groundswell_api::calls::{Call, CopyStep, Request as _, request};
 use groundswell_api::jury::{JurorView, ViewRequest};
+use groundswell_api::takeover::Project;
 use groundswell_http::budget::Budget;
 use groundswell_network::link::Link;
 use groundswell_network::transfer::PieceStream;
@@ -178,6 +180,7 @@ impl CallServer {
             Call::Direct { .. } | Call::AddHistory { .. } | Call::RecordAccess { .. } if !is_local => {
                 Err(refusal("this is only for the machine's own socket"))
             }
+            Call::Direct { order: Order::TakeOver { .. } } => Err(refusal("a takeover needs the enrol key")),
 
             // Members and their links
             Call::Waiting if is_local => {
@@ -208,6 +211,7 @@ impl CallServer {
                 let why_not = platform::refusal(&config, &component, definition.as_deref(), &platforms).await;
                 request::Accepts::answer(&why_not)
             }
+            Call::Compose { project } => Project::answer(&self.orders.survey(&project).await?),
             Call::Blobs { digests } => message::answer((), &self.blobs.read_batch(digests).await?),
             Call::Packs { rollout, tree, known } => {
                 let request = PackRequest { rollout, tree, selection: bytes, known };

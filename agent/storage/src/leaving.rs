@@ -18,7 +18,7 @@ const EARLIER: &str = "earlier";
 /// The entries that hold services' data, which outlasts a membership.
 const OF_SERVICES: [&str; 4] = ["state", "cache", "logs", "snapshots"];
 /// The entries that belong to one membership of a fleet.
-const OF_MEMBERSHIP: [&str; 31] = [
+const OF_MEMBERSHIP: [&str; 32] = [
     "agent.json",
     "agent.sock",
     "agent.sock.switching",
@@ -49,6 +49,7 @@ const OF_MEMBERSHIP: [&str; 31] = [
     "services",
     "sightings",
     "stock.json",
+    "takeovers",
     "usage.json",
 ];
 /// The entries of a membership that also occur with a further extension, such as `journal.new`.

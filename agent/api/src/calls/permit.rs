@@ -15,6 +15,7 @@ use wincode::{SchemaRead, SchemaWrite};
 use super::message::refusal;
 use crate::components::Action;
 use crate::logs::LogRequest;
+use crate::takeover::{Decision, Project};
 use crate::versions::CleanRequest;
 
 const OPEN_MAX: usize = 1_024;
@@ -87,6 +88,8 @@ pub enum Order {
     TaskLines { component: ComponentName, name: String },
     /// A step in filling state from a tar stream, or in writing it out as one.
     Tar { order: super::tar::TarOrder },
+    /// Decides on what Compose has of a project. Answered with `null` once its data is copied ahead.
+    TakeOver { project: Project, decision: Decision },
 }
 
 /// The challenges that this node has given out, the newest first.

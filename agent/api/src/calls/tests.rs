@@ -96,6 +96,8 @@ fn requests_have_the_json_that_released_agents_read() {
         &request::Accepts { component: web(), definition: None, platforms: Vec::new() },
         r#"{"call":"accepts","component":"web","definition":null,"platforms":[]}"#,
     );
+    let project = crate::takeover::Project { name: "shop".to_owned(), services: Vec::new() };
+    assert_json(&project, r#"{"call":"compose","project":{"name":"shop","services":[]}}"#);
     assert_json(&request::Offer, r#"{"call":"offer"}"#);
     assert_json(&request::HasState { component: web() }, r#"{"call":"has_state","component":"web"}"#);
     assert_json(&request::Placement, r#"{"call":"placement"}"#);

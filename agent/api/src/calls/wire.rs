@@ -14,6 +14,7 @@ use crate::network::Waiting;
 use crate::receivers;
 use crate::reports::{Findings, Period, Troubles};
 use crate::rollouts::RolloutRecord;
+use crate::takeover::Project;
 
 /// A batch of blobs or objects is filled until it has this many bytes, or [`BATCH_ITEMS`] items.
 pub const BATCH_BYTES: usize = 2 << 20;
@@ -47,6 +48,7 @@ pub enum Call {
     Scheduled { task: scheduled::TaskId, question: scheduled::Question },
     Platform,
     Accepts { component: ComponentName, definition: Option<String>, platforms: Vec<String> },
+    Compose { project: Project },
     Offer,
     HasState { component: ComponentName },
     Placement,

@@ -23,6 +23,7 @@ use super::parts::Parts;
 use super::present_images::PresentImage;
 use super::publication::roll_out;
 use super::session::{ScratchLocation, Session, several_audiences};
+use super::takeover::Candidate;
 use super::{DeployArgs, FleetArgs, UNDEPLOYED};
 use crate::catalog::{definition_of, is_removal};
 use crate::context::Context;
@@ -81,7 +82,10 @@ pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
 
     let mut parts = Parts::new(&session, &args.fleet, &args.secrets_key, deployment.audience.clone());
     match &args.same_as {
-        Some(environment) => deployment.add_same(&mut parts, &rough, environment)?,
+        Some(environment) => {
+            deployment.look_for_same(&mut parts, environment)?;
+            deployment.add_same(&mut parts, &rough, environment)?;
+        }
         None => deployment.add_new(&mut parts, &fleet)?,
     }
     parts.warnings.splice(..0, project.check()?);
@@ -254,6 +258,10 @@ impl<'a> Deployment<'a> {
         let images = Images::new(&tools, screen)?;
         let mut services = self.resolve_services(&images, fleet)?;
         self.project.check()?;
+        let candidates = services
+            .iter()
+            .map(|resolved| self.candidate(resolved.service, resolved.translated.definition.clone()));
+        parts.look_for_compose(self.args.takeover, &Vec::from_iter(candidates))?;
 
         let mut digests = BTreeMap::new();
         for service in self.left_out() {
@@ -268,6 +276,28 @@ impl<'a> Deployment<'a> {
             self.add_service(parts, resolved, &images)?;
         }
         Ok(())
+    }
+
+    fn candidate<'b>(&'b self, service: &'b Service, definition: String) -> Candidate<'b> {
+        let audience = self.audience_of(&service.name);
+        Candidate {
+            component: &service.component,
+            definition,
+            audience,
+            machines: self.machines(&service.name),
+        }
+    }
+
+    /// Looks for what Compose has of the services, as they are done in another environment.
+    fn look_for_same(&self, parts: &mut Parts<'_>, environment: &str) -> Result<(), CliError> {
+        let mut candidates = Vec::new();
+        for service in &self.chosen {
+            parts.audience = self.audience_of(&service.name).clone();
+            let original = parts.find_original(&service.component, environment)?;
+            candidates
+                .push(self.candidate(service, original.manifest.definition.clone().unwrap_or_default()));
+        }
+        parts.look_for_compose(self.args.takeover, &candidates)
     }
 
     /// Fetches or builds each image once, and translates the services.

@@ -19,6 +19,7 @@ mod same_as;
 mod session;
 mod settings;
 mod snapshots;
+mod takeover;
 mod values;
 pub(crate) mod variables;
 
@@ -81,6 +82,8 @@ pub struct DeployArgs {
     fleet: FleetArgs,
     #[command(flatten)]
     secrets_key: SecretsKeyArgs,
+    #[command(flatten)]
+    takeover: takeover::TakeoverArgs,
 }
 
 /// Where a release goes, and how.

@@ -20,6 +20,7 @@ use serde::Serialize;
 
 use super::changes::Changes;
 use super::session::Session;
+use super::takeover::Takeover;
 use super::{FleetArgs, UNDEPLOYED};
 use crate::catalog::predecessors::{Encrypted, Predecessors};
 use crate::catalog::{definition_of, is_removal, tracked_rollout};
@@ -68,6 +69,7 @@ pub(super) struct Parts<'a> {
     /// These rollouts of unchanged components have not ended. They are followed if nothing is built.
     pub(super) under_way: Vec<RolloutId>,
     pub(super) warnings: Vec<String>,
+    pub(super) takeover: Takeover,
 }
 
 impl<'a> Parts<'a> {
@@ -86,6 +88,7 @@ impl<'a> Parts<'a> {
             unchanged: Vec::new(),
             under_way: Vec::new(),
             warnings: Vec::new(),
+            takeover: Takeover::default(),
         }
     }
 
@@ -101,6 +104,7 @@ impl<'a> Parts<'a> {
         before.in_force.iter().all(|release| is_same(&release.manifest))
             && audiences::members(&self.session.node, &self.audience).all(has_release)
             && !self.present(component).iter().any(|rollout| self.is_stuck(rollout))
+            && !self.takeover.involves(component)
     }
 
     pub(super) fn mark_unchanged(&mut self, component: &ComponentName) {

@@ -29,6 +29,7 @@ use crate::processes::{Existing, Processes};
 use crate::record::{Direction, Replacement, StoppedBy};
 use crate::state::State;
 use crate::switch::Switch;
+use crate::takeover;
 use crate::version::{Version, old_systemd_remark};
 
 /// How long a trial may be blocked by a local problem, such as a port in use.
@@ -364,6 +365,20 @@ impl Lifecycle {
     /// Lets the service start again after [`Self::drain`].
     pub(crate) fn undrain(&mut self) {
         self.processes.undrain();
+    }
+
+    /// Stops a version whose data is with Compose again.
+    pub(crate) async fn give_way(&mut self) {
+        let Some(tree) = self.installed.current() else { return };
+        if takeover::check_start(&self.installed, tree).is_ok() {
+            return;
+        }
+        self.probes.stop();
+        self.processes.begin_leaving();
+        self.processes.set_shares(None);
+        self.processes.stop().await;
+        // The start is refused, and so puts the reason into the status.
+        self.processes.set_must_start(true);
     }
 
     /// Stops a forbidden version whose process has ended, since its runner would restart it.

@@ -32,6 +32,7 @@ use crate::outbox::Outbox;
 use crate::probes::Probes;
 use crate::record::SwitchStep;
 use crate::shares::Shares;
+use crate::takeover;
 use crate::version::Version;
 
 /// How long shutdown waits for a version to become ready.
@@ -187,6 +188,7 @@ impl Processes {
             return Err(WorkError::Blocked(STOPPED_FOR_REBOOT.to_owned()));
         }
         installed.record().check_restored()?;
+        takeover::check_start(installed, version.tree)?;
         let should_run = version.definition.has_process() && installed.record().stopped.is_none();
         if should_run && let Some(why) = &version.base.forbidden {
             let runs_as_wanted = self.keep_forbidden(installed, drivers, probes, version).await?;

@@ -290,6 +290,8 @@ impl Spawner<'_> {
         if let Some(joining) = membership.join_task(links.link.clone(), self.backend.mailbox.clone()) {
             self.tasks.spawn(self.vitals.watch("joining", joining).map(drop));
         }
+        let statuses = self.agent.components.statuses().clone();
+        self.keep("takeovers", groundswell_components::takeover::watch(config.data.clone(), statuses));
         self.keep("requests to join", membership.pass_on_join_requests(links.peers.clone()));
 
         let claims = Claims::new(links.peers.clone());

@@ -19,7 +19,9 @@ use groundswell_api::calls::permit::{Challenges, Order};
 use groundswell_api::components::{Action, ActionError};
 use groundswell_api::logs::LogRequest;
 use groundswell_api::output::without_output;
+use groundswell_api::takeover::{Project, Survey};
 use groundswell_components::status::Statuses;
+use groundswell_components::takeover;
 use groundswell_config::KeyHolder;
 use groundswell_http::budget::Budget;
 use groundswell_network::transfer::PieceStream;
@@ -121,6 +123,11 @@ impl Orders {
         }
     }
 
+    /// Says what an order to take the project over would find.
+    pub(crate) async fn survey(&self, project: &Project) -> io::Result<Survey> {
+        takeover::survey(&self.data, &self.statuses, project).await
+    }
+
     fn own_node(&self) -> NodeId {
         self.membership.identity.public()
     }
@@ -148,6 +155,12 @@ impl Orders {
                     return Ok(());
                 }
                 Err(refusal("it needs the signatures of the operator role"))
+            }
+            Order::TakeOver { .. } => {
+                if signers.satisfy(policy.role(RoleName::Enrol)) {
+                    return Ok(());
+                }
+                Err(refusal("it needs the signatures of the enrol role"))
             }
             Order::Logs { .. }
             | Order::SearchLogs { .. }
@@ -240,6 +253,10 @@ impl Orders {
                 if !had_replica.unwrap_or(false) {
                     return Err(not_configured(&component));
                 }
+                message::answer((), &[])
+            }
+            Order::TakeOver { project, decision } => {
+                takeover::decide(self.data.clone(), self.statuses.clone(), project, decision).await?;
                 message::answer((), &[])
             }
             Order::Clean { request } => {

@@ -3,6 +3,7 @@
 use groundswell_api::calls::permit::{ExplainedPermit, Order};
 use groundswell_api::calls::tar::TarStep;
 use groundswell_api::components::Action;
+use groundswell_api::takeover::Decision;
 use groundswell_history::audit::{Entry, Kind};
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::names::{ComponentName, to_note};
@@ -25,6 +26,12 @@ pub(super) fn describe(order: &Order, who: &str, reason: &str) -> Option<Note> {
             TarStep::Import { .. } => (Some(&order.component), "an import of its state".to_owned()),
             TarStep::Upload => return None,
         },
+        Order::TakeOver { project, decision: Decision::Leave } => {
+            (None, format!("{} to start without the data of Compose", to_note(&project.name)))
+        }
+        Order::TakeOver { project, .. } => {
+            (None, format!("the takeover of {} from Compose", to_note(&project.name)))
+        }
         Order::Vacate { component } => (Some(component), "its replica to move".to_owned()),
         Order::Clean { request } if !request.dry_run => {
             (request.component.as_ref(), "the removal of old versions".to_owned())

@@ -3,6 +3,7 @@
 use groundswell_api::calls::permit::Permit;
 use groundswell_api::components::ActionOutcome;
 use groundswell_api::output::WithOutput;
+use groundswell_api::takeover::Decision;
 use groundswell_components::jobs::OneOff;
 use groundswell_protocol::identity::KeyPair;
 use tokio::io::AsyncReadExt as _;
@@ -43,7 +44,11 @@ async fn an_order_that_its_signer_may_not_give_has_no_effect() {
         respond(answer, config.clone());
     });
     let orders = start(&members, mailbox);
+    let project = Project { name: "shop".to_owned(), services: Vec::new() };
+    let take_over = Order::TakeOver { project, decision: Decision::Take(Vec::new()) };
     for (order, key) in [
+        (take_over.clone(), &members.keys.release),
+        (take_over, &members.keys.operator),
         (Order::Vacate { component: web() }, &members.keys.release),
         (Order::TaskLines { component: web(), name: "mail".to_owned() }, &members.keys.release),
         (Order::LastLines { component: web() }, &members.keys.release),

@@ -43,6 +43,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use groundswell_api::takeover::MARK;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Source, Volume};
 use groundswell_release::image::Defaults;
@@ -62,7 +63,6 @@ use super::image::{CachedImage, Images, PullPolicy, WantedPlatforms, build_advic
 
 /// The names of a Compose file, in the order in which Compose looks for them.
 const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
-const MARK: &str = "# compose:";
 
 /// A Compose project whose variables, overrides and profiles are resolved.
 pub struct Compose {

@@ -45,6 +45,17 @@ fn translate(text: &str) -> Vec<(Definition, Translated)> {
 }
 
 #[test]
+fn a_definition_names_the_engines_volumes_unless_they_are_the_usual() {
+    let text = "services:\n  a:\n    volumes: [{ type: volume, source: x, target: /x }, { type: volume, source: z, target: /z }]\n\
+                volumes: { x: { name: shop_x }, z: { name: photos, external: true } }";
+    let folder = tempfile::tempdir().unwrap();
+    let project = project(folder.path(), text, &[]);
+    let definition = translate_on(1, &project, &json!({})).remove(0).1.definition;
+    assert!(project.check().is_ok());
+    assert!(definition.contains(r#"z {"external":"photos"}"#) && !definition.contains("shop_x"));
+}
+
+#[test]
 fn only_what_the_file_spells_out_stands_in_a_definition() {
     let text = "services:\n  a:\n    command: [serve, --port, '80', --requirepass, written1, '${A}']\n    labels: { rule: 'Host(${B})' }\n    \
                 healthcheck: { test: [CMD-SHELL, 'ping -a ${A}'] }\n    environment: { PLAIN: shown, DB_PASSWORD: written2, \

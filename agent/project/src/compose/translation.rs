@@ -33,6 +33,8 @@ pub(super) struct Translation<'a> {
     /// The options of `docker run`.
     pub(super) options: Vec<String>,
     pub(super) volumes: Vec<Volume>,
+    /// The comments that say where Compose keeps the volumes' data.
+    pub(super) origins: String,
     /// The project's files and folders that travel with the release.
     pub(super) mounted: Vec<PathBuf>,
     /// The services with whose updates it restarts.
@@ -63,6 +65,7 @@ pub(super) fn translate(
         sealing: Sealing::new(&project.source_files),
         options: Vec::new(),
         volumes: Vec::new(),
+        origins: String::new(),
         mounted: Vec::new(),
         follows: Vec::new(),
         has_own_command: false,
@@ -187,7 +190,9 @@ impl<'a> Translation<'a> {
         }
 
         Translated {
-            definition: self.project.mark_of(self.service).line() + &self.definition.to_string(),
+            definition: self.project.mark_of(self.service).line()
+                + &self.origins
+                + &self.definition.to_string(),
             values: self.sealing.values,
             volumes: self.volumes,
             mounted: self.mounted,

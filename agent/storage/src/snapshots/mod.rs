@@ -25,9 +25,10 @@ mod folder;
 mod import;
 mod index;
 mod limits;
+pub mod mirror;
 mod restore;
-mod tar_files;
 mod spans;
+mod tar_files;
 #[cfg(test)]
 mod tests;
 
@@ -48,8 +49,8 @@ use error::{At, optional};
 pub(crate) use export::Export;
 pub use groundswell_api::snapshots::{Reason, Snapshot};
 use index::{Part, Record};
-pub use tar_files::Place;
 pub use limits::Limits;
+pub use tar_files::Place;
 
 const SUMMARY: &str = "summary.json";
 const LAST_ID: &str = "last-id";

@@ -18,4 +18,5 @@ mod registries;
 mod replicas;
 mod schedules;
 mod switches;
+mod takeover;
 mod variables;

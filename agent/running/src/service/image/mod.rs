@@ -9,6 +9,7 @@
 //! | module | job |
 //! |---|---|
 //! | `engine` | runs the commands that both engines have |
+//! | [`foreign`] | finds, stops and starts the containers of Compose |
 //! | `loading` | loads images into the engine, and removes them |
 //! | `setup`, `options` | the settings of a container of its own; the engine's options for a program |
 //! | `container` | the wrapper |
@@ -21,8 +22,9 @@
 
 mod container;
 mod engine;
-mod gate;
 mod first_processes;
+pub mod foreign;
+mod gate;
 mod inside;
 mod labels;
 mod links;
@@ -56,6 +58,7 @@ pub use note::take_note;
 pub use proxy_channel::News;
 pub use serving::ServingContainer;
 pub use setup::{Role, Serving, Setup};
+pub use volumes::volume_folder;
 
 /// Passes the container's [`Program`] as data, so that its variables do not act on the engine, which runs as root.
 const PROGRAM_VARIABLE: &str = "SWELL_CONTAINER";
