@@ -21,7 +21,7 @@ use crate::values::Short;
 use crate::warnings::ListenSetting;
 use crate::{
     Allow, ComponentConfig, Config, DeviceConfig, Dns, FrontConfig, KeyHolder, LogConfig, TransferConfig,
-    keys, maintenance, prometheus, receivers, transfer, warnings, web,
+    backup, keys, maintenance, prometheus, receivers, transfer, warnings, web,
 };
 
 const DEFAULT_LINKS_MAX: u32 = 72;
@@ -72,6 +72,8 @@ pub(crate) struct ConfigFile {
     recovery_key: Option<keys::Key>,
     /// The most space that this machine gives to copies of other machines' state. Default: `"8 GiB"`.
     copies_bytes_max: Option<Size>,
+    /// Makes this machine send the whole fleet's backup to S3-compatible storage. Needs agent 0.4.0.
+    backup: Option<Spanned<backup::BackupFile>>,
     /// The Unix socket of the control API, which `swell` commands use. Default: `agent.sock` in `data`.
     socket: Option<Spanned<PathBuf>>,
     /// An address that serves only the agent's metrics and Prometheus targets, such as `"127.0.0.1:9746"`. It asks for no
@@ -195,6 +197,7 @@ impl ConfigFile {
             run_keys: self.run_keys,
             recovery_key: self.recovery_key.map(|key| key.0),
             copies_bytes_max: self.copies_bytes_max.map_or(DEFAULT_BYTES_MAX, |size| size.0),
+            backup: check_section(self.backup, "[backup]", diagnostics, |backup| backup.check(base)),
             metrics: self.metrics.map(Spanned::into_inner),
             flags: self.flags,
             dns: self.dns,

@@ -8,6 +8,7 @@
 //! comments of the fields that serde reads are published in `docs/reference/agent.md`.
 
 pub mod addresses;
+pub mod backup;
 mod component;
 mod device;
 mod dns;
@@ -88,6 +89,8 @@ pub struct Config {
     pub recovery_key: Option<PublicKey>,
     /// Limit on the copies that this machine keeps for others.
     pub copies_bytes_max: u64,
+    /// Where this machine sends the fleet's backup.
+    pub backup: Option<backup::BackupConfig>,
     /// The control API's socket.
     pub socket: PathBuf,
     /// A TCP address that serves metrics and nothing else.

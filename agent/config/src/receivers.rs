@@ -65,13 +65,14 @@ pub enum EventKind {
     TaskFailed,
     HostDown,
     CertificateExpires,
+    BackupOverdue,
     /// Somebody ran `swell notifications test`.
     Test,
 }
 
 impl EventKind {
     /// The events that a receiver can choose from.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Started,
         Self::Finished,
         Self::RolledBack,
@@ -86,6 +87,7 @@ impl EventKind {
         Self::TaskFailed,
         Self::HostDown,
         Self::CertificateExpires,
+        Self::BackupOverdue,
     ];
 
     pub fn as_str(self) -> &'static str {
@@ -101,6 +103,7 @@ impl EventKind {
             Self::ReplicaMissing => "replica_missing",
             Self::MachineBehind => "machine_behind",
             Self::DiskLow => "disk_low",
+            Self::BackupOverdue => "backup_overdue",
             Self::TaskFailed => "task_failed",
             Self::HostDown => "host_down",
             Self::CertificateExpires => "certificate_expires",
@@ -116,6 +119,7 @@ impl EventKind {
                 | Self::ReplicaMissing
                 | Self::MachineBehind
                 | Self::DiskLow
+                | Self::BackupOverdue
                 | Self::TaskFailed
                 | Self::HostDown
                 | Self::CertificateExpires
@@ -226,6 +230,7 @@ impl Receiver {
             | EventKind::ApprovalWanted
             | EventKind::MachineBehind
             | EventKind::DiskLow
+            | EventKind::BackupOverdue
             | EventKind::CertificateExpires
             | EventKind::TaskFailed => self.severity > Severity::Warning,
             _ => false,
@@ -308,7 +313,7 @@ pub(super) struct ReceiverFile {
     /// PagerDuty without `events`.
     severity: Option<String>,
     /// The events that it gets: `unhealthy`, `replica_missing`, `machine_behind`, `disk_low`, `task_failed`, `machine_lost`, `started`,
-    /// `finished`, `rolled_back`, `held`, `approval_wanted`, `policy_expires`, `host_down` or `certificate_expires`. Default: all.
+    /// `finished`, `rolled_back`, `held`, `approval_wanted`, `policy_expires`, `backup_overdue`, `host_down` or `certificate_expires`. Default: all.
     events: Option<Texts>,
     /// It gets only the events of these components, and those that concern no component. Default: all.
     components: Option<Texts>,
