@@ -1,23 +1,26 @@
 //! `swell fleet backup`: collects documents, releases, history and state from the members.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use groundswell_api::calls::message::batch_items;
 use groundswell_api::calls::{BATCH_ITEMS, request};
+use groundswell_config::backup::DEFAULT_KEEP_DAYS;
 use groundswell_history::rollouts::file::ROLLOUTS_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, SignedFact, Statement};
-use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_release::keys;
 use groundswell_release::problem::Problem;
 use groundswell_storage::copies::Head;
 use groundswell_storage::copies::transfer::pull;
@@ -29,24 +32,48 @@ use groundswell_units::formatting::{bytes, count};
 use serde::Serialize;
 
 use super::folder::{BackupFolder, Contents, SavedRelease};
+use super::place::{Place, temporary_folder, unlock};
+use super::s3::{Bucket, Series, Writer, prune_all};
 use crate::agents::describe_members;
 use crate::context::Context;
-use crate::copies::{FoundCopy, Survey, newest, owner_of};
+use crate::copies::{FoundCopy, RecoveryArgs, Survey, newest, owner_of};
 use crate::daemon::Daemon;
 use crate::members::{Machine, members_of};
 
 /// Saves all that the fleet needs to come back, except keys
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Needs no key. A later run into the same folder fetches only what is new. Exits with 1 if something \
-could not be saved.
+    after_help = "A later run to the same place fetches only what is new. Exits with 1 if something could not be saved. \
+A folder needs no key. S3 needs recovery.key, $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY; with [backup] in its \
+agent.toml, a machine sends there by itself.
 
 EXAMPLES:
-  swell fleet backup /backup/shop --agent ssh://web-1"
+  swell fleet backup /backup/shop --agent ssh://web-1
+  swell fleet backup 's3://backups/shop?region=eu-west-1'
+  swell fleet backup 's3://backups/shop?endpoint=https://s3.example' --prune"
 )]
 pub struct BackupArgs {
-    /// A new folder, or an earlier backup
-    folder: PathBuf,
+    /// A new folder, an earlier backup, or an s3:// address
+    #[arg(value_name = "FOLDER")]
+    place: Place,
+    /// In S3, keep the last backup of so many days, besides the newest 24 [default: 30]
+    #[arg(long, value_name = "DAYS")]
+    keep_days: Option<NonZeroU16>,
+    /// Send nothing, and remove old backups in S3 for machines whose key cannot delete
+    #[arg(long)]
+    prune: bool,
+    #[command(flatten)]
+    recovery: RecoveryArgs,
+    /// The data folder of the agent that runs this command
+    #[arg(long, hide = true, requires = "encrypt_for")]
+    agent_data: Option<PathBuf>,
+    /// The public half of that agent's recovery key
+    #[arg(long, hide = true, requires = "agent_data", value_parser = parse_key)]
+    encrypt_for: Option<PublicKey>,
+}
+
+fn parse_key(text: &str) -> Result<PublicKey, &'static str> {
+    text.parse().map_err(|_| "it is no public key")
 }
 
 #[derive(Default, Serialize)]
@@ -59,6 +86,8 @@ pub(super) struct BackupReport {
     rollouts: u64,
     gaps: Vec<String>,
     notes: Vec<String>,
+    #[serde(skip)]
+    is_unsent: bool,
 }
 
 /// A backup that is being made.
@@ -66,37 +95,100 @@ struct Backup<'a> {
     daemon: &'a Daemon,
     status: Status,
     folder: BackupFolder,
+    /// With this, files and state go to a bucket, and the folder holds only documents.
+    writer: Option<RefCell<Writer<'a>>>,
     progress: ProgressDisplay,
     /// How many bytes have been fetched so far.
     fetched: Cell<u64>,
 }
 
 pub(crate) fn run(args: &BackupArgs, context: &Context) -> Result<CommandOutput, CliError> {
-    let report = make(&context.daemon()?, &context.directory, &args.folder, context.screen)?;
+    let keep_days = args.keep_days.unwrap_or(DEFAULT_KEEP_DAYS);
+    match &args.place {
+        Place::Folder(_) if args.prune || args.keep_days.is_some() => Err(Problem::usage(
+            "cannot use --prune or --keep-days",
+            "a folder holds only one backup",
+            "leave it out",
+        )
+        .into()),
+        Place::Folder(path) => {
+            let report = make(&context.daemon()?, &context.directory, path, None, context.screen)?;
+            Ok(render(&report, &path.display().to_string(), context.screen))
+        }
+        Place::Bucket(address) if args.prune => {
+            let removed =
+                prune_all(&Bucket::open(address)?, &unlock(&args.recovery.key(context))?, keep_days)?;
+            let text = format!("removed {}\n", count(removed, "old backup"));
+            Ok(CommandOutput::new(text, &serde_json::json!({ "removed": removed })))
+        }
+        Place::Bucket(address) => {
+            let report = send(&Bucket::open(address)?, keep_days, args, context)?;
+            Ok(render(&report, &address.to_string(), context.screen))
+        }
+    }
+}
+
+/// Backs the fleet up into a bucket, for an agent or for an operator.
+fn send(
+    bucket: &Bucket,
+    keep_days: NonZeroU16,
+    args: &BackupArgs,
+    context: &Context,
+) -> Result<BackupReport, CliError> {
+    let daemon = context.daemon()?;
+    let agent = daemon.status()?.node.node;
+    if let Some(data) = &args.agent_data
+        && let Some(recovery_key) = args.encrypt_for
+    {
+        let work = data.join("backup");
+        let identity = keys::read(&data.join("identity.key"))?;
+        let series = Series::for_writing(bucket, &identity, agent, recovery_key, work.join("cache"))?;
+        // An agent has no fleet directory, and this one reads as empty.
+        let directory = FleetDirectory::at(&work);
+        return make(
+            &daemon,
+            &directory,
+            &work.join("documents"),
+            Some(Writer::begin(series, keep_days)?),
+            context.screen,
+        );
+    }
+
+    let work = temporary_folder(&std::env::temp_dir())?;
+    let key = unlock(&args.recovery.key(context))?;
+    let series = Series::for_writing(bucket, &key, agent, key.public(), work.path().join("cache"))?;
+    let writer = Writer::begin(series, keep_days)?;
+    make(&daemon, &context.directory, &work.path().join("documents"), Some(writer), context.screen)
+}
+
+fn render(report: &BackupReport, place: &str, screen: Screen) -> CommandOutput {
     let releases = if report.releases.is_empty() { "none".to_owned() } else { report.releases.join(", ") };
     let mut text = format!(
-        "releases {releases} ({})\nstate    {} ({}, encrypted)\nhistory  {}\nsaved in {}, with {} fetched; it holds no keys\n",
+        "releases {releases} ({})\nstate    {} ({}, encrypted)\nhistory  {}\n",
         bytes(report.release_bytes),
         count(report.copies, "snapshot"),
         bytes(report.state_bytes),
         count(report.rollouts, "rollout"),
-        args.folder.display(),
-        bytes(report.fetched_bytes)
     );
+    if !report.is_unsent {
+        text +=
+            &format!("saved in {place}, with {} fetched; it holds no keys\n", bytes(report.fetched_bytes));
+    }
     for note in &report.notes {
         text += &format!("note: {note}\n");
     }
     for gap in &report.gaps {
-        text += &context.screen.bad(&format!("missing: {gap}\n"));
+        text += &screen.bad(&format!("missing: {gap}\n"));
     }
-    Ok(CommandOutput::new(text, &report).with_success(report.gaps.is_empty()))
+    CommandOutput::new(text, report).with_success(report.gaps.is_empty())
 }
 
-/// Backs the fleet up into the folder `path`.
-pub(super) fn make(
-    daemon: &Daemon,
+/// Backs the fleet up into the folder `path`, or through it into a bucket.
+pub(super) fn make<'a>(
+    daemon: &'a Daemon,
     directory: &FleetDirectory,
     path: &Path,
+    writer: Option<Writer<'a>>,
     screen: Screen,
 ) -> Result<BackupReport, CliError> {
     let bundle = daemon.bundle()?;
@@ -106,6 +198,7 @@ pub(super) fn make(
         daemon,
         status,
         folder: BackupFolder::for_writing(path)?,
+        writer: writer.map(RefCell::new),
         progress: ProgressDisplay::new(screen),
         fetched: Cell::new(0),
     };
@@ -116,8 +209,11 @@ pub(super) fn make(
         Survey::of(daemon, &members_of(&backup.status))
     };
     backup.save_releases(&mut contents, &survey.silent, &mut report)?;
-    backup.save_state(survey, &mut contents, &mut report);
+    backup.save_state(survey, &mut contents, &mut report)?;
     report.release_bytes = backup.folder.finish(&contents)?;
+    if let Some(writer) = &backup.writer {
+        backup.finish_in_bucket(&mut writer.borrow_mut(), &mut contents, &mut report)?;
+    }
 
     let completed = contents.releases.iter().filter(|release| release.is_completed());
     report.releases = completed.map(SavedRelease::name).collect();
@@ -133,7 +229,7 @@ impl Backup<'_> {
     /// Saves the fleet's documents and history. It builds on the backup of before, so that an agent that has lost its data
     /// cannot empty it.
     fn begin(&self, mut bundle: FleetBundle, directory: &FleetDirectory) -> Result<Contents, CliError> {
-        let mut machines = Admitted::read(directory)?;
+        let mut machines = Admitted::read(directory)?.with_names_in(&self.status);
         let mut releases = Vec::new();
         let mut exported = directory.all_exported()?;
         let mut history = self.daemon.request(async |client| client.rollouts().await)?;
@@ -165,6 +261,39 @@ impl Backup<'_> {
             gaps: Vec::new(),
             uncopied: Vec::new(),
         })
+    }
+
+    fn finish_in_bucket(
+        &self,
+        writer: &mut Writer<'_>,
+        contents: &mut Contents,
+        report: &mut BackupReport,
+    ) -> Result<(), CliError> {
+        // The folder remembers releases of earlier runs, whose files this bucket may not have.
+        for release in std::mem::take(&mut contents.releases) {
+            let chunks = self.folder.all_chunks(std::slice::from_ref(&release))?;
+            if chunks.keys().all(|chunk| writer.has(chunk)) {
+                contents.releases.push(release);
+            } else {
+                contents.gaps.push(format!("the files of {}: release it again", release.name()));
+            }
+        }
+        // It would be the newest backup, and a fleet that is being restored looks like this.
+        if !contents.releases.iter().any(SavedRelease::is_completed) {
+            report.is_unsent = true;
+            report.notes.push("no backup was made, since the fleet has no completed release".to_owned());
+            if !writer.is_first {
+                contents.gaps.push("all releases that earlier backups have".to_owned());
+            }
+            return Ok(());
+        }
+
+        writer.finish(&self.folder, contents)?;
+        report.release_bytes += self.folder.all_chunks(&contents.releases)?.values().sum::<u64>();
+        if let Err(error) = writer.prune() {
+            report.notes.push(format!("old backups were not removed: {}", error.why));
+        }
+        Ok(())
     }
 
     /// Saves each release whose rollout has ended. The `silent` members are not asked for files.
@@ -284,24 +413,42 @@ impl Backup<'_> {
     }
 
     /// Saves a tree's index and the chunks that the backup lacks. Returns whether it has them all now.
-    fn save_files(&self, tree: Digest, sources: &[NodeId]) -> Result<bool, Problem> {
-        if self.folder.read(&tree).is_err() && !self.fetch(&[tree], sources)? {
+    fn save_files(&self, tree: Digest, sources: &[NodeId]) -> Result<bool, CliError> {
+        let into_folder = |batch: &[u8]| {
+            self.folder.add_blobs(batch_items(batch).map(|(_, bytes)| bytes)).map_err(CliError::from)
+        };
+        if self.folder.read(&tree).is_err() && !self.fetch(&[tree], sources, into_folder)? {
             return Ok(false);
         }
         let mut missing = self.folder.chunks(&tree)?;
-        missing.retain(|digest, bytes| self.folder.size(digest) != Some(*bytes));
-        self.fetch(&Vec::from_iter(missing.into_keys()), sources)
+        let Some(writer) = &self.writer else {
+            missing.retain(|digest, bytes| self.folder.size(digest) != Some(*bytes));
+            return self.fetch(&Vec::from_iter(missing.into_keys()), sources, into_folder);
+        };
+
+        let mut writer = writer.borrow_mut();
+        let wanted: Vec<Digest> = missing.into_keys().filter(|digest| writer.wants(digest)).collect();
+        self.fetch(&wanted, sources, |batch| {
+            batch_items(batch).map(|(_, bytes)| writer.add_blob(bytes)).collect()
+        })?;
+        Ok(wanted.iter().all(|digest| writer.has(digest)))
     }
 
-    /// Fetches blobs from each source for as long as it has them. Returns whether all have arrived.
-    fn fetch(&self, mut rest: &[Digest], sources: &[NodeId]) -> Result<bool, Problem> {
+    /// Fetches blobs from each source for as long as it has them. `save` takes a batch, and returns the digests of what is
+    /// in it. Returns whether all have arrived.
+    fn fetch(
+        &self,
+        mut rest: &[Digest],
+        sources: &[NodeId],
+        mut save: impl FnMut(&[u8]) -> Result<Vec<Digest>, CliError>,
+    ) -> Result<bool, CliError> {
         for source in sources {
             while !rest.is_empty() {
                 let request = request::Blobs { digests: rest[..rest.len().min(BATCH_ITEMS)].to_vec() };
                 let Ok(batch) = self.daemon.ask_for_bytes(*source, &request) else {
                     break;
                 };
-                let saved = self.folder.add_blobs(batch_items(&batch).map(|(_, bytes)| bytes))?;
+                let saved = save(&batch)?;
                 if saved.is_empty() || !rest.starts_with(&saved) {
                     break;
                 }
@@ -318,11 +465,11 @@ impl Backup<'_> {
         Survey { copies, silent }: Survey,
         contents: &mut Contents,
         report: &mut BackupReport,
-    ) {
+    ) -> Result<(), CliError> {
         let members = members_of(&self.status);
         let is_member = |node: &NodeId| members.binary_search(node).is_ok();
         for found in newest(copies).iter().filter(|found| is_member(&found.copy.head.owner)) {
-            if let Err(error) = self.pull_copy(found) {
+            if let Err(error) = self.pull_copy(found)? {
                 let head = &found.copy.head;
                 contents.gaps.push(format!(
                     "the newest state of {} on {}: {error}",
@@ -335,7 +482,10 @@ impl Backup<'_> {
             report.notes.push(format!("old state was not removed: {error}"));
         }
 
-        let heads = self.folder.newest_state_of(&members);
+        let heads = match &self.writer {
+            Some(writer) => writer.borrow_mut().complete_state(&members)?,
+            None => self.folder.newest_state_of(&members),
+        };
         report.copies = heads.len() as u64;
         report.state_bytes = heads.iter().map(|head| head.bytes).sum();
 
@@ -345,22 +495,27 @@ impl Backup<'_> {
         if !silent.is_empty() {
             report.notes.push(format!("{} did not answer", describe_members(&silent, &contents.machines)));
         }
+        Ok(())
     }
 
-    /// Fetches a copy from the first holder that delivers it. Fails with the error of the last.
-    fn pull_copy(&self, found: &FoundCopy) -> std::io::Result<()> {
+    /// Fetches a copy from the first holder that delivers it. The inner error is that of the last holder.
+    fn pull_copy(&self, found: &FoundCopy) -> Result<Result<(), String>, CliError> {
+        let received = |bytes: usize| self.count_fetched(bytes);
         let mut outcome = Ok(());
         for holder in &found.holders {
-            let pulled = self.daemon.run(async |client| {
-                pull(client, *holder, &found.copy, &self.folder.copies, |bytes| self.count_fetched(bytes))
-                    .await
-            });
-            match pulled {
-                Ok(()) => return Ok(()),
-                Err(error) => outcome = Err(error),
+            outcome = if let Some(writer) = &self.writer {
+                writer.borrow_mut().add_copy(self.daemon, *holder, &found.copy, received)?
+            } else {
+                let store = &self.folder.copies;
+                let pulled =
+                    self.daemon.run(async |client| pull(client, *holder, &found.copy, store, received).await);
+                pulled.map_err(|error| error.to_string())
+            };
+            if outcome.is_ok() {
+                break;
             }
         }
-        outcome
+        Ok(outcome)
     }
 
     /// Asks `members` what state they have. What is not among the saved `heads` is a gap.

@@ -29,8 +29,11 @@ use serde::Serialize;
 
 use super::backup;
 use super::folder::{BackupFolder, Contents};
+use super::place::{OpenBackup, Place};
 use super::plan::Resources;
+use super::reseal;
 use super::restore::{make_plan, restore_directory};
+use super::s3::Extent;
 use super::scratch::Scratch;
 use super::upload::upload_releases;
 use crate::context::Context;
@@ -38,6 +41,7 @@ use crate::copies::{RecoveryArgs, owner_of};
 use crate::daemon::Daemon;
 use crate::fleet::editor::Editor;
 use crate::fleet::token::{Invitee, Terms};
+use crate::secrets_key::SecretsKeyArgs;
 
 const MACHINES: u32 = 3;
 const RESTORE_MAX: Duration = Duration::from_secs(2 * 3_600);
@@ -52,16 +56,22 @@ lost, or if the backup lacks something.
 
 EXAMPLES:
   swell fleet drill /backup/shop                   # is this backup good?
+  swell fleet drill 's3://backups/shop?region=eu-west-1'
   swell fleet drill --agent ssh://web-1            # with a fresh one"
 )]
 pub struct DrillArgs {
-    /// A folder from `swell fleet backup` [default: a new one, from the agent]
-    backup: Option<PathBuf>,
+    /// A folder from `swell fleet backup`, or an s3:// address [default: a new one, from the agent]
+    backup: Option<Place>,
+    /// From S3, take the newest backup up to this time, such as 2027-01-31T12:00Z
+    #[arg(long, value_name = "TIME", requires = "backup")]
+    at: Option<jiff::Timestamp>,
     /// Where its files go meanwhile: about seven times the backup's size
     #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
     scratch: PathBuf,
     #[command(flatten)]
     recovery: RecoveryArgs,
+    #[command(flatten)]
+    secrets_key: SecretsKeyArgs,
 }
 
 #[derive(Serialize)]
@@ -95,34 +105,32 @@ pub(crate) fn run(args: &DrillArgs, context: &Context) -> Result<CommandOutput, 
     let real = &context.directory;
     let keys = context.keys(RoleName::Enrol)?;
     let scratch = Scratch::new(&args.scratch).map_err(|error| Problem::writing(&args.scratch, &error))?;
-    let path = args.backup.clone().unwrap_or_else(|| scratch.path.join("backup"));
+    let fresh = scratch.path.join("backup");
     if args.backup.is_none() {
-        backup::make(&context.daemon()?, real, &path, screen)?;
+        backup::make(&context.daemon()?, real, &fresh, None, screen)?;
     }
-    let (folder, contents) = BackupFolder::for_reading(&path)?;
     let now_ms = unix_seconds() * 1_000;
+    // Fetching the backup is a part of the way back.
+    let began = Instant::now();
+    let recovery = args.recovery.key(context);
+    let place = args.backup.clone().unwrap_or(Place::Folder(fresh));
+    let opened = place.open(args.at, Extent::All, &scratch.path, &recovery, screen)?;
+    let OpenBackup { folder, contents, .. } = &opened;
 
-    let directory = scratch_directory(&scratch, &folder.bundle(&contents)?, &contents, real)?;
+    let directory = scratch_directory(&scratch, &folder.bundle(contents)?, contents, real)?;
     let mut members =
         directory.read_bundle()?.census().map(|census| census.member_ids().nodes).unwrap_or_default();
     let heads = folder.newest_state_of(&members);
     // Only the first few members are replaced, so those with state go first.
     members.sort_by_cached_key(|node| heads.binary_search_by_key(node, |head| head.owner).is_err());
 
-    let recovery = args.recovery.key(context);
     let resources = Resources { keys: &keys, recovery: &recovery, backup: Some(&folder.copies), screen };
-    let mut drill = Drill {
-        scratch,
-        folder: &folder,
-        contents: &contents,
-        resources,
-        began: Instant::now(),
-        steps: Vec::new(),
-    };
+    let mut drill = Drill { scratch, folder, contents, resources, began, steps: Vec::new() };
     drill.verify(&heads)?;
-    let gaps = drill.restore(directory, &members, &heads)?;
+    let mut gaps = drill.restore(directory, &members, &heads)?;
+    gaps.extend(reseal::check(folder, &args.secrets_key, context)?);
 
-    let report = DrillReport::new(drill.steps, gaps, &contents, &heads, now_ms);
+    let report = DrillReport::new(drill.steps, gaps, contents, &heads, now_ms);
     Ok(CommandOutput::new(render(&report, screen), &report).with_success(report.passed))
 }
 

@@ -17,13 +17,17 @@ use groundswell_terminal::prompt;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 
 use super::folder::BackupFolder;
+use super::place::{OpenBackup, Place};
 use super::plan::{Lost, Newcomer, Plan, Resources};
+use super::reseal;
+use super::s3::Extent;
 use super::upload::upload_releases;
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, Survey, newest};
 use crate::fleet::agent;
 use crate::fleet::editor::Editor;
 use crate::members::{find, list};
+use crate::secrets_key::SecretsKeyArgs;
 
 /// Brings the fleet back from a surviving machine or from a backup
 #[derive(Args, Debug)]
@@ -34,11 +38,18 @@ silent member of its name. If the fleet directory is lost too, a first run makes
 EXAMPLES:
   swell fleet restore --agent ssh://survivor
   swell fleet restore /backup/shop --agent ssh://new-1
+  swell fleet restore 's3://backups/shop?region=eu-west-1' --agent ssh://new-1
   swell fleet restore /backup/shop --pair db-1=db-7 --dry-run"
 )]
 pub struct RestoreArgs {
-    /// A folder from `swell fleet backup` [default: only what the members still have]
-    backup: Option<PathBuf>,
+    /// A folder from `swell fleet backup`, or an s3:// address [default: only what the members still have]
+    backup: Option<Place>,
+    /// From S3, take the newest backup up to this time, such as 2027-01-31T12:00Z
+    #[arg(long, value_name = "TIME", requires = "backup")]
+    at: Option<jiff::Timestamp>,
+    /// Where a backup from S3 is kept meanwhile
+    #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
+    scratch: PathBuf,
     /// Which new machine replaces which lost one, if their names differ
     #[arg(long, alias = "replace", value_name = "OLD=NEW", value_delimiter = ',', value_parser = parse_pair)]
     pair: Vec<(String, String)>,
@@ -53,6 +64,8 @@ pub struct RestoreArgs {
     yes: bool,
     #[command(flatten)]
     recovery: RecoveryArgs,
+    #[command(flatten)]
+    secrets_key: SecretsKeyArgs,
 }
 
 fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
@@ -62,11 +75,14 @@ fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
 pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let screen = context.screen;
     let directory = &context.directory;
-    let backup = args.backup.as_deref().map(BackupFolder::for_reading).transpose()?;
+    let recovery = args.recovery.key(context);
+    let is_directory_only = !directory.bundle_path().exists() || !context.has_agent()?;
+    let extent = if is_directory_only { Extent::Documents } else { Extent::All };
+    let open = |place: &Place| place.open(args.at, extent, &args.scratch, &recovery, screen);
+    let backup = args.backup.as_ref().map(open).transpose()?;
 
-    let was_lost = !directory.bundle_path().exists();
     match &backup {
-        Some((folder, contents)) => {
+        Some(OpenBackup { folder, contents, .. }) => {
             restore_directory(directory, &folder.bundle(contents)?, &contents.machines)?;
             directory.merge_exported(&contents.exported)?;
         }
@@ -76,20 +92,19 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
             &Admitted::default(),
         )?,
     }
-    if was_lost || !context.has_agent()? {
+    if is_directory_only {
         return Ok(report_directory_only(directory)?);
     }
 
     let mut editor = Editor::connect(context)?;
-    let folder = backup.as_ref().map(|(folder, _)| folder);
+    let folder = backup.as_ref().map(|backup| &backup.folder);
     let plan = make_plan(&editor, folder, &args.pair, screen)?;
     if !args.without_state {
         check_state_is_taken(&plan)?;
-        if let Some((_, contents)) = &backup {
+        if let Some(OpenBackup { contents, .. }) = &backup {
             plan.check_complete(contents)?;
         }
     }
-    let recovery = args.recovery.key(context);
     plan.check(&recovery)?;
 
     let mut text = plan.describe();
@@ -112,8 +127,14 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
     plan.carry_out(&mut editor, &resources)?;
 
     let mut notes = notes_on_running_rollouts(&editor.status.node);
-    if let Some((folder, contents)) = &backup {
+    // The keys come first, so that no release fails for want of them.
+    notes.extend(reseal::hand_over(&editor, &plan, folder, &args.secrets_key, context));
+    if let Some(OpenBackup { folder, contents, .. }) = &backup {
         notes.extend(upload_releases(&editor, folder, contents, screen)?);
+    }
+    plan.move_replicas(&editor, context)?;
+    if matches!(args.backup, Some(Place::Bucket(_))) {
+        notes.push("backups go on only if one machine has [backup] in its agent.toml".to_owned());
     }
     text.extend(notes.iter().map(|note| format!("note: {note}\n")));
     // The agent that was remembered may be among the lost.
@@ -175,7 +196,7 @@ pub(super) fn restore_directory(
 fn report_directory_only(directory: &FleetDirectory) -> Result<CommandOutput, Problem> {
     let bundle = directory.read_bundle()?;
     let text = format!(
-        "{} has the documents of fleet {} {}; no machine was changed\nnext: put your keys in {}, run `swell fleet token`, join the new machines, and run this again with --agent\n",
+        "{} has the documents of fleet {} {}; no machine was changed\nnext: put your keys in {} and any secrets.key beside that, run `swell fleet token`, join the new machines, and run this again with --agent\n",
         directory.path().display(),
         bundle.newest_policy().name,
         bundle.fleet().0.short(),

@@ -1,0 +1,191 @@
+//! Gives new machines the keys of secrets and encrypted releases that were sealed for lost ones.
+//!
+//! A newcomer usually asks another member of the audience. If none is left, only the operators' key for secrets opens them.
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use groundswell_api::calls::permit::{Order, Permit};
+use groundswell_api::calls::{CallError, request};
+use groundswell_delta::{ChunkRef, EntryKind, Tree};
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::record::Ending;
+use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::trust::policy::RoleName;
+use groundswell_protocol::wire::codec;
+use groundswell_release::encryption::DataKey;
+use groundswell_release::encryption::envelope::{Binding, Envelope};
+use groundswell_release::encryption::release::KEYS_FILE;
+use groundswell_release::encryption::source::KeySource;
+use groundswell_release::keys::AnySigner;
+use groundswell_release::problem::Problem;
+use groundswell_release::rollback::{ArchivedRelease, Past, PastRelease};
+use groundswell_release::signed::Signed;
+use groundswell_release::signers::choose_signers;
+use groundswell_terminal::failure::CliError;
+
+use super::folder::BackupFolder;
+use super::plan::{Plan, wait_for_challenge};
+use crate::catalog::Agent;
+use crate::catalog::released_files::{Holders, digest_of};
+use crate::context::Context;
+use crate::fleet::editor::Editor;
+use crate::secrets_key::SecretsKeyArgs;
+
+type SecretsKey = Result<Box<dyn KeySource>, Problem>;
+
+/// One envelope of a completed release.
+struct Sealed {
+    release: String,
+    binding: Binding,
+    recipients: BTreeSet<NodeId>,
+}
+
+impl Sealed {
+    fn parse(release: String, file: &[u8]) -> Option<Self> {
+        let envelope = Envelope::parse(file)?;
+        let recipients = envelope.recipients().collect();
+        Some(Self { release, binding: envelope.binding, recipients })
+    }
+
+    /// The error is a note for the operator.
+    fn open(&self, secrets_key: &SecretsKey) -> Result<DataKey, String> {
+        let note = |rest: &str| {
+            format!("the secrets of {} open only on the machines that had them: {rest}", self.release)
+        };
+        let Some(kept) = &self.binding.header.kept else {
+            return Err(note("publish it again, or run `swell deploy --force`"));
+        };
+        let opened = secrets_key.as_ref().map_err(Problem::clone).and_then(|source| source.unwrap(kept));
+        opened.map_err(|problem| {
+            note(&format!("{}; `swell fleet restore` needs their key, or --secrets-key", problem.why))
+        })
+    }
+}
+
+/// Runs after the plan was carried out. Returns notes on what stays locked; the command may be repeated to mend that.
+pub(super) fn hand_over(
+    editor: &Editor,
+    plan: &Plan,
+    backup: Option<&BackupFolder>,
+    secrets_key: &SecretsKeyArgs,
+    context: &Context,
+) -> Vec<String> {
+    let failed =
+        |error: CliError| format!("{}: {}; `swell fleet restore` tries that again", error.what, error.why);
+    let Some(census) = editor.bundle.census() else { return Vec::new() };
+    let envelopes = match find_all(editor, backup) {
+        Ok(envelopes) => envelopes,
+        Err(error) => return vec![failed(error)],
+    };
+    let secrets_key = LazyCell::new(|| secrets_key.needed(context));
+    let is_present = |node: &NodeId| plan.kept.iter().all(|lost| lost.named.node != *node);
+
+    let mut notes = BTreeSet::new();
+    let mut deliveries = BTreeMap::<NodeId, Vec<(String, Vec<u8>)>>::new();
+    for sealed in envelopes {
+        if sealed.binding.header.fleet != editor.bundle.fleet() {
+            continue;
+        }
+        let audience = &sealed.binding.header.audience;
+        if audience.only.is_some_and(|node| !editor.is_member(&node)) {
+            notes.insert(format!(
+                "{} has a secret for one lost machine: set it for its successor",
+                sealed.release
+            ));
+        }
+        let readers: Vec<NodeId> = audience.members(census).filter(is_present).collect();
+        if readers.is_empty() || readers.iter().any(|node| sealed.recipients.contains(node)) {
+            continue;
+        }
+        let key = match sealed.open(&secrets_key) {
+            Ok(key) => key,
+            Err(note) => {
+                notes.insert(note);
+                continue;
+            }
+        };
+        for node in readers {
+            if let Some(for_node) = sealed.binding.seal(&key, &node) {
+                deliveries.entry(node).or_default().push((sealed.binding.text.clone(), for_node));
+            }
+        }
+    }
+
+    if !deliveries.is_empty() {
+        let signers = match context.keys(RoleName::Enrol) {
+            Ok(signers) => signers,
+            Err(error) => return vec![failed(error.into())],
+        };
+        for (node, keys) in deliveries {
+            if let Err(error) = deliver(editor, node, Order::KeepKeys { keys }, &signers) {
+                notes.insert(failed(error));
+            }
+        }
+    }
+    notes.into_iter().collect()
+}
+
+/// Returns a line for each release whose secrets a restore could not hand over.
+#[cfg(target_os = "linux")]
+pub(super) fn check(
+    backup: &BackupFolder,
+    secrets_key: &SecretsKeyArgs,
+    context: &Context,
+) -> Result<BTreeSet<String>, Problem> {
+    let secrets_key = LazyCell::new(|| secrets_key.needed(context));
+    Ok(find_in_backup(backup)?.iter().filter_map(|sealed| sealed.open(&secrets_key).err()).collect())
+}
+
+fn deliver(editor: &Editor, node: NodeId, order: Order, keys: &[AnySigner]) -> Result<(), CliError> {
+    let what = format!("cannot give {} the keys of its secrets", editor.named(node));
+    let failed = |error: CallError| CliError::from_call(&what, &error);
+    let permit = Permit { node, challenge: wait_for_challenge(editor, node).map_err(failed)?, order };
+    let signers = choose_signers(editor.bundle.newest_policy(), RoleName::Enrol, keys, &what)?;
+    let permit = Signed::new(&permit, &signers)?;
+    editor.daemon.ask(node, &request::Obey::<()>::permitted(permit)).map_err(failed)
+}
+
+/// Finds the envelopes in the backup, and in the releases that members have.
+fn find_all(editor: &Editor, backup: Option<&BackupFolder>) -> Result<Vec<Sealed>, CliError> {
+    let mut found = backup.map(find_in_backup).transpose()?.unwrap_or_default();
+    let status = editor.daemon.status()?.node;
+    let holders = Holders { local: &[], agent: Some(Agent { daemon: &editor.daemon, node: &status }) };
+    for rollout in status.rollouts.iter().filter(|rollout| rollout.ending == Some(Ending::Done)) {
+        let Some(release) = verified_release(editor, rollout) else { continue };
+        let Some(files) = holders.open(&release) else { continue };
+        for file in sealed_files(&files.tree).filter_map(|chunks| files.read_chunks(chunks)) {
+            found.extend(Sealed::parse(format!("{} {}", rollout.component, rollout.version), &file));
+        }
+    }
+    Ok(found)
+}
+
+fn verified_release(editor: &Editor, rollout: &RolloutStatus) -> Option<PastRelease> {
+    let documents = editor.daemon.request(async |client| client.release(rollout.rollout).await).ok()?;
+    let archived =
+        ArchivedRelease { signed: codec::encode(documents.first()?), completed: true, has_files: false };
+    Past::verify(&rollout.component, &[archived], &editor.bundle).releases.pop()
+}
+
+fn find_in_backup(backup: &BackupFolder) -> Result<Vec<Sealed>, Problem> {
+    let mut found = Vec::new();
+    for release in backup.contents()?.map(|contents| contents.releases).unwrap_or_default() {
+        for tree in release.trees() {
+            let tree = Tree::decode(&backup.read(tree)?).map_err(|why| backup.damage(why.to_string()))?;
+            for chunks in sealed_files(&tree) {
+                let parts = chunks.iter().map(|chunk| backup.read(&digest_of(chunk)));
+                found.extend(Sealed::parse(release.name(), &parts.collect::<Result<Vec<_>, _>>()?.concat()));
+            }
+        }
+    }
+    Ok(found)
+}
+
+fn sealed_files(tree: &Tree) -> impl Iterator<Item = &[ChunkRef]> {
+    tree.entries().iter().filter_map(|entry| {
+        let EntryKind::File { chunks, .. } = &entry.kind else { return None };
+        let path = entry.path.as_str();
+        (path == KEYS_FILE || path.ends_with(".secret")).then_some(&chunks[..])
+    })
+}

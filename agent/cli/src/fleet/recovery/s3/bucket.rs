@@ -1,0 +1,238 @@
+//! Lists, reads, writes and removes objects. `rusty-s3` signs each request, and our own client sends it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use groundswell_config::backup::S3Address;
+use groundswell_http::post::Endpoint;
+use groundswell_http::proxy::{self, Proxy};
+use groundswell_http::secret::Secret;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::runtime::single_threaded;
+use hyper::header::ACCEPT;
+use hyper::{Method, StatusCode};
+use rusty_s3::actions::ListObjectsV2;
+use rusty_s3::{Credentials, S3Action as _, UrlStyle};
+use tokio::runtime::Runtime;
+use tokio::time::timeout;
+
+/// How long the storage may say nothing.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// An upload gets further time, enough for a line of this speed.
+const BYTES_PER_SECOND_MIN: u64 = 16 << 10;
+const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(2)];
+/// A signature must outlast all attempts.
+const SIGNED_FOR: Duration = Duration::from_secs(6 * 3_600);
+/// A pack may end with an item as large as a message between agents.
+const ANSWER_BYTES_MAX: usize = 128 << 20;
+const ERROR_CODE_BYTES_MAX: usize = 64;
+
+/// A folder in a bucket. The names of objects are relative to it.
+pub(crate) struct Bucket {
+    address: S3Address,
+    signer: rusty_s3::Bucket,
+    credentials: Credentials,
+    proxy: Option<Secret>,
+    runtime: Runtime,
+}
+
+struct Reply {
+    status: StatusCode,
+    body: Vec<u8>,
+}
+
+impl Bucket {
+    /// Takes credentials from the environment, and looks for them nowhere else.
+    pub(crate) fn open(address: &S3Address) -> Result<Self, CliError> {
+        let unusable =
+            |why: String, todo: &str| CliError::new(Code::Usage, format!("cannot use {address}"), why, todo);
+        let credentials = credentials().ok_or_else(|| {
+            unusable("there is no key for it".to_owned(), "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+        })?;
+        let S3Address { endpoint, bucket, region, is_virtual_host, .. } = address.clone();
+        let style = if is_virtual_host { UrlStyle::VirtualHost } else { UrlStyle::Path };
+        let signer = rusty_s3::Bucket::new(endpoint, style, bucket, region)
+            .map_err(|error| unusable(error.to_string(), "check the bucket's name"))?;
+        let proxy = proxy_for(address).map_err(|why| unusable(why, "correct HTTPS_PROXY"))?;
+        Ok(Self {
+            address: address.clone(),
+            signer,
+            credentials,
+            proxy,
+            runtime: single_threaded("talk to the storage")?,
+        })
+    }
+
+    /// Returns the objects in `folder`, by their names within it, and with their sizes.
+    pub(super) fn list(&self, folder: &str) -> Result<BTreeMap<String, Option<u64>>, CliError> {
+        let prefix = self.key(&format!("{folder}/"));
+        let mut objects = BTreeMap::new();
+        let mut token = None::<String>;
+        loop {
+            let mut action = self.signer.list_objects_v2(Some(&self.credentials));
+            action.with_prefix(prefix.clone());
+            if let Some(token) = &token {
+                action.with_continuation_token(token.clone());
+            }
+            let body =
+                self.accept("list", self.send(&Method::GET, action.sign(SIGNED_FOR).as_str(), &[])?)?;
+            let no_list =
+                || self.error(Code::BadInput, "its answer is no list of objects", "check the endpoint");
+            let page =
+                ListObjectsV2::parse_response(&String::from_utf8_lossy(&body)).map_err(|_| no_list())?;
+            for object in page.contents {
+                if let Some(name) = object.key.strip_prefix(&prefix) {
+                    objects.insert(name.to_owned(), object.size);
+                }
+            }
+            if page.next_continuation_token.is_none() {
+                return Ok(objects);
+            }
+            if page.next_continuation_token == token {
+                return Err(no_list());
+            }
+            token = page.next_continuation_token;
+        }
+    }
+
+    pub(super) fn get(&self, name: &str) -> Result<Option<Vec<u8>>, CliError> {
+        let url = self.signer.get_object(Some(&self.credentials), &self.key(name)).sign(SIGNED_FOR);
+        let reply = self.send(&Method::GET, url.as_str(), &[])?;
+        if reply.status == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        self.accept("read", reply).map(Some)
+    }
+
+    pub(super) fn put(&self, name: &str, bytes: &[u8]) -> Result<(), CliError> {
+        let upload = |name: &str, bytes: &[u8]| {
+            let url = self.signer.put_object(Some(&self.credentials), &self.key(name)).sign(SIGNED_FOR);
+            self.send(&Method::PUT, url.as_str(), bytes)
+        };
+        let sent = upload(name, bytes);
+        // A server that refuses a large upload may reset the connection. For a small one it gives its reason.
+        if sent.is_err()
+            && let Ok(reply) = upload("probe", b"probe")
+        {
+            self.accept("write", reply)?;
+        }
+        self.accept("write", sent?).map(drop)
+    }
+
+    pub(super) fn delete(&self, name: &str) -> Result<(), CliError> {
+        let url = self.signer.delete_object(Some(&self.credentials), &self.key(name)).sign(SIGNED_FOR);
+        let reply = self.send(&Method::DELETE, url.as_str(), &[])?;
+        if reply.status == StatusCode::NOT_FOUND {
+            return Ok(());
+        }
+        self.accept("delete", reply).map(drop)
+    }
+
+    pub(super) fn error(&self, code: Code, why: impl Into<String>, todo: impl Into<String>) -> CliError {
+        CliError::new(
+            code,
+            format!("cannot use s3://{}/{}", self.address.bucket, self.address.prefix),
+            why,
+            todo,
+        )
+    }
+
+    fn key(&self, name: &str) -> String {
+        format!("{}{name}", self.address.prefix)
+    }
+
+    /// Returns the body of a good reply, and words any other.
+    fn accept(&self, verb: &str, Reply { status, body }: Reply) -> Result<Vec<u8>, CliError> {
+        if status.is_success() {
+            return Ok(body);
+        }
+        let said = error_code(&body).map_or_else(|| status.to_string(), str::to_owned);
+        Err(match status.as_u16() {
+            401 | 403 => self.error(
+                Code::Refused,
+                format!("the storage does not let this key {verb} ({said})"),
+                "check the key, its rights, the region and this machine's clock",
+            ),
+            404 => self.error(
+                Code::NotFound,
+                format!("there is no such bucket ({said})"),
+                "create it, or check the address",
+            ),
+            _ => self.error(
+                Code::Unreachable,
+                format!("the storage failed to {verb} ({said})"),
+                "check the endpoint, the region and the storage's free space",
+            ),
+        })
+    }
+
+    /// Tries a few times, since every request here is safe to repeat.
+    fn send(&self, method: &Method, url: &str, body: &[u8]) -> Result<Reply, CliError> {
+        let is_final =
+            |reply: &Reply| !reply.status.is_server_error() && reply.status != StatusCode::TOO_MANY_REQUESTS;
+        let mut outcome = self.runtime.block_on(self.attempt(method, url, body));
+        for pause in RETRY_PAUSES {
+            if outcome.as_ref().is_ok_and(is_final) {
+                break;
+            }
+            std::thread::sleep(pause);
+            outcome = self.runtime.block_on(self.attempt(method, url, body));
+        }
+        outcome.map_err(|why| {
+            let why = format!("{} does not answer: {why}", self.address.endpoint.authority());
+            self.error(
+                Code::Unreachable,
+                why,
+                "check the endpoint and the network; earlier backups are unchanged",
+            )
+        })
+    }
+
+    async fn attempt(&self, method: &Method, url: &str, body: &[u8]) -> Result<Reply, String> {
+        let late = |limit: Duration| format!("it took more than {} s", limit.as_secs());
+        let endpoint = Endpoint {
+            url: Secret::Text(url.to_owned()),
+            headers: BTreeMap::new(),
+            proxy: self.proxy.clone(),
+        };
+        let target = endpoint.read()?;
+        let limit = PATIENCE + Duration::from_secs(body.len() as u64 / BYTES_PER_SECOND_MIN);
+        let asking = target.ask(method.clone(), (ACCEPT, "*/*"), body.to_vec());
+        let mut answer = timeout(limit, asking).await.map_err(|_| late(limit))??;
+
+        let mut reply = Reply { status: answer.status(), body: Vec::new() };
+        while reply.body.len() <= ANSWER_BYTES_MAX {
+            let next = timeout(PATIENCE, answer.next()).await.map_err(|_| late(PATIENCE))?;
+            let Some(bytes) = next.map_err(|error| error.to_string())? else { return Ok(reply) };
+            reply.body.extend_from_slice(&bytes);
+        }
+        Err("what it sends has no end".to_owned())
+    }
+}
+
+fn credentials() -> Option<Credentials> {
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let key = variable("AWS_ACCESS_KEY_ID")?;
+    let secret = variable("AWS_SECRET_ACCESS_KEY")?;
+    Some(match variable("AWS_SESSION_TOKEN") {
+        Some(token) => Credentials::new_with_token(key, secret, token),
+        None => Credentials::new(key, secret),
+    })
+}
+
+fn proxy_for(address: &S3Address) -> Result<Option<Secret>, String> {
+    let Some((url, exceptions)) = proxy::of_environment() else { return Ok(None) };
+    let host = address.endpoint.host_str().unwrap_or_default();
+    if address.endpoint.scheme() != "https" || !Proxy::new(&url, &exceptions)?.is_for(host) {
+        return Ok(None);
+    }
+    Ok(Some(Secret::Text(if url.contains("://") { url } else { format!("http://{url}") })))
+}
+
+/// Takes only the code from an error, since the rest may repeat the signed request.
+fn error_code(body: &[u8]) -> Option<&str> {
+    let code = str::from_utf8(body).ok()?.split_once("<Code>")?.1.split_once('<')?.0;
+    let is_word =
+        code.len() <= ERROR_CODE_BYTES_MAX && code.bytes().all(|letter| letter.is_ascii_alphanumeric());
+    is_word.then_some(code)
+}
