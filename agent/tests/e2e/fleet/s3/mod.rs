@@ -1,0 +1,152 @@
+//! Backups to S3-compatible storage, and the way back from there.
+
+mod storage;
+
+use std::fs;
+use std::net::SocketAddr;
+
+use self::storage::{Mock, Seaweed};
+use super::release_web;
+use crate::support::{Fleet, free_address, until};
+
+/// Prints its state, and the length of its secret.
+const SERVER: &str = "echo \"found [$(cat $STATE_DIRECTORY/orders)] ${#API_TOKEN}\"";
+const STATE: &str = "[state]\nevery = '2s'\n[hooks]\nbackup = ['true']";
+const JOIN: &str = "--component web.variables";
+const OVERDUE: &str = "backup is overdue";
+
+fn address(storage: SocketAddr) -> String {
+    format!("s3://shop/fleet?endpoint=http://{storage}")
+}
+
+/// Runs `swell fleet` with the storage's key, and returns its exit code and all output.
+fn run(fleet: &Fleet, line: &str) -> (Option<i32>, String) {
+    let mut command = fleet.command(&format!("fleet {line}"));
+    command
+        .env("AWS_ACCESS_KEY_ID", "good")
+        .env("AWS_SECRET_ACCESS_KEY", "secret")
+        .env_remove("AWS_SESSION_TOKEN");
+    let output = command.output().unwrap();
+    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+#[track_caller]
+fn says(fleet: &Fleet, line: &str, code: i32, part: &str) {
+    let (exit, text) = run(fleet, line);
+    assert!(exit == Some(code) && text.contains(part), "swell fleet {line}: {exit:?}\n{text}");
+}
+
+fn send_from(fleet: &Fleet, machine: &str, to: &str, key: &str) {
+    fleet.write(&format!("{machine}/s3.id"), key);
+    let section =
+        format!("\n[backup]\nto = '{to}'\naccess_key = 'file:s3.id'\nsecret_key = 'secret'\nevery = '1s'\n");
+    fleet.machine(machine).append(&section);
+    fleet.ok(&format!("reload @{machine}"));
+}
+
+/// One machine sends by itself, is lost with the fleet directory, and comes back with its state and its secret.
+fn lose_all_and_restore(fleet: &mut Fleet, to: &str) {
+    fleet.join("a", JOIN);
+    fleet.admit(&["a"]);
+    release_web(fleet, "1", SERVER, STATE);
+    fleet.write("a/data/state/web/orders", "three hats");
+    let now = Some(fleet.status("a").now_unix_ms);
+    send_from(fleet, "a", to, "wrong");
+    fleet.ok("env set web API_TOKEN=first-token --plan plan.toml @a");
+    fleet
+        .until_status("a", "a copy", |status| status.membership.copies.iter().any(|copy| copy.unix_ms > now));
+    fleet.until_prints("status @a", "the storage does not let");
+    fleet.write("a/s3.id", "good");
+    until("a whole backup", || fleet.read("a/data/backup-sent.json").contains("true"));
+    fleet.until_output("status @a", |text| !text.contains(OVERDUE));
+
+    fleet.destroy("a");
+    fs::rename(fleet.path("fleet"), fleet.path("safe")).unwrap();
+    let restore = format!("restore {to} --scratch .");
+    says(fleet, &format!("{restore} --recovery-key safe/keys/root.key"), 3, "not encrypted for");
+    says(fleet, &format!("{restore} --recovery-key safe/keys/recovery.key"), 0, "no machine was changed");
+    for name in ["keys", "secrets.key"] {
+        fs::rename(fleet.path("safe").join(name), fleet.path("fleet").join(name)).unwrap();
+    }
+    fleet.new_token("");
+    fleet.join("a", JOIN);
+    send_from(fleet, "a", to, "good");
+    fleet.until_waiting(1);
+    says(fleet, &format!("{restore} --yes @a"), 0, "state of web");
+    fleet.until_prints("logs web @a", "found [three hats] 11");
+}
+
+#[test]
+fn a_fleet_comes_back_from_a_bucket() {
+    let mock = Mock::start();
+    lose_all_and_restore(&mut Fleet::founded(), &address(mock.address));
+    for object in mock.stored().objects.values() {
+        assert!(!String::from_utf8_lossy(object).contains("STATE_DIRECTORY"));
+    }
+}
+
+#[test]
+#[ignore = "needs seaweedfs"]
+fn a_fleet_comes_back_from_seaweedfs_which_lets_nobody_delete() {
+    let mut fleet = Fleet::founded();
+    let weed = Seaweed::start(&fleet);
+    let to = address(weed.address);
+    lose_all_and_restore(&mut fleet, &to);
+    until("a refused removal", || {
+        run(&fleet, &format!("backup {to} @a")).1.contains("not let this key delete")
+    });
+    says(&fleet, &format!("drill {to} --scratch ."), 0, "passed");
+    says(&fleet, &format!("backup {} @a", to.replace("shop", "none")), 4, "no such bucket");
+}
+
+#[test]
+fn only_changes_are_sent_and_damage_is_named_and_mended() {
+    let mock = Mock::start();
+    let fleet = Fleet::joined(&["a"]);
+    let backup = format!("backup {} @a", address(mock.address));
+    let restore = format!("restore {} --dry-run --scratch . @a", address(mock.address));
+    says(&fleet, &backup, 0, "no backup was made");
+    release_web(&fleet, "1", "", "");
+    until("its history", || fleet.read("a/data/history.jsonl").contains("\"done\""));
+    says(&fleet, &format!("backup {} @a", address(free_address())), 5, "does not answer");
+
+    mock.stored().refused = Some("PUT /shop/fleet/backups");
+    says(&fleet, &backup, 6, "AccessDenied");
+    says(&fleet, &restore, 4, "no finished backup");
+    let packs = mock.names_with(".pack");
+    mock.stored().refused = Some("DELETE");
+    says(&fleet, &backup, 0, "saved in");
+    assert_eq!(mock.names_with(".pack"), packs);
+
+    *mock.stored().objects.get_mut(&packs[0]).unwrap().last_mut().unwrap() ^= 1;
+    says(&fleet, &restore, 3, "missing or damaged");
+    mock.stored().objects.get_mut(&packs[0]).unwrap().pop();
+    until("a refused removal", || run(&fleet, &backup).1.contains("were not removed"));
+    mock.stored().refused = None;
+    says(&fleet, &format!("{backup} --prune --keep-days 1"), 0, "removed");
+    assert_eq!(mock.names_with("/backups/").len(), 24);
+    assert!(mock.names_with(&packs[0]).is_empty());
+    says(&fleet, &restore, 0, "nothing was changed");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_sender_without_the_component_is_missed_until_another_takes_over() {
+    let mock = Mock::start();
+    let to = address(mock.address);
+    let mut fleet = Fleet::joined(&["a"]);
+    release_web(&fleet, "1", "", "");
+    fleet.prepare("b", "");
+    fleet.machine("b").edit("'web'", "'other'");
+    fleet.start("b");
+    fleet.admit(&["b"]);
+    send_from(&fleet, "b", &to, "good");
+    until("a backup", || {
+        !mock.names_with("-whole").is_empty() && fleet.path("a/data/backup-expected.json").exists()
+    });
+    fleet.destroy("b");
+    fleet.crash_and_restart("a");
+    fleet.until_prints("status @a", OVERDUE);
+    send_from(&fleet, "a", &to, "good");
+    fleet.until_output("status @a", |text| !text.contains(OVERDUE));
+}
