@@ -105,6 +105,8 @@ pub enum TroubleKind {
     /// A name's certificate is near its end, and still valid.
     Certificate,
     Disk,
+    /// The fleet's backup to S3 is overdue. Its sender says so, or others if that is gone.
+    Backup,
     /// It lacks a done release, and does not get it by itself.
     Behind,
     /// An operator has stopped it.
@@ -121,7 +123,13 @@ impl TroubleKind {
     pub fn is_urgent(self) -> bool {
         matches!(
             self,
-            Self::Unhealthy | Self::Host | Self::Task | Self::Certificate | Self::Disk | Self::Behind
+            Self::Unhealthy
+                | Self::Host
+                | Self::Task
+                | Self::Certificate
+                | Self::Disk
+                | Self::Backup
+                | Self::Behind
         )
     }
 }

@@ -24,6 +24,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::access::Access;
+use crate::backups::Backups;
 use crate::blobs::Blobs;
 use crate::certificates::Certificates;
 use crate::copies::Copies;
@@ -59,6 +60,7 @@ pub(crate) struct CallServer {
     pub(crate) mailbox: Mailbox,
     pub(crate) membership: Arc<Membership>,
     pub(crate) access: Access,
+    pub(crate) backups: Arc<Backups>,
     pub(crate) blobs: Blobs,
     pub(crate) packs: Packs,
     pub(crate) certificates: Certificates,
@@ -254,6 +256,10 @@ impl CallServer {
                     }
                 }
                 request::State::answer(&views)
+            }
+            Call::SendsBackups { within_s } => {
+                self.backups.hear(caller, within_s).await;
+                request::SendsBackups::answer(&())
             }
             Call::HasState { component } => {
                 request::HasState::answer(&self.copies.has_state(&component).await?)

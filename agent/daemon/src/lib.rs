@@ -85,6 +85,7 @@
 //! | `duties`, `migrations` | a job that one machine of the fleet does; a migration as such a job |
 //! | `schedules` | tasks that run at set times, at most once |
 //! | `certificates` | orders a name's certificate, and shares it among its fronts |
+//! | `backups` | the fleet's backup to S3-compatible storage |
 //! | `copies` | encrypted copies of state on other members |
 //! | `replicas`, `discovery` | room for replicas and where they are; finding instances, also by DNS |
 //! | `fronts` | the process that serves names by HTTPS, and where it sends requests |
@@ -105,6 +106,7 @@
 
 mod access;
 mod agent_backend;
+mod backups;
 mod blobs;
 mod busy;
 mod calls;

@@ -90,6 +90,18 @@ impl Keyring {
         Ok(key)
     }
 
+    /// Keeps keys that an operator has sealed for this machine, each with the header of its envelope.
+    pub fn keep(&self, keys: &[(String, Vec<u8>)]) -> std::io::Result<()> {
+        std::fs::create_dir_all(&self.folder)?;
+        for (header, sealed) in keys {
+            let binding =
+                Binding::parse(header).filter(|binding| binding.open(sealed, &self.identity).is_some());
+            let binding = binding.ok_or_else(|| std::io::Error::other("a key does not fit its secret"))?;
+            write_atomic(&self.path_of(&binding), sealed, 0o600).map_err(std::io::Error::other)?;
+        }
+        Ok(())
+    }
+
     /// Picks other members of the audience, from a random start. Returns `None` if this machine is not in it.
     fn members_to_ask(&self, envelope: &Envelope<'_>) -> Option<Vec<NodeId>> {
         let own = self.node();

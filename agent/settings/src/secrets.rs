@@ -16,7 +16,7 @@ use groundswell_release::problem::Problem;
 use serde::{Deserialize, Serialize};
 
 use crate::Mistake;
-use crate::folder::{File, Folder, VARIABLES_FILE};
+use crate::folder::{File, Folder};
 use crate::formats::decode;
 use crate::render::render_with_doubts;
 pub use crate::secret_files::{VALUE_BYTES_MAX, name_of, path_of};
@@ -126,8 +126,6 @@ pub struct Sealing<'a> {
 /// Puts every secret into a release's form, and drops those of overlays that no machine has. Fails if a
 /// value does not fit where a file uses it, and returns the places where it may be misread.
 pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<Vec<Mistake>, Problem> {
-    // Nobody has a folder of an application's variables, so their next release is made from this one.
-    let keeps_keys = folder.files().any(|(_, name, _)| name == VARIABLES_FILE);
     let mut values = BTreeMap::new();
     for (overlay, files) in &mut folder.overlays {
         let audience =
@@ -152,7 +150,8 @@ pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<Vec<Mistake>, Prob
                 census: how.census.version,
                 audience: audience.clone(),
                 key_id: key.id(),
-                kept: if keeps_keys { Some(how.source.wrap(&key)?) } else { None },
+                // A restore needs it once all its machines are lost, and so does the next release of variables.
+                kept: Some(how.source.wrap(&key)?),
                 about: serde_json::to_value(&stored.about).expect("BUG: plain data"),
             };
             file.bytes = Envelope::make(header, &key, how.census, &key.encrypt(PIECE, value), how.sealed);

@@ -18,11 +18,14 @@ const EARLIER: &str = "earlier";
 /// The entries that hold services' data, which outlasts a membership.
 const OF_SERVICES: [&str; 4] = ["state", "cache", "logs", "snapshots"];
 /// The entries that belong to one membership of a fleet.
-const OF_MEMBERSHIP: [&str; 32] = [
+const OF_MEMBERSHIP: [&str; 35] = [
     "agent.json",
     "agent.sock",
     "agent.sock.switching",
     "audit.jsonl",
+    "backup",
+    "backup-expected.json",
+    "backup-sent.json",
     "blobs",
     "certificates",
     "components",

@@ -90,6 +90,8 @@ pub enum Order {
     Tar { order: super::tar::TarOrder },
     /// Decides on what Compose has of a project. Answered with `null` once its data is copied ahead.
     TakeOver { project: Project, decision: Decision },
+    /// Hands over keys that no member can pass on: each envelope's header, and its key as sealed for this machine.
+    KeepKeys { keys: Vec<(String, Vec<u8>)> },
 }
 
 /// The challenges that this node has given out, the newest first.

@@ -272,6 +272,20 @@ impl Request for MoveCopy {
     }
 }
 
+/// Tells a collector of troubles that the caller sends the fleet's backup.
+pub struct SendsBackups {
+    /// How soon it will say so again, or `None` if it has stopped on purpose.
+    pub within_s: Option<u64>,
+}
+
+impl Request for SendsBackups {
+    type Answer = ();
+
+    fn to_call(&self) -> Call {
+        Call::SendsBackups { within_s: self.within_s }
+    }
+}
+
 /// Asks which of the member's components have state, and how their copies fare.
 pub struct State;
 

@@ -98,6 +98,7 @@ fn requests_have_the_json_that_released_agents_read() {
     );
     let project = crate::takeover::Project { name: "shop".to_owned(), services: Vec::new() };
     assert_json(&project, r#"{"call":"compose","project":{"name":"shop","services":[]}}"#);
+    assert_json(&request::SendsBackups { within_s: Some(9) }, r#"{"call":"sends_backups","within_s":9}"#);
     assert_json(&request::Offer, r#"{"call":"offer"}"#);
     assert_json(&request::HasState { component: web() }, r#"{"call":"has_state","component":"web"}"#);
     assert_json(&request::Placement, r#"{"call":"placement"}"#);

@@ -40,6 +40,7 @@ pub enum Call {
     Copy { head: Signed, step: CopyStep },
     TarFrame { transfer: Digest, number: u64 },
     State,
+    SendsBackups { within_s: Option<u64> },
     Receivers,
     Witness { step: receivers::Step, items: Vec<(receivers::Item, u64)> },
     Key { header: String, sealed: Option<String> },

@@ -39,6 +39,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use crate::backups::Backups;
 use crate::busy::Busy;
 use crate::components::Components;
 use crate::copies::Copies;
@@ -126,6 +127,7 @@ struct Agent {
 /// The parts that work mostly in tasks of their own, and that the loop shares with those.
 struct SharedParts {
     membership: Arc<Membership>,
+    backups: Arc<Backups>,
     copies: Arc<Copies>,
     discovery: Discovery,
     imports: Imports,

@@ -17,6 +17,7 @@ impl Agent {
         }
         self.reporting.configure(new);
         self.fronts.configure(new);
+        self.shared.backups.configure(new);
         groundswell_secrets::mask::follow_files(new.secret_files());
         self.reporting.take_snapshot_soon(&self.node);
 
@@ -47,7 +48,7 @@ impl Agent {
                 // Their entries are compared one by one.
                 "component" | "maintenance" => continue,
                 // Later steps of the reload apply these.
-                "receiver" | "notifications" | "traces" => {}
+                "receiver" | "notifications" | "traces" | "backup" => {}
                 "allow" if both_take_all(&self.config, new) => {}
                 "front" => self.config.front.clone_from(&new.front),
                 "run_keys" => self.config.run_keys.clone_from(&new.run_keys),

@@ -210,7 +210,7 @@ impl Agent {
     }
 
     pub(super) fn observe_machine(&self) -> Observation {
-        Observation::take(
+        let observation = Observation::take(
             self.links.peers.own_node(),
             &self.node,
             self.components.statuses(),
@@ -218,7 +218,8 @@ impl Agent {
             self.shared.schedules.reports(),
             self.fronts.reports(),
             self.reporting.outputs.notifier.views(),
-        )
+        );
+        Observation { backup_trouble: self.shared.backups.trouble(), ..observation }
     }
 
     fn machine_details(&self) -> MachineDetails {

@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Agent, BackgroundTasks, Inboxes, SharedParts};
 use crate::access::Access;
 use crate::agent_backend::{AgentBackend, fallback_from};
+use crate::backups::Backups;
 use crate::blobs::Blobs;
 use crate::busy::Busy;
 use crate::calls::CallServer;
@@ -132,6 +133,7 @@ pub(super) async fn start(
     let (migrations, migration_runner) =
         Migrations::open(data, Arc::clone(&membership), peers.clone(), mailbox.clone());
     let shared = SharedParts {
+        backups: Backups::open(&config, Arc::clone(&membership), peers.clone()),
         copies: Copies::new(
             &config,
             &process,
@@ -263,6 +265,7 @@ impl Spawner<'_> {
                 membership: Arc::clone(&shared.membership),
                 statuses: self.agent.components.statuses().clone(),
             },
+            backups: Arc::clone(&shared.backups),
             blobs: self.backend.blobs.clone(),
             packs: self.agent.staging.fetcher.packs.clone(),
             certificates: self.agent.fronts.certificates.clone(),
@@ -308,6 +311,7 @@ impl Spawner<'_> {
         });
 
         self.keep("migrations", migration_runner.run());
+        self.keep("backups", Arc::clone(&shared.backups).run());
         self.keep("copies", Arc::clone(&shared.copies).keep_sending());
         self.keep("retired copies", Arc::clone(&shared.copies).keep_removing_retired());
         if !config.import_from.is_empty() {

@@ -26,6 +26,7 @@ pub(crate) struct Observation {
     pub(crate) schedules: Vec<ScheduleReport>,
     pub(crate) hosts: Vec<HostReport>,
     pub(crate) failing_receivers: Vec<String>,
+    pub(crate) backup_trouble: Option<String>,
     pub(crate) unix_ms: u64,
     /// The seconds since the agent's start.
     pub(crate) running_s: u64,
@@ -54,6 +55,7 @@ impl Observation {
             schedules,
             hosts,
             failing_receivers: failing.map(|receiver| receiver.name).collect(),
+            backup_trouble: None,
             unix_ms: unix_ms(),
             running_s: now.0 / 1000,
         }

@@ -156,6 +156,7 @@ fn find_symptoms(observation: &Observation, before: &WatchList) -> Vec<Symptom> 
     found.extend(observation.behind.iter().filter_map(symptoms::lag));
     found.extend(symptoms::of_hosts(&observation.hosts, observation.unix_ms));
     found.extend(symptoms::full_disks(&observation.maintenance));
+    found.extend(observation.backup_trouble.clone().map(symptoms::overdue_backup));
     found.extend(symptoms::unsent_messages(&observation.failing_receivers));
     found
 }
@@ -269,6 +270,7 @@ mod tests {
             schedules: Vec::new(),
             hosts: Vec::new(),
             failing_receivers: Vec::new(),
+            backup_trouble: None,
             unix_ms: 100_000,
             running_s: 0,
         }

@@ -195,6 +195,10 @@ fn describe_disk(warning: &Warning, maintenance: &MaintenanceView) -> String {
     )
 }
 
+pub(super) fn overdue_backup(why: String) -> Symptom {
+    Symptom::of_machine(TroubleKind::Backup, why)
+}
+
 pub(super) fn unsent_messages(failing_receivers: &[String]) -> Option<Symptom> {
     if failing_receivers.is_empty() {
         return None;

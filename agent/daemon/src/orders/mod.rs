@@ -156,7 +156,7 @@ impl Orders {
                 }
                 Err(refusal("it needs the signatures of the operator role"))
             }
-            Order::TakeOver { .. } => {
+            Order::TakeOver { .. } | Order::KeepKeys { .. } => {
                 if signers.satisfy(policy.role(RoleName::Enrol)) {
                     return Ok(());
                 }
@@ -257,6 +257,11 @@ impl Orders {
             }
             Order::TakeOver { project, decision } => {
                 takeover::decide(self.data.clone(), self.statuses.clone(), project, decision).await?;
+                message::answer((), &[])
+            }
+            Order::KeepKeys { keys } => {
+                let keyring = Arc::clone(&self.membership.keyring);
+                tokio::task::spawn_blocking(move || keyring.keep(&keys)).await??;
                 message::answer((), &[])
             }
             Order::Clean { request } => {

@@ -43,7 +43,7 @@ pub struct Head {
     pub sealed_secret: Vec<u8>,
     /// The digest of the names of all objects.
     #[serde(skip)]
-    list: Digest,
+    pub list: Digest,
     /// So many names at the start of the list are the pieces of the index.
     #[serde(skip)]
     index_pieces: u32,

@@ -19,6 +19,7 @@ mod recovery;
 mod relays;
 mod remembered_agent;
 mod remote;
+mod s3;
 mod self_update;
 
 use crate::support::{Fleet, SLEEPS};

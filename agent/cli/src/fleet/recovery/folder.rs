@@ -34,15 +34,15 @@ const CONTENTS: &str = "backup.json";
 const MARK: &str = groundswell_release::contents::BACKUP_MARK;
 
 /// An open backup, which is locked until this is dropped.
-pub(super) struct BackupFolder {
+pub(crate) struct BackupFolder {
     path: PathBuf,
     pub(super) copies: CopyStore,
     _lock: File,
 }
 
 /// What `backup.json` holds. Each digest names a blob.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Contents {
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Contents {
     pub(super) unix_ms: u64,
     pub(super) bundle: Digest,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -58,6 +58,19 @@ pub(super) struct Contents {
     pub(super) gaps: Vec<String>,
     /// Components that had state, and no copy of it.
     pub(super) uncopied: Vec<(NodeId, ComponentName)>,
+}
+
+impl Contents {
+    /// Returns all its blobs but the chunks of files.
+    pub(super) fn documents(&self) -> BTreeSet<Digest> {
+        let mut documents = BTreeSet::from([self.bundle]);
+        documents.extend(self.inventory);
+        for release in &self.releases {
+            documents.insert(release.facts);
+            documents.extend(release.trees().copied());
+        }
+        documents
+    }
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -80,6 +93,10 @@ impl SavedRelease {
     /// Returns its component and version, like `web 1.4`.
     pub(super) fn name(&self) -> String {
         format!("{} {}", self.component, self.version)
+    }
+
+    pub(super) fn trees(&self) -> impl Iterator<Item = &Digest> {
+        self.tree.iter().chain(&self.other_trees)
     }
 
     pub(super) fn is_completed(&self) -> bool {
@@ -156,12 +173,8 @@ impl BackupFolder {
 
     /// Writes `backup.json`, and removes the blobs that it no longer needs. Returns the size of those that it does.
     pub(super) fn finish(&self, contents: &Contents) -> Result<u64, Problem> {
-        let mut needed = BTreeSet::from([contents.bundle]);
-        needed.extend(contents.inventory);
-        for release in &contents.releases {
-            needed.extend(self.files_of(release)?);
-            needed.insert(release.facts);
-        }
+        let mut needed = contents.documents();
+        needed.extend(self.all_chunks(&contents.releases)?.into_keys());
         write_json(&self.path.join(CONTENTS), contents, 0o600)?;
         self.remove_blobs_except(&needed);
         Ok(needed.iter().filter_map(|digest| self.size(digest)).sum())
@@ -239,10 +252,18 @@ impl BackupFolder {
         Ok(sizes)
     }
 
+    pub(super) fn all_chunks(&self, releases: &[SavedRelease]) -> Result<BTreeMap<Digest, u64>, Problem> {
+        let mut sizes = BTreeMap::new();
+        for tree in releases.iter().flat_map(SavedRelease::trees) {
+            sizes.extend(self.chunks(tree)?);
+        }
+        Ok(sizes)
+    }
+
     /// Returns the blobs that hold a release's files: its indexes and its chunks.
     pub(super) fn files_of(&self, release: &SavedRelease) -> Result<Vec<Digest>, Problem> {
         let mut blobs = BTreeSet::new();
-        for tree in release.tree.iter().chain(&release.other_trees) {
+        for tree in release.trees() {
             blobs.insert(*tree);
             blobs.extend(self.chunks(tree)?.into_keys());
         }

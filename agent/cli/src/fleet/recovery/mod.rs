@@ -5,6 +5,8 @@
 //! | module | job |
 //! |---|---|
 //! | `folder` | reads and writes a backup on a disk |
+//! | `s3`, `place` | the same in S3-compatible storage; opens either |
+//! | `reseal` | gives new machines the keys of secrets that were sealed for lost ones |
 //! | `plan` | puts new machines in the place of lost ones, with their state |
 //! | `upload` | hands a backup's releases and history to an agent |
 //! | `scratch` | runs the agents of a drill |
@@ -12,8 +14,11 @@
 pub(super) mod backup;
 pub(super) mod drill;
 mod folder;
+mod place;
 mod plan;
 pub(super) mod replace;
+mod reseal;
 pub(super) mod restore;
+mod s3;
 mod scratch;
 mod upload;

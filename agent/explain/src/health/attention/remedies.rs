@@ -21,6 +21,10 @@ impl Survey<'_> {
         let first = self.wording.names.argument(&item.machines[0]);
         if item.kind == TroubleKind::Unsent {
             item.advice = Some(format!("`swell notifications` on {first} says why"));
+        } else if item.kind == TroubleKind::Backup {
+            item.advice = Some(
+                "check [backup] in one machine's agent.toml; `swell reload` there tries again".to_owned(),
+            );
         } else if matches!(item.kind, TroubleKind::Host | TroubleKind::Certificate) {
             // No restart or rollback of the application mends a name, and the front's reason says what does.
             item.advice = Some("`swell doctor` shows each name, and what to change".to_owned());
