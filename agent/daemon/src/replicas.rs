@@ -66,8 +66,8 @@ impl MachineCapacity {
     pub(crate) fn update(&mut self, node: &Node, statuses: &Statuses) -> Option<Input<'static>> {
         let mut taken = Resources::default();
         for (name, status) in statuses.all() {
-            // The core counts its replicas itself.
-            if !node.has_replica(&name) {
+            // The core counts its replicas itself, but one that is only bound to this machine asks it for nothing.
+            if !node.has_replica(&name) || asks_for_nothing(node, &name) {
                 taken.add(&status.borrow().reservation);
             }
         }
@@ -78,6 +78,11 @@ impl MachineCapacity {
         self.is_reported = true;
         Some(Input::Capacity(self.capacity.clone()))
     }
+}
+
+fn asks_for_nothing(node: &Node, component: &ComponentName) -> bool {
+    let mut placements = node.manifests_of(component).filter_map(|(_, manifest)| manifest.placement.as_ref());
+    placements.all(|placement| placement.replicas.needs == Resources::default())
 }
 
 fn fastest_interface_mbit() -> Option<u32> {

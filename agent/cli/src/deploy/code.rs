@@ -181,7 +181,9 @@ impl<'a> Parts<'a> {
         let has_processes = processes.keys().all(|process| {
             self.fleet_already_has(process, &session.predecessors(process, &self.audience), has_all_builds)
         });
-        if !self.args.force && has_processes && self.fleet_already_has(component, &before, has_all_builds) {
+        let home = self.choose_home(component, definition)?;
+        let is_due = self.args.force || self.changes_home(component, home);
+        if !is_due && has_processes && self.fleet_already_has(component, &before, has_all_builds) {
             self.mark_unchanged(component);
             for process in processes.keys() {
                 self.mark_unchanged(process);
@@ -192,6 +194,7 @@ impl<'a> Parts<'a> {
 
         let mut args = self.build_args(component, String::new(), &trees[0].path, &before);
         args.trees = trees;
+        args.home = home;
         Ok(Some(ChangedCode { args, indexes, before, processes }))
     }
 

@@ -297,6 +297,13 @@ fn describe_replicas(manifest: &Manifest, census: &Census, session: &Session) ->
     let has_extra = placement.members.indexes().count() > usize::from(wanted);
 
     let wording = session.context.wording(&session.node);
+    if definition_of(manifest).is_some_and(|definition| !definition.has_replicas()) {
+        kept.extend(added);
+        return format!(
+            "stays   on {}, with the data; no other machine starts it\n",
+            wording.machines(&kept)
+        );
+    }
     let mut text = String::new();
     if !kept.is_empty() {
         let _ = writeln!(text, "stays   on {}", wording.machines(&kept));

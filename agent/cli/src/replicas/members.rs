@@ -23,8 +23,11 @@ use groundswell_release::definition::{Definition, SwitchMode};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::count;
 
+use super::homes::{self, Home};
 use super::{informed_status, offers_of};
 use crate::agents::describe_members;
+use crate::catalog::predecessors::Predecessors;
+use crate::catalog::{Agent, is_removal};
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::may_answer;
@@ -39,6 +42,7 @@ pub(crate) struct Wanted<'a> {
     pub(crate) census: Option<&'a Census>,
     /// The machines whose agents are too old for the release.
     pub(crate) left_out: &'a [NodeId],
+    pub(crate) home: Home,
 }
 
 /// The caller's ways to learn about the running fleet.
@@ -59,6 +63,9 @@ pub(crate) fn choose(
 ) -> Result<Option<Placement>, CliError> {
     let (Some(definition), Some(census)) = (wanted.definition, wanted.census) else { return Ok(None) };
     let Some(rules) = definition.replica_rules() else {
+        if let Some(placement) = keep_at_home(wanted, definition, census, fleet)? {
+            return Ok(Some(placement));
+        }
         let id = GroupId::of(wanted.component, wanted.audience);
         let had_some = |status: &Status| status.placement.groups.iter().any(|group| group.id == id);
         if !definition.is_removal() && fleet.status.is_some_and(had_some) {
@@ -75,8 +82,47 @@ pub(crate) fn choose(
     check_grantors(wanted, census, context)?;
 
     let status = informed_status(daemon, WHAT, context)?;
+    if rules.has_state {
+        homes::check_state_is_within(&status, wanted.component, wanted.audience)?;
+    }
     let survey = Survey::new(wanted, &rules, census, &status);
     place(survey, definition, daemon, warnings, context).map(Some)
+}
+
+/// Places a release without `replicas` on its home, if it has one. That goes by signed documents, so no grantor is asked.
+fn keep_at_home(
+    wanted: &Wanted<'_>,
+    definition: &Definition,
+    census: &Census,
+    fleet: FleetAccess<'_>,
+) -> Result<Option<Placement>, CliError> {
+    let Wanted { component, audience, home, .. } = *wanted;
+    if home == Home::EachMachine || definition.is_on_each_machine || !definition.has_process() {
+        return Ok(None);
+    }
+    if let Home::Machine(node) = home {
+        return Ok(Some(homes::placement(&BTreeSet::from([node]), &BTreeSet::new(), census)));
+    }
+
+    let Some(daemon) = fleet.daemon else { return Ok(None) };
+    // It may have moved while the release was built.
+    let status = daemon.status()?.node;
+    homes::check_state_is_within(&status, component, audience)?;
+    let machines = homes::holders(&status, component, audience);
+    if machines.is_empty() {
+        return Ok(None);
+    }
+
+    // A wider audience may take in machines on each of which it runs already.
+    let agent = Agent { daemon, node: &status };
+    let in_force = Predecessors::at(agent, component, audience, &daemon.bundle()?).in_force;
+    if in_force.iter().any(|release| release.manifest.placement.is_none() && !is_removal(&release.manifest)) {
+        return Ok(None);
+    }
+
+    let done = homes::all_holders(&status, component).into_iter().filter(|(_, group)| group.is_done);
+    let settled: BTreeSet<NodeId> = done.map(|(node, _)| node).collect();
+    Ok(Some(homes::placement(&machines, &settled, census)))
 }
 
 /// Fails if a machine that grants seats to replicas is too old for the release.

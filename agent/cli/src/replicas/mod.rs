@@ -5,6 +5,7 @@
 
 pub(crate) mod directive;
 pub(crate) mod drain;
+pub(crate) mod homes;
 pub(crate) mod members;
 pub(crate) mod rebalance;
 pub(crate) mod recommend;

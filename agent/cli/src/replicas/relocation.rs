@@ -25,7 +25,9 @@ use groundswell_terminal::prompt;
 use groundswell_terminal::screen::CommandOutput;
 
 use super::directive::DirectiveRequest;
+use super::homes::definition_of_group;
 use super::{GroupArgs, informed_status, offers_of, wait_while};
+use crate::catalog::Agent;
 use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryArgs, RecoveryKey, Survey, newest};
 use crate::daemon::Daemon;
@@ -76,6 +78,10 @@ pub(crate) fn run(args: &MoveArgs, context: &Context) -> Result<CommandOutput, C
     let relocation = Relocation { daemon, context, status, group, holders, from, to, recovery, what };
 
     relocation.check_target()?;
+    let definition = definition_of_group(group, Agent { daemon, node: status }, &daemon.bundle()?);
+    if definition.is_some_and(|definition| definition.state.is_none()) {
+        return relocation.move_without_state(args);
+    }
     let state = relocation.find_state()?;
     if !args.yes {
         prompt::confirm(&relocation.question(&state), &relocation.what)?;
@@ -93,7 +99,7 @@ pub(crate) fn run(args: &MoveArgs, context: &Context) -> Result<CommandOutput, C
     let state = context.wording(status).date(moved.state_unix_ms / 1000);
     let text =
         format!("{} runs on {to}, with its state of {state}; the old state stays on {from}\n", name(group));
-    Ok(CommandOutput::new(text, &moved.directive))
+    Ok(CommandOutput::new(text + &relocation.describe_staying(), &moved.directive))
 }
 
 /// Returns the machines that have the group's replicas. Fails if these have no state, or during a rollout.
@@ -253,11 +259,42 @@ impl Relocation<'_> {
 
     /// Has the new machine fetch the copy, and then gives it the replica.
     fn move_copy(&self, found: &FoundCopy, trust: &LocalBundleArgs) -> Result<Moved, CliError> {
-        let Self { group, from, to, .. } = self;
+        let to = &self.to;
         let _spinner = spinner("carrying its state", self.context.screen);
         let fetch = self.recovery.order(found, &to.node)?;
         self.order::<u64>(to, fetch)?;
+        Ok(Moved { directive: self.hand_over(trust)?, state_unix_ms: found.copy.head.unix_ms })
+    }
 
+    /// Moves a service that is bound to its machine only because the data of its project is there.
+    fn move_without_state(&self, args: &MoveArgs) -> Result<CommandOutput, CliError> {
+        let Self { group, from, to, .. } = self;
+        if !args.yes {
+            prompt::confirm(&format!("Stop {} on {from}, and start it on {to}?", name(group)), &self.what)?;
+        }
+        let directive = self.hand_over(&args.own)?;
+        self.wait_until_ready()?;
+        Ok(CommandOutput::new(
+            format!("{} runs on {to}\n{}", name(group), self.describe_staying()),
+            &directive,
+        ))
+    }
+
+    /// Names what else is bound to the old machine, since it may reach the component only there.
+    fn describe_staying(&self) -> String {
+        let others =
+            self.status.placement.groups.iter().filter(|group| group.component != self.group.component);
+        let staying = others.filter(|group| group.fixed.iter().flatten().any(|node| *node == self.from.node));
+        let names: Vec<String> = staying.map(name).collect();
+        if names.is_empty() {
+            return String::new();
+        }
+        format!("note: {} keeps {}; move what must be on the same machine too\n", self.from, names.join(", "))
+    }
+
+    /// Gives the replica to the new machine.
+    fn hand_over(&self, trust: &LocalBundleArgs) -> Result<Directive, CliError> {
+        let Self { group, from, to, .. } = self;
         let machines =
             self.holders.iter().map(|&node| if node == from.node { to.node } else { node }).collect();
         let demand = Demand::Move {
@@ -267,8 +304,7 @@ impl Relocation<'_> {
             machines,
         };
         let request = DirectiveRequest { demand, is_lifted: false, reason: "" };
-        let directive = request.submit(self.daemon, trust, &self.what, self.context)?;
-        Ok(Moved { directive, state_unix_ms: found.copy.head.unix_ms })
+        request.submit(self.daemon, trust, &self.what, self.context)
     }
 
     /// Tries to start the replica on the old machine again after a failed move, and says so in the error.

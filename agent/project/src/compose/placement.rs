@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_terminal::labels::{LabelKey, parse_label};
+use serde_json::Value;
 
-use super::keys::Keys;
+use super::keys::{Keys, text_of};
 
 /// Which machines a service asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,6 +15,10 @@ pub struct Placement {
     pub(super) labels: BTreeMap<String, String>,
     /// It is meant for several machines, although each has state of its own.
     pub is_global: bool,
+    /// `x-swell` has the fleet choose its machines.
+    pub has_replicas: bool,
+    /// Its `deploy.replicas`, which Swarm counts over all machines.
+    pub swarm_replicas: Option<u64>,
 }
 
 /// Returns the values that an audience allows for a label. An empty list allows any.
@@ -70,7 +75,25 @@ impl Placement {
                 Err(why) => constraint.refuse("", why),
             }
         }
-        Self { labels, is_global: mode.is_some_and(|mode| mode == "global") }
+        Self { labels, is_global: mode.is_some_and(|mode| mode == "global"), ..Self::default() }
+    }
+
+    /// Adds what the service's `model` says of its number.
+    pub(super) fn with_counts(mut self, model: &Value) -> Self {
+        let extension = &model["x-swell"];
+        if extension["replicas"] == "all" {
+            self.is_global = true;
+        } else {
+            let has_count = !extension["replicas"].is_null() && extension["replicas"] != "";
+            self.has_replicas = has_count || text_of(&extension["exclusive"]) == "true";
+        }
+        self.swarm_replicas = model["deploy"]["replicas"].as_u64();
+        self
+    }
+
+    /// Whether the file leaves open on how many machines it runs.
+    pub fn may_have_home(&self) -> bool {
+        !self.is_global && !self.has_replicas
     }
 
     /// Narrows an audience to the machines with these labels. Returns `None` if it excludes them all.
@@ -83,5 +106,21 @@ impl Placement {
             *allowed = vec![value.clone()];
         }
         Some(audience)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_extension_counts_machines() {
+        let of = |model: Value| Placement::default().with_counts(&model);
+        let swarm = of(json!({ "deploy": { "replicas": 1 } }));
+        assert!(swarm.may_have_home() && swarm.swarm_replicas == Some(1));
+        assert!(of(json!({ "x-swell": { "replicas": 2 } })).has_replicas);
+        assert!(of(json!({ "x-swell": { "replicas": "all" } })).is_global);
     }
 }

@@ -27,11 +27,13 @@ pub struct ReplicaCount {
     targets: Option<Scaling>,
     step: u16,
     is_ahead: bool,
+    /// It says `"all"`, which leaves the fleet nothing to place.
+    pub(super) is_all: bool,
 }
 
 impl Default for ReplicaCount {
     fn default() -> Self {
-        Self { min: 1, max: 1, targets: None, step: DEFAULT_STEP, is_ahead: false }
+        Self { min: 1, max: 1, targets: None, step: DEFAULT_STEP, is_ahead: false, is_all: false }
     }
 }
 
@@ -41,6 +43,7 @@ impl TryFrom<Value> for ReplicaCount {
     fn try_from(value: Value) -> Result<Self, String> {
         let mut table = match value {
             Value::Table(table) => table,
+            Value::String(word) if word == "all" => return Ok(Self { is_all: true, ..Self::default() }),
             count => toml::Table::from_iter([("count".to_owned(), count)]),
         };
         check_fields(&table, "`replicas`", &[&OWN_KEYS[..], &TARGET_KEYS].concat())?;
@@ -55,7 +58,7 @@ impl TryFrom<Value> for ReplicaCount {
         };
         if !(1 <= min && min <= max && max <= REPLICAS_MAX) {
             return Err(format!(
-                "`replicas` is a number from 1 to {REPLICAS_MAX}, or a rising range like {{ min = 2, max = 8 }}"
+                "`replicas` is a number from 1 to {REPLICAS_MAX}, \"all\", or a rising range like {{ min = 2, max = 8 }}"
             ));
         }
 
@@ -76,7 +79,7 @@ impl TryFrom<Value> for ReplicaCount {
             Some(ahead) => ahead.as_bool().ok_or("`ahead` is true or false, without quotes")?,
             None => false,
         };
-        Ok(Self { min, max, targets: follows_load.then_some(targets), step, is_ahead })
+        Ok(Self { min, max, targets: follows_load.then_some(targets), step, is_ahead, is_all: false })
     }
 }
 
@@ -214,7 +217,7 @@ impl Definition {
 
     /// Returns the rules for placing replicas, as a release signs them. A required need counts as `beside`.
     pub fn replica_rules(&self) -> Option<Replicas> {
-        let ReplicaCount { min, max, targets, step, is_ahead } = self.replicas.clone()?;
+        let ReplicaCount { min, max, targets, step, is_ahead, .. } = self.replicas.clone()?;
         let PlacementRules { require, prefer, beside, apart, tolerate, spread } =
             self.placement.clone().unwrap_or_default();
         let needed = self.needs.iter().filter(|need| !need.optional).map(|need| need.component.clone());
@@ -243,11 +246,10 @@ impl Definition {
 
     pub(super) fn replica_contradictions(&self) -> Vec<Mistake> {
         let Some(rules) = self.replica_rules() else {
-            return mistakes_if(&[(
-                self.placement.is_some(),
-                "placement",
-                "[placement] needs `replicas`, as in replicas = 3",
-            )]);
+            return mistakes_if(&[
+                (self.placement.is_some(), "placement", "[placement] needs `replicas`, as in replicas = 3"),
+                (self.is_exclusive, "exclusive", "exclusive replicas need a number, as in replicas = 1"),
+            ]);
         };
         let names_itself =
             |names: &[ComponentName]| self.name.as_ref().is_some_and(|name| names.contains(name));
@@ -339,9 +341,17 @@ mod tests {
     }
 
     #[test]
+    fn all_machines_are_no_replicas_to_place() {
+        let definition = Definition::parse("run = ['server']\nreplicas = 'all'\n[state]").unwrap();
+        assert!(definition.is_on_each_machine && !definition.has_replicas());
+        assert_eq!(definition.min_agent(), groundswell_protocol::version::AgentVersion::UNRELEASED);
+    }
+
+    #[test]
     fn rules_that_cannot_hold_are_named() {
         for (text, said) in [
             ("replicas = 0", "from 1 to"),
+            ("replicas = 'all'\nexclusive = true", "need a number"),
             ("replicas = { min = 4, max = 2 }", "rising range"),
             ("replicas = { count = 3, cpu = 0.5 }", "a higher `max`"),
             ("replicas = { max = 3, ahead = true }", "a target"),

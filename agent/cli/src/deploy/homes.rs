@@ -1,0 +1,247 @@
+//! Decides which parts of a deployment stay on one machine. [`crate::replicas::homes`] says how they are kept there.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use groundswell_api::calls::request;
+use groundswell_explain::health::member;
+use groundswell_project::compose::{Service, Translated};
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::census::Enrolment;
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::version::AgentVersion;
+use groundswell_release::audiences;
+use groundswell_release::definition::Definition;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_units::formatting::count;
+
+use super::UNDEPLOYED;
+use super::parts::Parts;
+use super::session::Session;
+use crate::agents::OutdatedAgents;
+use crate::catalog::is_removal;
+use crate::publishing::acceptance::machines_to_ask;
+use crate::replicas::homes::{Home, all_holders, check_state_is_within, holders};
+
+impl Parts<'_> {
+    /// Chooses where a component runs. Refuses to begin several sets of state that nobody has asked for.
+    pub(super) fn choose_home(
+        &mut self,
+        component: &ComponentName,
+        definition: &Definition,
+    ) -> Result<Home, CliError> {
+        let session = self.session;
+        if definition.has_replicas() {
+            return Ok(Home::AsBefore);
+        }
+        let of_project = self.homes.get(component).copied();
+        if definition.is_on_each_machine || of_project == Some(Home::EachMachine) {
+            return Ok(Home::EachMachine);
+        }
+        if !holders(&session.node, component, &self.audience).is_empty() {
+            return Ok(Home::AsBefore);
+        }
+        if let Some(node) = self.find_rejoined(component) {
+            return Ok(Home::Machine(node));
+        }
+        check_state_is_within(&session.node, component, &self.audience)?;
+
+        let has_state = definition.state.is_some() && definition.has_process();
+        if has_state {
+            self.refuse_second_home(component)?;
+        }
+        if let Some(home) = of_project {
+            return Ok(home);
+        }
+        if !has_state || definition.installs.is_machine_wide() {
+            return Ok(Home::AsBefore);
+        }
+        self.choose_first_home(component)
+    }
+
+    /// Chooses for a component that has state, and is bound to no machine yet.
+    fn choose_first_home(&mut self, component: &ComponentName) -> Result<Home, CliError> {
+        let session = self.session;
+        let machines = audiences::members(&session.node, &self.audience).count();
+        let why = format!("{component} has state, and each of {machines} machines would have other data");
+        if !may_bind(session, component, &self.audience) {
+            let had_state = self.definitions_in_force(component).iter().any(|before| before.state.is_some());
+            if machines > 1 && !had_state {
+                self.warnings.push(why);
+            }
+            return Ok(Home::AsBefore);
+        }
+        if let Some(node) =
+            only_member(session, &self.audience).or_else(|| self.only_one_with_state(component))
+        {
+            return Ok(Home::Machine(node));
+        }
+
+        if self.args.force {
+            self.warnings.push(why);
+            return Ok(Home::EachMachine);
+        }
+        let todo = "for one machine, write replicas = 1 or choose it with an option like --label; \
+                    if each is to have its own, write replicas = \"all\"";
+        Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo))
+    }
+
+    /// Whether the component needs a release for its home, even if its files are the same.
+    pub(super) fn changes_home(&self, component: &ComponentName, home: Home) -> bool {
+        match home {
+            Home::AsBefore => false,
+            Home::Machine(_) => true,
+            Home::EachMachine => !holders(&self.session.node, component, &self.audience).is_empty(),
+        }
+    }
+
+    /// Finds a home that has left the fleet, and has joined again with a new key and its old data. That takes
+    /// `--force`, since a machine that had the component long ago looks the same.
+    fn find_rejoined(&self, component: &ComponentName) -> Option<NodeId> {
+        let status = &self.session.node;
+        let has_left = all_holders(status, component).iter().any(|(node, _)| member(status, node).is_none());
+        if self.args.force && has_left { self.only_one_with_state(component) } else { None }
+    }
+
+    /// Refuses other machines of the environment in which the component has a home.
+    fn refuse_second_home(&self, component: &ComponentName) -> Result<(), CliError> {
+        let session = self.session;
+        let in_force = session.predecessors(component, &self.audience).in_force;
+        if in_force
+            .iter()
+            .any(|release| release.manifest.placement.is_none() && !is_removal(&release.manifest))
+        {
+            return Ok(());
+        }
+        let rings = audiences::members(&session.node, &self.audience).map(|member| member.ring.clone());
+        let environment =
+            Select { rings: Vec::from_iter(rings.collect::<BTreeSet<_>>()), ..Select::default() };
+        let Some(node) = holders(&session.node, component, &environment).pop_first() else { return Ok(()) };
+
+        let why = format!(
+            "{component} has its state on {}, and would start a second time in {}, without it",
+            session.context.wording(&session.node).machine(&node),
+            audiences::describe(&self.audience)
+        );
+        let todo = "to move it, deploy it to labels that both machines have, and use `swell component move`; \
+                    if a second one is meant, give it `replicas`";
+        Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo))
+    }
+
+    /// Returns the machine whose state was imported, or has outlasted a removal. All others must say that they have none.
+    fn only_one_with_state(&self, component: &ComponentName) -> Option<NodeId> {
+        let session = self.session;
+        let asked = machines_to_ask(&session.node, &self.audience);
+        if asked.len() < audiences::members(&session.node, &self.audience).count() {
+            return None;
+        }
+        let mut found = Vec::new();
+        for (node, answer) in
+            session.daemon.ask_each(&asked, &request::HasState { component: component.clone() })
+        {
+            if answer.ok()? {
+                found.push(node);
+            }
+        }
+        only(found)
+    }
+}
+
+fn only(nodes: impl IntoIterator<Item = NodeId>) -> Option<NodeId> {
+    let mut nodes = nodes.into_iter();
+    let first = nodes.next()?;
+    nodes.next().is_none().then_some(first)
+}
+
+fn only_member(session: &Session, audience: &Select) -> Option<NodeId> {
+    only(audiences::members(&session.node, audience).map(|member| member.node))
+}
+
+/// What runs on several machines goes on doing so. Devices have data of their own by nature, and take no replicas.
+fn may_bind(session: &Session, component: &ComponentName, audience: &Select) -> bool {
+    let status = &session.node;
+    let has_old_agents = !OutdatedAgents::of(status, AgentVersion::DEPLOY).older.is_empty();
+    if has_old_agents || audiences::members(status, audience).any(Enrolment::is_device) {
+        return false;
+    }
+    !session.predecessors(component, audience).in_force.iter().any(|release| {
+        let manifest = &release.manifest;
+        let is_for_several = audiences::members(status, &manifest.select).count() > 1;
+        is_for_several && manifest.placement.is_none() && !is_removal(manifest)
+    })
+}
+
+/// The machines of a Compose project. Its services reach each other only on one machine, so those that have the audience
+/// of a service with data stay with that.
+pub(super) struct ProjectHomes<'a> {
+    session: &'a Session,
+    services: Vec<(&'a Service, Select)>,
+    /// The services that are bound, or are new beside one that is.
+    bound: BTreeMap<&'a str, BTreeSet<NodeId>>,
+}
+
+impl<'a> ProjectHomes<'a> {
+    /// Takes each service of the project with its audience.
+    pub(super) fn find(session: &'a Session, services: Vec<(&'a Service, Select)>) -> Self {
+        let mut bound = BTreeMap::new();
+        let undecided = || services.iter().filter(|(service, _)| service.placement.may_have_home());
+        for &(service, ref audience) in undecided() {
+            let mut machines = holders(&session.node, &service.component, audience);
+            if machines.is_empty() && may_bind(session, &service.component, audience) {
+                let neighbours = undecided().filter(|(_, other)| other == audience);
+                let homes: BTreeSet<NodeId> = neighbours
+                    .flat_map(|(other, _)| holders(&session.node, &other.component, audience))
+                    .collect();
+                machines.extend(only(homes));
+            }
+            if !machines.is_empty() {
+                bound.insert(service.name.as_str(), machines);
+            }
+        }
+        Self { session, services, bound }
+    }
+
+    /// Returns the machines that a service with this audience will run on.
+    pub(super) fn machines(&self, service: &str, audience: &Select) -> BTreeSet<NodeId> {
+        match self.bound.get(service) {
+            Some(machines) => machines.clone(),
+            None => audiences::members(&self.session.node, audience).map(|member| member.node).collect(),
+        }
+    }
+
+    /// Tells `parts` the home of each `chosen` service. `translations` has one for each, in their order.
+    pub(super) fn assign(&self, parts: &mut Parts<'_>, chosen: &[&Service], translations: &[Translated]) {
+        let is_chosen = |service: &Service| chosen.iter().any(|other| other.name == service.name);
+        let mut with_data: Vec<&Select> = Vec::new();
+        for (service, translated) in chosen.iter().zip(translations) {
+            if translated.has_named_volume() && service.placement.may_have_home() {
+                let own = self.services.iter().find(|(other, _)| other.name == service.name);
+                with_data.extend(own.map(|(_, audience)| audience));
+            }
+        }
+
+        for (service, audience) in self.services.iter().filter(|(service, _)| is_chosen(service)) {
+            let machines = self.machines(&service.name, audience);
+            let stays = self.bound.contains_key(service.name.as_str())
+                || (with_data.contains(&audience) && may_bind(self.session, &service.component, audience));
+            let home = match only(machines.iter().copied()) {
+                _ if service.placement.is_global => Home::EachMachine,
+                Some(node) if stays => Home::Machine(node),
+                _ => Home::AsBefore,
+            };
+            parts.homes.insert(service.component.clone(), home);
+
+            if let Some(replicas) = service.placement.swarm_replicas
+                && home == Home::AsBefore
+                && service.placement.may_have_home()
+            {
+                parts.warnings.push(format!(
+                    "{}: unlike in Swarm, `deploy.replicas: {replicas}` counts on each machine, which is {} now; \
+                     for {replicas} in the whole fleet, write `x-swell: {{ replicas: {replicas} }}` instead",
+                    service.name,
+                    count(machines.len() as u64, "machine")
+                ));
+            }
+        }
+    }
+}
