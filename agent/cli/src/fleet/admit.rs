@@ -19,6 +19,7 @@ use serde_json::json;
 use super::agent;
 use super::editor::{Applicant, Editor};
 use super::enrol::describe_own_labels;
+use super::second_state::SecondStateArgs;
 use crate::context::Context;
 use crate::members::{find, fingerprint};
 
@@ -52,6 +53,8 @@ pub struct AdmitArgs {
     /// They are devices, even if they did not say so
     #[arg(long)]
     device: bool,
+    #[command(flatten)]
+    second_state: SecondStateArgs,
 }
 
 #[derive(Serialize)]
@@ -78,6 +81,7 @@ pub(super) fn run(args: &AdmitArgs, context: &Context) -> Result<CommandOutput, 
         coming.push(args.apply_to(&mut applicant.request.machine));
     }
     if !chosen.is_empty() {
+        args.second_state.check(&coming, &editor.daemon)?;
         editor.change(&coming, &BTreeSet::new(), &context.keys(RoleName::Enrol)?)?;
     } else if (args.all || !args.machines.is_empty()) && editor.is_agent_a_member() {
         // An earlier run may have been cut off after it had signed.

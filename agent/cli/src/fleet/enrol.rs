@@ -14,6 +14,7 @@ use groundswell_terminal::screen::CommandOutput;
 use super::census_change;
 use super::handover::Handover;
 use super::min_agent::MinAgentArgs;
+use super::second_state::SecondStateArgs;
 use crate::context::Context;
 use crate::members::find_nodes;
 
@@ -58,6 +59,8 @@ pub struct EnrolArgs {
     device: bool,
     #[command(flatten)]
     least_agent: MinAgentArgs,
+    #[command(flatten)]
+    second_state: SecondStateArgs,
 }
 
 pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, CliError> {
@@ -81,6 +84,9 @@ pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, 
         details = format!("{} is now called {name}\n", names.describe(&named[0].node));
     }
 
+    if let Some(daemon) = &handover.daemon {
+        args.second_state.check(&named, daemon)?;
+    }
     members.extend_from_slice(&named);
     for member in &mut members {
         names.fill_in_name(member);
