@@ -38,7 +38,7 @@ use crate::members::{Machine, fingerprint};
 /// How long an admitted machine may take to learn of that, and to link.
 const LINK_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A machine that waits to be admitted, or for state.
+/// A machine that waits to be admitted or for state, or a member that takes over from another.
 #[derive(Clone)]
 pub(super) struct Newcomer {
     pub(super) named: Machine,
@@ -68,6 +68,15 @@ impl Newcomer {
         Ok(newcomers)
     }
 
+    /// Takes a member that goes on running what it has, with the labels that it is to have.
+    pub(super) fn member(named: Machine, enrolment: Enrolment) -> Self {
+        Self { named, enrolment, applicant: None }
+    }
+
+    fn is_working_member(&self) -> bool {
+        self.is_enrolled() && self.enrolment.ring != RESTORING_RING
+    }
+
     pub(super) fn is_enrolled(&self) -> bool {
         self.applicant.is_none()
     }
@@ -75,7 +84,9 @@ impl Newcomer {
     /// Fails if the machine has asked to join without this component.
     fn check_takes(&self, component: &ComponentName) -> Result<(), Problem> {
         let Some(applicant) = &self.applicant else { return Ok(()) };
-        if applicant.request.machine.components.contains(component) {
+        let components = &applicant.request.machine.components;
+        // A machine that names none but its own agent takes all.
+        if components.iter().all(|name| name.as_str() == "swell") || components.contains(component) {
             return Ok(());
         }
         let todo = format!("run `swell join --component {component}` there; nothing was changed");
@@ -124,7 +135,7 @@ impl Lost {
         Self { named, enrolment, state }
     }
 
-    fn has_copy_of(&self, component: &ComponentName) -> bool {
+    pub(super) fn has_copy_of(&self, component: &ComponentName) -> bool {
         self.state.iter().any(|found| found.copy.head.component == *component)
     }
 
@@ -163,6 +174,11 @@ impl Plan {
                 new.describe(),
                 if lost.state.is_empty() { ", without state" } else { "" }
             ));
+            if new.is_working_member() {
+                lines.push(
+                    "        it keeps what it runs, and gets the labels that this state needs".to_owned(),
+                );
+            }
             for found in &lost.state {
                 let head = &found.copy.head;
                 lines.push(format!(
@@ -235,14 +251,39 @@ impl Plan {
 
     /// Changes the census and moves the state, in the order that the top of this file explains.
     pub(super) fn carry_out(&self, editor: &mut Editor, resources: &Resources<'_>) -> Result<(), CliError> {
+        self.bring_state(editor, resources, &[])?;
+        self.finish(editor, resources)
+    }
+
+    /// Does all that needs the lost machines in the census. A working member takes state only with `operator_keys`.
+    pub(super) fn bring_state(
+        &self,
+        editor: &mut Editor,
+        resources: &Resources<'_>,
+        operator_keys: &[AnySigner],
+    ) -> Result<(), CliError> {
         self.check(resources.recovery)?;
         self.record_newcomers(editor)?;
-        if self.transfers().next().is_some() {
+        if self.transfers().next().is_some() || self.has_working_member() {
             editor.change(&self.interim_entries(), &BTreeSet::new(), resources.keys)?;
         }
         for (new, found) in self.transfers() {
-            send_state(editor, &new.named, found, resources)?;
+            if new.is_working_member() {
+                let resources = Resources { keys: operator_keys, ..*resources };
+                send_state(editor, &new.named, found, RoleName::Operator, &resources)?;
+            } else {
+                send_state(editor, &new.named, found, RoleName::Enrol, resources)?;
+            }
         }
+        Ok(())
+    }
+
+    pub(super) fn has_working_member(&self) -> bool {
+        self.replaced.iter().any(|(_, new)| new.is_working_member())
+    }
+
+    /// Retires the lost machines, and gives the new ones their labels.
+    pub(super) fn finish(&self, editor: &mut Editor, resources: &Resources<'_>) -> Result<(), CliError> {
         editor.change(&self.final_entries(), &self.leaving(), resources.keys)
     }
 
@@ -264,7 +305,11 @@ impl Plan {
     fn interim_entries(&self) -> Vec<Enrolment> {
         let mut entries = Vec::new();
         for (_, new) in &self.replaced {
-            entries.push(Enrolment { ring: RESTORING_RING.to_owned(), ..new.enrolment.clone() });
+            if new.is_working_member() {
+                entries.push(new.enrolment.clone());
+            } else {
+                entries.push(Enrolment { ring: RESTORING_RING.to_owned(), ..new.enrolment.clone() });
+            }
         }
         entries.extend(self.admitted.iter().map(|new| new.enrolment.clone()));
         entries.extend(self.replaced.iter().map(|(lost, _)| lost.unseated()));
@@ -274,7 +319,7 @@ impl Plan {
     /// Returns the entries of the census that change in the end. A successor gets the labels of the machine that it replaces.
     fn final_entries(&self) -> Vec<Enrolment> {
         let mut entries = Vec::new();
-        for (lost, new) in &self.replaced {
+        for (lost, new) in self.replaced.iter().filter(|(_, new)| !new.is_working_member()) {
             entries.push(Enrolment {
                 node: new.named.node,
                 elector: new.enrolment.elector,
@@ -301,6 +346,7 @@ fn send_state(
     editor: &Editor,
     machine: &Machine,
     found: &FoundCopy,
+    role: RoleName,
     resources: &Resources<'_>,
 ) -> Result<(), CliError> {
     let component = &found.copy.head.component;
@@ -323,7 +369,7 @@ fn send_state(
 
     let order = resources.recovery.order(found, &node)?;
     let permit = Permit { node, challenge: wait_for_challenge(editor, node).map_err(failed)?, order };
-    let signers = choose_signers(editor.bundle.newest_policy(), RoleName::Enrol, resources.keys, &what)?;
+    let signers = choose_signers(editor.bundle.newest_policy(), role, resources.keys, &what)?;
     let permit = Signed::new(&permit, &signers)?;
     editor.daemon.ask(node, &request::Obey::<u64>::permitted(permit)).map_err(failed)?;
     Ok(())
@@ -342,7 +388,7 @@ fn transfer_error(what: &str, component: &ComponentName, error: &CallError) -> C
 }
 
 /// Waits until the machine answers, and returns the challenge that a permit for it must have.
-fn wait_for_challenge(editor: &Editor, node: NodeId) -> Result<Digest, CallError> {
+pub(super) fn wait_for_challenge(editor: &Editor, node: NodeId) -> Result<Digest, CallError> {
     let began = Instant::now();
     loop {
         match editor.daemon.ask(node, &request::Challenge) {

@@ -1,6 +1,7 @@
-//! `swell fleet replace`: a waiting machine takes the labels and the state of a dead one.
+//! `swell fleet replace`: a waiting machine or a member takes the labels and the state of a dead one.
 
 use clap::Args;
+use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::problem::Problem;
 use groundswell_storage::copies::{RESTORING_RING, holders_for};
@@ -10,20 +11,24 @@ use groundswell_terminal::prompt;
 use groundswell_terminal::screen::CommandOutput;
 
 use super::folder::BackupFolder;
+use super::heirs::{check_movable, member_as_heir};
 use super::plan::{Lost, Newcomer, Plan, Resources};
+use super::reseal;
 use crate::agents::describe_members;
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, Survey, newest};
 use crate::fleet::editor::Editor;
 use crate::members::{find, list};
+use crate::secrets_key::SecretsKeyArgs;
 
 /// How many members are asked for copies. A machine offers them to the first few, but the census may have grown since.
 const HOLDERS_ASKED: usize = 256;
 
-/// Puts a machine that waits in the place of a dead one, with its labels and its state
+/// Puts another machine in the place of a dead one, with its labels and its state
 #[derive(Args, Debug)]
 #[command(
     after_help = "Run `swell join` on the new machine first, with the same components, and do not admit it.
+Or name a member, which then takes what was bound to the dead one.
 
 EXAMPLES:
   swell fleet replace db-1 --agent ssh://web-1
@@ -32,7 +37,7 @@ EXAMPLES:
 pub struct ReplaceArgs {
     /// The dead member, by name or id
     dead: String,
-    /// The new machine, by name or fingerprint [default: the one of the same name, else the only one]
+    /// The new machine or a member, by name or fingerprint [default: the waiting one of the same name, else the only one]
     new: Option<String>,
     /// Take state from this backup, if no member has newer
     #[arg(long, value_name = "FOLDER")]
@@ -45,6 +50,8 @@ pub struct ReplaceArgs {
     yes: bool,
     #[command(flatten)]
     recovery: RecoveryArgs,
+    #[command(flatten)]
+    secrets_key: SecretsKeyArgs,
 }
 
 pub(crate) fn run(args: &ReplaceArgs, context: &Context) -> Result<CommandOutput, CliError> {
@@ -55,8 +62,13 @@ pub(crate) fn run(args: &ReplaceArgs, context: &Context) -> Result<CommandOutput
 
     let plan = {
         let _spinner = spinner("asking the members", screen);
-        let lost = args.find_lost(&editor, backup.as_ref())?;
-        let new = args.find_new(&lost, Newcomer::all(&editor)?)?;
+        let mut lost = args.find_lost(&editor, backup.as_ref())?;
+        check_movable(&lost, args.without_state, &editor, context)?;
+        let waiting = Newcomer::all(&editor)?;
+        let new = match args.find_member(&lost, &waiting, &editor) {
+            Some(member) => member_as_heir(&mut lost, &member, &editor)?,
+            None => args.find_new(&lost, waiting)?,
+        };
         Plan { replaced: vec![(lost, new)], ..Plan::default() }
     };
     if !args.yes {
@@ -71,10 +83,19 @@ pub(crate) fn run(args: &ReplaceArgs, context: &Context) -> Result<CommandOutput
         backup: backup.as_ref().map(|folder| &folder.copies),
         screen,
     };
-    plan.carry_out(&mut editor, &resources)?;
+    let operator_keys =
+        if plan.has_working_member() { context.keys(RoleName::Operator)? } else { Vec::new() };
+    plan.bring_state(&mut editor, &resources, &operator_keys)?;
+    // The command can be repeated for as long as the dead machine is a member.
+    plan.move_replicas(&editor, context)?;
+    plan.finish(&mut editor, &resources)?;
+    let notes = reseal::hand_over(&editor, &plan, backup.as_ref(), &args.secrets_key, context);
 
-    let shown = if args.yes { plan.describe() } else { String::new() };
-    Ok(CommandOutput::new(shown + "done: it now installs the completed releases\n", &plan.to_json()))
+    let mut shown = if args.yes { plan.describe() } else { String::new() };
+    shown.extend(notes.iter().map(|note| format!("note: {note}\n")));
+    let mut report = plan.to_json();
+    report["notes"] = notes.into();
+    Ok(CommandOutput::new(shown + "done: it now installs the completed releases\n", &report))
 }
 
 impl ReplaceArgs {
@@ -129,6 +150,19 @@ impl ReplaceArgs {
         Ok(lost)
     }
 
+    /// Returns the member that is named as the successor, unless a waiting machine goes by the same.
+    fn find_member(&self, lost: &Lost, waiting: &[Newcomer], editor: &Editor) -> Option<Enrolment> {
+        let text = self.new.as_ref()?;
+        if waiting.iter().any(|new| find(text, std::iter::once(new.named.clone()), "waiting machine").is_ok())
+        {
+            return None;
+        }
+        let mut members = editor.members();
+        members.retain(|member| member.node != lost.named.node);
+        let named = find(text, members.iter().map(|member| editor.named(member.node)), "member").ok()?;
+        members.into_iter().find(|member| member.node == named.node)
+    }
+
     /// Chooses the successor: the one that is named, else the one with the dead member's name, else the only one.
     fn find_new(&self, lost: &Lost, mut candidates: Vec<Newcomer>) -> Result<Newcomer, Problem> {
         if let Some(text) = &self.new {
@@ -144,7 +178,7 @@ impl ReplaceArgs {
             0 => Err(Problem::not_found(
                 what,
                 "no machine waits with a good token",
-                "run `swell join` on the new one; if it is admitted already, use `swell snapshot fetch --machine`",
+                "run `swell join` on a new one, or name a member after the dead one",
             )),
             _ => Err(Problem::usage(
                 what,

@@ -1,0 +1,88 @@
+//! State that was deployed to one machine stays on one, and comes back on another when that is lost.
+
+use rustix::process::Signal;
+
+use super::release_web;
+use crate::support::{Fleet, until};
+
+const DEPLOY: &str = "deploy web --yes --plan plan.toml";
+const RUN: &str = "run = ['sh', '-c', 'cd $STATE_DIRECTORY; echo -n [$(cat orders)] >found; exec sleep 600']";
+
+fn write_web(fleet: &Fleet, more_keys: &str) {
+    fleet.write_plan();
+    fleet.write("web/component.toml", format!("name = 'web'\n{more_keys}\n{RUN}\n[state]\nevery = '2s'"));
+}
+
+/// Returns what the service has found at its last start there, or nothing if it has never started.
+fn found_on(fleet: &Fleet, machine: &str) -> String {
+    std::fs::read_to_string(fleet.path(&format!("{machine}/data/state/web/found"))).unwrap_or_default()
+}
+
+/// Deploys to `b` through its own agent, so that `a` has no reason of its own to have the files.
+fn fleet_with_copied_state() -> Fleet {
+    let fleet = Fleet::joined(&["a", "b"]);
+    write_web(&fleet, "");
+    fleet.says(&format!("{DEPLOY} @b"), 6, &["replicas = 1"]);
+    fleet.ok("fleet enrol b --labels class=db @b");
+    fleet.ok(&format!("{DEPLOY} --class db @b"));
+    fleet.says(&format!("{DEPLOY} --class default @b"), 6, &["a second time"]);
+
+    until("that the files are kept", || fleet.path("a/data/stock.json").exists());
+    fleet.write("b/data/state/web/orders", "one");
+    let now = Some(fleet.status("b").now_unix_ms);
+    fleet.until_status("b", "a copy", |status| {
+        status.membership.copies.iter().any(|copy| copy.unix_ms > now && !copy.holders.is_empty())
+    });
+    fleet
+}
+
+#[test]
+fn a_machine_that_joins_gets_state_only_when_somebody_says_so() {
+    let mut fleet = Fleet::joined(&["a"]);
+    release_web(&fleet, "1", "", "[state]");
+    fleet.join("b", "");
+    fleet.until_waiting(1);
+    fleet.says("fleet admit --all @a", 6, &["--separate-state"]);
+
+    write_web(&fleet, "");
+    fleet.says(&format!("{DEPLOY} @a"), 0, &["no other machine starts it"]);
+    fleet.admit(&["b"]);
+    fleet.says(&format!("{DEPLOY} @a"), 0, &["nothing has changed"]);
+    fleet.ok("rollback web 1 --yes @a");
+    fleet.ok("rollout wait web @a");
+    assert!(fleet.status("b").node.components.iter().all(|web| web.installed.active.is_none()));
+
+    write_web(&fleet, "replicas = 'all'");
+    fleet.ok(&format!("{DEPLOY} @a"));
+    until("a second one", || found_on(&fleet, "b") == "[]");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_takes_over_and_the_old_machine_stops_when_it_returns() {
+    let mut fleet = fleet_with_copied_state();
+    fleet.stop("b", Signal::TERM);
+    fleet.ok("fleet replace b a --yes @a");
+    until("its state", || found_on(&fleet, "a") == "[one]");
+
+    fleet.start("b");
+    until("its stop", || fleet.machine("b").log().contains("turns this machine away"));
+    assert_eq!(fleet.read("b/data/state/web/orders"), "one");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_new_machine_takes_over_and_keeps_the_state_when_labels_change() {
+    let mut fleet = fleet_with_copied_state();
+    fleet.destroy("b");
+    fleet.join("c", "");
+    fleet.until_waiting(1);
+    fleet.ok("fleet replace b --yes @a");
+    until("its state", || found_on(&fleet, "c") == "[one]");
+
+    fleet.ok("fleet enrol a --labels class=db @a");
+    fleet.ok(&format!("{DEPLOY} --force @a"));
+    fleet.ok("fleet enrol c --labels class=other @a");
+    fleet.says(&format!("{DEPLOY} --force @a"), 6, &["swell component move"]);
+    assert_eq!(found_on(&fleet, "a"), "");
+}
