@@ -6,7 +6,7 @@
 //! | module | job |
 //! |---|---|
 //! | `observation` | this machine at one moment |
-//! | `symptoms`, `rules` | what looks wrong in it; which rule a component breaks |
+//! | `symptoms`, `rules`, `uncopied` | what looks wrong in it; which rule a component breaks; which state lacks a copy |
 //! | `own`, `charts` | this machine's troubles over time; the last day of its figures |
 //! | `report` | what this machine says when it is asked |
 //! | `exchange`, `board` | tells and asks other members; what they have said |
@@ -26,6 +26,7 @@ mod reading;
 mod report;
 mod rules;
 mod symptoms;
+mod uncopied;
 mod watcher;
 
 use std::time::Duration;
@@ -40,6 +41,7 @@ pub(crate) use self::exchange::Exchange;
 pub(crate) use self::observation::Observation;
 use self::own::OwnHealth;
 pub(crate) use self::report::{MachineDetails, correct_beacons};
+pub(crate) use self::uncopied::OwnCopies;
 pub(crate) use self::watcher::Watcher;
 use crate::peers::Peers;
 

@@ -1,5 +1,7 @@
 //! This machine at one moment: plain data, from which its troubles and its report are derived.
 
+use std::time::Duration;
+
 use groundswell_api::components::{ComponentView, HistoryEntry};
 use groundswell_api::hosts::HostReport;
 use groundswell_api::maintenance::MaintenanceView;
@@ -14,6 +16,7 @@ use groundswell_protocol::node::status::{BehindStatus, ComponentStatus};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_units::clock::unix_ms;
 
+use super::OwnCopies;
 use crate::node::LocalNode;
 use crate::stopped_processes::stopped_release;
 
@@ -21,6 +24,7 @@ use crate::stopped_processes::stopped_release;
 pub(crate) struct Observation {
     pub(crate) node: NodeId,
     pub(crate) components: Vec<ObservedComponent>,
+    pub(crate) copies: OwnCopies,
     pub(crate) behind: Vec<BehindStatus>,
     pub(crate) maintenance: MaintenanceView,
     pub(crate) schedules: Vec<ScheduleReport>,
@@ -50,6 +54,7 @@ impl Observation {
         Self {
             node: own_node,
             components: components.filter_map(|status| ObservedComponent::of(status, statuses)).collect(),
+            copies: OwnCopies::default(),
             behind: node.own_behind(now),
             maintenance,
             schedules,
@@ -74,6 +79,7 @@ pub(crate) struct ObservedComponent {
     /// The components that it needs, including its settings.
     pub(crate) needs: Vec<ComponentName>,
     pub(crate) history: Vec<HistoryEntry>,
+    pub(crate) snapshot_interval: Option<Duration>,
 }
 
 impl ObservedComponent {
@@ -85,6 +91,7 @@ impl ObservedComponent {
             traits: task.traits.clone(),
             needs: task.needs.iter().map(|need| need.component.clone()).collect(),
             history: task.history.clone(),
+            snapshot_interval: task.snapshot_interval,
             status,
         })
     }

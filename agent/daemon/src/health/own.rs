@@ -8,11 +8,11 @@ use groundswell_api::reports::{Change, Trouble, TroubleKind};
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::names::ComponentName;
 
-use super::Observation;
 use super::charts::Chart;
 use super::observation::ObservedComponent;
 use super::rules::figures;
 use super::symptoms::{self, Symptom};
+use super::{Observation, uncopied};
 
 /// Healing that is older belongs to an earlier trouble.
 const HEALING_GAP_MS: u64 = 120_000;
@@ -153,6 +153,7 @@ fn find_symptoms(observation: &Observation, before: &WatchList) -> Vec<Symptom> 
         found.extend(symptoms::malfunction(observed, trouble));
         found.extend(symptoms::failed_tasks(&observed.view.component, &observation.schedules));
     }
+    found.extend(uncopied::find(observation));
     found.extend(observation.behind.iter().filter_map(symptoms::lag));
     found.extend(symptoms::of_hosts(&observation.hosts, observation.unix_ms));
     found.extend(symptoms::full_disks(&observation.maintenance));
@@ -255,6 +256,7 @@ mod tests {
             status: sample::component(name, "1"),
             view: serde_json::from_value(view).unwrap(),
             traits: Traits::default(),
+            snapshot_interval: None,
             needs: vec![ComponentName::new("site").unwrap()],
             history: history.iter().map(entry).collect(),
         }
@@ -265,6 +267,7 @@ mod tests {
         Observation {
             node: PublicKey([1; 32]),
             components,
+            copies: uncopied::OwnCopies::default(),
             behind: Vec::new(),
             maintenance,
             schedules: Vec::new(),

@@ -12,6 +12,7 @@ use groundswell_protocol::facts::BehindReason;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::event::Hold;
 use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::placement::message::ReplicaState;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
@@ -304,8 +305,14 @@ impl<'a> Survey<'a> {
             };
             format!("its agent is off or out of reach; it {heard}")
         };
+        let has_state = status
+            .placement
+            .groups
+            .iter()
+            .any(|group| group.fixed.iter().flatten().any(|node| *node == first));
+        let command = if has_state { "replace" } else { "retire" };
         let advice = format!(
-            "start its agent (`systemctl start groundswell`), or if it is gone for good: `swell fleet retire {}`",
+            "start its agent (`systemctl start groundswell`), or if it is gone for good: `swell fleet {command} {}`",
             self.wording.names.argument(&first)
         );
         Item {
@@ -352,13 +359,37 @@ impl<'a> Survey<'a> {
             item.remedies.push(Operation::new(Verb::Undrain).on(&names.argument(&node)));
         }
         if stopped.is_empty() {
-            item.advice = Some("the fleet places it as soon as a machine can take it".to_owned());
+            item.advice = Some(self.advice_for_missing(group));
         }
         Some(item)
     }
 
+    fn advice_for_missing(&self, group: &GroupStatus) -> String {
+        let Some(fixed) = &group.fixed else {
+            return "the fleet places it as soon as a machine can take it".to_owned();
+        };
+        match fixed.iter().find(|node| self.lost_since(node).is_some()) {
+            Some(node) => format!(
+                "if its machine is gone for good, `swell fleet replace {} MACHINE` starts it from the newest copy",
+                self.wording.names.argument(node)
+            ),
+            None => format!(
+                "it stays with its state, unless you run `swell component move {} --to MACHINE`",
+                group.component
+            ),
+        }
+    }
+
     /// Counts the replicas that a group lacks. One that is there and unhealthy is its machine's trouble instead.
     fn count_missing(&self, group: &GroupStatus) -> usize {
+        // What is bound to one machine is that machine's trouble, for as long as it can speak for itself.
+        if let Some([home]) = group.fixed.as_deref()
+            && group.replicas.iter().any(|replica| {
+                replica.node == *home && !replica.is_silent && replica.state != ReplicaState::Waiting
+            })
+        {
+            return 0;
+        }
         let is_unhealthy = |node: NodeId| {
             self.agent.health.troubles.iter().any(|trouble| {
                 trouble.kind == TroubleKind::Unhealthy
@@ -421,6 +452,7 @@ impl<'a> Survey<'a> {
         match kind {
             TroubleKind::Unhealthy => format!("{component} is unhealthy on {names}"),
             TroubleKind::Stopped => format!("{component} is stopped on {names}"),
+            TroubleKind::Uncopied => format!("the state of {component} on {names} has no recent copy"),
             TroubleKind::Behind => format!("{names} {is} behind with {component}"),
             TroubleKind::Task => format!("a scheduled task of {component} has failed or was missed"),
             TroubleKind::Host => format!("a host of {component} is not served on {names}"),
