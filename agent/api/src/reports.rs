@@ -109,6 +109,8 @@ pub enum TroubleKind {
     Backup,
     /// It lacks a done release, and does not get it by itself.
     Behind,
+    /// Its state has no recent copy on another machine.
+    Uncopied,
     /// An operator has stopped it.
     Stopped,
     /// It breaks a rule that only warns, or has not broken another for long yet.
@@ -129,6 +131,7 @@ impl TroubleKind {
                 | Self::Certificate
                 | Self::Disk
                 | Self::Backup
+                | Self::Uncopied
                 | Self::Behind
         )
     }

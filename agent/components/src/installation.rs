@@ -462,6 +462,7 @@ impl Installation {
             status.needs = definition.all_needs();
             status.reads.clone_from(&definition.config);
             status.reads.extend(variables_source);
+            status.snapshot_interval = definition.snapshot_interval();
             status.copies = definition.state.as_ref().map_or(0, |state| state.copies);
             status.excluded_state = definition.state.iter().flat_map(|state| state.exclude.clone()).collect();
             status.state_folders = definition.state.iter().flat_map(|state| state.folders.clone()).collect();

@@ -67,6 +67,7 @@ pub struct ComponentStatus {
     pub excluded_state: Vec<PathBuf>,
     /// Its state is saved at intervals, given that the fleet can hold copies.
     pub has_schedule: bool,
+    pub snapshot_interval: Option<std::time::Duration>,
     /// What its current version takes of the machine, unless it has replicas.
     pub reservation: Resources,
     pub traits: Traits,

@@ -73,6 +73,7 @@
 //! | `blobs`, `staging`, `retention` | take uploads; fetch and build versions; remove old ones |
 //! | `components`, `busy`, `platform` | a task for each component; programs that put a switch off; what a build must know |
 //! | `stopped_processes` | new processes that end when their application goes back |
+//! | `homes` | keeps files for the successor of a machine with state; stops that state on one that was replaced |
 //! | `imports` | releases that come from a file |
 //! | [`maintenance`] | routine jobs, and warnings before something runs out |
 //! | `reporting` | history, audit log, metrics, events, notifications and traces |
@@ -122,6 +123,7 @@ mod duties;
 pub mod event_loop;
 mod fronts;
 mod health;
+mod homes;
 mod imports;
 mod journal;
 mod links;

@@ -22,6 +22,7 @@ use crate::rollout::derived::{Derived, ballot_of};
 use crate::time::Time;
 use crate::transfer::locality::SITE_MEMBERS_MAX;
 use crate::trust::census::Census;
+use crate::trust::directive::{Demand, GroupId};
 use crate::trust::lane::Lane;
 use crate::trust::limits::{OutsideLimits, ReleaseLimits};
 use crate::trust::manifest::{Manifest, Requirement};
@@ -124,7 +125,18 @@ impl Node {
         let decides = |key: &Key| matches!(key, Key::Command(id, _) | Key::Ballot(id, ..) if *id == rollout);
         let decisions =
             self.registers.iter().filter(|(key, _)| decides(key)).map(|(_, fact)| fact.signed.clone());
-        self.release_facts(rollout).into_iter().rev().chain(decisions).collect()
+        self.release_facts(rollout).into_iter().rev().chain(decisions).chain(self.move_of(rollout)).collect()
+    }
+
+    /// The order that has moved a release's replicas. Without it, a restored fleet would start them on what they left behind.
+    fn move_of(&self, rollout: RolloutId) -> Option<SignedFact> {
+        let manifest = &self.rollouts.get(rollout)?.manifest;
+        let id = GroupId::of(&manifest.component, &manifest.select);
+        let found = self.placing.directives.values().find(|fact| {
+            let Statement::Directive(directive) = &fact.statement else { return false };
+            matches!(directive.demand, Demand::Move { group, order, .. } if group == id && order == manifest.order)
+        });
+        found.map(|fact| fact.signed.clone())
     }
 
     /// `Normal` for an unknown rollout.

@@ -19,6 +19,7 @@ use groundswell_release::rollback::PastRelease;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_terminal::failure::{CliError, Code};
 
+use super::homes::ProjectHomes;
 use super::parts::Parts;
 use super::present_images::PresentImage;
 use super::publication::roll_out;
@@ -27,6 +28,7 @@ use super::takeover::Candidate;
 use super::{DeployArgs, FleetArgs, UNDEPLOYED};
 use crate::catalog::{definition_of, is_removal};
 use crate::context::Context;
+use crate::replicas::homes::holders;
 
 /// A release of one of the project's services that is in force.
 struct Deployed {
@@ -44,6 +46,7 @@ struct Deployment<'a> {
     /// This is the project's audience, which each service may narrow.
     audience: Select,
     audience_by_service: BTreeMap<&'a str, Select>,
+    homes: ProjectHomes<'a>,
 }
 
 /// A service with its image, and the definition that follows from both.
@@ -81,6 +84,7 @@ pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
     deployment.refuse_absent_needs(&rough)?;
 
     let mut parts = Parts::new(&session, &args.fleet, &args.secrets_key, deployment.audience.clone());
+    deployment.homes.assign(&mut parts, &deployment.chosen, &rough);
     match &args.same_as {
         Some(environment) => {
             deployment.look_for_same(&mut parts, environment)?;
@@ -194,7 +198,12 @@ impl<'a> Deployment<'a> {
             audience_by_service.insert(service.name.as_str(), service_audience(service, &audience, session)?);
         }
         let chosen = project.choose_services(&args.service)?;
-        Ok(Self { args, session, project, chosen, audience, audience_by_service })
+        let services = project
+            .services
+            .iter()
+            .map(|service| (service, audience_by_service[service.name.as_str()].clone()));
+        let homes = ProjectHomes::find(session, services.collect());
+        Ok(Self { args, session, project, chosen, audience, audience_by_service, homes })
     }
 
     fn audience_of(&self, service: &str) -> &Select {
@@ -202,7 +211,7 @@ impl<'a> Deployment<'a> {
     }
 
     fn machines(&self, service: &str) -> BTreeSet<NodeId> {
-        audiences::members(&self.session.node, self.audience_of(service)).map(|member| member.node).collect()
+        self.homes.machines(service, self.audience_of(service))
     }
 
     /// Returns whether `service` runs on every machine on which `other` does.
@@ -372,13 +381,6 @@ impl<'a> Deployment<'a> {
     ) -> Result<(), CliError> {
         let Resolved { service, translated, mut image } = resolved;
         parts.audience = self.audience_of(&service.name).clone();
-        let takes_new_machines = parts.audience.classes.is_empty() && parts.audience.labels.is_empty();
-        if translated.has_named_volume() && takes_new_machines && !service.placement.is_global {
-            parts.warnings.push(format!(
-                "a machine that joins later would run its own {}, with empty volumes: bind it to this one by a label in `deploy.placement.constraints`",
-                service.name
-            ));
-        }
         if !translated.values.is_empty() {
             parts.add_values(&service.values, &translated.values)?;
         }
@@ -452,9 +454,10 @@ impl<'a> Deployment<'a> {
             ));
         };
 
-        let staying = self.machines(&service.name);
-        if audiences::members(&self.session.node, &manifest.select)
-            .all(|member| staying.contains(&member.node))
+        let staying = self.audience_of(&service.name);
+        let is_bound_within = !holders(&self.session.node, &service.component, staying).is_empty();
+        if is_bound_within
+            || audiences::members(&self.session.node, &manifest.select).all(|member| staying.selects(member))
         {
             return None;
         }

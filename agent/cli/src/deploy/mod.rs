@@ -8,6 +8,7 @@ mod certificates;
 mod changes;
 mod code;
 mod compose;
+mod homes;
 mod hosts;
 mod overview;
 mod parts;

@@ -3,6 +3,7 @@
 //! This file has what all parts share. `code.rs`, `processes.rs`, `settings.rs`, `values.rs`, `same_as.rs` and
 //! `removal.rs` each add one kind of part.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -28,6 +29,7 @@ use crate::following::{has_only_failed, is_failing};
 use crate::options::AudienceArgs;
 use crate::release::build::build_release;
 use crate::release::build_args::{BuildArgs, Purpose};
+use crate::replicas::homes::Home;
 use crate::secrets_key::SecretsKeyArgs;
 
 /// A deployment should not wait long for a smaller delta. The quick one saves most of the bytes, and is waited for.
@@ -64,6 +66,8 @@ pub(super) struct Parts<'a> {
     pub(super) secrets_key: &'a SecretsKeyArgs,
     /// The next part is for these machines.
     pub(super) audience: Select,
+    /// Where the services of a Compose project run, which is decided for all of them together.
+    pub(super) homes: BTreeMap<ComponentName, Home>,
     pub(super) built: Vec<Part>,
     pub(super) unchanged: Vec<ComponentName>,
     /// These rollouts of unchanged components have not ended. They are followed if nothing is built.
@@ -84,6 +88,7 @@ impl<'a> Parts<'a> {
             args,
             secrets_key,
             audience,
+            homes: BTreeMap::new(),
             built: Vec::new(),
             unchanged: Vec::new(),
             under_way: Vec::new(),

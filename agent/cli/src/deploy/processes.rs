@@ -90,9 +90,11 @@ impl Parts<'_> {
             .map_err(|error| Problem::writing(&file, &error))?;
 
         let before = session.predecessors(component, &self.audience);
+        let home = self.choose_home(component, &process.definition)?;
         let built = self.built.iter().find(|part| part.release.manifest().component == main.component);
         let args = BuildArgs {
             definition: Some(file),
+            home,
             trees: main.trees.clone(),
             scratch_trees: main.scratch_trees.clone(),
             same_files: built.map(|part| Box::new(part.release.clone())),

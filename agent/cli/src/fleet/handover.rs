@@ -15,7 +15,7 @@ use crate::daemon::Daemon;
 
 /// The agent that a change goes to, if there is one.
 pub(super) struct Handover {
-    daemon: Option<Daemon>,
+    pub(super) daemon: Option<Daemon>,
     screen: Screen,
 }
 

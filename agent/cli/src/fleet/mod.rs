@@ -14,6 +14,7 @@
 //! | `census_change` | saves and reports a changed census |
 //! | `min_agent` | decides which agents a new document may exclude |
 //! | `ended_rollouts` | makes the signatures of removed keys void |
+//! | `second_state` | refuses members that would start a second, empty database |
 //! | `notes` | warns of what a change entails |
 //! | `arguments`, `questions` | read options about roles, and ask for those that are missing |
 
@@ -34,6 +35,7 @@ mod questions;
 mod recovery;
 mod retire;
 mod rotate;
+mod second_state;
 mod show;
 mod sync;
 mod token;

@@ -6,7 +6,7 @@ use groundswell_release::contents;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::procedure::{Acceptance, Checks, Needs};
-use super::{Publication, acceptance, admission, hosts};
+use super::{Publication, acceptance, admission, homes, hosts};
 use crate::catalog::Agent;
 use crate::catalog::audience::is_overtaken;
 use crate::catalog::predecessors::check_losses;
@@ -29,6 +29,9 @@ impl Publication<'_> {
         if checks.admission {
             for (release, warnings) in self.set.releases().iter().zip(&mut self.warnings) {
                 warnings.extend(admission::check(release, status, self.publisher)?);
+                if !self.publisher.force {
+                    homes::check(release.manifest(), agent.node, self.what)?;
+                }
             }
         }
         if checks.hosts

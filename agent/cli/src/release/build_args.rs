@@ -17,6 +17,7 @@ use groundswell_release::platforms;
 use crate::agents::parse_agent;
 use crate::catalog::predecessors::END_SERVICE_OPTION;
 use crate::options::{AudienceArgs, parse_days, parse_note};
+use crate::replicas::homes::Home;
 use crate::secrets_key::SecretsKeyArgs;
 
 const DELTA_SECONDS: u32 = 120;
@@ -120,6 +121,8 @@ pub struct BuildArgs {
     pub(crate) same_files: Option<Box<ReleaseDirectory>>,
     #[arg(skip)]
     pub(crate) purpose: Purpose,
+    #[arg(skip)]
+    pub(crate) home: Home,
 }
 
 /// What a release is built for. That decides its default plan, and which advice makes sense.
@@ -181,6 +184,7 @@ impl BuildArgs {
             encrypt: false,
             secrets_key: SecretsKeyArgs::default(),
             purpose: Purpose::Release,
+            home: Home::AsBefore,
         }
     }
 

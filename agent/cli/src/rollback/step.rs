@@ -122,6 +122,7 @@ impl Step<'_> {
             definition: definition.as_ref(),
             census: fleet.bundle.census().map(Arc::as_ref),
             left_out,
+            home: replicas::homes::Home::AsBefore,
         };
         let daemon = fleet.context.daemon()?;
         let access = FleetAccess { daemon: Some(&daemon), status: None };

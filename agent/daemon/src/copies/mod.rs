@@ -12,6 +12,7 @@ mod transfers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
@@ -50,6 +51,8 @@ pub(crate) struct Copies {
     /// Fetches take turns, since they share one folder.
     fetch_lock: tokio::sync::Mutex<()>,
     pub(crate) transfers: Transfers,
+    /// When a copy that this machine holds for itself was last read, as a backup does.
+    pub(crate) own_read_unix_ms: AtomicU64,
     is_drill: bool,
     statuses: Statuses,
     membership: Arc<Membership>,
@@ -72,6 +75,7 @@ impl Copies {
             views: Mutex::default(),
             fetch_lock: tokio::sync::Mutex::default(),
             transfers: Transfers::default(),
+            own_read_unix_ms: AtomicU64::new(0),
             is_drill: process.is_drill,
             statuses,
             membership,
@@ -127,6 +131,9 @@ impl Copies {
     pub(crate) async fn serve(&self, caller: NodeId, request: request::MoveCopy) -> io::Result<Vec<u8>> {
         let copy = open_copy(request.head)?;
         let only_reads = matches!(request.step, CopyStep::List | CopyStep::Get);
+        if only_reads && copy.head.owner == self.peers.own_node() {
+            self.own_read_unix_ms.store(groundswell_units::clock::unix_ms(), Ordering::Relaxed);
+        }
         let store = if only_reads || caller == copy.head.owner {
             self.store.clone()
         } else if self.membership.awaits_state() {
@@ -180,7 +187,7 @@ impl Copies {
 
         let has_task = self.statuses.get(name).is_some();
         let moves_here = self.may_get_replica(copy).await;
-        if !has_task && !moves_here {
+        if !has_task && !moves_here && !self.membership.awaits_state() {
             return Err(not_configured(name));
         }
         let allowed = config.component(name).ok_or_else(|| not_configured(name))?.allowed_paths().to_vec();

@@ -59,12 +59,23 @@ impl Hub {
     }
 
     /// Fetches the files of those `releases` that are new, and lets go of releases that are no longer among them.
-    pub(crate) fn prefetch(&mut self, releases: &[(RolloutId, &Manifest)], content: &Content, peers: &Peers) {
+    /// It asks its links, and a release's further `sources`.
+    pub(crate) fn prefetch(
+        &mut self,
+        releases: &[(RolloutId, &Manifest)],
+        sources: impl Fn(RolloutId) -> Vec<NodeId>,
+        content: &Content,
+        peers: &Peers,
+    ) {
         self.current.retain(|rollout, _| releases.iter().any(|(wanted, _)| wanted == rollout));
         for &(rollout, manifest) in releases {
             self.current.entry(rollout).or_insert_with(|| {
-                let task =
-                    tokio::spawn(fetch_until_complete(manifest.clone(), content.clone(), peers.clone()));
+                let task = tokio::spawn(fetch_until_complete(
+                    manifest.clone(),
+                    sources(rollout),
+                    content.clone(),
+                    peers.clone(),
+                ));
                 Prefetch { trees: manifest.trees().collect(), _task: AbortOnDropHandle::new(task) }
             });
         }
@@ -127,14 +138,17 @@ impl Hub {
     }
 }
 
-async fn fetch_until_complete(manifest: Manifest, content: Content, peers: Peers) {
+async fn fetch_until_complete(manifest: Manifest, sources: Vec<NodeId>, content: Content, peers: Peers) {
     loop {
-        let stager = Stager::new(content.clone(), manifest.plan.lane, peers.linked());
+        let mut holders = peers.linked();
+        holders.retain(|node| !sources.contains(node));
+        holders.extend(sources.iter().filter(|node| peers.is_member(node)));
+        let stager = Stager::new(content.clone(), manifest.plan.lane, holders);
         let Err(error) = stager.fetch_all(&manifest).await else { return };
         tracing::warn!(
             component = %manifest.component,
             version = manifest.version,
-            "Its files are not all here for devices: {}.",
+            "Its files are not all here for other machines: {}.",
             error.words()
         );
         sleep(RETRY_AFTER).await;

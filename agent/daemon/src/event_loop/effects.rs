@@ -2,12 +2,14 @@
 
 use groundswell_api::versions::{CleanReport, CleanRequest};
 use groundswell_components::jobs::CheckRequest;
+use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{DriverError, Event, Work};
 use groundswell_protocol::recording::{Effect, Effects};
 
 use super::Agent;
 use crate::devices::Device;
+use crate::homes;
 use crate::mailbox::Responder;
 use crate::node::find_manifest;
 use crate::replicas;
@@ -145,6 +147,7 @@ impl Agent {
 
     fn choose_holders(&self, work: &Work, mut holders: Vec<NodeId>) -> Result<Vec<NodeId>, DriverError> {
         if self.node.is_done(work.rollout) {
+            homes::add_keepers(&self.node, self.links.peers.own_node(), &mut holders);
             // Machines that joined after a rollout have no vote in it, and may be all that is left.
             self.links.add_linked_holders(&mut holders);
         }
@@ -213,11 +216,18 @@ impl Agent {
         self.retention.clean(&self.node, in_use, request, responder);
     }
 
-    /// Tells the hub which releases devices may want from this machine.
+    /// Tells the hub which releases devices, and the successors of machines with state, may want from this machine.
     pub(super) fn update_hub(&mut self) {
         let is_hub = self.node.hubs().contains(&self.links.peers.own_node()) && !self.process.is_drill;
-        let releases = if is_hub { self.node.releases_for_devices() } else { Vec::new() };
-        self.hub.prefetch(&releases, &self.staging.content, &self.links.peers);
+        let for_successors = homes::releases_to_keep(&self.node, self.links.peers.own_node());
+        let mut releases = if is_hub { self.node.releases_for_devices() } else { Vec::new() };
+        if !self.process.is_drill {
+            releases.extend(for_successors.iter().map(|(rollout, kept)| (*rollout, &kept.manifest)));
+        }
+        let sources = |rollout: RolloutId| {
+            for_successors.get(&rollout).map(|kept| kept.sources.clone()).unwrap_or_default()
+        };
+        self.hub.prefetch(&releases, sources, &self.staging.content, &self.links.peers);
         self.hub.remember_done(&releases, |rollout| self.node.is_done(rollout));
     }
 }

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use super::Agent;
 use crate::devices::Device;
 use crate::discovery::{audiences_of, rings_for};
-use crate::health::{MachineDetails, Observation};
+use crate::health::{MachineDetails, Observation, OwnCopies};
 use crate::mailbox::{Request, Responder, respond};
 use crate::maintenance;
 use crate::process::VERSION;
@@ -219,7 +219,12 @@ impl Agent {
             self.fronts.reports(),
             self.reporting.outputs.notifier.views(),
         );
-        Observation { backup_trouble: self.shared.backups.trouble(), ..observation }
+        let copies = OwnCopies {
+            views: self.shared.copies.views(),
+            sends_backups: self.config.backup.is_some(),
+            read_unix_ms: self.shared.copies.own_read_unix_ms.load(std::sync::atomic::Ordering::Relaxed),
+        };
+        Observation { copies, backup_trouble: self.shared.backups.trouble(), ..observation }
     }
 
     fn machine_details(&self) -> MachineDetails {

@@ -37,6 +37,7 @@ use crate::devices::{Device, Hub};
 use crate::discovery::Discovery;
 use crate::fronts::{self, Fronts};
 use crate::health::{Health, Watcher, notify_of_troubles};
+use crate::homes::stop_while_turned_away;
 use crate::imports::Imports;
 use crate::journal::JournalQueue;
 use crate::links::Links;
@@ -313,6 +314,12 @@ impl Spawner<'_> {
         self.keep("migrations", migration_runner.run());
         self.keep("backups", Arc::clone(&shared.backups).run());
         self.keep("copies", Arc::clone(&shared.copies).keep_sending());
+        let statuses = self.agent.components.statuses().clone();
+        let mailbox = self.backend.mailbox.clone();
+        self.keep(
+            "homes",
+            stop_while_turned_away(links.link.clone(), links.peers.clone(), statuses, mailbox),
+        );
         self.keep("retired copies", Arc::clone(&shared.copies).keep_removing_retired());
         if !config.import_from.is_empty() {
             let imports = shared.imports.clone();

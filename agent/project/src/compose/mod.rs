@@ -249,8 +249,8 @@ impl Compose {
         };
 
         // Mistakes in the placement are reported when the service is translated.
-        let mut placement = Placement::take(&mut Keys::new(&model["deploy"], &[], &Findings::default()));
-        placement.is_global |= model[EXTENSION]["replicas"] == "all";
+        let placement =
+            Placement::take(&mut Keys::new(&model["deploy"], &[], &Findings::default())).with_counts(model);
         Some(Service { name, component, values, placement })
     }
 

@@ -144,7 +144,8 @@ pub(super) struct DefinitionFile {
     metrics: Option<MetricsEndpoint>,
     /// Makes the number of instances on each machine follow its load.
     scaling: Option<Scaling>,
-    /// On how many machines the component runs. Default: on every machine that it is released to.
+    /// On how many machines the component runs. Default: on every machine that it is released to, but `swell deploy`
+    /// keeps a component with state on one. With `"all"`, each machine has state of its own; that value needs agent 0.4.0.
     replicas: Option<ReplicaCount>,
     /// Which machines may get a replica. It needs `replicas`.
     placement: Option<PlacementRules>,
@@ -292,7 +293,11 @@ impl DefinitionFile {
             live,
             metrics,
             scaling: self.scaling,
-            replicas: self.replicas.or_else(|| self.exclusive.then(ReplicaCount::default)),
+            is_on_each_machine: self.replicas.as_ref().is_some_and(|count| count.is_all),
+            replicas: self
+                .replicas
+                .or_else(|| self.exclusive.then(ReplicaCount::default))
+                .filter(|count| !count.is_all),
             placement: self.placement,
             is_exclusive: self.exclusive,
             ports,

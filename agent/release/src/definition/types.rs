@@ -82,6 +82,8 @@ pub struct Definition {
     pub scaling: Option<Scaling>,
     /// `None`: it runs on every machine that it is released to.
     pub replicas: Option<ReplicaCount>,
+    /// It is meant for every machine, although each then has state of its own.
+    pub is_on_each_machine: bool,
     pub placement: Option<PlacementRules>,
     /// A replica stops rather than risk that one too many runs.
     pub is_exclusive: bool,
@@ -124,7 +126,7 @@ impl Definition {
         if self.trusted_proxies.is_some() || self.fallback.is_some() {
             return AgentVersion::UNRELEASED;
         }
-        if self.state.as_ref().is_some_and(State::has_unreleased_keys) {
+        if self.state.as_ref().is_some_and(State::has_unreleased_keys) || self.is_on_each_machine {
             return AgentVersion::UNRELEASED;
         }
         let is_newer = self.name.is_some()

@@ -77,7 +77,11 @@ pub struct Rollback<'a> {
 impl Rollback<'_> {
     /// Returns the oldest agent version that can take part.
     pub fn needs_agent(&self) -> AgentVersion {
-        let old = Manifest { rolls_back: self.rolls_back(), ..self.target.manifest.as_ref().clone() };
+        let mut old = Manifest { rolls_back: self.rolls_back(), ..self.target.manifest.as_ref().clone() };
+        // The version may be from before the component was bound to its machine.
+        if let Some(placement) = &self.placement {
+            old.placement = Some(Arc::new(placement.clone()));
+        }
         let census = self.bundle.census().map(|census| census.needs_agent).unwrap_or_default();
         Statement::Manifest(Arc::new(old))
             .needs()

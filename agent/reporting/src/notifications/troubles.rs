@@ -45,7 +45,9 @@ impl Troubles {
                 TroubleKind::ReplicaMissing => (EventKind::ReplicaMissing, Severity::Critical, MISSING_FOR),
                 TroubleKind::Behind => (EventKind::MachineBehind, Severity::Warning, lost_after),
                 TroubleKind::Task => (EventKind::TaskFailed, Severity::Warning, Duration::ZERO),
-                TroubleKind::Backup => (EventKind::BackupOverdue, Severity::Warning, Duration::ZERO),
+                TroubleKind::Backup | TroubleKind::Uncopied => {
+                    (EventKind::BackupOverdue, Severity::Warning, Duration::ZERO)
+                }
                 TroubleKind::Disk => (EventKind::DiskLow, Severity::Warning, UNHEALTHY_FOR),
                 TroubleKind::Host => (EventKind::HostDown, Severity::Critical, UNSERVED_FOR),
                 TroubleKind::Certificate => {

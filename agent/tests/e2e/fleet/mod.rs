@@ -7,6 +7,7 @@ mod at_a_glance;
 mod devices;
 mod exports;
 mod few_links;
+mod homes;
 mod importing_state;
 mod joining;
 mod many_devices;

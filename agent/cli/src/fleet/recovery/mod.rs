@@ -8,12 +8,14 @@
 //! | `s3`, `place` | the same in S3-compatible storage; opens either |
 //! | `reseal` | gives new machines the keys of secrets that were sealed for lost ones |
 //! | `plan` | puts new machines in the place of lost ones, with their state |
+//! | `heirs` | gives them the replicas with state that the lost ones had |
 //! | `upload` | hands a backup's releases and history to an agent |
 //! | `scratch` | runs the agents of a drill |
 
 pub(super) mod backup;
 pub(super) mod drill;
 mod folder;
+mod heirs;
 mod place;
 mod plan;
 pub(super) mod replace;

@@ -16,6 +16,7 @@ use std::time::Duration;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::Requirement;
 use groundswell_protocol::trust::placement::Placement;
+use groundswell_protocol::version::AgentVersion;
 use groundswell_release::build::{BuildRequest, BuiltRelease, build};
 use groundswell_release::{losses, plan_file};
 use groundswell_terminal::failure::CliError;
@@ -72,6 +73,7 @@ pub(crate) fn build_release(
     // Decide who takes part, and at what pace.
     let Participants { needs_agent, left_out, agents } = participants::choose(&inputs, &requires)?;
     let placement = place_replicas(&inputs, &left_out, &mut warnings)?;
+    let needs_agent = if placement.is_some() { needs_agent.max(AgentVersion::DEPLOY) } else { needs_agent };
     let ChosenPlan { plan, expires } =
         rollout_plan::choose(&inputs, &surroundings, &left_out, placement.as_ref(), &mut warnings)?;
     warnings.extend(plan_file::rules::warnings(&plan));
@@ -148,6 +150,7 @@ fn place_replicas(
         definition: inputs.definition(),
         census: inputs.fleet.census().map(Arc::as_ref),
         left_out,
+        home: inputs.args.home,
     };
     let access = FleetAccess { daemon: inputs.daemon, status: inputs.node.as_ref() };
     replicas::members::choose(&wanted, access, warnings, inputs.context)
