@@ -16,7 +16,6 @@ use crate::installation::Installation;
 use crate::jobs::{BackupOutcome, BackupRequest, Job};
 use crate::lifecycle::Lifecycle;
 use crate::live_snapshot::{LiveSnapshot, Wanted};
-use crate::state::complete;
 use crate::version::{Copies, Version, snapshot_interval};
 
 /// How long after its start a component without any snapshot gets its first.
@@ -77,7 +76,7 @@ async fn save_for_job(
         if must_stop {
             component.pause().await;
         }
-        complete(draft).await
+        component.state().complete_stopped(version, draft).await
     };
     // The service must run again even if the snapshot has failed.
     let started = if must_stop { component.start_again().await } else { Ok(()) };
@@ -125,7 +124,12 @@ impl Schedule {
                 self.retry_pause = None;
                 self.due = None;
             }
-            Job::Act(..) | Job::BackUp(..) | Job::Settings(..) | Job::Drain { .. } => self.interrupt().await,
+            Job::Act(..)
+            | Job::BackUp(..)
+            | Job::Settings(..)
+            | Job::Drain { .. }
+            | Job::GiveWay(_)
+            | Job::StandAside { .. } => self.interrupt().await,
             _ => {}
         }
     }

@@ -72,6 +72,8 @@ pub enum Job {
     Drain { stops: bool, done: oneshot::Sender<()> },
     /// Stops its service if a takeover from Compose has failed.
     GiveWay(oneshot::Sender<()>),
+    /// Keeps its service stopped while a volume that it shares is restored.
+    StandAside { done: oneshot::Sender<()>, until: CancellationToken },
     /// Performs an operator's command.
     Act(Action, oneshot::Sender<Result<ActionOutcome, ActionError>>),
     /// Opens the version that runs for `swell run` or `swell forward`.

@@ -74,6 +74,7 @@
 //! | commands | `lifecycle` | try a release, go back, start, stop, restart |
 //! | the switch | [`admission`], `bare_system`, `dependencies`, `preflight` | checks before a release is fetched, and before its switch |
 //! | | `switch`, `state` | the recorded steps; snapshots and restores |
+//! | | `live_snapshot`, [`sharers`] | freezes writers for a snapshot; stops those that share a volume for a restore |
 //! | what runs | `processes`, `exits`, [`memory`], `delivered_settings` | starts a version, and moves traffic to it |
 //! | | `probes`, `own_health`, `measuring_task` | judges its health, and has it measured |
 //! | kinds | `drivers` | all that differs between files, packages, settings, units, models and the others |
@@ -128,6 +129,7 @@ pub mod record;
 mod reload;
 mod ring_check;
 mod scaler;
+pub mod sharers;
 mod shares;
 mod state;
 pub mod status;

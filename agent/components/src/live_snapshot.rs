@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
 use crate::processes::Processes;
-use crate::record::ComponentRecord;
+use crate::sharers::other_components;
 use crate::version::Version;
 
 /// A service pings its watchdog at half of its time, so a freeze may take a third.
@@ -98,11 +98,7 @@ impl LiveSnapshot {
     }
 
     pub(crate) async fn take(self, stop: CancellationToken) -> Result<Snapshot, WorkError> {
-        let watchdogs = self.writers.iter().filter_map(|(_, definition)| definition.watchdog);
-        let limit = watchdogs
-            .map(|time| time / WATCHDOG_DIVISOR)
-            .fold(self.version.definition.freeze_max(), Duration::min);
-
+        let limit = self.freeze_limit();
         let wanted = self.wanted.clone();
         let limits = Limits::beside_service(stop.clone());
         let copied = blocking(move || -> Result<Draft, WorkError> {
@@ -123,6 +119,35 @@ impl LiveSnapshot {
             Ok(draft.finish(&limits)?)
         });
         saved.await?
+    }
+
+    pub(crate) fn has_other_writers(&self) -> bool {
+        self.writers.len() > 1
+    }
+
+    /// Completes the draft of a stopped service with the other writers frozen. They must not keep an update away, so if
+    /// that fails the files are read as they are, and the reason comes with the snapshot.
+    pub(crate) async fn complete(self, mut draft: Draft) -> Result<(Snapshot, Option<WorkError>), WorkError> {
+        let limit = self.freeze_limit();
+        let writers = self.find_writers().await;
+        let folder = self.service_folder;
+        let saved = blocking(move || -> Result<_, WorkError> {
+            let limits = Limits::default();
+            let frozen =
+                writers.and_then(|writers| capture_frozen(&mut draft, &writers, &folder, limit, &limits));
+            if frozen.is_err() {
+                draft.capture(&limits)?;
+            }
+            Ok((draft.finish(&limits)?, frozen.err()))
+        });
+        saved.await?
+    }
+
+    fn freeze_limit(&self) -> Duration {
+        let watchdogs = self.writers.iter().filter_map(|(_, definition)| definition.watchdog);
+        watchdogs
+            .map(|time| time / WATCHDOG_DIVISOR)
+            .fold(self.version.definition.freeze_max(), Duration::min)
     }
 
     async fn find_writers(&self) -> Result<Writers, WorkError> {
@@ -193,15 +218,8 @@ fn writers_of(installed: &Installation, version: &Version, folders: &[PathBuf]) 
     };
 
     let mut writers = vec![(installed.name().to_owned(), version.definition.clone())];
-    for (name, status) in installed.statuses().all() {
-        if name == *own_name {
-            continue;
-        }
-        // A writer that is missed here fails the snapshot when it writes.
-        let Some((tree, _)) = status.borrow().version.clone() else { continue };
-        let Ok(record) = ComponentRecord::read(installed.data(), name.as_str()) else { continue };
-        let Some(definition) = record.released(tree) else { continue };
-
+    // A writer that is missed here fails the snapshot when it writes.
+    for (name, definition) in other_components(own_name, installed.data(), installed.statuses()) {
         // Outside containers, an application's processes share a user, and need not say where they write.
         let is_sibling = definition.container().is_none()
             && definition.application.as_ref().unwrap_or(&name) == application;

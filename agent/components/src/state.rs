@@ -18,6 +18,7 @@ use crate::installation::Installation;
 use crate::live_snapshot::{LiveSnapshot, Wanted, excluded_by, run_backup_hook};
 use crate::processes::Processes;
 use crate::record::{Direction, Purpose, SwitchStep};
+use crate::sharers::StoppedSharers;
 use crate::version::Version;
 
 /// How long the state may be compared with a snapshot. The machine's vote waits for that.
@@ -151,7 +152,7 @@ impl<'a> State<'a> {
         let folders = wanted.folders.clone();
 
         let snapshot = if let Some(draft) = ahead {
-            complete(draft).await?
+            self.complete_stopped(to, draft).await?
         } else if let Some(old) = &old
             && self.uses_hook(old)
         {
@@ -162,12 +163,12 @@ impl<'a> State<'a> {
                     self.installed
                         .note(ServiceStep::Snapshot, format!("is stopped for its snapshot, since {error}"))
                         .await;
-                    self.save_stopped(wanted).await?
+                    self.save_stopped(to, wanted).await?
                 }
                 saved => saved?,
             }
         } else {
-            self.save_stopped(wanted).await?
+            self.save_stopped(to, wanted).await?
         };
         let id = self.note_saved(snapshot).await;
 
@@ -223,22 +224,31 @@ impl<'a> State<'a> {
         version: &Version,
         restore: Option<u64>,
     ) -> Result<u64, WorkError> {
-        let reason = if restore.is_some() { Reason::BeforeRestore } else { Reason::Manual };
-        let wanted = Wanted::of(self.installed, version, reason);
-        let snapshot = if restore.is_none() && self.uses_hook(version) {
+        if let Some(restore) = restore {
+            return self.restore_for_operator(version, restore).await;
+        }
+        let wanted = Wanted::of(self.installed, version, Reason::Manual);
+        let snapshot = if self.uses_hook(version) {
             let tree = version.tree;
             self.processes.site(self.installed).run_hook(version, Hook::Backup, Some(tree), tree).await?;
             self.save_after_hook(version, wanted).await?
         } else {
-            self.save_stopped(wanted).await?
+            self.save_stopped(version, wanted).await?
         };
-        let id = self.note_saved(snapshot).await;
+        Ok(self.note_saved(snapshot).await)
+    }
 
-        if let Some(restore) = restore {
-            self.restore(restore).await?;
-            self.installed.set_warning(None);
-        }
-        Ok(id)
+    /// Returns the snapshot of what it has replaced, which has the last writes of those that share a volume too.
+    async fn restore_for_operator(&mut self, version: &Version, id: u64) -> Result<u64, WorkError> {
+        let sharers = self.stop_sharers(id).await?;
+        sharers.check().map_err(WorkError::Failed)?;
+        let wanted = Wanted::of(self.installed, version, Reason::BeforeRestore);
+        let snapshot = self.save_stopped(version, wanted).await?;
+        let replaced = self.note_saved(snapshot).await;
+
+        self.replace_folders(id).await?;
+        self.installed.set_warning(None);
+        Ok(replaced)
     }
 
     /// Returns whether its backup hook spares the service a stop.
@@ -267,10 +277,30 @@ impl<'a> State<'a> {
         complete(draft).await
     }
 
-    async fn save_stopped(&mut self, wanted: Wanted) -> Result<Snapshot, WorkError> {
+    async fn save_stopped(&mut self, version: &Version, wanted: Wanted) -> Result<Snapshot, WorkError> {
         let draft = self.copy_ahead(wanted, CancellationToken::new()).await?;
         self.processes.pause().await;
-        complete(draft).await
+        self.complete_stopped(version, draft).await
+    }
+
+    /// Makes the draft of a stopped service a snapshot. Other components may still write to its folders.
+    pub(crate) async fn complete_stopped(
+        &mut self,
+        version: &Version,
+        draft: Draft,
+    ) -> Result<Snapshot, WorkError> {
+        let wanted = Wanted::of(self.installed, version, Reason::Switch);
+        let live = LiveSnapshot::new(self.installed, self.processes, version, wanted);
+        if !version.definition.has_live_snapshots() || !live.has_other_writers() {
+            return complete(draft).await;
+        }
+        let (snapshot, unfrozen) = live.complete(draft).await?;
+        if let Some(why) = unfrozen {
+            let what =
+                format!("snapshot {} was read while other components could write, since {why}", snapshot.id);
+            self.installed.warn(what).await;
+        }
+        Ok(snapshot)
     }
 
     /// Adds a snapshot to the history, and returns its id.
@@ -298,6 +328,24 @@ impl<'a> State<'a> {
 
     /// Brings a snapshot back, and leaves the service stopped.
     pub(crate) async fn restore(&mut self, id: u64) -> Result<(), WorkError> {
+        let sharers = self.stop_sharers(id).await?;
+        // The version that comes back needs its state, whatever the others do.
+        if let Err(why) = sharers.check() {
+            self.installed.warn(why).await;
+        }
+        self.replace_folders(id).await
+    }
+
+    async fn stop_sharers(&self, id: u64) -> Result<StoppedSharers, WorkError> {
+        let installed = &*self.installed;
+        let snapshots = installed.snapshots();
+        // The restore says what is wrong with a snapshot that cannot be read.
+        let folders = blocking(move || snapshots.folders_of(id)).await?.unwrap_or_default();
+        Ok(StoppedSharers::of(&installed.config().name, &folders, installed.data(), installed.statuses())
+            .await)
+    }
+
+    async fn replace_folders(&mut self, id: u64) -> Result<(), WorkError> {
         self.processes.pause().await;
         let was_interrupted = self.installed.record().restoring.is_some();
         self.installed.set_restoring(Some(id));
@@ -316,7 +364,7 @@ impl<'a> State<'a> {
 }
 
 /// Captures the state as it is now, and makes the draft a snapshot.
-pub(crate) async fn complete(mut draft: Draft) -> Result<Snapshot, WorkError> {
+async fn complete(mut draft: Draft) -> Result<Snapshot, WorkError> {
     let saved = blocking(move || {
         draft.capture(&Limits::default())?;
         draft.finish(&Limits::default())

@@ -110,6 +110,7 @@ async fn refuse(job: Job, error: &WorkError, outbox: &Outbox) {
         | Job::Probe { .. }
         | Job::Drain { .. }
         | Job::GiveWay(_)
+        | Job::StandAside { .. }
         | Job::Configure(_)
         | Job::ShutDown { .. } => {}
     }
@@ -269,6 +270,7 @@ impl Task {
                 self.component.give_way().await;
                 reply(done, ());
             }
+            Job::StandAside { done, until } => self.stand_aside(done, &until).await,
             // `run` handles this one, since it ends the task.
             Job::ShutDown { .. } => {}
         }
@@ -345,6 +347,21 @@ impl Task {
         outcome
     }
 
+    /// Takes no other job meanwhile, so that nothing starts the service.
+    async fn stand_aside(&mut self, done: oneshot::Sender<()>, until: &CancellationToken) {
+        let was_started = self.component.processes().supervisor().current().is_some();
+        if was_started {
+            self.component.pause().await;
+        }
+        reply(done, ());
+        until.cancelled().await;
+        if was_started {
+            // A failure shows in the status, and is retried.
+            let _ = self.component.start_again().await;
+        }
+        self.end_job();
+    }
+
     async fn start_check(&mut self, request: CheckRequest) {
         let failed = self.checks.start(self.component.installed(), self.component.processes(), request).await;
         if let Some(failed) = failed {
@@ -378,6 +395,7 @@ impl Task {
                 | Job::Act(..)
                 | Job::BackUp(..)
                 | Job::Settings(..)
+                | Job::StandAside { .. }
         );
         self.outbox.show(|status| &mut status.is_switching, is_switching);
         if is_switching || matches!(job, Job::Configure(_)) {

@@ -6,6 +6,7 @@ use std::sync::mpsc;
 use groundswell_api::calls::message::{self, refusal};
 use groundswell_api::calls::tar::{Contents, ImportRules, Imported, Scope, TarOrder, TarStep};
 use groundswell_api::components::{Action, ActionOutcome};
+use groundswell_components::sharers::StoppedSharers;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::{Policy, RoleName};
 use groundswell_release::encryption::sealing::unseal;
@@ -108,15 +109,19 @@ impl Copies {
     /// Restores what no component's task would: there is none yet, or it leaves this folder alone. If the agent dies
     /// meanwhile, the service stays stopped.
     async fn restore_directly(&self, name: &ComponentName, id: u64) -> io::Result<Option<u64>> {
+        let folders = self.with_snapshots(name, move |snapshots| snapshots.folders_of(id)).await?;
+        let sharers = StoppedSharers::of(name, &folders, &self.data, &self.statuses).await;
+        sharers.check().map_err(io::Error::other)?;
         let must_stop = self.statuses.get(name).is_some_and(|status| status.borrow().is_meant_to_run());
         if must_stop {
             self.act(name, Action::Stop).await?;
         }
         let restore = move |snapshots: &Snapshots| {
-            let before = snapshots.create(&snapshots.folders_of(id)?, "none", Reason::BeforeRestore)?;
+            let before = snapshots.create(&folders, "none", Reason::BeforeRestore)?;
             snapshots.restore(id).map(|()| Some(before.id))
         };
         let replaced = self.with_snapshots(name, restore).await;
+        drop(sharers);
         if must_stop
             && let Err(error) = self.act(name, Action::Start).await
             && let Ok(Some(before)) = &replaced

@@ -97,3 +97,19 @@ fn after_a_crash_compose_runs_again_and_the_release_alone_takes_nothing() {
     assert_eq!(old_container(&fleet), ["true", "always"]);
     assert!(!fleet.data("state/shop-db/volumes/data").exists());
 }
+
+#[test]
+fn a_restore_restarts_the_service_that_shares_the_volume() {
+    let fleet = begin();
+    let sharing = r#""web": { "volumes": [{ "type": "volume", "source": "data", "target": "/data" }],"#;
+    fleet.write("shop/compose.yaml", PROJECT.replace(r#""web": {"#, sharing).as_str());
+    deploy(&fleet, "--take-over", true);
+    until_ended(&fleet);
+    let starts = || fleet.read("bin/calls").matches("create --name=swell-shop-web").count();
+    let before = starts();
+
+    fleet.write("imported/rows", "imported");
+    fleet.ok("snapshot import shop-db imported --volume data --yes @n01");
+    assert_eq!(read(fleet.data(ROWS)), "imported");
+    until("a new container", || starts() > before);
+}
