@@ -68,6 +68,19 @@ pub struct Survey {
     pub obstacles: Vec<String>,
     /// What a takeover leaves behind, a sentence each.
     pub notes: Vec<String>,
+    /// What Compose runs for the services that mount data.
+    pub images: Vec<OriginalImage>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OriginalImage {
+    pub component: ComponentName,
+    /// The name by which the container was made.
+    pub name: String,
+    /// Its name with a digest, if it came from a registry.
+    pub pinned: Option<String>,
+    /// The SHA-256 of each layer. Unlike an image's id, these are the same in every engine.
+    pub layers: Vec<String>,
 }
 
 /// A volume or folder of Compose, and the volume in a component's state that it is copied to.

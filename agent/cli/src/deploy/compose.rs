@@ -267,9 +267,13 @@ impl<'a> Deployment<'a> {
         let images = Images::new(&tools, screen)?;
         let mut services = self.resolve_services(&images, fleet)?;
         self.project.check()?;
-        let candidates = services
-            .iter()
-            .map(|resolved| self.candidate(resolved.service, resolved.translated.definition.clone()));
+        let candidates = services.iter().map(|Resolved { service, translated, image }| {
+            let mut candidate = self.candidate(service, translated.definition.clone());
+            if !self.project.is_built(service) {
+                candidate.pulled = Some((image, self.project.pull_policy(service)));
+            }
+            candidate
+        });
         parts.look_for_compose(self.args.takeover, &Vec::from_iter(candidates))?;
 
         let mut digests = BTreeMap::new();
@@ -294,6 +298,7 @@ impl<'a> Deployment<'a> {
             definition,
             audience,
             machines: self.machines(&service.name),
+            pulled: None,
         }
     }
 

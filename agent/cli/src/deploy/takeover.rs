@@ -8,6 +8,7 @@ use clap::Args;
 use groundswell_api::calls::permit::Order;
 use groundswell_api::calls::{CallErrorKind, Reply};
 use groundswell_api::takeover::{Decision, Origin, Project, Service, Survey};
+use groundswell_project::image::{CachedImage, PullPolicy, without_digest};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
@@ -44,6 +45,8 @@ pub(super) struct Candidate<'a> {
     pub(super) definition: String,
     pub(super) audience: &'a Select,
     pub(super) machines: BTreeSet<NodeId>,
+    /// Its image and how that was chosen, unless it is built or comes from another environment.
+    pub(super) pulled: Option<(&'a CachedImage, PullPolicy)>,
 }
 
 /// The orders that the machines get before the releases are published.
@@ -94,7 +97,8 @@ impl Parts<'_> {
             let is_new = with_news.contains(&node) || args.take_over || args.no_take_over;
             match replies.remove(&node) {
                 Some(Ok(survey)) if is_new || survey.needs_decision() => {
-                    takeover.add_survey(node, project, survey)
+                    takeover.check_images(node, &survey, candidates);
+                    takeover.add_survey(node, project, survey);
                 }
                 Some(Err(error)) if is_new => {
                     takeover.add_unknown(node, project, error.kind(), &error.text_with_name("it"))
@@ -237,6 +241,29 @@ impl Takeover {
                 "Compose may have data there ({why}); if so, the services wait until you deploy again, but an agent before 0.4.0 starts them empty"
             );
             add(&mut self.remarks, node, text);
+        }
+    }
+
+    /// Warns if a service's data would meet another image than under Compose, and refuses that against its `pull_policy`.
+    fn check_images(&mut self, node: NodeId, survey: &Survey, candidates: &[Candidate<'_>]) {
+        if self.args.no_take_over || !survey.needs_decision() {
+            return;
+        }
+        for old in &survey.images {
+            let candidate = candidates.iter().find(|candidate| *candidate.component == old.component);
+            let Some((image, policy)) = candidate.and_then(|candidate| candidate.pulled) else { continue };
+            if image.has_layers(&old.layers) {
+                continue;
+            }
+            let mut text = format!(
+                "{} would get another image than Compose runs, which may convert or refuse its data: update it under Compose first",
+                old.component
+            );
+            if let Some(pinned) = &old.pinned {
+                text += &format!(", or write `image: {pinned}`");
+            }
+            let is_to_stay = policy == PullPolicy::Missing && without_digest(&image.name) == old.name;
+            add(if is_to_stay { &mut self.obstacles } else { &mut self.remarks }, node, text);
         }
     }
 

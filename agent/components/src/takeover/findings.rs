@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use groundswell_api::takeover::{Origin, Original, Project, Service, StateVolume, Survey};
+use groundswell_api::takeover::{Origin, Original, OriginalImage, Project, Service, StateVolume, Survey};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_running::service::image::foreign::{Container, Inventory};
+use groundswell_running::service::image::foreign::{Container, Image, Inventory};
 use groundswell_running::service::image::volume_folder;
 use groundswell_units::formatting::truncated_list;
 
@@ -241,6 +241,28 @@ impl Findings {
                     "what {} wrote outside its volumes stays behind, and from now on is lost at each restart: {paths}",
                     container.name
                 ));
+            }
+        }
+    }
+
+    /// Adds the images of the containers that have data, since their tags may lead to newer ones by now.
+    pub(super) async fn note_images(&mut self) {
+        for service in &self.services {
+            let found = self.containers.iter().find(|container| container.service == service.name);
+            let Some(container) = found else { continue };
+            if !container.mounts.iter().any(|mount| mount.is_writable) {
+                continue;
+            }
+            match container.image().await {
+                Ok(Image { name, pinned, layers }) => {
+                    let component = service.component.clone();
+                    self.survey.images.push(OriginalImage { component, name, pinned, layers });
+                }
+                Err(why) => {
+                    self.survey
+                        .notes
+                        .push(format!("{} may get another image than it runs: {why}", container.name));
+                }
             }
         }
     }

@@ -50,6 +50,7 @@ pub async fn survey(data: &Path, statuses: &Statuses, project: &Project) -> io::
     }
     let mut findings = Findings::gather(data, statuses, &record, project).await?;
     findings.note_written().await;
+    findings.note_images().await;
     Ok(findings.survey)
 }
 

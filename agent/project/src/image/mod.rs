@@ -129,6 +129,11 @@ impl Choice {
 }
 
 impl CachedImage {
+    /// Whether one of its builds consists of exactly these layers.
+    pub fn has_layers(&self, layers: &[String]) -> bool {
+        self.builds.iter().any(|build| build.config.layers == layers)
+    }
+
     /// Returns the configuration of the first build, whose defaults stand for all.
     pub(crate) fn config(&self) -> &ImageConfig {
         &self.builds[0].config

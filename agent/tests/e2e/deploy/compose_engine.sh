@@ -15,12 +15,14 @@ save*)
 "ps --all --quiet") echo old ;;
 "volume ls --quiet" | cp*) ;;
 "container inspect old") cat <<END ;;
-[{ "Id": "old", "Name": "/shop-db-1", "State": { "Running": $(cat running) },
+[{ "Id": "old", "Image": "older", "Name": "/shop-db-1", "State": { "Running": $(cat running) },
    "HostConfig": { "RestartPolicy": { "Name": "$(cat restart)" } },
-   "Config": { "Labels": { "com.docker.compose.config-hash": "1", "com.docker.compose.project": "shop",
+   "Config": { "Image": "app:1",
+               "Labels": { "com.docker.compose.config-hash": "1", "com.docker.compose.project": "shop",
                            "com.docker.compose.service": "db" } },
    "Mounts": [{ "Type": "volume", "Name": "shop_data", "Source": "$PWD/data", "Destination": "/data", "RW": true }] }]
 END
+"image inspect older") echo '[{ "RepoDigests": ["app@sha256:16"], "RootFS": { "Layers": ["sha256:0"] } }]' ;;
 "diff old") printf 'C /app\nA /app/notes.txt\n' ;;
 "update "*" old") printf %s "${2#--restart=}" >restart ;;
 "start old") printf true >running ;;

@@ -61,7 +61,7 @@ fn until_ended(fleet: &Fleet) {
 fn a_failed_takeover_brings_compose_back_and_the_next_has_its_newer_data() {
     let fleet = begin();
     let offer = deploy(&fleet, "", false);
-    for words in ["shop_data", "shop-db-1", "/app/notes.txt", "--take-over"] {
+    for words in ["shop_data", "shop-db-1", "/app/notes.txt", "app@sha256:16", "--take-over"] {
         assert!(offer.contains(words), "{offer}");
     }
 
@@ -112,4 +112,12 @@ fn a_restore_restarts_the_service_that_shares_the_volume() {
     fleet.ok("snapshot import shop-db imported --volume data --yes @n01");
     assert_eq!(read(fleet.data(ROWS)), "imported");
     until("a new container", || starts() > before);
+}
+
+#[test]
+fn a_takeover_changes_no_image_that_its_pull_policy_keeps() {
+    let fleet = begin();
+    fleet.write("shop/compose.yaml", PROJECT.replace("never", "missing").as_str());
+    assert!(deploy(&fleet, "--take-over", false).contains("app@sha256:16"));
+    assert_eq!(old_container(&fleet), ["true", "always"]);
 }

@@ -49,6 +49,14 @@ pub struct Mount {
     pub is_writable: bool,
 }
 
+/// The image from which a container was made, whatever its tag leads to now.
+pub struct Image {
+    pub name: String,
+    /// Its name with a digest, if it came from a registry.
+    pub pinned: Option<String>,
+    pub layers: Vec<String>,
+}
+
 pub struct Volume {
     pub name: String,
     pub path: String,
@@ -177,6 +185,19 @@ impl Container {
         let changes = tool::output(command.arg("diff").arg(&self.id), DIFF_TIMEOUT).await?;
         let paths = changes.lines().filter_map(|line| line.strip_prefix("A ").or(line.strip_prefix("C ")));
         Ok(paths.map(str::to_owned).collect())
+    }
+
+    pub async fn image(&self) -> Result<Image, String> {
+        let engine = engine_at(&self.engine);
+        let container = engine.inspect(&self.id).await?.0;
+        let printed = engine.run(&["image", "inspect", &text(&container["Image"])]).await?;
+        let json: Value = serde_json::from_str(&printed).map_err(|error| error.to_string())?;
+        let layers = json[0]["RootFS"]["Layers"].as_array().ok_or("its engine lists no layers")?;
+        Ok(Image {
+            name: text(&container["Config"]["Image"]),
+            pinned: json[0]["RepoDigests"][0].as_str().map(str::to_owned),
+            layers: layers.iter().map(|layer| text(layer).trim_start_matches("sha256:").to_owned()).collect(),
+        })
     }
 
     /// Keeps the engine from starting it, as it would at a reboot even after a stop.
