@@ -51,6 +51,13 @@ pub async fn survey(data: &Path, statuses: &Statuses, project: &Project) -> io::
     let mut findings = Findings::gather(data, statuses, &record, project).await?;
     findings.note_written().await;
     findings.note_images().await;
+    // Such an order fails every trial, and only another decision ends it.
+    if record.is_to_copy_for(project) && !findings.survey.needs_decision() {
+        findings
+            .survey
+            .obstacles
+            .push("Compose no longer has what an earlier takeover was to copy".to_owned());
+    }
     Ok(findings.survey)
 }
 

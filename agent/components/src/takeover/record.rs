@@ -115,6 +115,16 @@ impl Record {
         attempt.includes(component).then_some(attempt.phase)
     }
 
+    /// Whether an order to copy data waits for one of these services.
+    pub(super) fn is_to_copy_for(&self, project: &Project) -> bool {
+        let has_originals = self.attempt.as_ref().is_some_and(|attempt| !attempt.originals.is_empty());
+        has_originals
+            && project
+                .services
+                .iter()
+                .any(|service| self.phase_of(&service.component) == Some(Phase::Ordered))
+    }
+
     pub(super) fn holds(&self, component: &ComponentName, tree: Digest) -> bool {
         self.held.get(component).is_some_and(|hold| [Hold::AllVersions, Hold::Version(tree)].contains(hold))
     }
