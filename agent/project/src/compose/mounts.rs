@@ -71,7 +71,12 @@ impl<'a> Mount<'a> {
         keys.skip(&["consistency"]);
         keys.table("volume").note_unused(&["nocopy"], "a new volume always gets what the image has there");
         let mut bind = keys.table("bind");
-        bind.skip(&["create_host_path"]);
+        if bind.flag("create_host_path") == Some(false) {
+            bind.note(
+                "create_host_path",
+                "it has no effect: a folder that a machine lacks is made, and starts empty",
+            );
+        }
         if bind.text("propagation").is_some_and(|kind| kind != "rprivate") {
             bind.note(
                 "propagation",
@@ -211,6 +216,9 @@ impl Translation<'_> {
         }
         if let Some(mode) = tmpfs.number::<u32>("mode") {
             settings.push(format!("mode={mode:o}"));
+        }
+        if mount.is_read_only {
+            settings.push("ro".to_owned());
         }
         let option = format!("--tmpfs={}:{}", mount.target, settings.join(","));
         self.options.push(option.trim_end_matches(':').to_owned());

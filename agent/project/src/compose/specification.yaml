@@ -174,9 +174,12 @@
   nocopy: true
   subpath: a
 "/services/a/volumes/1/bind":
+  create_host_path: false
   propagation: shared
   recursive: disabled
   selinux: z
+"/services/a/volumes/2":
+  read_only: true
 "/services/a/volumes/2/tmpfs":
   mode: 448
   size: 9000
