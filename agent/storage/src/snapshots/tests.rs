@@ -431,3 +431,60 @@ fn a_restore_leaves_alone_what_is_excluded_now_or_was_then() {
     excluding.restore(whole.id).unwrap();
     assert_eq!(picture(&photos).len(), 1);
 }
+
+/// Runs `test` again with 8 MiB for temporary files, in a mount namespace. Returns whether this is that run.
+fn is_on_small_disk(test: &str) -> bool {
+    if std::env::var_os("ON_SMALL_DISK").is_some() {
+        return true;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let run = |program: &Path| {
+        let mut command = std::process::Command::new("unshare");
+        command.args(["-Urm", "sh", "-c", r#"mount -t tmpfs -o size=8m tmpfs "$TMPDIR" && exec "$0" "$1""#]);
+        command.arg(program).arg(test).env("TMPDIR", folder.path()).env("ON_SMALL_DISK", "1").output()
+    };
+    // Not every machine allows user namespaces.
+    if run(Path::new("true")).is_ok_and(|output| output.status.success()) {
+        let output = run(&std::env::current_exe().unwrap()).unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
+    }
+    false
+}
+
+#[test]
+fn a_full_disk_is_named_and_leaves_the_state_whole() {
+    use groundswell_api::calls::tar::{ImportRules, Owners, Scope};
+
+    if !is_on_small_disk("a_full_disk_is_named_and_leaves_the_state_whole") {
+        return;
+    }
+    let machine = Machine::new();
+    let bytes = noise(7 << 20);
+    machine.write("rows", &bytes[..2 << 20]);
+    let earlier = machine.snapshot();
+    machine.write("rows", &bytes[2 << 20..]);
+    let before = picture(&machine.state);
+    let chunks = machine.chunks();
+    let check = |error: SnapshotError| {
+        assert!(matches!(error, SnapshotError::Full { .. }), "{error}");
+        assert_eq!(picture(&machine.state), before);
+        assert_eq!(machine.chunks(), chunks);
+        assert_eq!(machine.snapshots.ids().unwrap(), [earlier.id]);
+    };
+
+    check(machine.create(&[""]).unwrap_err());
+    let ahead = machine.draft().copy_ahead(&Limits { spares_disk: true, ..Limits::default() });
+    check(ahead.unwrap_err());
+    check(machine.snapshots.restore(earlier.id).unwrap_err());
+
+    let mut builder = tar::Builder::new(Vec::new());
+    builder.append_dir_all(".", &machine.state).unwrap();
+    let stream = builder.into_inner().unwrap();
+    let place = Place::find(&machine.state, &[], &Scope::Whole).unwrap();
+    let rules = ImportRules { owners: Owners::Fitting, allows_outside_links: false };
+    check(machine.snapshots.import_tar(&mut stream.as_slice(), &place, rules).unwrap_err());
+
+    let copied = mirror::mirror(&machine.state, &machine.data.path().join("copy"), mirror::Pass::Last);
+    assert_eq!(copied.unwrap_err().kind(), io::ErrorKind::StorageFull);
+    machine.snapshots.verify(earlier.id).unwrap();
+}

@@ -72,25 +72,41 @@ async fn counted_failures(folder: &Path) -> u64 {
     reports.recv().await.expect("a report").numbers.failed.into()
 }
 
+/// Stands in for an agent that hangs in a freeze, and leaves a copy of its note.
+fn hang_in_a_freeze(data: &Path) {
+    let folder = data.join("services/web");
+    let mut writers = Writers::default();
+    block_on(writers.add("web", &Definition::default(), data)).expect("its processes");
+
+    let freeze = Freeze::begin(&writers, &folder, Path::new(SWELL), Duration::from_secs(4)).expect("frozen");
+    let noted = read(folder.join("frozen"));
+    let pid: u32 = noted.split('.').next().and_then(|pid| pid.parse().ok()).expect("a process");
+    assert!(is_frozen(pid));
+    assert_eq!(block_on(counted_failures(&folder)), 0);
+    until("a thaw", || (!is_frozen(pid)).then_some(()));
+    drop(freeze);
+    assert!(block_on(counted_failures(&folder)) > 0);
+    write(folder.join("was-frozen"), &noted);
+}
+
 #[test]
 fn a_freeze_fails_no_probe_and_always_ends() {
+    if let Some(data) = std::env::var_os("DATA_TO_FREEZE") {
+        hang_in_a_freeze(Path::new(&data));
+        return;
+    }
     let mut fleet = begin(1, "");
     fleet.release("web", "1", SLEEPS, "state.every = '0s'");
     let pid = fleet.until_web_runs("1");
     let until_thawed = || until("a thaw", || (!is_frozen(pid)).then_some(()));
-    let folder = fleet.data("services/web");
-    let mut writers = Writers::default();
-    block_on(writers.add("web", &Definition::default(), &fleet.data(""))).expect("its processes");
 
-    // This test stands in for an agent that hangs.
-    let freeze = Freeze::begin(&writers, &folder, Path::new(SWELL), Duration::from_secs(4)).expect("frozen");
-    assert!(is_frozen(pid));
-    let note = folder.join("frozen");
-    let noted = read(&note);
-    assert_eq!(block_on(counted_failures(&folder)), 0);
-    until_thawed();
-    drop(freeze);
-    assert!(block_on(counted_failures(&folder)) > 0);
+    // A freeze in this process would hold up the probes of other tests.
+    let mut hanging = Command::new("/proc/self/exe");
+    hanging.arg("a_freeze_fails_no_probe_and_always_ends").env("DATA_TO_FREEZE", fleet.data(""));
+    let output = hanging.output().expect("this test's program");
+    assert!(output.status.success(), "{output:?}");
+    let note = fleet.data("services/web/frozen");
+    let noted = read(fleet.data("services/web/was-frozen"));
 
     let freeze_again = || {
         write(&note, &noted);
