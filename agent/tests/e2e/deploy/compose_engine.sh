@@ -10,14 +10,14 @@ save*)
     tar -cf layer.tar -T /dev/null
     printf '{ "os": "linux", "architecture": "%s", "config": { "Cmd": ["app"] }, "rootfs": { "diff_ids": ["sha256:%s"] } }' \
         "$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')" "$(sha256sum layer.tar | cut -c-64)" >config.json
-    echo '[{ "Config": "config.json", "RepoTags": ["app:1"], "Layers": ["layer.tar"] }]' >manifest.json
+    echo '[{ "Config": "config.json", "RepoTags": ["app.invalid/app:1"], "Layers": ["layer.tar"] }]' >manifest.json
     tar -cf "$3" manifest.json config.json layer.tar ;;
 "ps --all --quiet") echo old ;;
 "volume ls --quiet" | cp*) ;;
 "container inspect old") cat <<END ;;
 [{ "Id": "old", "Image": "older", "Name": "/shop-db-1", "State": { "Running": $(cat running) },
    "HostConfig": { "RestartPolicy": { "Name": "$(cat restart)" } },
-   "Config": { "Image": "app:1",
+   "Config": { "Image": "app.invalid/app:1",
                "Labels": { "com.docker.compose.config-hash": "1", "com.docker.compose.project": "shop",
                            "com.docker.compose.service": "db" } },
    "Mounts": [{ "Type": "volume", "Name": "shop_data", "Source": "$PWD/data", "Destination": "/data", "RW": true }] }]

@@ -5,8 +5,8 @@ use std::fs;
 use crate::support::{Fleet, SWELL, component, read, set_mode, until};
 
 const PROJECT: &str = r#"{ "name": "shop", "volumes": { "data": { "name": "shop_data" } }, "services": {
-  "db": { "image": "app:1", "pull_policy": "never", "volumes": [{ "type": "volume", "source": "data", "target": "/data" }] },
-  "web": { "image": "app:1", "pull_policy": "never" } } }"#;
+  "db": { "image": "app.invalid/app:1", "pull_policy": "never", "volumes": [{ "type": "volume", "source": "data", "target": "/data" }] },
+  "web": { "image": "app.invalid/app:1", "pull_policy": "never" } } }"#;
 const PLAN: &str =
     "ladder = [{ permille = 1000 }]\ntrial_s = 1\nbake_s = 0\nbeacon_ms = 500\nrevert_spread_s = 0\n";
 const ROWS: &str = "state/shop-db/volumes/data/rows";
