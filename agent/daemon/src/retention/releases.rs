@@ -45,7 +45,7 @@ pub(super) struct RetentionPlan {
     pub(super) obsolete_blobs: BTreeMap<Digest, Instant>,
     /// Trees used only by obsolete releases, with the arrival times of their manifests.
     pub(super) obsolete_trees: BTreeMap<Digest, Instant>,
-    /// When the newest manifest arrived.
+    /// When the newest manifest arrived, which ends what publishers had counted on. `None` while more are to come.
     pub(super) newest: Option<Instant>,
     /// Trees that this node is about to fetch or build.
     pub(super) wanted_trees: BTreeSet<Digest>,
@@ -77,7 +77,11 @@ impl Releases {
 
     /// Works out what to keep, and forgets the releases that the core no longer tracks.
     pub(super) fn retention_plan(&mut self, status: &Status) -> RetentionPlan {
-        let newest = self.0.values().map(|release| release.learnt).max();
+        let newest = if status.rollouts.iter().any(awaits_manifest) {
+            None
+        } else {
+            self.0.values().map(|release| release.learnt).max()
+        };
         let mut plan = RetentionPlan { newest, ..RetentionPlan::default() };
         keep_installed(&mut plan, status);
         self.keep_rollouts(&mut plan, status);
@@ -121,6 +125,11 @@ impl Releases {
             }
         }
     }
+}
+
+/// Whether a part of its bundle has yet to arrive. A publisher asks about the blobs of all parts before it sends the first manifest.
+fn awaits_manifest(rollout: &RolloutStatus) -> bool {
+    rollout.ending.is_none() && rollout.gates.bundle.iter().any(|part| part.rollout.is_none())
 }
 
 /// Whether the release was stopped or superseded, and this node neither runs nor builds it.
