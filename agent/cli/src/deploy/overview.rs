@@ -177,8 +177,10 @@ fn describe_transfer(release: &ReleaseReport<'_>) -> String {
     // Chunks that machines have already are mentioned only if they save a tenth.
     let new_bytes = release.part.new_bytes.filter(|new| *new < release.bytes / 10 * 9);
     match release.delta_bytes.or(new_bytes) {
-        Some(sent) => format!("sends   {} of {} to each machine\n", bytes(sent), bytes(release.bytes)),
-        None => format!("sends   {} to each machine\n", bytes(release.bytes)),
+        Some(sent) => {
+            format!("sends   at most {} of {} to each machine\n", bytes(sent), bytes(release.bytes))
+        }
+        None => format!("sends   at most {} to each machine\n", bytes(release.bytes)),
     }
 }
 

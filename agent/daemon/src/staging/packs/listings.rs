@@ -11,6 +11,8 @@ use tokio::time::Instant;
 /// How long a finished list stays after the last question. Whoever fetches from it keeps asking.
 pub(super) const KEPT_FOR: Duration = Duration::from_secs(300);
 const LISTINGS_MAX: usize = 256;
+/// Each list may take as much disk as its tree, and every machine of a large fleet may lack other chunks.
+const LISTINGS_PER_TREE_MAX: usize = 4;
 
 /// The tree, and the digest of the selection.
 type Key = (Digest, Digest);
@@ -55,6 +57,10 @@ impl Listings {
         let key = key_of(request);
         let mut listings = self.lock();
         if listings.len() >= LISTINGS_MAX || listings.get(&key).is_some_and(|listing| !listing.is_finished) {
+            return None;
+        }
+        let others = listings.keys().filter(|other| other.0 == request.tree && **other != key);
+        if others.count() >= LISTINGS_PER_TREE_MAX {
             return None;
         }
         listings.insert(key, Listing { packs, is_finished: false, used_at: Instant::now() });
@@ -132,6 +138,14 @@ mod tests {
         assert_eq!(listings.answer(&request()), Some(vec![Some(PACK)]));
         drop(writer);
         assert!(!listings.has(&request()));
+    }
+
+    #[test]
+    fn one_tree_is_compressed_only_a_few_times() {
+        let listings = Listings::default();
+        let begin = |mark: u8| listings.begin(&PackRequest { selection: vec![mark], ..request() }, None);
+        let writers: Vec<ListWriter> = (0..100).filter_map(begin).collect();
+        assert_eq!(writers.len(), LISTINGS_PER_TREE_MAX);
     }
 
     #[tokio::test(start_paused = true)]
