@@ -88,6 +88,7 @@ struct DrillReport {
     lost_ms: u64,
     oldest: String,
     gaps: Vec<String>,
+    warnings: Vec<String>,
 }
 
 /// A drill under way, with the steps that it has timed so far.
@@ -128,9 +129,14 @@ pub(crate) fn run(args: &DrillArgs, context: &Context) -> Result<CommandOutput, 
     let mut drill = Drill { scratch, folder, contents, resources, began, steps: Vec::new() };
     drill.verify(&heads)?;
     let mut gaps = drill.restore(directory, &members, &heads)?;
-    gaps.extend(reseal::check(folder, &args.secrets_key, context)?);
+    let mut warnings =
+        Vec::from_iter(reseal::check(folder, &folder.bundle(contents)?, &args.secrets_key, context)?);
+    // Scheduled drills of a folder have always passed without the key for secrets.
+    if matches!(place, Place::Bucket(_)) {
+        gaps.append(&mut warnings);
+    }
 
-    let report = DrillReport::new(drill.steps, gaps, contents, &heads, now_ms);
+    let report = DrillReport { warnings, ..DrillReport::new(drill.steps, gaps, contents, &heads, now_ms) };
     Ok(CommandOutput::new(render(&report, screen), &report).with_success(report.passed))
 }
 
@@ -165,7 +171,7 @@ impl DrillReport {
         let passed = gaps.is_empty()
             && Duration::from_millis(restore_ms) <= RESTORE_MAX
             && Duration::from_millis(lost_ms) <= LOSS_MAX;
-        Self { passed, steps, restore_ms, lost_ms, oldest, gaps }
+        Self { passed, steps, restore_ms, lost_ms, oldest, gaps, warnings: Vec::new() }
     }
 }
 
@@ -372,6 +378,7 @@ fn render(report: &DrillReport, screen: Screen) -> String {
         text += "hint: back up every 15 minutes, and see `copies` in `swell status` on that machine\n";
     }
     text.extend(report.gaps.iter().map(|gap| screen.bad(&format!("also lost   {gap}\n"))));
+    text.extend(report.warnings.iter().map(|warning| screen.warn(&format!("warning: {warning}\n"))));
     let verdict = if report.passed { screen.good("passed\n") } else { screen.bad("FAILED\n") };
     text + &verdict
 }

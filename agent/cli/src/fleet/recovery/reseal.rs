@@ -13,6 +13,7 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_protocol::wire::codec;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::encryption::DataKey;
 use groundswell_release::encryption::envelope::{Binding, Envelope};
 use groundswell_release::encryption::release::KEYS_FILE;
@@ -130,11 +131,12 @@ pub(super) fn hand_over(
 #[cfg(target_os = "linux")]
 pub(super) fn check(
     backup: &BackupFolder,
+    fleet: &FleetBundle,
     secrets_key: &SecretsKeyArgs,
     context: &Context,
 ) -> Result<BTreeSet<String>, Problem> {
     let secrets_key = LazyCell::new(|| secrets_key.needed(context));
-    Ok(find_in_backup(backup)?.iter().filter_map(|sealed| sealed.open(&secrets_key).err()).collect())
+    Ok(find_in_backup(backup, fleet)?.iter().filter_map(|sealed| sealed.open(&secrets_key).err()).collect())
 }
 
 fn deliver(editor: &Editor, node: NodeId, order: Order, keys: &[AnySigner]) -> Result<(), CliError> {
@@ -148,7 +150,8 @@ fn deliver(editor: &Editor, node: NodeId, order: Order, keys: &[AnySigner]) -> R
 
 /// Finds the envelopes in the backup, and in the releases that members have.
 fn find_all(editor: &Editor, backup: Option<&BackupFolder>) -> Result<Vec<Sealed>, CliError> {
-    let mut found = backup.map(find_in_backup).transpose()?.unwrap_or_default();
+    let mut found =
+        backup.map(|backup| find_in_backup(backup, &editor.bundle)).transpose()?.unwrap_or_default();
     let status = editor.daemon.status()?.node;
     let holders = Holders { local: &[], agent: Some(Agent { daemon: &editor.daemon, node: &status }) };
     for rollout in status.rollouts.iter().filter(|rollout| rollout.ending == Some(Ending::Done)) {
@@ -168,10 +171,13 @@ fn verified_release(editor: &Editor, rollout: &RolloutStatus) -> Option<PastRele
     Past::verify(&rollout.component, &[archived], &editor.bundle).releases.pop()
 }
 
-fn find_in_backup(backup: &BackupFolder) -> Result<Vec<Sealed>, Problem> {
+/// Takes only trees that the fleet has signed. Whoever can write to a backup could otherwise name other readers for a key.
+fn find_in_backup(backup: &BackupFolder, fleet: &FleetBundle) -> Result<Vec<Sealed>, Problem> {
     let mut found = Vec::new();
     for release in backup.contents()?.map(|contents| contents.releases).unwrap_or_default() {
-        for tree in release.trees() {
+        let signed = backup.facts(&release)?.into_iter().find_map(|fact| PastRelease::of(fact, fleet));
+        let Some(signed) = signed.filter(|signed| !signed.withdrawn) else { continue };
+        for tree in release.trees().filter(|tree| signed.manifest.trees().any(|own| own == **tree)) {
             let tree = Tree::decode(&backup.read(tree)?).map_err(|why| backup.damage(why.to_string()))?;
             for chunks in sealed_files(&tree) {
                 let parts = chunks.iter().map(|chunk| backup.read(&digest_of(chunk)));
