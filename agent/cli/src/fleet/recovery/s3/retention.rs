@@ -50,10 +50,11 @@ pub(super) fn prune(series: &Series<'_>, days: NonZeroU16) -> Result<u64, CliErr
         };
         needed.extend(record.document_packs);
         needed.extend(record.data_packs);
+        needed.extend(record.unfinished_packs);
     }
     for object in bucket.list(&series.id)?.keys() {
         let Some((pack, "pack" | "index")) = object.split_once('.') else { continue };
-        // Newer packs belong to a backup that is under way, or to a copy that the next one will complete.
+        // Newer packs belong to a backup that is under way.
         let is_old = time_of_pack(pack).is_some_and(|time| time < newest.unix_ms);
         if is_old && !needed.contains(pack) {
             bucket.delete(&format!("{}/{object}", series.id))?;

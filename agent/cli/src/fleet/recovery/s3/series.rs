@@ -39,6 +39,9 @@ pub(super) struct Record {
     pub(super) data_packs: BTreeSet<String>,
     /// The packs of which it needs little. The next backup sends that again, so that they can go in time.
     pub(super) sparse_packs: BTreeSet<String>,
+    /// The packs with what has arrived of copies that were cut off. On a slow line, it takes many runs to complete one.
+    #[serde(default)]
+    pub(super) unfinished_packs: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

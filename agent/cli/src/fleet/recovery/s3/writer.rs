@@ -37,6 +37,8 @@ pub(crate) struct Writer<'a> {
     earlier: Vec<Signed>,
     /// The copies of this backup, each with the list of its objects.
     copies: Vec<(StateCopy, Vec<u8>)>,
+    /// The objects of every copy that this run has begun to send.
+    begun: BTreeSet<Digest>,
 }
 
 struct Pack {
@@ -73,6 +75,7 @@ impl<'a> Writer<'a> {
             open_names: Vec::new(),
             earlier: before.map(|record| record.copies).unwrap_or_default(),
             copies: Vec::new(),
+            begun: BTreeSet::new(),
         })
     }
 
@@ -135,6 +138,7 @@ impl<'a> Writer<'a> {
             Err(error) => return Ok(Err(error.to_string())),
         };
         let mut wanted = decode_names(&list);
+        self.begun.extend(wanted.iter().copied());
         wanted.retain(|name| self.wants(name));
 
         let mut rest = &wanted[..];
@@ -215,6 +219,8 @@ impl<'a> Writer<'a> {
         };
         // Somebody may have pruned meanwhile.
         let stored = self.series.packs()?;
+        let unfinished: BTreeSet<Digest> =
+            self.begun.difference(&data).copied().filter(|item| self.has(item)).collect();
         let record = Record {
             contents,
             history,
@@ -222,6 +228,7 @@ impl<'a> Writer<'a> {
             document_packs: self.packs_with(&documents, &stored)?,
             data_packs: self.packs_with(&data, &stored)?,
             sparse_packs: self.sparse_packs(documents.union(&data)),
+            unfinished_packs: self.packs_with(&unfinished, &stored)?,
         };
         self.series.write_record(&name, &record)
     }
