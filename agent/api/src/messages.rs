@@ -237,6 +237,9 @@ pub struct MembershipView {
     /// How many other machines have asked here to be admitted.
     pub waiting: usize,
     pub copies: Vec<CopyView>,
+    /// When this machine last sent a whole backup of the fleet to S3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_unix_s: Option<u64>,
     /// Who asks that nothing be switched now.
     pub busy: Option<String>,
     /// The files in watched folders.

@@ -17,6 +17,9 @@ pub(super) fn render(agent: &AgentStatus, wording: &Wording, most: usize, screen
     text += &crate::maintenance::problems(&agent.maintenance, wording.now, screen);
     text += &devices::lines(agent, wording, most, screen);
     text += &wording.names.add_names(&membership::lines(agent, screen));
+    if let Some(sent) = agent.membership.backup_unix_s {
+        let _ = writeln!(text, "backup  last sent to S3 on {}", wording.date(sent));
+    }
     text += &transfers(agent, most, screen);
     paragraph(&text)
 }

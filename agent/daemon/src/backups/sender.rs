@@ -59,6 +59,13 @@ impl Progress {
 }
 
 impl Backups {
+    /// Returns when this machine last sent a whole backup, in Unix seconds.
+    pub(crate) fn last_success(&self) -> Option<u64> {
+        let progress = lock(&self.progress);
+        let sent = &progress.as_ref()?.sent;
+        sent.has_succeeded.then_some(sent.unix_s)
+    }
+
     pub(super) async fn keep_sending(&self, config: &BackupConfig) {
         loop {
             sleep(FIRST_AFTER.min(config.every)).await;

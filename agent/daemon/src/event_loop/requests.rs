@@ -173,6 +173,7 @@ impl Agent {
                 imports: self.shared.imports.views(),
                 waiting: self.shared.membership.hearing.waiting_count(),
                 copies: self.shared.copies.views(),
+                backup_unix_s: self.shared.backups.last_success(),
             },
             maintenance,
             history: self.reporting.audit().view(),

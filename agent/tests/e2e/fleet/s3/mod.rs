@@ -57,7 +57,7 @@ fn lose_all_and_restore(fleet: &mut Fleet, to: &str) {
         .until_status("a", "a copy", |status| status.membership.copies.iter().any(|copy| copy.unix_ms > now));
     fleet.until_prints("status @a", "the storage does not let");
     fleet.write("a/s3.id", "good");
-    until("a whole backup", || fleet.read("a/data/backup-sent.json").contains("true"));
+    fleet.until_prints("status @a", "last sent to S3");
     fleet.until_output("status @a", |text| !text.contains(OVERDUE));
 
     fleet.destroy("a");
@@ -127,6 +127,14 @@ fn only_changes_are_sent_and_damage_is_named_and_mended() {
     assert_eq!(mock.names_with("/backups/").len(), 24);
     assert!(mock.names_with(&packs[0]).is_empty());
     says(&fleet, &restore, 0, "nothing was changed");
+
+    // The way out of a damaged newest backup is the time that its error names.
+    let newest = mock.names_with("/backups/").pop().unwrap();
+    mock.stored().objects.get_mut(&newest).unwrap().pop();
+    let error = run(&fleet, &restore).1;
+    let time = error.split_once("--at").unwrap().1.split_whitespace().next().unwrap();
+    says(&fleet, &format!("{restore} --at {time}"), 0, &format!("reading the backup of {time}"));
+    says(&fleet, &format!("{restore} --at 2020-01-31T12:00Z"), 4, "no finished backup");
 }
 
 #[test]
