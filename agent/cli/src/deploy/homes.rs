@@ -21,7 +21,7 @@ use super::session::Session;
 use crate::agents::OutdatedAgents;
 use crate::catalog::is_removal;
 use crate::publishing::acceptance::machines_to_ask;
-use crate::replicas::homes::{Home, all_holders, check_state_is_within, holders};
+use crate::replicas::homes::{Home, all_holders, check_state_is_within, holders, is_drained};
 
 impl Parts<'_> {
     /// Chooses where a component runs. Refuses to begin several sets of state that nobody has asked for.
@@ -164,6 +164,9 @@ fn may_bind(session: &Session, component: &ComponentName, audience: &Select) -> 
     if has_old_agents || audiences::members(status, audience).any(Enrolment::is_device) {
         return false;
     }
+    if only_member(session, audience).is_some_and(|node| is_drained(status, node)) {
+        return false;
+    }
     !session.predecessors(component, audience).in_force.iter().any(|release| {
         let manifest = &release.manifest;
         let is_for_several = audiences::members(status, &manifest.select).count() > 1;
@@ -217,6 +220,21 @@ impl<'a> ProjectHomes<'a> {
             if translated.has_named_volume() && service.placement.may_have_home() {
                 let own = self.services.iter().find(|(other, _)| other.name == service.name);
                 with_data.extend(own.map(|(_, audience)| audience));
+            }
+        }
+
+        for (service, audience) in self.services.iter().filter(|(service, _)| !is_chosen(service)) {
+            let component = &service.component;
+            let in_force = self.session.predecessors(component, audience).in_force;
+            let is_unbound = in_force
+                .iter()
+                .any(|release| release.manifest.placement.is_none() && !is_removal(&release.manifest));
+            let belongs_with_data = with_data.contains(&audience) && service.placement.may_have_home();
+            if is_unbound && belongs_with_data && may_bind(self.session, component, audience) {
+                parts.warnings.push(format!(
+                    "{} would start without the project's data on a machine that joins: deploy it too before one does",
+                    service.name
+                ));
             }
         }
 

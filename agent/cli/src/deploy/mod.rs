@@ -77,7 +77,7 @@ pub struct DeployArgs {
     #[arg(long, value_parser = ComponentName::new)]
     component: Option<ComponentName>,
     /// Only this service of the Compose project; may be repeated
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", conflicts_with = "take_over")]
     service: Vec<String>,
     #[command(flatten)]
     fleet: FleetArgs,

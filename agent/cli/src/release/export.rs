@@ -269,7 +269,8 @@ impl ExportArgs {
             return Err(CliError::new(Code::BadInput, what, why, "sign it with `swell release sign`"));
         };
         if release.manifest.placement.is_some() {
-            return Err(refused(&release, "the fleet places its replicas", "release it without replicas"));
+            let todo = "release it without replicas; if it has state, with replicas = \"all\"";
+            return Err(refused(&release, "the fleet places its replicas", todo));
         }
 
         let tracked = holders.agent.and_then(|agent| tracked_rollout(agent.node, rollout));

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use groundswell_explain::Wording;
 use groundswell_explain::health::member;
+use groundswell_explain::replicas::drained;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::fit::RESERVED_LABEL;
@@ -54,6 +55,11 @@ pub(crate) fn all_holders<'a>(
 pub(crate) fn holders(status: &Status, component: &ComponentName, audience: &Select) -> BTreeSet<NodeId> {
     let nodes = all_holders(status, component).into_iter().map(|(node, _)| node);
     nodes.filter(|node| is_in(audience, node, status)).collect()
+}
+
+/// A drained machine starts no replica, so nothing new can be bound to it.
+pub(crate) fn is_drained(status: &Status, node: NodeId) -> bool {
+    drained(&status.placement).any(|(other, _)| other == node)
 }
 
 fn is_in(audience: &Select, node: &NodeId, status: &Status) -> bool {

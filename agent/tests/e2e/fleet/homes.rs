@@ -37,6 +37,16 @@ fn fleet_with_copied_state() -> Fleet {
 }
 
 #[test]
+fn a_drained_machine_takes_state_and_is_bound_once_that_is_lifted() {
+    let fleet = Fleet::joined(&["a"]);
+    fleet.ok("fleet drain a --yes @a");
+    write_web(&fleet, "");
+    fleet.ok(&format!("{DEPLOY} @a"));
+    fleet.ok("fleet drain a --lift @a");
+    fleet.says(&format!("{DEPLOY} @a"), 0, &["no other machine starts it"]);
+}
+
+#[test]
 fn a_machine_that_joins_gets_state_only_when_somebody_says_so() {
     let mut fleet = Fleet::joined(&["a"]);
     release_web(&fleet, "1", "", "[state]");

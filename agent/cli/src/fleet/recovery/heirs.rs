@@ -2,6 +2,7 @@
 
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
+use groundswell_protocol::placement::fit::RESERVED_LABEL;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::directive::Demand;
@@ -19,7 +20,7 @@ use crate::context::Context;
 use crate::fleet::editor::Editor;
 use crate::local_bundle::LocalBundleArgs;
 use crate::replicas::directive::DirectiveRequest;
-use crate::replicas::homes::{all_holders, definition_of_group};
+use crate::replicas::homes::{all_holders, definition_of_group, is_drained};
 
 /// Returns the groups of which this machine has a replica with state.
 fn groups_on(node: NodeId, status: &Status) -> Vec<&GroupStatus> {
@@ -114,6 +115,9 @@ pub(super) fn member_as_heir(
     if member.is_device() {
         return Err(refusal("it is a device".to_owned()));
     }
+    if is_drained(status, member.node) {
+        return Err(refusal("it is drained, and starts no replica until that is lifted".to_owned()));
+    }
 
     let groups = groups_on(lost.named.node, status);
     let mut relabelled = member.clone();
@@ -122,6 +126,14 @@ pub(super) fn member_as_heir(
             return Err(refusal(format!("it has state of {} itself", group.component)));
         }
         take_labels(&mut relabelled, &lost.enrolment, &group.audience);
+        if let Some(purpose) = relabelled.description.labels.get(RESERVED_LABEL)
+            && !group.rules.tolerate.contains(purpose)
+        {
+            return Err(refusal(format!(
+                "it is reserved for {purpose}, and would not start {}",
+                group.component
+            )));
+        }
         if !group.audience.selects(&relabelled) {
             return Err(refusal(format!(
                 "{} is for {}",
