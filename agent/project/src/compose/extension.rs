@@ -39,11 +39,8 @@ impl Compose {
     }
 
     /// Returns whether the fleet chooses some of the service's machines to run it.
-    pub fn has_replicas(&self, service: &str) -> bool {
-        let block = self.extension_of(service);
-        let replicas = &block["replicas"];
-        let has_count = !replicas.is_null() && replicas != "" && replicas != "all";
-        has_count || text_of(&block["exclusive"]) == "true"
+    fn has_replicas(&self, service: &str) -> bool {
+        self.services.iter().any(|own| own.name == service && own.placement.has_replicas)
     }
 
     /// Returns whether `other` may run on a machine that gets no replica of `service`.

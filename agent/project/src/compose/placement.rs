@@ -81,12 +81,10 @@ impl Placement {
     /// Adds what the service's `model` says of its number.
     pub(super) fn with_counts(mut self, model: &Value) -> Self {
         let extension = &model["x-swell"];
-        if extension["replicas"] == "all" {
-            self.is_global = true;
-        } else {
-            let has_count = !extension["replicas"].is_null() && extension["replicas"] != "";
-            self.has_replicas = has_count || text_of(&extension["exclusive"]) == "true";
-        }
+        let replicas = &extension["replicas"];
+        let has_count = !replicas.is_null() && replicas != "" && replicas != "all";
+        self.is_global |= replicas == "all";
+        self.has_replicas = has_count || text_of(&extension["exclusive"]) == "true";
         self.swarm_replicas = model["deploy"]["replicas"].as_u64();
         self
     }
