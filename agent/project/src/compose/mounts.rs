@@ -275,9 +275,7 @@ impl Translation<'_> {
     /// Puts the volume `name` into this service's state, or shares it if another service owns it already.
     fn claim_state(&mut self, mount: &Keys<'_>, name: &str) -> Source {
         let machines = (self.fleet.machines)(&self.service.name);
-        let has_replicas =
-            !self.project.model["services"][&self.service.name]["x-swell"]["replicas"].is_null();
-        if machines > 1 && !has_replicas && !self.service.placement.is_global {
+        if machines > 1 && self.service.placement.may_have_home() {
             let todo = "choose one by `deploy.placement.constraints` or by an option like --label; or write `deploy.mode: global` if that is meant";
             mount.refuse(
                 "",

@@ -44,7 +44,7 @@ impl Translation<'_> {
         match networks.iter().find(|network| its_networks.contains(network)) {
             Some(shared) => self.options.push(format!("--label={NETWORK_LABEL}={shared}")),
             None => {
-                keys.note("labels", format!("Traefik may choose any of its networks: set {NETWORK_LABEL}"))
+                keys.note("labels", format!("Traefik may choose any of its networks: set {NETWORK_LABEL}"));
             }
         }
     }

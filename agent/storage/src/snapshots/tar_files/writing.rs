@@ -65,7 +65,7 @@ impl Snapshots {
                     tar.begin_entry(b"", &attributes, &Kind::Folder).at(top)?;
                 }
                 Record::Entry { path, attributes, kind } => {
-                    tar.begin_entry(&path, &attributes, &kind).at(top)?
+                    tar.begin_entry(&path, &attributes, &kind).at(top)?;
                 }
                 Record::Part(part @ Part::Chunk { offset, digest, .. }) if tar.end > 0 => {
                     tar.write_at(offset, &content.read_chunk(&part, &digest)?).at(top)?;
