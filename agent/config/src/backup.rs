@@ -13,7 +13,7 @@ use serde::Deserialize;
 use url::Url;
 
 pub const DEFAULT_KEEP_DAYS: NonZeroU16 = NonZeroU16::new(30).expect("not zero");
-/// With a snapshot every ten minutes, this stays within the half hour that a drill allows.
+/// With a snapshot every five or ten minutes, this stays within the half hour that a drill allows.
 const DEFAULT_EVERY: Duration = Duration::from_secs(15 * 60);
 const EVERY_MIN: Duration = Duration::from_secs(1);
 const EVERY_MAX: Duration = Duration::from_secs(31 * 86_400);

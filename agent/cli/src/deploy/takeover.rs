@@ -101,10 +101,10 @@ impl Parts<'_> {
                     takeover.add_survey(node, project, survey);
                 }
                 Some(Err(error)) if is_new => {
-                    takeover.add_unknown(node, project, error.kind(), &error.text_with_name("it"))
+                    takeover.add_unknown(node, project, error.kind(), &error.text_with_name("it"));
                 }
                 None if is_new => {
-                    takeover.add_unknown(node, project, CallErrorKind::Unreachable, "it does not answer")
+                    takeover.add_unknown(node, project, CallErrorKind::Unreachable, "it does not answer");
                 }
                 _ => {}
             }
