@@ -223,7 +223,7 @@ fn writers_of(installed: &Installation, version: &Version, folders: &[PathBuf]) 
         // Outside containers, an application's processes share a user, and need not say where they write.
         let is_sibling = definition.container().is_none()
             && definition.application.as_ref().unwrap_or(&name) == application;
-        if is_sibling || written_paths(&definition, installed.data()).iter().any(is_saved) {;
+        if is_sibling || written_paths(&definition, installed.data()).iter().any(is_saved) {
             writers.push((name.as_str().to_owned(), definition));
         }
     }

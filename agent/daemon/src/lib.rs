@@ -73,7 +73,7 @@
 //! | `blobs`, `staging`, `retention` | take uploads; fetch and build versions; remove old ones |
 //! | `components`, `busy`, `platform` | a task for each component; programs that put a switch off; what a build must know |
 //! | `stopped_processes` | new processes that end when their application goes back |
-//! | `homes` | keeps files for the successor of a machine with state; stops that state on one that was replaced |
+//! | `homes`, `retirement` | keep files for the successor of a machine with state; stop that state on one that was retired |
 //! | `imports` | releases that come from a file |
 //! | [`maintenance`] | routine jobs, and warnings before something runs out |
 //! | `reporting` | history, audit log, metrics, events, notifications and traces |
@@ -139,6 +139,7 @@ mod process;
 mod replicas;
 mod reporting;
 mod retention;
+mod retirement;
 mod schedules;
 mod staging;
 mod startup;

@@ -18,7 +18,7 @@ const EARLIER: &str = "earlier";
 /// The entries that hold services' data, which outlasts a membership.
 const OF_SERVICES: [&str; 4] = ["state", "cache", "logs", "snapshots"];
 /// The entries that belong to one membership of a fleet.
-const OF_MEMBERSHIP: [&str; 35] = [
+const OF_MEMBERSHIP: [&str; 36] = [
     "agent.json",
     "agent.sock",
     "agent.sock.switching",
@@ -48,6 +48,7 @@ const OF_MEMBERSHIP: [&str; 35] = [
     "neighbours",
     "notifications.json",
     "releases",
+    "retired.json",
     "schedules",
     "services",
     "sightings",

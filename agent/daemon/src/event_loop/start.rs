@@ -37,7 +37,6 @@ use crate::devices::{Device, Hub};
 use crate::discovery::Discovery;
 use crate::fronts::{self, Fronts};
 use crate::health::{Health, Watcher, notify_of_troubles};
-use crate::homes::stop_while_turned_away;
 use crate::imports::Imports;
 use crate::journal::JournalQueue;
 use crate::links::Links;
@@ -51,6 +50,7 @@ use crate::process::Process;
 use crate::replicas::MachineCapacity;
 use crate::reporting::{Outputs, Reporting};
 use crate::retention::Retention;
+use crate::retirement::Retirement;
 use crate::schedules::Schedules;
 use crate::staging::{Content, Staging};
 use crate::startup::{self, AgentError, AgentOptions, Listeners, Restored, system_error};
@@ -314,12 +314,14 @@ impl Spawner<'_> {
         self.keep("migrations", migration_runner.run());
         self.keep("backups", Arc::clone(&shared.backups).run());
         self.keep("copies", Arc::clone(&shared.copies).keep_sending());
-        let statuses = self.agent.components.statuses().clone();
-        let mailbox = self.backend.mailbox.clone();
-        self.keep(
-            "homes",
-            stop_while_turned_away(links.link.clone(), links.peers.clone(), statuses, mailbox),
-        );
+        let retirement = Retirement {
+            data: config.data.clone(),
+            link: links.link.clone(),
+            membership: Arc::clone(&shared.membership),
+            statuses: self.agent.components.statuses().clone(),
+            mailbox: self.backend.mailbox.clone(),
+        };
+        self.keep("retirement", retirement.watch());
         self.keep("retired copies", Arc::clone(&shared.copies).keep_removing_retired());
         if !config.import_from.is_empty() {
             let imports = shared.imports.clone();

@@ -23,6 +23,7 @@ use groundswell_units::clock::unix_seconds;
 use super::Documents;
 use super::answer::Answer;
 use super::contacts::{Newcomers, ReceivedRequest};
+use super::retirement;
 use crate::link::JoinHandler;
 
 const WAITING_MAX: usize = 4_096;
@@ -129,7 +130,7 @@ impl Hearing {
     }
 
     /// Returns whether this machine is in the census, together with another that is always on.
-    pub(super) fn expects_links(&self) -> bool {
+    pub fn expects_links(&self) -> bool {
         let own = self.identity.public();
         let Some(bundle) = self.bundle() else { return false };
         let Some(census) = bundle.census() else { return false };
@@ -289,7 +290,10 @@ impl Hearing {
 impl JoinHandler for Hearing {
     fn answer(&self, sender: NodeId, from: Option<IpAddr>, request: &[u8]) -> Option<Vec<u8>> {
         let ReceivedRequest { signed, addresses } = ReceivedRequest::decode(request)?;
-        let request = Request::open(&signed).filter(|request| request.sender == sender)?;
+        let Some(request) = Request::open(&signed).filter(|request| request.sender == sender) else {
+            let bundle = self.bundle()?;
+            return retirement::answer(&signed, sender, &bundle);
+        };
         // A machine may be its own peer.
         if request.machine.node == self.identity.public() {
             return Some(Answer::Busy.encode());

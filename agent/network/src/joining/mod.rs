@@ -13,6 +13,7 @@ mod contacts;
 pub mod hearing;
 pub mod identity;
 mod isolation;
+pub mod retirement;
 #[cfg(test)]
 mod tests;
 

@@ -22,11 +22,11 @@ use super::contacts::{AddressedRequest, Contact};
 use super::hearing::Hearing;
 use crate::link::{Dialer, JoinHandler, Link, LinkSettings};
 
-fn key(seed: u8) -> KeyPair {
+pub(super) fn key(seed: u8) -> KeyPair {
     KeyPair::from_seed(&[seed; 32])
 }
 
-fn machine(seed: u8) -> Machine {
+pub(super) fn machine(seed: u8) -> Machine {
     Machine {
         node: key(seed).public(),
         name: format!("m{seed}"),

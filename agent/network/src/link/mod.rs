@@ -199,6 +199,7 @@ enum LinkCommand {
     },
     /// The node has just answered there.
     PreferAddress(NodeId, Multiaddr),
+    ListAddresses(Vec<NodeId>, oneshot::Sender<Vec<Multiaddr>>),
     /// Somebody else says that the node listens there.
     HintAddresses(NodeId, Vec<Multiaddr>),
     /// Dial this node now unless it is linked.
@@ -356,6 +357,13 @@ impl Link {
 
     pub(crate) fn dialer(&self) -> &Dialer {
         &self.shared.dialer
+    }
+
+    /// Returns the known addresses of these nodes, in their order. There are none if the link is too busy to answer.
+    pub(crate) async fn addresses_of(&self, nodes: Vec<NodeId>) -> Vec<Multiaddr> {
+        let (answer, answered) = oneshot::channel();
+        self.command(LinkCommand::ListAddresses(nodes, answer));
+        answered.await.unwrap_or_default()
     }
 
     /// Records that the node has just answered at `address`, which is then dialled first.

@@ -330,6 +330,9 @@ impl SwarmTask {
             LinkCommand::PreferAddress(node, address) => {
                 self.book.add_cached(node, [address].into_iter(), Instant::now());
             }
+            LinkCommand::ListAddresses(nodes, answer) => {
+                let _ = answer.send(nodes.iter().flat_map(|node| self.book.addresses(node)).collect());
+            }
             LinkCommand::Ping(answer) => {
                 let _ = answer.send(());
             }

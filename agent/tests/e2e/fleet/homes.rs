@@ -76,7 +76,7 @@ fn a_member_takes_over_and_the_old_machine_stops_when_it_returns() {
     until("its state", || found_on(&fleet, "a") == "[one]");
 
     fleet.start("b");
-    until("its stop", || fleet.machine("b").log().contains("turns this machine away"));
+    until("its stop", || fleet.machine("b").log().contains("this machine was retired"));
     assert_eq!(fleet.read("b/data/state/web/orders"), "one");
 }
 
@@ -95,4 +95,20 @@ fn a_new_machine_takes_over_and_keeps_the_state_when_labels_change() {
     fleet.ok("fleet enrol c --labels class=other @a");
     fleet.says(&format!("{DEPLOY} --force @a"), 6, &["swell component move"]);
     assert_eq!(found_on(&fleet, "a"), "");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_retired_machine_starts_its_state_again_when_it_is_enrolled_even_after_a_restart() {
+    let mut fleet = fleet_with_copied_state();
+    let node = fleet.machine("b").node();
+    fleet.stop("b", Signal::TERM);
+    fleet.ok("fleet retire b @a");
+    fleet.start("b");
+    until("its stop", || fleet.machine("b").log().contains("this machine was retired"));
+
+    fleet.crash_and_restart("b");
+    fleet.write("b/data/state/web/orders", "two");
+    fleet.ok(&format!("fleet enrol {node} --labels class=db @a"));
+    until("its start", || found_on(&fleet, "b") == "[two]");
 }
