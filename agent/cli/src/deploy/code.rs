@@ -182,7 +182,8 @@ impl<'a> Parts<'a> {
             self.fleet_already_has(process, &session.predecessors(process, &self.audience), has_all_builds)
         });
         let home = self.choose_home(component, definition)?;
-        let is_due = self.args.force || self.changes_home(component, home);
+        let binds_process = self.share_home(component, definition, home)?;
+        let is_due = self.args.force || binds_process || self.changes_home(component, home);
         if !is_due && has_processes && self.fleet_already_has(component, &before, has_all_builds) {
             self.mark_unchanged(component);
             for process in processes.keys() {

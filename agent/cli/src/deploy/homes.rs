@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use groundswell_api::calls::request;
 use groundswell_explain::health::member;
 use groundswell_project::compose::{Service, Translated};
 use groundswell_protocol::identity::NodeId;
@@ -19,9 +18,12 @@ use super::UNDEPLOYED;
 use super::parts::Parts;
 use super::session::Session;
 use crate::agents::OutdatedAgents;
+use crate::applications::listed_processes;
 use crate::catalog::is_removal;
 use crate::publishing::acceptance::machines_to_ask;
-use crate::replicas::homes::{Home, all_holders, check_state_is_within, holders, is_drained};
+use crate::replicas::homes::{
+    Home, all_holders, check_state_is_within, find_state, holders, is_drained, only,
+};
 
 impl Parts<'_> {
     /// Chooses where a component runs. Refuses to begin several sets of state that nobody has asked for.
@@ -128,29 +130,46 @@ impl Parts<'_> {
         Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo))
     }
 
-    /// Returns the machine whose state was imported, or has outlasted a removal. All others must say that they have none.
     fn only_one_with_state(&self, component: &ComponentName) -> Option<NodeId> {
+        find_state(
+            self.session.agent(),
+            component,
+            &self.audience,
+            &machines_to_ask(&self.session.node, &self.audience),
+        )
+    }
+
+    /// Keeps an application's further processes beside its main one, whose files they may use. Returns whether one
+    /// needs a release for that.
+    pub(super) fn share_home(
+        &mut self,
+        main: &ComponentName,
+        definition: &Definition,
+        home: Home,
+    ) -> Result<bool, CliError> {
         let session = self.session;
-        let asked = machines_to_ask(&session.node, &self.audience);
-        if asked.len() < audiences::members(&session.node, &self.audience).count() {
-            return None;
-        }
-        let mut found = Vec::new();
-        for (node, answer) in
-            session.daemon.ask_each(&asked, &request::HasState { component: component.clone() })
-        {
-            if answer.ok()? {
-                found.push(node);
+        let machine = match home {
+            Home::Machine(node) => Some(node),
+            Home::AsBefore if !definition.has_replicas() => {
+                only(holders(&session.node, main, &self.audience))
+            }
+            Home::AsBefore | Home::EachMachine => None,
+        };
+        let machine = machine.filter(|node| !is_drained(&session.node, *node));
+
+        let mut is_due = false;
+        for (component, process) in listed_processes(main, definition)? {
+            if let Some(node) = machine
+                && process.definition.state.is_none()
+                && may_bind(session, &component, &self.audience)
+            {
+                self.homes.insert(component.clone(), Home::Machine(node));
+                let own = self.choose_home(&component, &process.definition)?;
+                is_due |= self.changes_home(&component, own);
             }
         }
-        only(found)
+        Ok(is_due)
     }
-}
-
-fn only(nodes: impl IntoIterator<Item = NodeId>) -> Option<NodeId> {
-    let mut nodes = nodes.into_iter();
-    let first = nodes.next()?;
-    nodes.next().is_none().then_some(first)
 }
 
 fn only_member(session: &Session, audience: &Select) -> Option<NodeId> {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use groundswell_api::calls::request;
 use groundswell_explain::Wording;
 use groundswell_explain::health::member;
 use groundswell_explain::replicas::drained;
@@ -55,6 +56,32 @@ pub(crate) fn all_holders<'a>(
 pub(crate) fn holders(status: &Status, component: &ComponentName, audience: &Select) -> BTreeSet<NodeId> {
     let nodes = all_holders(status, component).into_iter().map(|(node, _)| node);
     nodes.filter(|node| is_in(audience, node, status)).collect()
+}
+
+/// Returns the machine whose state was imported, or has outlasted a removal. All others of the audience must be among
+/// the `asked`, and say that they have none.
+pub(crate) fn find_state(
+    agent: Agent<'_>,
+    component: &ComponentName,
+    audience: &Select,
+    asked: &[NodeId],
+) -> Option<NodeId> {
+    if asked.len() < audiences::members(agent.node, audience).count() {
+        return None;
+    }
+    let mut found = Vec::new();
+    for (node, answer) in agent.daemon.ask_each(asked, &request::HasState { component: component.clone() }) {
+        if answer.ok()? {
+            found.push(node);
+        }
+    }
+    only(found)
+}
+
+pub(crate) fn only(nodes: impl IntoIterator<Item = NodeId>) -> Option<NodeId> {
+    let mut nodes = nodes.into_iter();
+    let first = nodes.next()?;
+    nodes.next().is_none().then_some(first)
 }
 
 /// A drained machine starts no replica, so nothing new can be bound to it.

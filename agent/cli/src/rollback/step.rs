@@ -11,6 +11,7 @@ use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::placement::Placement;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
+use groundswell_release::definition::Definition;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::problem::Problem;
 use groundswell_release::review::{Review, review};
@@ -22,10 +23,13 @@ use groundswell_units::clock::unix_seconds;
 use super::UNSIGNED;
 use super::component::Component;
 use crate::agents::OutdatedAgents;
-use crate::catalog::{definition_of, known_releases};
+use crate::catalog::{Agent, definition_of, is_removal, known_releases};
+use crate::daemon::Daemon;
+use crate::publishing::acceptance::machines_to_ask;
 use crate::publishing::obstacles;
 use crate::release::build::participants::check_jury;
 use crate::replicas;
+use crate::replicas::homes::{Home, find_state, holders, is_drained, only};
 use crate::replicas::members::{FleetAccess, Wanted};
 
 const EXPIRES_DAYS: u32 = 30;
@@ -116,17 +120,41 @@ impl Step<'_> {
     fn place_replicas(&self, left_out: &[NodeId]) -> Result<Option<Placement>, CliError> {
         let fleet = self.component.fleet;
         let definition = definition_of(&self.target.manifest);
+        let daemon = fleet.context.daemon()?;
         let wanted = Wanted {
             component: &self.component.name,
             audience: &self.audience,
             definition: definition.as_ref(),
             census: fleet.bundle.census().map(Arc::as_ref),
             left_out,
-            home: replicas::homes::Home::AsBefore,
+            home: self.home(definition.as_ref(), &daemon)?,
         };
-        let daemon = fleet.context.daemon()?;
         let access = FleetAccess { daemon: Some(&daemon), status: None };
         replicas::members::choose(&wanted, access, &mut Vec::new(), &fleet.context)
+    }
+
+    /// A removal ends a binding, so the way back from one must find the machine again.
+    fn home(&self, definition: Option<&Definition>, daemon: &Daemon) -> Result<Home, Problem> {
+        let Component { name, node, .. } = &self.component;
+        let audience = &self.audience;
+        let Some(definition) = definition else { return Ok(Home::AsBefore) };
+        let was_bound = self.target.manifest.placement.is_some() && !definition.has_replicas();
+        let is_removed = self.component.present(audience).iter().all(|release| is_removal(&release.manifest));
+        if !was_bound || !is_removed || !holders(node, name, audience).is_empty() {
+            return Ok(Home::AsBefore);
+        }
+        if let Some(machine) = only(audiences::members(node, audience).map(|member| member.node)) {
+            return Ok(if is_drained(node, machine) { Home::AsBefore } else { Home::Machine(machine) });
+        }
+
+        let owner = definition.application.as_ref().filter(|_| definition.state.is_none()).unwrap_or(name);
+        let machine = only(holders(node, owner, audience)).or_else(|| {
+            find_state(Agent { daemon, node }, owner, audience, &machines_to_ask(node, audience))
+        });
+        machine.map(Home::Machine).ok_or_else(|| {
+            let why = format!("{name} ran on one machine, and it is not certain which has its state");
+            Problem::refused(UNSIGNED, why, "deploy it again, to a label that only that machine has")
+        })
     }
 
     /// Reviews this step's release, with the warnings that only a rollback has.

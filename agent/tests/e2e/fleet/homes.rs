@@ -112,3 +112,31 @@ fn a_retired_machine_starts_its_state_again_when_it_is_enrolled_even_after_a_res
     fleet.ok(&format!("fleet enrol {node} --labels class=db @a"));
     until("its start", || found_on(&fleet, "b") == "[two]");
 }
+
+#[test]
+#[ignore = "long"]
+fn a_worker_stays_beside_the_state_also_after_a_removal() {
+    let mut fleet = Fleet::founded();
+    fleet.join("a", "--component web-jobs");
+    fleet.admit(&["a"]);
+    write_web(&fleet, "processes.jobs.run = ['sleep', '600']");
+    fleet.ok(&format!("{DEPLOY} --release-version 1 @a"));
+    fleet.join("b", "--component web-jobs");
+    fleet.admit(&["b"]);
+
+    let home = Some(vec![fleet.status("a").node.node]);
+    let until_bound = |count: usize| {
+        fleet.until_status("a", "the bindings", |status| {
+            let groups = &status.node.placement.groups;
+            groups.len() == count && groups.iter().all(|group| group.is_done && group.fixed == home)
+        });
+    };
+    until_bound(2);
+    for way_back in ["rollback web 1 --yes", DEPLOY] {
+        fleet.ok("component remove web --yes --plan plan.toml @a");
+        until_bound(0);
+        fleet.ok(&format!("{way_back} @a"));
+        until_bound(2);
+    }
+    assert_eq!(found_on(&fleet, "b"), "");
+}
