@@ -166,3 +166,34 @@ fn keeps_slot(rollout: &RolloutStatus) -> bool {
     let is_settled = rollout.ending.is_some() && is_idle(rollout) && rollout.my_stage != Stage::Failed;
     !is_obsolete(rollout) && !is_settled
 }
+
+#[cfg(test)]
+mod tests {
+    use groundswell_protocol::node::status::gates::PartStatus;
+    use groundswell_release::sample;
+
+    use super::*;
+
+    #[test]
+    fn what_a_publisher_counts_on_is_kept_until_its_bundle_is_whole_or_has_ended() {
+        let first = sample::rollout("db", 1);
+        let second = sample::rollout("web", 2);
+        let learnt = Instant::now();
+        let blobs = ReleaseBlobs {
+            component: first.component.clone(),
+            trees: Vec::new(),
+            deltas: Vec::new(),
+            learnt,
+        };
+        let mut releases = Releases(BTreeMap::from([(first.rollout, blobs)]));
+        let mut newest = |rollout, ending| {
+            let mut known = RolloutStatus { ending, ..first.clone() };
+            let component = second.component.clone();
+            known.gates.bundle.push(PartStatus { component, order: second.order, rollout, awaited: false });
+            releases.retention_plan(&sample::status(vec![known])).newest
+        };
+        assert_eq!(newest(None, None), None);
+        assert_eq!(newest(Some(second.rollout), None), Some(learnt));
+        assert_eq!(newest(None, Some(Ending::Stopped)), Some(learnt));
+    }
+}

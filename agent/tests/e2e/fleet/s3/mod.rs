@@ -158,3 +158,52 @@ fn a_sender_without_the_component_is_missed_until_another_takes_over() {
     send_from(&fleet, "a", &to, "good");
     fleet.until_output("status @a", |text| !text.contains(OVERDUE));
 }
+
+#[test]
+#[ignore = "long"]
+fn an_upload_whose_answer_is_late_is_repeated() {
+    let mock = Mock::start();
+    let to = address(mock.address);
+    let fleet = Fleet::joined(&["a"]);
+    release_web(&fleet, "1", "", "");
+    mock.stored().stalls = true;
+    says(&fleet, &format!("backup {to} @a"), 0, "saved in");
+    assert_eq!(mock.stored().stalled.len(), 1);
+    says(&fleet, &format!("restore {to} --dry-run --scratch . @a"), 0, "nothing was changed");
+}
+
+#[test]
+#[ignore = "long"]
+fn the_little_that_is_needed_of_a_pack_moves_to_a_new_one() {
+    let mock = Mock::start();
+    let to = address(mock.address);
+    let backup = format!("backup {to} @a");
+    let restore = format!("restore {to} --dry-run --scratch . @a");
+    let fleet = Fleet::joined(&["a"]);
+    release_web(&fleet, "1", "", STATE);
+    let back_up_state = || {
+        let now = Some(fleet.status("a").now_unix_ms);
+        fleet.until_status("a", "a copy", |status| {
+            status.membership.copies.iter().any(|copy| copy.unix_ms > now)
+        });
+        says(&fleet, &backup, 0, "saved in");
+    };
+
+    // The release's few files share a pack with state, which then goes.
+    for number in 0..200 {
+        fleet.write(&format!("a/data/state/web/many/{number}"), format!("order {number}"));
+    }
+    back_up_state();
+    let packs = mock.names_with(".pack");
+    let first = packs.iter().max_by_key(|name| mock.stored().objects[*name].len()).unwrap();
+    fs::remove_dir_all(fleet.path("a/data/state/web/many")).unwrap();
+    back_up_state();
+
+    until("a backup that does without that pack", || {
+        says(&fleet, &backup, 0, "saved in");
+        let pack = mock.stored().objects.remove(first).unwrap();
+        let exit = run(&fleet, &restore).0;
+        mock.stored().objects.insert(first.clone(), pack);
+        exit == Some(0)
+    });
+}

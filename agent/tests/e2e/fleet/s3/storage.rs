@@ -16,6 +16,10 @@ pub(super) struct Stored {
     pub(super) objects: BTreeMap<String, Vec<u8>>,
     /// Requests that begin like this are refused.
     pub(super) refused: Option<&'static str>,
+    /// The next upload of a pack is stored, but never answered.
+    pub(super) stalls: bool,
+    /// The connections that wait for such an answer.
+    pub(super) stalled: Vec<TcpStream>,
 }
 
 pub(super) struct Mock {
@@ -54,7 +58,14 @@ fn serve(mut stream: &TcpStream, stored: &Mutex<Stored>) -> io::Result<()> {
     let length = head.iter().find_map(|line| line.strip_prefix("Content-Length: ")?.parse::<usize>().ok());
     let mut body = vec![0; length.unwrap_or(0)];
     reader.read_exact(&mut body)?;
-    let (status, answer) = stored.lock().unwrap().answer(&request.replace("%2F", "/"), body);
+    let mut stored = stored.lock().unwrap();
+    let (status, answer) = stored.answer(&request.replace("%2F", "/"), body);
+    if stored.stalls && request.starts_with("PUT") && request.contains(".pack") {
+        stored.stalls = false;
+        stored.stalled.push(stream.try_clone()?);
+        return Ok(());
+    }
+    drop(stored);
     write!(stream, "HTTP/1.1 {status} Mock\r\nContent-Length: {}\r\n\r\n", answer.len())?;
     stream.write_all(&answer)
 }
