@@ -139,7 +139,8 @@ impl Step<'_> {
         let audience = &self.audience;
         let Some(definition) = definition else { return Ok(Home::AsBefore) };
         let was_bound = self.target.manifest.placement.is_some() && !definition.has_replicas();
-        let is_removed = self.component.present(audience).iter().all(|release| is_removal(&release.manifest));
+        let present = self.component.present(audience);
+        let is_removed = !present.is_empty() && present.iter().all(|release| is_removal(&release.manifest));
         if !was_bound || !is_removed || !holders(node, name, audience).is_empty() {
             return Ok(Home::AsBefore);
         }
