@@ -7,6 +7,7 @@ import socket
 import sys
 import threading
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import TextIO
 
@@ -14,6 +15,7 @@ RELEASE = json.loads(Path(__file__).with_name("release.json").read_text())
 NAME, VERSION, MODE = RELEASE["name"], RELEASE["version"], RELEASE["mode"]
 # All machines see this folder.
 SHARED = Path(RELEASE["shared"])
+RING_FILES = 8
 
 
 def record(what: str) -> None:
@@ -55,6 +57,33 @@ def read_setting() -> int:
     return int(Path(os.environ["SWELL_CONFIG_SITE"], "app.toml").read_text().split()[-1])
 
 
+def count_in(ring: Path, last: int) -> None:
+    """Writes all the time, so that a snapshot is whole only if the service stood still for it."""
+    while True:
+        time.sleep(0.005)
+        with suppress(OSError), open(ring / str((last + 1) % RING_FILES), "r+b", buffering=0) as file:
+            file.write(b"%d" % (last + 1))
+            last += 1
+
+
+def open_state() -> str:
+    """Returns the mark of the last import."""
+    state = Path(os.environ["STATE_DIRECTORY"])
+    ring = state / "ring"
+    if not ring.exists():
+        draft = state / "draft"
+        draft.mkdir(exist_ok=True)
+        for number in range(RING_FILES):
+            (draft / str(number)).write_text(str(number))
+        (state / "mark").write_text("-")
+        draft.rename(ring)
+    numbers = sorted(int(file.read_text()) for file in ring.iterdir())
+    if numbers != list(range(numbers[0], numbers[0] + RING_FILES)):
+        record(f"TORN {numbers}")
+    threading.Thread(target=count_in, args=(ring, numbers[-1]), daemon=True).start()
+    return (state / "mark").read_text()
+
+
 def status_of(request: bytes) -> int:
     if NAME != "web":
         return 500 if MODE == "errors" else 200
@@ -89,7 +118,8 @@ def serve() -> None:
         sys.exit("this version cannot start")
     seat = lock("seat") if NAME == "cron" else None
     signal.signal(signal.SIGTERM, shut_down)
-    body = f"{VERSION} {setting} {os.environ.get('TOKEN', '-')}"
+    word = open_state() if NAME == "notes" else os.environ.get("TOKEN", "-")
+    body = f"{VERSION} {setting} {word}"
     server = socket.create_server(("", 8082 if seat else int(os.environ["PORT"])))
     while True:
         client, _ = server.accept()

@@ -17,7 +17,7 @@ SLOW_S = 45
 DESCRIPTORS_GAINED_MAX = 60
 MEMORY_GAINED_MIB_MAX = 100
 DISK_MIB_MAX = 400
-PROCESSES_MAX = 48
+PROCESSES_MAX = 54
 # By their kind, the details of what is not as it should be.
 Troubles = dict[str, str]
 
@@ -175,6 +175,8 @@ class Checks:
             main = done["jobs"]["version"]
             if version != ("removed" if main.endswith("noworker") else main):
                 found["processes differ"] = f"jobs has {main}, and its worker {version}"
+        if name == "notes" and any(words[2] not in fleet.marks[number] for number, words in serving.items()):
+            found["state is not the last imported"] = f"{dict(fleet.marks)} are possible: {serving}"
         if name == "api":
             found |= self.troubles_of_fronts(version)
         if name == "web" and serving:
@@ -211,6 +213,8 @@ class Checks:
         for line in self.new_lines(Path("shared/lives")):
             if "OVERLAP" in line:
                 self.fleet.report("violation", "overlap", line)
+            if "TORN" in line:
+                self.fleet.report("violation", "state is torn", line)
         for machine in self.fleet.all():
             for line in self.new_lines(machine.log):
                 if "panicked" in line or "BUG:" in line:

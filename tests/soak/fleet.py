@@ -13,7 +13,7 @@ from pathlib import Path
 
 from machines import Machine
 
-PORTS = {"web": 8080, "api": 8081, "cron": 8082, "jobs": 8083, "jobs-worker": 8084}
+PORTS = {"web": 8080, "api": 8081, "cron": 8082, "jobs": 8083, "jobs-worker": 8084, "notes": 8085}
 # With the weights by which they are drawn.
 FAULTS = {
     "kill": 4, "power": 5, "freeze": 3, "split": 3, "cut": 3, "full": 3, "reboot": 2, "hup": 1, "crash": 1,
@@ -79,6 +79,8 @@ class Fleet:
         # None after a command whose effect is not known.
         self.replicas: int | None = 2
         self.variable: str | None = "-"
+        # By machine, the marks that the state of notes may have. An import that fails may still have happened.
+        self.marks: dict[int, set[str]] = defaultdict(lambda: {"-"})
         self.drained: set[int] = set()
         # Those of retired machines too.
         self.logs: list[Path] = []

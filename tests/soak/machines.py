@@ -21,7 +21,7 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 DISK = "600m"
 # The name of api. Every machine is a front of it, and only some have a replica.
 HOST = "api.test"
-COMPONENTS = f"web,site,api,{HOST}.certificate,cron,jobs,jobs-worker,jobs.variables"
+COMPONENTS = f"web,site,api,{HOST}.certificate,cron,jobs,jobs-worker,jobs.variables,notes"
 # Where a bare machine sees its folder, since the front's user may be unable to reach the real one.
 OWN_FOLDER = "/run/machine"
 JOIN_OPTIONS = ["--allow", "run", "--no-start"]

@@ -8,6 +8,7 @@ import threading
 import time
 from pathlib import Path
 
+import state
 from fleet import PORTS, Claim, Fleet
 from machines import HOST, Machine
 
@@ -32,6 +33,11 @@ ports.http = { address = 8082, opened_by = "program" }
 """,
     "jobs": f"""ports.http = {{ address = 8083, opened_by = "proxy" }}
 tasks.tick = {{ run = ["{PYTHON}", "-IS", "app.py", "tick"], schedule = "* * * * *" }}
+""",
+    # Its snapshots come so often that faults hit some.
+    "notes": """replicas = "all"
+ports.http = { address = 8085, opened_by = "proxy" }
+state.every = "15s"
 """,
 }
 # It has a port only so that the checks can ask it for its version and its variable.
@@ -73,10 +79,12 @@ class Operations:
         self._fleet = fleet
         # One command at a time works in a folder.
         self._folders = {name: threading.Lock() for name in [*PORTS, "fleet"]}
+        # Of two imports at once, nobody could say which was the last.
+        self._filling = threading.Lock()
         self._serial = itertools.count(1)
         self._setting = 0
         self._secret = ""
-        for folder in ("web/site", "api", "cron", "jobs", "shared"):
+        for folder in ("web/site", "api", "cron", "jobs", "notes", "shared"):
             Path(folder).mkdir(parents=True)
         Path("web/site/component.toml").write_text('kind = "config"\n')
         write_plan("plan.toml", 2, has_whole_waves)
@@ -137,6 +145,16 @@ class Operations:
         elif code != 42:
             has_hung = code == 124
             fleet.report("violation" if has_hung or len(fleet.round.steps) == 1 else "note", "run fails", details)
+
+    def export(self, number: str, which: str) -> None:
+        # Another step may have retired it.
+        if machine := self._fleet.machines.get(int(number)):
+            state.export(self._fleet, machine, is_scheduled=which == "scheduled")
+
+    def fill(self, number: str) -> None:
+        with self._filling:
+            if machine := self._fleet.machines.get(int(number)):
+                state.fill(self._fleet, machine, f"mark{next(self._serial)}")
 
     def rollback(self, name: str) -> None:
         fleet = self._fleet

@@ -3,12 +3,14 @@ from random import Random
 
 from fleet import FAULTS, Fleet
 
-EVERYTHING = "0:deploy:web:both 0:deploy:api:good 0:deploy:cron:good 0:deploy:jobs:good"
+EVERYTHING = "0:deploy:web:both 0:deploy:api:good 0:deploy:cron:good 0:deploy:jobs:good 0:deploy:notes:good"
+# With the weights by which they are drawn.
+PARTS = {"web": 4, "api": 2, "cron": 2, "jobs": 3, "notes": 3, "fleet": 1}
 
 
 def draw(dice: Random, fleet: Fleet) -> str:
     members = sorted(fleet.machines)
-    parts = dice.sample(["web", "api", "cron", "jobs", "fleet"], dice.choice([1, 2, 2, 3]), counts=[4, 2, 2, 3, 1])
+    parts = dice.sample(list(PARTS), dice.choice([1, 2, 2, 3]), counts=list(PARTS.values()))
     steps = []
     for part in parts:
         second = dice.randrange(6)
@@ -38,6 +40,11 @@ def of_component(dice: Random, members: list[int], name: str) -> list[str]:
         modes += ["noworker", "badworker"]
         others += ["variable:plain", "variable:secret", "variable:bad", "restart:jobs:all"]
         others += [f"console:{dice.choice(members)}"] * 3
+    if name == "notes":
+        # Its state must be there for every export.
+        others.remove("remove:notes")
+        some = dice.choice(members)
+        others += [f"export:{some}:present", f"export:{some}:scheduled", f"fill:{some}"] * 3
     return [f"deploy:{name}:{mode}" for mode in modes] + others
 
 
