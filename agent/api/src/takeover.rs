@@ -1,13 +1,9 @@
 //! Taking over what `docker compose` has of a project on a machine: the question, its answer, and the order.
 
-use std::time::Duration;
-
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::{Definition, Source, Volume};
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
-
-use crate::calls::{Call, Request};
 
 /// Begins the first line of a definition that was made from a Compose file.
 pub const MARK: &str = "# compose:";
@@ -100,16 +96,6 @@ pub enum Decision {
     Take(Vec<Original>),
     /// The services start without Compose's data, and its containers are left alone.
     Leave,
-}
-
-impl Request for Project {
-    type Answer = Survey;
-    /// An engine may need long to list what its containers have written.
-    const TIME_LIMIT: Duration = Duration::from_secs(120);
-
-    fn to_call(&self) -> Call {
-        Call::Compose { project: self.clone() }
-    }
 }
 
 impl Project {

@@ -22,6 +22,7 @@ use crate::hosts::BackendOffer;
 use crate::network::{Route, Waiting};
 use crate::reports::{self, ComponentPast, MachineReport, Period, Trouble};
 use crate::rollouts::RolloutRecord;
+use crate::takeover::{Project, Survey};
 use crate::{discovery, receivers};
 
 /// A peer may have died unnoticed, and an operator waits for the join requests of the others.
@@ -517,5 +518,15 @@ impl<A: Serialize + DeserializeOwned + Send + 'static> Request for Obey<A> {
 
     fn to_call(&self) -> Call {
         self.call.clone()
+    }
+}
+
+impl Request for Project {
+    type Answer = Survey;
+    /// An engine may need long to list what its containers have written.
+    const TIME_LIMIT: Duration = Duration::from_secs(120);
+
+    fn to_call(&self) -> Call {
+        Call::Compose { project: self.clone() }
     }
 }
