@@ -90,17 +90,19 @@ impl Place {
         }
 
         for (path, node) in &tree.paths {
-            if !self.is_excluded() && self.excluded.contains(path) {
+            // An export has each excluded folder, but empty.
+            let is_folder = matches!(tree.nodes[*node].body, Body::Folder);
+            let fills = |excluded: &&PathBuf| path.starts_with(excluded) && !(is_folder && path == *excluded);
+            if !self.is_excluded()
+                && let Some(excluded) = self.excluded.iter().find(fills)
+            {
                 return Err(io::Error::other(format!(
-                    "{path:?} is in `state.exclude`; take it out of the source, and import it alone with --folder"
+                    "{excluded:?} is in `state.exclude`; take it out of the source, and import it alone with --folder"
                 )));
             }
             let leads_to_root = self.roots.iter().any(|root| root.starts_with(path));
-            let fits = if leads_to_root {
-                matches!(tree.nodes[*node].body, Body::Folder)
-            } else {
-                self.roots.iter().any(|root| path.starts_with(root))
-            };
+            let fits =
+                if leads_to_root { is_folder } else { self.roots.iter().any(|root| path.starts_with(root)) };
             if !fits {
                 return Err(io::Error::other(format!(
                     "{path:?} would be in none of the state folders {:?}; name one with --folder",
