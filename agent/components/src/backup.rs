@@ -51,8 +51,8 @@ pub(crate) async fn for_job(component: &mut Lifecycle, request: BackupRequest) -
     }
 }
 
-/// Makes the job's snapshot and prunes its older ones. A service is stopped meanwhile, unless it runs and has a
-/// backup hook.
+/// Makes the job's snapshot and prunes its older ones. A service is stopped meanwhile, unless it has a backup hook
+/// or can be frozen.
 async fn save_for_job(
     component: &mut Lifecycle,
     version: &Version,
@@ -63,7 +63,7 @@ async fn save_for_job(
 
     let has_process = version.definition.has_process();
     let uses_hook = version.has_hook(Hook::Backup) && (component.processes().is_running() || !has_process);
-    let must_stop = has_process && !uses_hook && component.installed().record().stopped.is_none();
+    let mut must_stop = false;
     let wanted = Wanted {
         job: Some(request.job.clone()),
         ..Wanted::of(component.installed(), version, Reason::Scheduled)
@@ -71,7 +71,10 @@ async fn save_for_job(
     let created = if uses_hook {
         component.state().run_backup_hook(version).await?;
         component.state().save_after_hook(version, wanted).await
+    } else if let Some(snapshot) = component.state().try_frozen(version, &wanted).await {
+        Ok(snapshot)
     } else {
+        must_stop = has_process && component.installed().record().stopped.is_none();
         let draft = component.state().copy_ahead(wanted, CancellationToken::new()).await?;
         if must_stop {
             component.pause().await;

@@ -241,7 +241,7 @@ fn written_paths(definition: &Definition, data: &Path) -> Vec<PathBuf> {
     for volume in container.volumes.iter().filter(|volume| !volume.is_read_only) {
         match &volume.source {
             Source::Shared(owner, name) => {
-                paths.push(Folders::of(data, owner.as_str()).state.join("volumes").join(name))
+                paths.push(Folders::of(data, owner.as_str()).state.join("volumes").join(name));
             }
             Source::Machine(path) => paths.push(path.clone()),
             Source::Own(_) | Source::Files(_) | Source::Secret(_) => {}

@@ -160,9 +160,7 @@ impl<'a> State<'a> {
             match self.save_after_hook(old, wanted.clone()).await {
                 // A version that cannot be frozen must not keep its successor away.
                 Err(error) if old.definition.has_live_snapshots() => {
-                    self.installed
-                        .note(ServiceStep::Snapshot, format!("is stopped for its snapshot, since {error}"))
-                        .await;
+                    self.note_stop(&error).await;
                     self.save_stopped(to, wanted).await?
                 }
                 saved => saved?,
@@ -232,6 +230,8 @@ impl<'a> State<'a> {
             let tree = version.tree;
             self.processes.site(self.installed).run_hook(version, Hook::Backup, Some(tree), tree).await?;
             self.save_after_hook(version, wanted).await?
+        } else if let Some(snapshot) = self.try_frozen(version, &wanted).await {
+            snapshot
         } else {
             self.save_stopped(version, wanted).await?
         };
@@ -275,6 +275,26 @@ impl<'a> State<'a> {
         }
         let draft = blocking(move || wanted.draft()).await??;
         complete(draft).await
+    }
+
+    /// Spares a running service the stop for a snapshot that somebody has asked for, if it can be frozen.
+    pub(crate) async fn try_frozen(&mut self, version: &Version, wanted: &Wanted) -> Option<Snapshot> {
+        if !version.definition.has_live_snapshots() || !self.processes.is_running() {
+            return None;
+        }
+        match self.save_after_hook(version, wanted.clone()).await {
+            Ok(snapshot) => Some(snapshot),
+            Err(error) => {
+                self.note_stop(&error).await;
+                None
+            }
+        }
+    }
+
+    async fn note_stop(&mut self, cause: &WorkError) {
+        self.installed
+            .note(ServiceStep::Snapshot, format!("is stopped for its snapshot, since {cause}"))
+            .await;
     }
 
     async fn save_stopped(&mut self, version: &Version, wanted: Wanted) -> Result<Snapshot, WorkError> {

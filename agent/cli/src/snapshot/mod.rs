@@ -36,7 +36,8 @@ pub enum SnapshotVerb {
         component: Option<ComponentName>,
     },
     /// Makes a snapshot that stays until it is removed
-    #[command(after_help = "The service is stopped meanwhile, unless it has a backup hook.
+    #[command(after_help = "The service is frozen for a moment. If it cannot be, and has no backup hook,
+it is stopped instead.
 
 EXAMPLES:
   swell snapshot create db")]

@@ -36,6 +36,7 @@ fn a_service_is_saved_at_one_instant_and_its_excluded_folder_is_left_alone() {
     let pid = fleet.until_web_runs("1");
     let before = newest_scheduled(&fleet);
     until("a further snapshot", || (newest_scheduled(&fleet) > before).then_some(()));
+    fleet.ok("snapshot create web");
     assert_eq!(fleet.until_web_runs("1"), pid);
 
     fleet.ok("component stop web");
@@ -55,6 +56,9 @@ fn a_snapshot_that_would_take_too_long_is_skipped_with_a_notice() {
     until("a notice", || fleet.machine(0).log().contains("snapshot was skipped").then_some(()));
     assert_eq!(newest_scheduled(&fleet), None);
     until("a thaw", || (!is_frozen(pid)).then_some(()));
+
+    fleet.ok("snapshot create web");
+    until("a stop in place of the freeze", || fleet.until_web_runs("1") != pid);
 }
 
 /// Runs a probe that has no port to ask, and returns how many failures its first report counts.
