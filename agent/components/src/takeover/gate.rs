@@ -37,13 +37,13 @@ pub(crate) fn is_due(installed: &Installation, tree: Digest) -> bool {
 
 /// Refuses to start a version whose data is with Compose again.
 pub(crate) fn check_start(installed: &Installation, tree: Digest) -> Result<(), WorkError> {
-    let Some(project) = project_of(installed, tree) else { return Ok(()) };
-    match Record::read(installed.data(), &project.name) {
-        Ok(record) if record.holds(&installed.config().name, tree) => {
-            Err(WorkError::Blocked(given_back(&record)))
-        }
-        Ok(_) => Ok(()),
-        Err(error) => Err(WorkError::Blocked(error.to_string())),
+    let record = project_of(installed, tree).map(|project| Record::read(installed.data(), &project.name));
+    let record = record.transpose().map_err(|error| WorkError::Blocked(error.to_string()))?;
+    let holding = record.filter(|record| record.holds(&installed.config().name, tree));
+    installed.outbox().show(|status| &mut status.is_with_compose, holding.is_some());
+    match holding {
+        Some(record) => Err(WorkError::Blocked(given_back(&record))),
+        None => Ok(()),
     }
 }
 

@@ -13,7 +13,7 @@ const ROWS: &str = "state/shop-db/volumes/data/rows";
 
 fn begin() -> Fleet {
     let mut fleet = Fleet::enrolled(1, |_| {
-        format!("allow.images = true\n{}{}", component("shop-db"), component("shop-web"))
+        format!("allow.images = true\n{}", ["shop-db", "shop-db-values", "shop-web"].map(component).concat())
     });
     // The agent must find no real engine.
     let agent = format!("#!/bin/sh\nPATH='{}' exec '{SWELL}' \"$@\"\n", fleet.path("bin").display());
@@ -60,6 +60,9 @@ fn until_ended(fleet: &Fleet) {
 #[test]
 fn a_failed_takeover_brings_compose_back_and_the_next_has_its_newer_data() {
     let fleet = begin();
+    // The second attempt's values must pass while the first attempt's service is kept from running.
+    let with_values = r#""db": { "environment": { "PASSWORD": "hunter2" },"#;
+    fleet.write("shop/compose.yaml", PROJECT.replace(r#""db": {"#, with_values).as_str());
     let offer = deploy(&fleet, "", false);
     for words in ["shop_data", "shop-db-1", "/app/notes.txt", "app@sha256:16", "--take-over"] {
         assert!(offer.contains(words), "{offer}");

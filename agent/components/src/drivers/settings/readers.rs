@@ -61,7 +61,7 @@ impl Reader {
     }
 
     fn is_stopped(&self) -> bool {
-        self.status.stopped == Some(StoppedBy::Operator)
+        self.status.stopped == Some(StoppedBy::Operator) || self.status.is_with_compose
     }
 }
 
