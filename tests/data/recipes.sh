@@ -21,7 +21,8 @@ recipe_write() {
     from_page "$1" yaml >recipe/compose.yaml
     image_push "$(sed -n 's/^ *image: //p' recipe/compose.yaml)"
     sed -i "s|image: |&$registry/|" recipe/compose.yaml
-    echo 'services: { db: { x-swell: { state: { every: 30s } } } }' >recipe/compose.override.yaml
+    grep -q x-swell: recipe/compose.yaml || sed -i 's/^  db:$/&\n    x-swell:/' recipe/compose.yaml
+    sed -i 's/^    x-swell:$/&\n      state: { every: 30s }/' recipe/compose.yaml
     from_page "$1" sh >recipe/check
 }
 

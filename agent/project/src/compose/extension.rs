@@ -58,6 +58,7 @@ impl Compose {
 impl Translation<'_> {
     pub(super) fn take_extension(&mut self, keys: &mut Keys<'_>) {
         let Some(block) = keys.take(EXTENSION) else { return };
+        self.note_dropped_keys(keys, &block);
         let Json::Object(entries) = block else {
             keys.refuse(EXTENSION, "it holds keys, such as `replicas: 3`");
             return;
@@ -80,6 +81,23 @@ impl Translation<'_> {
                 }
                 Some(value) => self.definition[key] = value.into(),
                 None => {}
+            }
+        }
+    }
+
+    /// Compose 2.26 replaces the whole block by that of an override file, which would drop a backup hook unnoticed.
+    fn note_dropped_keys(&self, keys: &Keys<'_>, block: &Json) {
+        let top = ["services", &self.service.name, EXTENSION].map(str::to_owned);
+        for path in self.project.source_files.keys_below(&top) {
+            let Some((key, above)) = path.split_last() else { continue };
+            let table = above.iter().fold(block, |table, name| &table[name]);
+            let merges_anchor = key == "<<";
+            if table.is_object() && table.get(key).is_none() && !merges_anchor {
+                let dropped = path.join(".");
+                keys.note(
+                    EXTENSION,
+                    format!("Compose has dropped `{dropped}` of an earlier file: repeat it here"),
+                );
             }
         }
     }

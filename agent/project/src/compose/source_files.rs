@@ -181,6 +181,11 @@ impl SourceFiles {
         self.keys.iter().any(|key| key.path == ["services", name])
     }
 
+    /// Returns the paths of all keys below `top` in any of the files, from there on.
+    pub(super) fn keys_below(&self, top: &[String]) -> BTreeSet<&[String]> {
+        self.keys.iter().filter_map(|key| key.path.strip_prefix(top)).collect()
+    }
+
     /// Whether a path beside the project was written as such, and so is no path of the machines.
     pub(super) fn is_relative(&self, path: &Path) -> bool {
         self.outside.contains(path)

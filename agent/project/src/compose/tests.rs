@@ -447,3 +447,13 @@ fn a_server_with_tls_is_told_how_to_see_its_clients() {
         assert_eq!(definition.proxied.len(), usize::from(has_proxy));
     }
 }
+
+#[test]
+fn a_key_of_the_extension_that_an_override_has_dropped_is_named() {
+    let text = "services:\n  a:\n    x-swell: { hooks: { backup: dump }, switch: in_turn }";
+    let folder = tempfile::tempdir().unwrap();
+    let project = project(folder.path(), text, &[("hooks: { backup: dump }, ", "")]);
+    translate_on(1, &project, &json!({}));
+    let notes = project.check().unwrap();
+    assert!(notes.len() == 1 && notes[0].contains("dropped `hooks`"), "{notes:?}");
+}
