@@ -9,6 +9,7 @@ use groundswell_api::calls::permit::Order;
 use groundswell_api::calls::{Incompatibility, request};
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_release::encryption::sealing::{seal, unseal};
+use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
 use groundswell_storage::copies::{Head, StateCopy};
@@ -70,6 +71,12 @@ pub(crate) fn newest(mut copies: Vec<FoundCopy>) -> Vec<FoundCopy> {
 
 pub(crate) fn owner_of(head: &Head) -> Machine {
     Machine { node: head.owner, name: Some(head.name.clone()) }
+}
+
+/// Prefers the owner's name in the fleet, since the one in a copy may be its hostname.
+pub(crate) fn named_owner(head: &Head, names: &Admitted) -> Machine {
+    let member = Machine::of(head.owner, names);
+    if member.name.is_some() { member } else { owner_of(head) }
 }
 
 #[derive(Args, Debug)]

@@ -1,8 +1,9 @@
 //! `swell snapshot copies` and `fetch`: the encrypted copies on other members.
 
 use clap::Args;
-use groundswell_api::calls::request::Obey;
+use groundswell_api::calls::request::{Obey, State};
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
 use groundswell_storage::copies::Head;
@@ -17,7 +18,7 @@ use serde_json::json;
 use super::Target;
 use crate::agents::describe_members;
 use crate::context::Context;
-use crate::copies::{FoundCopy, RecoveryArgs, Survey, owner_of};
+use crate::copies::{FoundCopy, RecoveryArgs, Survey, named_owner, owner_of};
 use crate::daemon::Daemon;
 use crate::members::{find, members_of};
 
@@ -48,13 +49,39 @@ struct ListedCopy<'a> {
     holders: &'a [NodeId],
 }
 
-fn survey(daemon: &Daemon, screen: Screen) -> Result<Survey, CliError> {
-    let _spinner = spinner("asking the members", screen);
-    Ok(Survey::of(daemon, &members_of(&daemon.status()?.node)))
+/// Why a component's snapshot was skipped, or has too few copies.
+#[derive(Serialize)]
+struct CopyProblem {
+    owner: NodeId,
+    component: ComponentName,
+    why: String,
 }
 
-pub(super) fn list(daemon: &Daemon, names: &Admitted, screen: Screen) -> Result<CommandOutput, CliError> {
-    let Survey { copies, silent } = survey(daemon, screen)?;
+fn problems_of(daemon: &Daemon, members: &[NodeId], screen: Screen) -> Vec<CopyProblem> {
+    let _spinner = spinner("asking the members", screen);
+    let mut problems = Vec::new();
+    for (owner, views) in daemon.ask_each(members, &State) {
+        for view in views.unwrap_or_default() {
+            if let Some(why) = view.problem {
+                problems.push(CopyProblem { owner, component: view.component, why });
+            }
+        }
+    }
+    problems
+}
+
+fn survey(daemon: &Daemon, members: &[NodeId], screen: Screen) -> Survey {
+    let _spinner = spinner("asking the members", screen);
+    Survey::of(daemon, members)
+}
+
+pub(super) fn list(daemon: &Daemon, names: Admitted, screen: Screen) -> Result<CommandOutput, CliError> {
+    let status = daemon.status()?.node;
+    let names = &names.with_names_in(&status);
+    let mut members = members_of(&status);
+    let Survey { copies, silent } = survey(daemon, &members, screen);
+    members.retain(|member| !silent.contains(member));
+    let problems = problems_of(daemon, &members, screen);
     let listed: Vec<_> =
         copies.iter().map(|found| ListedCopy { head: &found.copy.head, holders: &found.holders }).collect();
     let rows: Vec<_> = copies.iter().map(|found| row(found, names)).collect();
@@ -64,17 +91,20 @@ pub(super) fn list(daemon: &Daemon, names: &Admitted, screen: Screen) -> Result<
     } else {
         table(screen, ["MACHINE", "STATE OF", "COPY", "MADE", "SIZE", "KEPT ON"], &rows)
     };
+    for CopyProblem { owner, component, why } in &problems {
+        text += &screen.warn(&format!("copies of {component} on {}: {why}\n", names.describe(owner)));
+    }
     if !silent.is_empty() {
         text += &screen.warn(&format!("{} did not answer\n", describe_members(&silent, names)));
     }
-    Ok(CommandOutput::new(text, &json!({ "copies": listed, "silent": silent })))
+    Ok(CommandOutput::new(text, &json!({ "copies": listed, "silent": silent, "problems": problems })))
 }
 
 fn row(found: &FoundCopy, names: &Admitted) -> [String; 6] {
     let head = &found.copy.head;
     let holders: Vec<String> = found.holders.iter().map(|node| names.describe(node)).collect();
     [
-        owner_of(head).to_string(),
+        named_owner(head, names).to_string(),
         format!("{} {}", head.component, head.version),
         head.unix_ms.to_string(),
         when(head.unix_ms / 1_000, unix_seconds()),
@@ -84,19 +114,27 @@ fn row(found: &FoundCopy, names: &Admitted) -> [String; 6] {
 }
 
 /// Finds a machine among the owners of `copies`, which are sorted by owner.
-fn find_owner(text: &str, copies: &[FoundCopy]) -> Result<NodeId, Problem> {
-    let mut owners: Vec<_> = copies.iter().map(|found| owner_of(&found.copy.head)).collect();
-    owners.dedup_by_key(|owner| owner.node);
-    Ok(find(text, owners, "machine with copies")?.node)
+fn find_owner(text: &str, copies: &[FoundCopy], names: &Admitted) -> Result<NodeId, Problem> {
+    let kind = "machine with copies";
+    let mut heads: Vec<_> = copies.iter().map(|found| &found.copy.head).collect();
+    heads.dedup_by_key(|head| head.owner);
+    let in_fleet: Vec<_> = heads.iter().map(|head| named_owner(head, names)).collect();
+    // The JSON of the list has the names that the copies carry.
+    let in_copies: Vec<_> = heads.into_iter().map(owner_of).collect();
+    let owner =
+        find(text, in_fleet, kind).or_else(|problem| find(text, in_copies, kind).map_err(|_| problem))?;
+    Ok(owner.node)
 }
 
 pub(super) fn fetch(args: &FetchArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let daemon = context.machine_daemon()?;
     let component = &args.target.component;
-    let agent_node = daemon.status()?.node.node;
-    let copies = survey(&daemon, context.screen)?.copies;
+    let status = daemon.status()?.node;
+    let agent_node = status.node;
+    let names = context.names().with_names_in(&status);
+    let copies = survey(&daemon, &members_of(&status), context.screen).copies;
     let owner = match &args.machine {
-        Some(text) => find_owner(text, &copies)?,
+        Some(text) => find_owner(text, &copies, &names)?,
         None => agent_node,
     };
 
@@ -105,7 +143,7 @@ pub(super) fn fetch(args: &FetchArgs, context: &Context) -> Result<CommandOutput
             && copy.head.component == *component
             && args.copy.is_none_or(|number| number == copy.head.unix_ms)
     };
-    let what = format!("cannot fetch the state of {component} on {}", context.names().describe(&owner));
+    let what = format!("cannot fetch the state of {component} on {}", names.describe(&owner));
     let found = copies.iter().rfind(is_wanted).ok_or_else(|| {
         Problem::not_found(&what, "no member that answers keeps such a copy", "see `swell snapshot copies`")
     })?;

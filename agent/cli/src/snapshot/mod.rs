@@ -107,7 +107,7 @@ pub(crate) fn run(verb: SnapshotVerb, context: &Context) -> Result<CommandOutput
         SnapshotVerb::List { component } => {
             list(component, &context.machine_daemon()?, &context.names(), context.screen)
         }
-        SnapshotVerb::Copies => copies::list(&context.daemon()?, &context.names(), context.screen),
+        SnapshotVerb::Copies => copies::list(&context.daemon()?, context.names(), context.screen),
         SnapshotVerb::Fetch(args) => copies::fetch(&args, context),
         SnapshotVerb::Import(args) => transfer::import(&args, context),
         SnapshotVerb::Export(args) => transfer::export(&args, context),
@@ -139,7 +139,7 @@ fn list(
     }
 
     let text = if listed.is_empty() {
-        "no snapshots; a component with [state] gets one at every switch\n".to_owned()
+        "no snapshots; a component with state gets them on its schedule and at updates\n".to_owned()
     } else {
         let rows: Vec<_> = listed.iter().map(|snapshot| row(snapshot, names)).collect();
         table(screen, ["COMPONENT", "ID", "VERSION", "MADE", "SIZE", "ADDED", "REASON"], &rows)

@@ -140,3 +140,15 @@ fn a_worker_stays_beside_the_state_also_after_a_removal() {
     }
     assert_eq!(found_on(&fleet, "b"), "");
 }
+
+#[test]
+fn the_list_of_copies_names_the_member_and_says_why_a_snapshot_was_skipped() {
+    let fleet = Fleet::joined(&["a"]);
+    fleet.says("snapshot list @a", 0, &["on its schedule"]);
+    let state = "[state]\nevery = '2s'\n[hooks]\nbackup = ['sh', '-c', 'test ! -e $STATE_DIRECTORY/fails']";
+    release_web(&fleet, "1", "", state);
+    fleet.ok("fleet enrol a --name till @a");
+    fleet.until_prints("snapshot copies @a", "\ntill ");
+    fleet.write("a/data/state/web/fails", "");
+    fleet.until_prints("snapshot copies @a", "web on till: the scheduled snapshot was skipped");
+}

@@ -36,7 +36,7 @@ use super::place::{Place, temporary_folder, unlock};
 use super::s3::{Bucket, Series, Writer, prune_all};
 use crate::agents::describe_members;
 use crate::context::Context;
-use crate::copies::{FoundCopy, RecoveryArgs, Survey, newest, owner_of};
+use crate::copies::{FoundCopy, RecoveryArgs, Survey, named_owner, newest};
 use crate::daemon::Daemon;
 use crate::members::{Machine, members_of};
 
@@ -474,7 +474,7 @@ impl Backup<'_> {
                 contents.gaps.push(format!(
                     "the newest state of {} on {}: {error}",
                     head.component,
-                    owner_of(head)
+                    named_owner(head, &contents.machines)
                 ));
             }
         }

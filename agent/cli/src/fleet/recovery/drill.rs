@@ -37,7 +37,7 @@ use super::s3::Extent;
 use super::scratch::Scratch;
 use super::upload::upload_releases;
 use crate::context::Context;
-use crate::copies::{RecoveryArgs, owner_of};
+use crate::copies::{RecoveryArgs, named_owner};
 use crate::daemon::Daemon;
 use crate::fleet::editor::Editor;
 use crate::fleet::token::{Invitee, Terms};
@@ -162,9 +162,12 @@ fn scratch_directory(
 impl DrillReport {
     /// Judges a drill. What would be lost is all since the oldest of the backup and its snapshots, `heads`.
     fn new(steps: Vec<Step>, gaps: Vec<String>, contents: &Contents, heads: &[Head], now_ms: u64) -> Self {
-        let states = heads
-            .iter()
-            .map(|head| (head.unix_ms, format!("the state of {} on {}", head.component, owner_of(head))));
+        let states = heads.iter().map(|head| {
+            (
+                head.unix_ms,
+                format!("the state of {} on {}", head.component, named_owner(head, &contents.machines)),
+            )
+        });
         let (since, oldest) = states.fold((contents.unix_ms, "the backup".to_owned()), Ord::min);
         let restore_ms = steps.iter().map(|step| step.ms).sum();
         let lost_ms = now_ms.saturating_sub(since);
@@ -185,7 +188,8 @@ impl Drill<'_> {
         let mut first_damage = None;
         for (head, secret) in heads.iter().zip(&secrets) {
             if let Err(error) = folder.copies.verify(head, &Cipher::new(secret)) {
-                let why = format!("{} on {}: {error}", head.component, owner_of(head));
+                let why =
+                    format!("{} on {}: {error}", head.component, named_owner(head, &self.contents.machines));
                 first_damage.get_or_insert(folder.damage(why));
             }
         }
