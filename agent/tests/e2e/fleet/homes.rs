@@ -152,3 +152,24 @@ fn the_list_of_copies_names_the_member_and_says_why_a_snapshot_was_skipped() {
     fleet.write("a/data/state/web/fails", "");
     fleet.until_prints("snapshot copies @a", "web on till: the scheduled snapshot was skipped");
 }
+
+#[test]
+#[ignore = "long"]
+fn a_drill_ignores_the_age_of_what_a_move_or_a_removal_has_left() {
+    let fleet = fleet_with_copied_state();
+    let back_up_until = |note: &str| {
+        until(note, || {
+            let output = fleet.command("fleet backup saved @a").output().unwrap();
+            output.status.success() && String::from_utf8_lossy(&output.stdout).contains(note)
+        });
+    };
+    fleet.ok("fleet enrol a --labels class=db @a");
+    fleet.ok("component move web --to a --yes @a");
+    back_up_until("b no longer copies web");
+    let drill = fleet.ok("fleet drill saved --scratch .");
+    assert!(drill.contains("decrypted 2 snapshots") && !drill.contains("web on b"), "{drill}");
+
+    fleet.ok("component remove web --yes --plan plan.toml @a");
+    back_up_until("a no longer copies web");
+    fleet.says("fleet drill saved --scratch .", 0, &["the age of the backup"]);
+}

@@ -2,13 +2,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use groundswell_api::calls::message::batch_items;
-use groundswell_api::calls::{BATCH_ITEMS, request};
+use groundswell_api::calls::{BATCH_ITEMS, CopyView, request};
 use groundswell_config::backup::DEFAULT_KEEP_DAYS;
 use groundswell_history::rollouts::file::ROLLOUTS_MAX;
 use groundswell_protocol::digest::Digest;
@@ -89,6 +89,9 @@ pub(super) struct BackupReport {
     #[serde(skip)]
     is_unsent: bool,
 }
+
+/// How the copies fare on each member that has answered.
+type Views = BTreeMap<NodeId, Vec<CopyView>>;
 
 /// A backup that is being made.
 struct Backup<'a> {
@@ -260,6 +263,7 @@ impl Backup<'_> {
             exported,
             gaps: Vec::new(),
             uncopied: Vec::new(),
+            unused: Vec::new(),
         })
     }
 
@@ -491,7 +495,19 @@ impl Backup<'_> {
 
         let answering: Vec<NodeId> =
             members.iter().copied().filter(|node| silent.binary_search(node).is_err()).collect();
-        self.report_uncopied(&answering, &heads, contents, report);
+        let replies = self.daemon.ask_each(&answering, &request::State);
+        let views: Views =
+            replies.into_iter().filter_map(|(node, reply)| Some((node, reply.ok()?))).collect();
+        for head in &heads {
+            if self.is_left_behind(head, &heads, &views) {
+                contents.unused.push((head.owner, head.component.clone()));
+            }
+        }
+        for head in heads.iter().filter(|head| !contents.is_in_use(head)) {
+            let owner = named_owner(head, &contents.machines);
+            report.notes.push(format!("{owner} no longer copies {}; its last copy is kept", head.component));
+        }
+        Self::report_uncopied(views, &heads, contents, report);
         if !silent.is_empty() {
             report.notes.push(format!("{} did not answer", describe_members(&silent, &contents.machines)));
         }
@@ -518,17 +534,42 @@ impl Backup<'_> {
         Ok(outcome)
     }
 
-    /// Asks `members` what state they have. What is not among the saved `heads` is a gap.
-    fn report_uncopied(
-        &self,
-        members: &[NodeId],
-        heads: &[Head],
-        contents: &mut Contents,
-        report: &mut BackupReport,
-    ) {
+    /// Whether the fleet or the owner says that this state gets no more copies. Silence alone does not show that.
+    fn is_left_behind(&self, head: &Head, heads: &[Head], views: &Views) -> bool {
+        let has_ended =
+            views.get(&head.owner).map(|own| own.iter().all(|view| view.component != head.component));
+        let Some(owner) = self.status.members.iter().find(|member| member.enrolment.node == head.owner)
+        else {
+            return false;
+        };
+        let has_copy = |node: &NodeId| {
+            heads.iter().any(|other| other.owner == *node && other.component == head.component)
+        };
+
+        let mut has_moved = false;
+        for group in self.status.placement.groups.iter().filter(|group| group.component == head.component) {
+            let Some(homes) = &group.fixed else { continue };
+            if homes.contains(&head.owner) {
+                // An agent that is starting lists nothing yet, and only another release can turn copies off.
+                return has_ended == Some(true) && group.version != head.version;
+            }
+            let has_yielded = group.yields_to.iter().any(|later| later.selects(&owner.enrolment));
+            if group.audience.selects(&owner.enrolment) && !has_yielded {
+                // Until the new machine has a copy, this one is the newest.
+                if !homes.iter().all(has_copy) {
+                    return false;
+                }
+                has_moved = true;
+            }
+        }
+        has_ended.unwrap_or(has_moved)
+    }
+
+    /// Reports as a gap the state in `views` that is not among the saved `heads`.
+    fn report_uncopied(views: Views, heads: &[Head], contents: &mut Contents, report: &mut BackupReport) {
         let saved: BTreeSet<_> = heads.iter().map(|head| (head.owner, &head.component)).collect();
-        for (node, views) in self.daemon.ask_each(members, &request::State) {
-            for view in views.unwrap_or_default() {
+        for (node, own) in views {
+            for view in own {
                 let line = |why: &str| {
                     format!(
                         "copies of {} on {}: {why}",

@@ -122,8 +122,9 @@ pub(crate) fn run(args: &DrillArgs, context: &Context) -> Result<CommandOutput, 
     let mut members =
         directory.read_bundle()?.census().map(|census| census.member_ids().nodes).unwrap_or_default();
     let heads = folder.newest_state_of(&members);
+    let in_use: Vec<Head> = heads.iter().filter(|head| contents.is_in_use(head)).cloned().collect();
     // Only the first few members are replaced, so those with state go first.
-    members.sort_by_cached_key(|node| heads.binary_search_by_key(node, |head| head.owner).is_err());
+    members.sort_by_cached_key(|node| in_use.binary_search_by_key(node, |head| head.owner).is_err());
 
     let resources = Resources { keys: &keys, recovery: &recovery, backup: Some(&folder.copies), screen };
     let mut drill = Drill { scratch, folder, contents, resources, began, steps: Vec::new() };
@@ -136,7 +137,7 @@ pub(crate) fn run(args: &DrillArgs, context: &Context) -> Result<CommandOutput, 
         gaps.append(&mut warnings);
     }
 
-    let report = DrillReport { warnings, ..DrillReport::new(drill.steps, gaps, contents, &heads, now_ms) };
+    let report = DrillReport { warnings, ..DrillReport::new(drill.steps, gaps, contents, &in_use, now_ms) };
     Ok(CommandOutput::new(render(&report, screen), &report).with_success(report.passed))
 }
 

@@ -58,9 +58,16 @@ pub(crate) struct Contents {
     pub(super) gaps: Vec<String>,
     /// Components that had state, and no copy of it.
     pub(super) uncopied: Vec<(NodeId, ComponentName)>,
+    /// State that a move or a removal has left behind. It is saved, since it may be wanted back, but it only gets older.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) unused: Vec<(NodeId, ComponentName)>,
 }
 
 impl Contents {
+    pub(super) fn is_in_use(&self, head: &Head) -> bool {
+        !self.unused.iter().any(|(node, component)| *node == head.owner && *component == head.component)
+    }
+
     /// Returns all its blobs but the chunks of files.
     pub(super) fn documents(&self) -> BTreeSet<Digest> {
         let mut documents = BTreeSet::from([self.bundle]);
