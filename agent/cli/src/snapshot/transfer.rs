@@ -139,8 +139,10 @@ pub(super) fn import(args: &ImportArgs, context: &Context) -> Result<CommandOutp
         }
         error
     })?;
-    let before =
-        imported.replaced.map(|id| format!("; what it replaced is snapshot {id}")).unwrap_or_default();
+    let before = imported
+        .replaced
+        .map(|id| format!("; what it replaced is snapshot {id}, kept until `swell snapshot remove`"))
+        .unwrap_or_default();
     Ok(CommandOutput::new(format!("filled {subject} with {}{before}\n", bytes(imported.bytes)), &imported))
 }
 

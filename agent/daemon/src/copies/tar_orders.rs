@@ -102,8 +102,14 @@ impl Copies {
         } else {
             self.restore_directly(name, id).await
         };
+        // A service that fails to start on the new state needs the old one most.
+        let kept = self.with_snapshots(name, move |snapshots| snapshots.keep_replaced_by(id)).await;
         warn_unless_removed(self.with_snapshots(name, move |snapshots| snapshots.remove(id)).await);
-        Ok(Imported { files: imported.files, bytes: imported.bytes, replaced: replaced? })
+        let replaced = replaced?;
+        kept.map_err(|error| {
+            io::Error::other(format!("it is filled, but an update may remove what it replaced: {error}"))
+        })?;
+        Ok(Imported { files: imported.files, bytes: imported.bytes, replaced })
     }
 
     /// Restores what no component's task would: there is none yet, or it leaves this folder alone. If the agent dies

@@ -5,6 +5,7 @@
 //! | `ID/summary.json` | written last and removed first: a folder without it is garbage |
 //! | `ID/index` | every entry, and where its content is |
 //! | `ID/N`, `ID/N.sum` | a reflink of a large file, and its digest |
+//! | `ID/kept` | marks what an import has replaced, which is never pruned |
 //! | `chunks/DIGEST` | all other content, shared between snapshots |
 //! | `last-id` | keeps ids from repeating |
 //!
@@ -53,6 +54,7 @@ pub use limits::Limits;
 pub use tar_files::Place;
 
 const SUMMARY: &str = "summary.json";
+const KEPT: &str = "kept";
 const LAST_ID: &str = "last-id";
 /// Writes to a mapped page leave a file's times alone until the kernel has written the page back, by default within
 /// 35 s. So only times that are much older show that a file is at rest.
@@ -190,11 +192,24 @@ impl Snapshots {
             .list()?
             .into_iter()
             .rev()
-            .filter(|snapshot| matches!(snapshot.reason, Reason::Switch | Reason::BeforeRestore));
+            .filter(|snapshot| matches!(snapshot.reason, Reason::Switch | Reason::BeforeRestore))
+            .filter(|snapshot| !self.folder(snapshot.id).join(KEPT).exists());
         let ids: Vec<u64> =
             automatic.skip(keep).map(|old| old.id).filter(|id| !pinned.contains(id)).collect();
         self.discard(&ids)?;
         Ok(ids)
+    }
+
+    /// Spares from pruning what restores have set aside since the snapshot `imported`. It may be the only copy.
+    pub fn keep_replaced_by(&self, imported: u64) -> Result<(), SnapshotError> {
+        let _lock = self.lock()?;
+        for snapshot in self.list()? {
+            if snapshot.id > imported && snapshot.reason == Reason::BeforeRestore {
+                let path = self.folder(snapshot.id).join(KEPT);
+                write_durably(&path, &[]).at(&path)?;
+            }
+        }
+        Ok(())
     }
 
     /// Keeps the newest two scheduled snapshots, since the older one may still be on its way to other members.

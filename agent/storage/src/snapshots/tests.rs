@@ -488,3 +488,15 @@ fn a_full_disk_is_named_and_leaves_the_state_whole() {
     assert_eq!(copied.unwrap_err().kind(), io::ErrorKind::StorageFull);
     machine.snapshots.verify(earlier.id).unwrap();
 }
+
+#[test]
+fn what_an_import_has_replaced_stays_until_it_is_removed() {
+    let machine = Machine::new();
+    for reason in [Reason::BeforeRestore, Reason::Switch, Reason::Fetched, Reason::BeforeRestore] {
+        machine.snapshots.create(&[], "1.0", reason).unwrap();
+    }
+    machine.snapshots.keep_replaced_by(3).unwrap();
+    assert_eq!(machine.snapshots.prune(1, &[]).unwrap(), [1]);
+    assert_eq!(machine.snapshots.prune(0, &[]).unwrap(), [2]);
+    machine.snapshots.remove(4).unwrap();
+}
