@@ -9,6 +9,9 @@ use std::path::{Path, PathBuf};
 use groundswell_release::problem::Problem;
 use tar::{Builder, EntryType, Header};
 
+/// The most that `zstd --long` can ask for. Only the operator's computer spends that memory.
+const WINDOW_LOG_MAX: u32 = if usize::BITS == 32 { 30 } else { 31 };
+
 pub(super) enum Source {
     Folder(PathBuf),
     Tar(Box<dyn Read>),
@@ -43,7 +46,12 @@ fn decompress(mut file: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
     let whole = io::Cursor::new(magic.clone()).chain(file);
     Ok(match magic[..] {
         [0x1f, 0x8b, ..] => Box::new(flate2::read::MultiGzDecoder::new(whole)),
-        [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(zstd::Decoder::new(whole)?),
+        // The second is a skippable frame, with which pzstd begins.
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
+            let mut decoder = zstd::Decoder::new(whole)?;
+            decoder.window_log_max(WINDOW_LOG_MAX)?;
+            Box::new(decoder)
+        }
         [0xfd, b'7', b'z', b'X', b'Z', 0] => Box::new(liblzma::read::XzDecoder::new_multi_decoder(whole)),
         [b'B', b'Z', b'h', _, b'1', b'A'] => Box::new(bzip2::read::MultiBzDecoder::new(whole)),
         _ => Box::new(whole),
@@ -117,5 +125,22 @@ impl<W: Write> Packer<W> {
             return Err(io::Error::other("it changed while it was read; stop what writes to it"));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zstd_may_have_a_long_window_and_begin_with_a_skippable_frame() {
+        // This frame has a window of 256 MiB, and one raw block.
+        let long: &[u8] = b"\x28\xb5\x2f\xfd\x00\x90\x21\x00\x00rows";
+        let skippable: &[u8] = b"\x50\x2a\x4d\x18\x04\x00\x00\x00size";
+        for file in [long.to_vec(), [skippable, long].concat()] {
+            let mut plain = Vec::new();
+            Source::Tar(Box::new(io::Cursor::new(file))).write_to(&mut plain).unwrap();
+            assert_eq!(plain, b"rows");
+        }
     }
 }

@@ -87,12 +87,14 @@ pub(super) fn read(
 ) -> Result<Tree, SnapshotError> {
     let mut tree = Tree { top: top.to_owned(), paths: BTreeMap::new(), nodes: Vec::new(), bytes: 0 };
     let allowance = Cell::new(HEADER_BYTES_MAX);
-    let mut archive = Archive::new(Guarded { stream: &mut *stream, allowance: &allowance });
+    let guarded = Guarded { stream: &mut *stream, allowance: &allowance };
+    let mut archive = Archive::new(without_label(guarded).map_err(unreadable)?);
     for entry in archive.entries().map_err(unreadable)? {
         let mut entry = entry.map_err(unreadable)?;
         if entry.header().entry_type().is_pax_global_extensions() {
             continue;
         }
+        check_not_incremental(&mut entry).map_err(SnapshotError::Import)?;
         check_not_pax_sparse(&mut entry).map_err(SnapshotError::Import)?;
         allowance.set(u64::MAX);
         let file = store(&mut entry, content, flush)?;
@@ -149,6 +151,29 @@ fn check_only_padding(stream: &mut dyn Read) -> io::Result<()> {
 
 fn is_zeros(bytes: &[u8]) -> bool {
     bytes.iter().all(|byte| *byte == 0)
+}
+
+/// Drops the header that `tar --label` puts first. The library would fail at its blank size.
+fn without_label<R: Read>(mut stream: R) -> io::Result<io::Chain<io::Cursor<Vec<u8>>, R>> {
+    let mut header = tar::Header::new_old();
+    stream.read_exact(header.as_mut_bytes())?;
+    let is_label = header.entry_type().as_byte() == b'V' && is_zeros(&header.as_old().size);
+    let first = if is_label { Vec::new() } else { header.as_bytes().to_vec() };
+    Ok(io::Cursor::new(first).chain(stream))
+}
+
+/// Such an archive may hold only the files that have changed, and an import would remove the others.
+fn check_not_incremental(entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
+    let mut is_incremental = entry.header().entry_type().as_byte() == b'D';
+    if let Some(extensions) = entry.pax_extensions()? {
+        is_incremental |= extensions.flatten().any(|extension| extension.key_bytes() == b"GNU.dumpdir");
+    }
+    if is_incremental {
+        return Err(io::Error::other(
+            "it is incremental (tar -g); unpack all its levels, and import the folder",
+        ));
+    }
+    Ok(())
 }
 
 /// The library would take the map of such a file for its content.

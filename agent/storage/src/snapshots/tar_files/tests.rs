@@ -12,7 +12,7 @@ fn stream(user: u64, entries: &[(EntryType, &str, &str)]) -> Vec<u8> {
     let mut builder = tar::Builder::new(Vec::new());
     for (kind, name, text) in entries {
         let mut header = tar::Header::new_gnu();
-        let content = if *kind == Regular { text.as_bytes() } else { &[] };
+        let content = if matches!(kind, Regular | EntryType::XHeader) { text.as_bytes() } else { &[] };
         header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
         header.set_link_name_literal(text).unwrap();
         header.set_entry_type(*kind);
@@ -98,6 +98,8 @@ fn a_bad_stream_is_refused_and_leaves_nothing() {
         (stream(0, &[(Regular, "a/x", ""), (Symlink, "a", "b")]), "both a folder"),
         (stream(0, &[(Char, "x", "")]), "is no file"),
         (stream(0, &[(Directory, ".", "")]), "empty"),
+        (stream(0, &[(EntryType::new(b'D'), ".", "")]), "incremental"),
+        (stream(0, &[(EntryType::XHeader, "x", "18 GNU.dumpdir=Na\n"), (Directory, ".", "")]), "incremental"),
         (good[..513].to_vec(), "cut short"),
         (good[..1024].to_vec(), "cut short"),
         (good.repeat(2), "damaged"),
@@ -109,6 +111,18 @@ fn a_bad_stream_is_refused_and_leaves_nothing() {
     }
     assert_eq!(fs::read(machine.state.join("volumes/data/rows")).unwrap(), b"Ada");
     assert_eq!(machine.snapshots.list().unwrap().len(), 1);
+}
+
+#[test]
+fn a_label_is_no_entry() {
+    let mut label = tar::Header::new_old();
+    label.set_entry_type(EntryType::new(b'V'));
+    label.set_cksum();
+    let mut labelled = label.as_bytes().to_vec();
+    labelled.extend(stream(0, &[(Regular, "rows", "Ada")]));
+    let machine = Machine::new();
+    machine.import(&Scope::Whole, &labelled).unwrap();
+    assert_eq!(machine.entry("rows").len(), 3);
 }
 
 #[test]
