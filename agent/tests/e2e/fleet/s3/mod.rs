@@ -118,8 +118,11 @@ fn only_changes_are_sent_and_damage_is_named_and_mended() {
     says(&fleet, &backup, 0, "saved in");
     assert_eq!(mock.names_with(".pack"), packs);
 
+    // The backup before needs the same pack, so it is no way out.
+    says(&fleet, &backup, 0, "saved in");
     *mock.stored().objects.get_mut(&packs[0]).unwrap().last_mut().unwrap() ^= 1;
     says(&fleet, &restore, 3, "missing or damaged");
+    assert!(!run(&fleet, &restore).1.contains("--at"));
     mock.stored().objects.get_mut(&packs[0]).unwrap().pop();
     until("a refused removal", || run(&fleet, &backup).1.contains("were not removed"));
     mock.stored().refused = None;

@@ -11,7 +11,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;
 use groundswell_storage::copies::{CopyStore, StateCopy};
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::progress::ProgressDisplay;
+use groundswell_terminal::progress::{ProgressDisplay, spinner};
 use groundswell_terminal::prompt::print_note;
 use groundswell_terminal::screen::Screen;
 use jiff::Timestamp;
@@ -45,17 +45,14 @@ pub(crate) fn download(
             "check the folder in the address, and any --at",
         ));
     };
-    let way_out = match names.last() {
-        Some(before) => format!("take the backup before with --at {}", time_of(before)),
-        None => "use another backup".to_owned(),
-    };
+    let way_out = WayOut { bucket, recovery, earlier: &names, screen };
     let Some((series, record)) = open(bucket, &name, recovery)? else {
         let why =
             format!("{} is damaged, of a newer swell, or not encrypted for this recovery key", name.object());
         return Err(bucket.error(
             Code::BadInput,
             why,
-            format!("name its key with --recovery-key, or {way_out}"),
+            format!("name its key with --recovery-key, or {}", way_out.advice(None)),
         ));
     };
     if at.is_none() {
@@ -140,6 +137,47 @@ fn first_lack(newer: &Record, older: &Record) -> Option<String> {
     None
 }
 
+/// Finds what to take in the place of a damaged backup. Backups share packs, so the one before is often damaged too.
+struct WayOut<'a> {
+    bucket: &'a Bucket,
+    recovery: &'a KeyPair,
+    earlier: &'a [RecordName],
+    screen: Screen,
+}
+
+impl WayOut<'_> {
+    fn advice(&self, damaged_object: Option<String>) -> String {
+        let _spinner = spinner("this backup cannot be read; checking earlier ones", self.screen);
+        match self.newest_readable(damaged_object.into_iter().collect()) {
+            Ok(Some(time)) => format!("add --at {time} for the newest backup that can be read"),
+            Ok(None) => "use a backup elsewhere, since no earlier one here can be read".to_owned(),
+            Err(error) => format!("try again, since earlier backups were not checked: {}", error.why),
+        }
+    }
+
+    /// Reads each pack at most once.
+    fn newest_readable(&self, mut damaged: BTreeSet<String>) -> Result<Option<Timestamp>, CliError> {
+        let mut sound = BTreeSet::new();
+        'backups: for name in self.earlier.iter().rev() {
+            let Some((series, record)) = open(self.bucket, name, self.recovery)? else { continue };
+            let packs = record.document_packs.union(&record.data_packs);
+            if packs.clone().any(|pack| damaged.contains(&series.pack_object(pack))) {
+                continue;
+            }
+            for pack in packs {
+                let object = series.pack_object(pack);
+                if !sound.contains(&object) && series.read_pack(pack)?.is_none() {
+                    damaged.insert(object);
+                    continue 'backups;
+                }
+                sound.insert(object);
+            }
+            return Ok(Some(time_of(name)));
+        }
+        Ok(None)
+    }
+}
+
 type Documents = BTreeMap<Digest, Vec<u8>>;
 
 struct Download<'a> {
@@ -147,15 +185,14 @@ struct Download<'a> {
     record: Record,
     folder: BackupFolder,
     path: &'a Path,
-    /// What to do if this backup is damaged.
-    way_out: String,
+    way_out: WayOut<'a>,
 }
 
 impl Download<'_> {
     fn fetch_documents(&self) -> Result<Documents, CliError> {
         let mut documents = Documents::new();
         for pack in &self.record.document_packs {
-            let items = self.read_pack(pack)?;
+            let items = self.series.read_pack(pack)?.ok_or_else(|| self.damaged(pack))?;
             documents.extend(batch_items(&items).map(|(name, bytes)| (name, bytes.to_vec())));
         }
         for digest in self.record.contents.documents() {
@@ -183,7 +220,10 @@ impl Download<'_> {
         let progress = ProgressDisplay::new(screen);
         for (done, pack) in self.record.data_packs.iter().enumerate() {
             progress.step("parts fetched", done as u64, self.record.data_packs.len() as u64);
-            let items = self.read_pack(pack)?;
+            let Some(items) = self.series.read_pack(pack)? else {
+                drop(progress);
+                return Err(self.damaged(pack));
+            };
             let mut blobs = Vec::new();
             for (name, bytes) in batch_items(&items) {
                 if chunks.remove(&name).is_some() {
@@ -205,19 +245,21 @@ impl Download<'_> {
         Ok(())
     }
 
-    fn read_pack(&self, pack: &str) -> Result<Vec<u8>, CliError> {
-        self.series.read_pack(pack)?.ok_or_else(|| {
-            let why = format!("{} is missing or damaged", self.series.pack_object(pack));
-            let todo = format!(
-                "{}; if the fleet still runs, delete that object, and its next backup is whole",
-                self.way_out
-            );
-            self.series.bucket.error(Code::BadInput, why, todo)
-        })
+    fn damaged(&self, pack: &str) -> CliError {
+        let why = format!("{} is missing or damaged", self.series.pack_object(pack));
+        let todo = format!(
+            "{}; if the fleet still runs, delete that object, and its next backup is whole",
+            self.way_out.advice(Some(self.series.pack_object(pack)))
+        );
+        self.series.bucket.error(Code::BadInput, why, todo)
     }
 
     fn incomplete(&self) -> CliError {
-        self.series.bucket.error(Code::BadInput, "the backup lacks a part of what it lists", &self.way_out)
+        self.series.bucket.error(
+            Code::BadInput,
+            "the backup lacks a part of what it lists",
+            self.way_out.advice(None),
+        )
     }
 }
 
