@@ -90,7 +90,7 @@ pub struct ComponentStatus {
     pub needs: Vec<Need>,
     pub(crate) stopped: Option<StoppedBy>,
     /// A takeover has gone back, so this version is not meant to run.
-    pub(crate) is_with_compose: bool,
+    pub is_with_compose: bool,
     /// What goes on right now, such as a hook.
     pub(crate) activity: Option<String>,
     /// Why the installed version does not run, or would be refused now.

@@ -80,6 +80,7 @@ pub(crate) struct ObservedComponent {
     pub(crate) needs: Vec<ComponentName>,
     pub(crate) history: Vec<HistoryEntry>,
     pub(crate) snapshot_interval: Option<Duration>,
+    pub(crate) is_with_compose: bool,
 }
 
 impl ObservedComponent {
@@ -92,6 +93,7 @@ impl ObservedComponent {
             needs: task.needs.iter().map(|need| need.component.clone()).collect(),
             history: task.history.clone(),
             snapshot_interval: task.snapshot_interval,
+            is_with_compose: task.is_with_compose,
             status,
         })
     }

@@ -257,6 +257,7 @@ mod tests {
             view: serde_json::from_value(view).unwrap(),
             traits: Traits::default(),
             snapshot_interval: None,
+            is_with_compose: false,
             needs: vec![ComponentName::new("site").unwrap()],
             history: history.iter().map(entry).collect(),
         }
@@ -305,6 +306,20 @@ mod tests {
         assert_eq!((change.component.as_str(), change.unix_ms), ("site", 80_000));
         assert_eq!(after(Health::Unknown, "starting"), troubles);
         assert_eq!(after(Health::Healthy, ""), []);
+    }
+
+    #[test]
+    fn what_went_back_to_compose_is_stopped_for_that_reason() {
+        let mut db = seen("db", &[]);
+        db.is_with_compose = true;
+        db.status.health.as_mut().unwrap().health = Health::Unhealthy;
+        db.view.state = ComponentState::Waiting;
+        db.view.note = Some("it went back to Compose".to_owned());
+        let mut own = OwnHealth::default();
+        own.review(&look(vec![db]));
+        let trouble = &own.troubles()[0];
+        assert_eq!((trouble.kind, trouble.obstacle), (TroubleKind::Stopped, Some(Obstacle::CannotRun)));
+        assert!(trouble.why.contains("Compose"));
     }
 
     #[test]

@@ -74,6 +74,10 @@ pub(super) fn malfunction(observed: &ObservedComponent, ongoing: Option<&Trouble
         (ComponentState::Stopped, note) => {
             return Some(symptom(TroubleKind::Stopped, note.unwrap_or("it was stopped")));
         }
+        // Its probes know only that it does not run.
+        (ComponentState::Waiting, Some(note)) if observed.is_with_compose => {
+            return Some(symptom(TroubleKind::Stopped, note));
+        }
         _ if health == Some(Health::Unhealthy) => return Some(unhealthy(probe_note)),
         (ComponentState::Failed, note) => return Some(unhealthy(note.unwrap_or("it keeps failing"))),
         (ComponentState::Waiting, Some(note)) => return Some(unhealthy(note).after(WAITING_PATIENCE_S)),

@@ -335,3 +335,14 @@ fn a_failed_release_needs_attention_only_while_nothing_takes_its_place() {
         assert!(attention(&agent).is_empty(), "{:?}", agent.node.rollouts);
     }
 }
+
+#[test]
+fn no_start_is_advised_for_what_the_agent_keeps_stopped() {
+    let mut agent = fleet();
+    fail(&mut agent, 1);
+    agent.health.troubles[0].kind = TroubleKind::Stopped;
+    agent.health.troubles[0].obstacle = Some(Obstacle::CannotRun);
+    let [item] = &attention(&agent)[..] else { panic!("one item") };
+    assert!(item.suggestions()[0].contains("deploy it again"));
+    assert!(item.remedies.is_empty());
+}

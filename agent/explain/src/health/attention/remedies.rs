@@ -122,6 +122,11 @@ impl Survey<'_> {
 /// Puts advice in the place of the remedies that would only meet the obstacle again.
 fn fit_to_obstacle(item: &mut Item, obstacle: Option<Obstacle>) {
     let advice = match obstacle {
+        // The agent itself keeps it stopped, as after a takeover that went back.
+        Some(Obstacle::CannotRun) if item.kind == TroubleKind::Stopped => {
+            item.remedies.clear();
+            "mend that, and deploy it again; the agent does not start it until then"
+        }
         Some(Obstacle::CannotRun) => {
             item.offers.extend(item.remedies.extract_if(.., |remedy| remedy.verb == Verb::Restart));
             "remove the cause there, or deploy a fix; the agent keeps starting it"
