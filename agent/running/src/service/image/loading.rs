@@ -105,8 +105,9 @@ pub(super) async fn load(engine: &Engine, path: &Path) -> Result<String, LoadErr
     let known = count_known_layers(engine, &before, &image).await;
     tracing::info!(image = tag, layers = image.layers.len() - known, "loading a container image");
     let mut outcome = send(engine, &image, &tag, known).await;
-    if outcome.is_err() && known > 0 {
-        // An engine need not take an archive with gaps, and the layers may have gone meanwhile.
+    // An engine need not take an archive with gaps, and the layers may have gone meanwhile. containerd takes it, but
+    // lists no image if it has those layers only compressed, as after a pull.
+    if known > 0 && (outcome.is_err() || id_with_tag(&list_or_diagnose(engine).await?, &tag).is_none()) {
         outcome = send(engine, &image, &tag, 0).await;
     }
     if let Err(why) = outcome {
