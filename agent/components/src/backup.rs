@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::completion::may_use_state;
 use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
 use crate::jobs::{BackupOutcome, BackupRequest, Job};
@@ -74,7 +75,9 @@ async fn save_for_job(
     } else if let Some(snapshot) = component.state().try_frozen(version, &wanted).await {
         Ok(snapshot)
     } else {
-        must_stop = has_process && component.installed().record().stopped.is_none();
+        must_stop = has_process
+            && component.installed().record().stopped.is_none()
+            && may_use_state(component.installed()).await;
         let draft = component.state().copy_ahead(wanted, CancellationToken::new()).await?;
         if must_stop {
             component.pause().await;
@@ -243,7 +246,9 @@ fn stops_for_snapshot(version: &Version) -> bool {
 /// Saves the state of a release from before 0.4.0, with the service stopped if need be, and shows a failure in the status.
 async fn take_scheduled_snapshot(component: &mut Lifecycle, version: &Version) {
     // A forbidden version could not start again, and its snapshot is refused anyway.
-    let must_stop = stops_for_snapshot(version) && version.base.forbidden.is_none();
+    let must_stop = stops_for_snapshot(version)
+        && version.base.forbidden.is_none()
+        && may_use_state(component.installed()).await;
     if must_stop {
         component.pause().await;
     }

@@ -95,6 +95,7 @@ pub mod admission;
 mod autoscaler;
 mod backup;
 mod bare_system;
+pub mod completion;
 pub mod decryption;
 mod delivered_settings;
 mod dependencies;

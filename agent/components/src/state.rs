@@ -13,6 +13,7 @@ use groundswell_storage::snapshots::{Draft, Limits, Reason, Snapshot, SnapshotEr
 use rustix::fs::statvfs;
 use tokio_util::sync::CancellationToken;
 
+use crate::completion::may_use_state;
 use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
 use crate::live_snapshot::{LiveSnapshot, Wanted, excluded_by, run_backup_hook};
@@ -297,9 +298,15 @@ impl<'a> State<'a> {
             .await;
     }
 
+    async fn pause(&mut self) {
+        if may_use_state(self.installed).await {
+            self.processes.pause().await;
+        }
+    }
+
     async fn save_stopped(&mut self, version: &Version, wanted: Wanted) -> Result<Snapshot, WorkError> {
         let draft = self.copy_ahead(wanted, CancellationToken::new()).await?;
-        self.processes.pause().await;
+        self.pause().await;
         self.complete_stopped(version, draft).await
     }
 
@@ -366,7 +373,7 @@ impl<'a> State<'a> {
     }
 
     async fn replace_folders(&mut self, id: u64) -> Result<(), WorkError> {
-        self.processes.pause().await;
+        self.pause().await;
         let was_interrupted = self.installed.record().restoring.is_some();
         self.installed.set_restoring(Some(id));
         self.installed.save_or_warn().await;

@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::autoscaler::Autoscaler;
 use crate::backup::{self, Schedule};
+use crate::completion::may_use_state;
 use crate::drivers::{self, Drivers};
 use crate::entering::enter;
 use crate::error::WorkError;
@@ -350,12 +351,13 @@ impl Task {
     /// Takes no other job meanwhile, so that nothing starts the service.
     async fn stand_aside(&mut self, done: oneshot::Sender<()>, until: &CancellationToken) {
         let was_started = self.component.processes().supervisor().current().is_some();
-        if was_started {
+        let must_stop = was_started && may_use_state(self.component.installed()).await;
+        if must_stop {
             self.component.pause().await;
         }
         reply(done, ());
         until.cancelled().await;
-        if was_started {
+        if must_stop {
             // A failure shows in the status, and is retried.
             let _ = self.component.start_again().await;
         }

@@ -6,6 +6,7 @@ use std::sync::mpsc;
 use groundswell_api::calls::message::{self, refusal};
 use groundswell_api::calls::tar::{Contents, ImportRules, Imported, Scope, TarOrder, TarStep};
 use groundswell_api::components::{Action, ActionOutcome};
+use groundswell_components::completion::has_completed;
 use groundswell_components::sharers::StoppedSharers;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::{Policy, RoleName};
@@ -118,7 +119,8 @@ impl Copies {
         let folders = self.with_snapshots(name, move |snapshots| snapshots.folders_of(id)).await?;
         let sharers = StoppedSharers::of(name, &folders, &self.data, &self.statuses).await;
         sharers.check().map_err(io::Error::other)?;
-        let must_stop = self.statuses.get(name).is_some_and(|status| status.borrow().is_meant_to_run());
+        let is_meant_to_run = self.statuses.get(name).is_some_and(|status| status.borrow().is_meant_to_run());
+        let must_stop = is_meant_to_run && !has_completed(name, &self.data, &self.statuses).await;
         if must_stop {
             self.act(name, Action::Stop).await?;
         }

@@ -25,3 +25,8 @@ pub(crate) async fn first_processes(component: &str, data: &Path) -> Result<Vec<
     }
     Ok(found)
 }
+
+/// Returns whether the engine answers, and has no container of the component.
+pub async fn has_no_container(component: &str, data: &Path) -> bool {
+    Engine::of(component, data).containers(&["--all"]).await.is_ok_and(|listed| listed.is_empty())
+}

@@ -51,6 +51,7 @@ use super::shim::{CLEANUP_FLAG, CONTAINER_FLAG, INSIDE_FLAG, SHIM_COMMAND, own_c
 pub(super) use container::{clean_up, run_container};
 pub use engine::Engine;
 pub(super) use first_processes::first_processes;
+pub use first_processes::has_no_container;
 pub(super) use inside::run_inside;
 pub use links::can_steer;
 pub use loading::LoadError;
