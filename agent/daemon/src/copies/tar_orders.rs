@@ -7,12 +7,15 @@ use groundswell_api::calls::message::{self, refusal};
 use groundswell_api::calls::tar::{Contents, ImportRules, Imported, Scope, TarOrder, TarStep};
 use groundswell_api::components::{Action, ActionOutcome};
 use groundswell_components::completion::has_completed;
+use groundswell_components::record::ComponentRecord;
 use groundswell_components::sharers::StoppedSharers;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::{Policy, RoleName};
+use groundswell_release::definition::{Definition, Source};
 use groundswell_release::encryption::sealing::unseal;
 use groundswell_release::signed::Signers;
 use groundswell_running::service::Folders;
+use groundswell_running::service::image::volume_folder;
 use groundswell_storage::copies::frames::FrameWriter;
 use groundswell_storage::copies::{Cipher, blocking};
 use groundswell_storage::snapshots::{Place, Reason, SnapshotError, Snapshots};
@@ -68,6 +71,14 @@ impl Copies {
         }
 
         let status = self.statuses.get(name).map(|status| status.borrow().clone()).unwrap_or_default();
+        // An earlier snapshot may be of a version with other volumes.
+        if !matches!(order.step, TarStep::Export { snapshot: Some(_) })
+            && let Some((tree, _)) = &status.version
+            && let Ok(record) = ComponentRecord::read(&self.data, name.as_str())
+            && let Some(definition) = record.released(*tree)
+        {
+            self.check_own_state(order, &definition)?;
+        }
         let state = Folders::of(&self.data, name.as_str()).state;
         let mut place = Place::find(&state, &status.state_folders, &order.scope)?;
         place.excluded = status.excluded_state.iter().map(|path| state.join(path)).collect();
@@ -79,6 +90,29 @@ impl Copies {
             return Err(io::Error::other(format!("it has no volume {volume:?}, only {:?}", place.volumes())));
         }
         Ok(place)
+    }
+
+    /// Refuses what is another component's, and a transfer of state that does not exist.
+    fn check_own_state(&self, order: &TarOrder, definition: &Definition) -> io::Result<()> {
+        let state = Folders::of(&self.data, order.component.as_str()).state;
+        let mut reasons = vec!["it has no state of its own".to_owned()];
+        for volume in definition.container().into_iter().flat_map(|container| &container.volumes) {
+            let Source::Shared(owner, name) = &volume.source else { continue };
+            let hint = format!("the volume {name} belongs to {owner}, so name that component");
+            let is_asked_for = matches!(&order.scope, Scope::Volume(asked) if asked == name);
+            if is_asked_for && !volume_folder(&self.data, order.component.as_str(), name).exists() {
+                return Err(io::Error::other(hint));
+            }
+            reasons.push(hint);
+        }
+
+        // A program can use its state folder without `[state]`, and a removed component may come back.
+        let may_be_filled = definition.container().is_none() && !matches!(order.step, TarStep::Export { .. });
+        let has_files = state.read_dir().is_ok_and(|mut entries| entries.next().is_some());
+        if definition.state.is_some() || has_files || may_be_filled {
+            return Ok(());
+        }
+        Err(io::Error::other(reasons.join("; ")))
     }
 
     async fn import(
