@@ -16,6 +16,8 @@ use crate::status::Statuses;
 
 /// No program expects to keep what it writes here.
 const TRANSIENT: [&str; 6] = ["/tmp", "/var/tmp", "/run", "/var/run", "/var/cache", "/dev"];
+/// Docker mounts its own program here for `init: true`.
+const ENGINE_FILES: [&str; 2] = ["/sbin/docker-init", "/usr/sbin/docker-init"];
 /// Written paths are cut to this many parts, the root included, since any member may ask for them.
 const PARTS_SHOWN: usize = 4;
 const PATHS_SHOWN: usize = 12;
@@ -327,7 +329,7 @@ pub(super) fn summarise(paths: &[String], container: &Container) -> String {
     let folders: BTreeSet<&Path> = paths.iter().filter_map(|path| Path::new(path).parent()).collect();
     let mut shown = BTreeSet::new();
     for path in paths.iter().map(Path::new) {
-        let is_transient = TRANSIENT.iter().any(|folder| path.starts_with(folder));
+        let is_transient = TRANSIENT.iter().chain(&ENGINE_FILES).any(|folder| path.starts_with(folder));
         let is_mount_point = container.mounts.iter().any(|mount| Path::new(&mount.target).starts_with(path));
         if !is_transient && !is_mount_point && !folders.contains(path) {
             shown.insert(PathBuf::from_iter(path.iter().take(PARTS_SHOWN)).display().to_string());

@@ -93,8 +93,16 @@ fn data_in_the_state_is_replaced_only_while_compose_runs() {
 #[test]
 fn written_paths_leave_out_mount_points_and_what_is_transient() {
     let folder = tempfile::tempdir().unwrap();
-    let paths =
-        ["/app", "/app/db.sqlite", "/data", "/tmp/x", "/var/www/uploads/secret.pdf"].map(String::from);
+    let paths = [
+        "/app",
+        "/app/db.sqlite",
+        "/data",
+        "/tmp/x",
+        "/sbin",
+        "/sbin/docker-init",
+        "/var/www/uploads/secret.pdf",
+    ]
+    .map(String::from);
     assert_eq!(
         summarise(&paths, &container("shop", volume(folder.path(), "a"))),
         "/app/db.sqlite, /var/www/uploads"

@@ -14,12 +14,16 @@
 //! | `options` | options of `docker run`, limits and GPUs |
 //! | `networks` | networks, ports and dependencies |
 //! | `mounts` | volumes, mounted files and secrets |
+//! | `bound_volumes` | volumes that are bind mounts by another name |
+//! | `backups` | keeps what a service writes in some snapshot |
 //! | `lifecycle` | restarts, health checks, and whether a service completes |
 //! | `traefik` | what Traefik's labels imply |
 //! | `pulling` | where its image comes from |
 //! | `sealing` | which values are kept out of the definition |
 //! | [`placement`] | which machines a service names |
 
+mod backups;
+mod bound_volumes;
 mod extension;
 mod hosts;
 mod keys;
@@ -186,6 +190,7 @@ impl Compose {
             tool,
             warnings,
         };
+        bound_volumes::rewrite(&mut project.model, &project.folder);
         project.check_top_level();
         for name in project.names_in_dependency_order() {
             let service = project.read_service(name);
@@ -330,11 +335,7 @@ impl Compose {
             if mount["read_only"] == true {
                 continue;
             }
-            let Some(source) = mount["source"].as_str() else { continue };
-            let volume = match Path::new(source).strip_prefix(&self.folder) {
-                Ok(relative) => mounts::state_name(mounts::FILES, relative),
-                Err(_) => source.to_owned(),
-            };
+            let Some(volume) = self.volume_of(mount) else { continue };
             if let Some(owner) = owners.get(&volume)
                 && orphans.contains(&owner)
             {

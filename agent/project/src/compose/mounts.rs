@@ -16,7 +16,7 @@ use super::{Compose, Translated};
 use crate::{credentials, files, git};
 
 /// The folder of a release that holds the project's files. Those from N folders above the project are in `files-N`.
-pub(super) const FILES: &str = "files";
+const FILES: &str = "files";
 /// The files of credentials that frameworks read from a program's folder.
 const READ_BY_PROGRAMS: [&str; 4] = [".env", ".flaskenv", ".streamlit/secrets.toml", "config/master.key"];
 
@@ -95,11 +95,21 @@ impl<'a> Mount<'a> {
 }
 
 /// Returns the name of the volume that stands for a folder of data in the project.
-pub(super) fn state_name(release_folder: &str, relative: &Path) -> String {
+fn state_name(release_folder: &str, relative: &Path) -> String {
     Volume::name_for(&Path::new(release_folder).join(relative).to_string_lossy())
 }
 
 impl Compose {
+    /// Returns the name that an item of a service's `volumes` has if it is state.
+    pub(super) fn volume_of(&self, mount: &serde_json::Value) -> Option<String> {
+        let source = mount["source"].as_str()?;
+        if !source.starts_with('/') {
+            return Some(source.to_owned());
+        }
+        let location = Location::new(&self.folder, Path::new(source));
+        Some(state_name(&location.release_folder(), location.relative))
+    }
+
     /// Returns whether a file's content is sealed, so that it must not travel in the open with a folder that has it.
     fn is_private(&self, path: &Path) -> bool {
         let mut secrets = self.model["secrets"].as_object().into_iter().flatten();

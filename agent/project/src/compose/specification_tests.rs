@@ -25,7 +25,7 @@ services:
     ports: [{ target: 80, published: '80' }]
     volumes:
       - { type: volume, source: data, target: /data, volume: {} }
-      - { type: bind, source: /srv, target: /srv, bind: {} }
+      - { type: bind, source: /run/a, target: /srv, bind: {} }
       - { type: tmpfs, target: /tmp, tmpfs: {} }
   b:
     networks: { first: {} }

@@ -171,6 +171,8 @@ impl<'a> Translation<'a> {
     fn finish(mut self, keys: &Keys<'_>) -> Translated {
         self.write_lists();
         defaults::add_volumes(&mut self.definition, self.image);
+        self.keep_volumes_in_snapshots();
+        self.note_unsaved_folders(keys);
 
         let text = self.definition.to_string();
         match Definition::parse(&text) {

@@ -123,13 +123,32 @@ impl Inventory {
             }
         }
         for json in inspect_all(engine, &["volume", "ls", "--quiet"], "volume").await? {
-            self.volumes.push(Volume {
-                name: text(&json["Name"]),
-                path: text(&json["Mountpoint"]),
-                is_plain_folder: json["Driver"] == "local" && json["Options"]["device"].is_null(),
-            });
+            self.add_volume(&json);
         }
         Ok(())
+    }
+
+    /// A volume that binds a folder stands for that folder, since its mount point is empty once its containers stop.
+    fn add_volume(&mut self, json: &Value) {
+        let options = &json["Options"];
+        let is_local = json["Driver"] == "local";
+        let mut volume = Volume {
+            name: text(&json["Name"]),
+            path: text(&json["Mountpoint"]),
+            is_plain_folder: is_local && options["device"].is_null(),
+        };
+        let device = text(&options["device"]);
+        let binds = text(&options["o"]).split(',').any(|flag| matches!(flag, "bind" | "rbind"));
+        if is_local && binds && device.starts_with('/') {
+            for mount in self.containers.iter_mut().flat_map(|container| &mut container.mounts) {
+                if mount.name == volume.name && mount.path == volume.path {
+                    mount.path.clone_from(&device);
+                }
+            }
+            volume.path = device;
+            volume.is_plain_folder = true;
+        }
+        self.volumes.push(volume);
     }
 }
 
@@ -236,5 +255,27 @@ impl Container {
             engine.run(&["start", &self.id]).await?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_volume_that_binds_a_folder_is_read_from_that_folder() {
+        for (flags, path) in [("rw,bind", "/srv/data"), ("noatime", "/point")] {
+            let mounts = json!({ "Mounts": [{ "Type": "volume", "Name": "data", "Source": "/point" }] });
+            let containers = vec![Container::read(&engine_at("docker"), &mounts)];
+            let mut inventory = Inventory { containers, volumes: Vec::new() };
+            let options = json!({ "o": flags, "device": "/srv/data" });
+            inventory.add_volume(
+                &json!({ "Name": "data", "Driver": "local", "Mountpoint": "/point", "Options": options }),
+            );
+            assert_eq!(inventory.containers[0].mounts[0].path, path);
+            assert_eq!(inventory.volumes[0].is_plain_folder, path == "/srv/data");
+        }
     }
 }
