@@ -119,6 +119,15 @@ impl<'a> Predecessors<'a> {
         Self::find(component, select, fleet, Holders { local: &[], agent: Some(agent) }, &[])
     }
 
+    /// Returns every release of a component that the agent knows, even from before a removal.
+    pub(crate) fn all_known(
+        agent: Agent<'a>,
+        component: &ComponentName,
+        fleet: &FleetBundle,
+    ) -> Vec<PastRelease> {
+        candidates_at(agent, component, fleet).into_iter().map(|candidate| candidate.release).collect()
+    }
+
     /// Sorts `candidates`, which has the newest first, into those in force and those abandoned.
     fn classify(&mut self, candidates: &[Candidate], census: &Census, select: &Select) {
         let selected = census.members.iter().filter(|member| select.includes(census, member));

@@ -24,6 +24,7 @@ use super::parts::Parts;
 use super::present_images::PresentImage;
 use super::publication::roll_out;
 use super::session::{ScratchLocation, Session, several_audiences};
+use super::shared_volumes::{borrowed, how_to_move, lasting_owner};
 use super::takeover::Candidate;
 use super::{DeployArgs, FleetArgs, UNDEPLOYED};
 use crate::catalog::{definition_of, is_removal};
@@ -93,7 +94,7 @@ pub(super) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
         None => deployment.add_new(&mut parts, &fleet)?,
     }
     parts.warnings.splice(..0, project.check()?);
-    parts.warnings.extend(deployed.iter().filter_map(|release| deployment.describe_leftover(release)));
+    parts.warnings.extend(deployment.describe_leftovers(&deployed, &rough));
     if deployed.is_empty() {
         let warning =
             "what a container writes outside its volumes is lost at each restart, unlike under Compose";
@@ -265,7 +266,9 @@ impl<'a> Deployment<'a> {
         let screen = self.session.context.screen;
         let tools = Tools::new(screen);
         let images = Images::new(&tools, screen)?;
+        let settled = fleet.owners.borrow().clone();
         let mut services = self.resolve_services(&images, fleet)?;
+        self.prefer_lasting_owners(&mut services, fleet, &settled);
         self.project.check()?;
         let candidates = services.iter().map(|Resolved { service, translated, image }| {
             let mut candidate = self.candidate(service, translated.definition.clone());
@@ -289,6 +292,66 @@ impl<'a> Deployment<'a> {
             self.add_service(parts, resolved, &images)?;
         }
         Ok(())
+    }
+
+    /// Gives each new volume of a job to a service that runs on. Only their images tell which is which.
+    fn prefer_lasting_owners(
+        &self,
+        services: &mut [Resolved<'_>],
+        fleet: &Fleet<'_>,
+        settled: &BTreeMap<String, ComponentName>,
+    ) {
+        let mut parsed = Vec::new();
+        for Resolved { service, translated, .. } in &*services {
+            parsed.push((*service, Definition::parse(&translated.definition).unwrap_or_default()));
+        }
+        let mut has_changed = false;
+        for (name, owner) in &mut *fleet.owners.borrow_mut() {
+            let is_meant = self
+                .chosen
+                .iter()
+                .any(|service| service.component == *owner && self.project.configures_state(service));
+            if !settled.contains_key(name)
+                && !is_meant
+                && let Some(lasting) = lasting_owner(owner, name, &parsed, self.session)
+            {
+                owner.clone_from(&lasting.component);
+                has_changed = true;
+            }
+        }
+        if has_changed {
+            for resolved in services {
+                resolved.translated = self.project.translate(resolved.service, &resolved.image, fleet);
+            }
+        }
+    }
+
+    /// Warns of what is deployed and no longer wanted, and of volumes whose owner has left the project.
+    fn describe_leftovers(&self, deployed: &[Deployed], rough: &[Translated]) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let mut needed = BTreeSet::new();
+        for (service, translated) in self.chosen.iter().zip(rough) {
+            let definition = Definition::parse(&translated.definition).unwrap_or_default();
+            for (owner, name) in borrowed(&definition) {
+                if self.project.services.iter().any(|other| other.component == *owner) {
+                    continue;
+                }
+                let in_force = self.session.predecessors(owner, self.audience_of(&service.name)).in_force;
+                let state = if in_force.iter().all(|release| is_removal(&release.manifest)) {
+                    format!("has NO backups, since its owner {owner} is removed. Put that service back")
+                } else {
+                    format!(
+                        "is backed up by {owner}, which the project does not have now. Leave that deployed"
+                    )
+                };
+                let remedy = how_to_move(owner, name, &service.component);
+                warnings.push(format!("the volume {name} of {} {state}, or {remedy}", service.name));
+                needed.insert(owner.clone());
+            }
+        }
+        let others = deployed.iter().filter(|release| !needed.contains(&release.manifest.component));
+        warnings.extend(others.filter_map(|release| self.describe_leftover(release)));
+        warnings
     }
 
     fn candidate<'b>(&'b self, service: &'b Service, definition: String) -> Candidate<'b> {

@@ -19,6 +19,7 @@ pub(crate) mod removal;
 mod same_as;
 mod session;
 mod settings;
+mod shared_volumes;
 mod snapshots;
 mod takeover;
 mod values;

@@ -9,7 +9,7 @@ use clap::Args;
 use groundswell_protocol::bounds::MANIFEST_LIST_MAX;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::{ComponentName, to_note};
-use groundswell_release::definition::needs_of;
+use groundswell_release::definition::{Definition, needs_of};
 use groundswell_release::problem::Problem;
 use groundswell_release::rollback::PastRelease;
 use groundswell_release::tree_files::DEFINITION_FILE;
@@ -21,6 +21,7 @@ use super::FleetArgs;
 use super::parts::Parts;
 use super::publication::roll_out;
 use super::session::{ScratchLocation, Session};
+use super::shared_volumes::{borrowed, how_to_move};
 use crate::applications::{application_of, processes_of, removable_releases};
 use crate::catalog::{claims, definition_of, is_removal};
 use crate::context::Context;
@@ -221,8 +222,35 @@ impl RemoveArgs {
                 let todo = format!("remove {other} first, or deploy it without that need");
                 return Err(self.error(Code::Refused, &format!("{other} needs it"), &todo));
             }
+            for definition in in_force.iter().filter_map(|release| definition_of(&release.manifest)) {
+                self.check_unshared(other, &definition, &is_leaving)?;
+            }
         }
         Ok(())
+    }
+
+    /// Refuses to end the backups of a volume that `user` goes on using, or to delete it.
+    fn check_unshared(
+        &self,
+        user: &ComponentName,
+        definition: &Definition,
+        is_leaving: &dyn Fn(&ComponentName) -> bool,
+    ) -> Result<(), CliError> {
+        let Some((owner, name)) = borrowed(definition).into_iter().find(|(owner, _)| is_leaving(owner))
+        else {
+            return Ok(());
+        };
+        // The owner may need `user` in turn, and then neither could go first.
+        if self.fleet.force && !self.purge {
+            return Ok(());
+        }
+        let fate = if self.purge { "be deleted" } else { "have no backups" };
+        let why = format!("{user} uses its volume {name}, which would {fate}");
+        let todo = format!(
+            "keep it, or {}. If {user} is to go too, remove that first, or this with --force and without --purge",
+            how_to_move(owner, name, user)
+        );
+        Err(self.error(Code::Refused, &why, &todo))
     }
 
     fn note(&self) -> String {

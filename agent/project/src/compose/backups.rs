@@ -7,11 +7,20 @@ use toml_edit::Item;
 
 use super::keys::Keys;
 use super::translation::Translation;
+use super::{Compose, Service};
 use crate::image::defaults::section;
 
 /// These paths of a machine hold nothing to restore.
 const NO_DATA: [&str; 9] =
     ["/dev", "/proc", "/sys", "/run", "/var/run", "/tmp", "/lib/modules", "/etc/localtime", "/etc/timezone"];
+
+impl Compose {
+    /// Returns whether the file says how the service's state is saved, or which replicas have it.
+    pub fn configures_state(&self, service: &Service) -> bool {
+        let block = self.extension_of(&service.name);
+        service.placement.has_replicas || !block["state"].is_null() || !block["hooks"]["backup"].is_null()
+    }
+}
 
 impl Translation<'_> {
     pub(super) fn keep_volumes_in_snapshots(&mut self) {

@@ -32,6 +32,7 @@ END
     printf false >running
     while [ -e is-slow ]; do sleep 0.05; done ;;
 "create --name=swell-shop-web"*) [ ! -e web-fails ] && exec ../bin/engine "$@" ;;
+"start "*swell-shop-seed*) echo ran >>seeded ;;
 load* | image* | tag* | rmi*) exec flock . ../bin/engine "$@" ;;
 *) exec ../bin/engine "$@" ;;
 esac

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use serde_json::json;
+
 use crate::support::{Fleet, SWELL, component, read, set_mode, until};
 
 const PROJECT: &str = r#"{ "name": "shop", "volumes": { "data": { "name": "shop_data" } }, "services": {
@@ -13,7 +15,10 @@ const ROWS: &str = "state/shop-db/volumes/data/rows";
 
 fn begin() -> Fleet {
     let mut fleet = Fleet::enrolled(1, |_| {
-        format!("allow.images = true\n{}", ["shop-db", "shop-db-values", "shop-web"].map(component).concat())
+        format!(
+            "allow.images = true\n{}",
+            ["shop-db", "shop-db-values", "shop-seed", "shop-web"].map(component).concat()
+        )
     });
     // The agent must find no real engine.
     let agent = format!("#!/bin/sh\nPATH='{}' exec '{SWELL}' \"$@\"\n", fleet.path("bin").display());
@@ -123,4 +128,60 @@ fn a_takeover_changes_no_image_that_its_pull_policy_keeps() {
     fleet.write("shop/compose.yaml", PROJECT.replace("never", "missing").as_str());
     assert!(deploy(&fleet, "--take-over", false).contains("app@sha256:16"));
     assert_eq!(old_container(&fleet), ["true", "always"]);
+}
+
+/// Deploys the job `seed` and the server `web`, which share the volume `out`.
+fn deploy_with_job(fleet: &Fleet, web_only_reads: bool) -> serde_json::Value {
+    let service = json!({
+        "image": "app.invalid/app:1",
+        "pull_policy": "never",
+        "volumes": [{ "type": "volume", "source": "out", "target": "/out" }],
+    });
+    let mut project = json!({ "name": "shop", "services": { "seed": service, "web": service } });
+    let web = &mut project["services"]["web"];
+    web["depends_on"] = json!({ "seed": { "condition": "service_completed_successfully" } });
+    web["volumes"][0]["read_only"] = web_only_reads.into();
+    fleet.write("shop/compose.yaml", project.to_string().as_str());
+    deploy(fleet, "", true);
+    project
+}
+
+fn import_runs_no_job(fleet: &Fleet, owner: &str) {
+    fleet.write("imported/rows", "imported");
+    fleet.ok(&format!("snapshot import {owner} imported --volume out --yes @n01"));
+    fleet.ok("snapshot create shop-seed @n01");
+    assert_eq!(fleet.read("old/seeded").lines().count(), 1);
+}
+
+#[track_caller]
+fn refusal(fleet: &Fleet, line: &str) -> String {
+    let output = fleet.command(line).output().unwrap();
+    assert!(!output.status.success());
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[test]
+fn a_new_volume_goes_to_the_server_and_its_job_runs_once() {
+    let fleet = begin();
+    deploy_with_job(&fleet, false);
+    import_runs_no_job(&fleet, "shop-web");
+    for scope in ["", "--volume out"] {
+        let why = refusal(&fleet, &format!("snapshot import shop-seed imported --yes @n01 {scope}"));
+        assert!(why.contains("belongs to shop-web"), "{why}");
+    }
+}
+
+#[test]
+fn a_job_stays_while_a_server_uses_its_volume() {
+    let fleet = begin();
+    let mut project = deploy_with_job(&fleet, true);
+    import_runs_no_job(&fleet, "shop-seed");
+
+    project["services"].as_object_mut().unwrap().remove("seed");
+    project["services"]["web"]["depends_on"] = json!({});
+    fleet.write("shop/compose.yaml", project.to_string().as_str());
+    let advice = deploy(&fleet, "", true);
+    assert!(advice.contains("backed up by shop-seed") && !advice.contains("component remove"), "{advice}");
+    let why = refusal(&fleet, "component remove shop-seed --yes --plan quick.toml @n01");
+    assert!(why.contains("shop-web uses its volume out"), "{why}");
 }
