@@ -75,6 +75,7 @@
 //! | the switch | [`admission`], `bare_system`, `dependencies`, `preflight` | checks before a release is fetched, and before its switch |
 //! | | `switch`, `state` | the recorded steps; snapshots and restores |
 //! | | `live_snapshot`, [`sharers`] | freezes writers for a snapshot; stops those that share a volume for a restore |
+//! | | [`completion`] | tells whether a container has run to its end, and so needs no stop |
 //! | what runs | `processes`, `exits`, [`memory`], `delivered_settings` | starts a version, and moves traffic to it |
 //! | | `probes`, `own_health`, `measuring_task` | judges its health, and has it measured |
 //! | kinds | `drivers` | all that differs between files, packages, settings, units, models and the others |
