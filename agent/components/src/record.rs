@@ -306,7 +306,7 @@ impl ComponentRecord {
     }
 
     /// Returns the definition that came with a version.
-    pub(crate) fn released(&self, tree: Digest) -> Option<Definition> {
+    pub fn released(&self, tree: Digest) -> Option<Definition> {
         parse_definition(self.version(tree)?.definition.as_deref()).ok()?
     }
 

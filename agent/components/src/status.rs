@@ -86,7 +86,7 @@ pub struct ComponentStatus {
     /// Its task has read its record and slots.
     pub(crate) is_open: bool,
     /// The tree and the name of its current version.
-    pub(crate) version: Option<(Digest, String)>,
+    pub version: Option<(Digest, String)>,
     pub needs: Vec<Need>,
     pub(crate) stopped: Option<StoppedBy>,
     /// A takeover has gone back, so this version is not meant to run.
