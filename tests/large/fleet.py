@@ -18,6 +18,7 @@ from clock import Clock, Load
 from figures import Usage
 from machines import Failure, Machine, OneProcess, Processes
 
+COMPONENTS = "web,pool,assets,local,jobs,site,shop.test.certificate"
 T = TypeVar("T")
 # Progress goes by the real clock, for whoever watches.
 PROGRESS_SECONDS = 30
@@ -84,7 +85,7 @@ class Fleet:
     def configure(self, machine: Machine, token: str) -> None:
         options = self.options
         command = [machine.program, "join", token, "--config", str(machine.config), "--name", machine.name]
-        command += ["--listen", machine.address, "--component", "web,pool,assets,local,jobs", "--no-start"]
+        command += ["--listen", machine.address, "--component", COMPONENTS, "--no-start"]
         if machine.program == options.swell:
             command += ["--allow", "run"]
         if machine.zone:
@@ -97,6 +98,8 @@ class Fleet:
 
         text = f"log.level = '{options.log}'\n{machine.config.read_text()}"
         assert not re.search(r"^dns", text, re.MULTILINE), "it would change this host's resolv.conf"
+        if machine.program == options.swell:
+            text += f"\n[front]\nhttp = '{machine.address}:80'\nhttps = '{machine.address}:443'\n"
         if options.links_max:
             text = f"links_max = {options.links_max}\n{text}"
         if options.one_process:

@@ -2,6 +2,7 @@
 import itertools
 import json
 import os
+import subprocess
 from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,7 +13,7 @@ from machines import Failure, Json, Machine
 
 NEED_SITES = ["sites", "audiences", "budget"]
 NAMES = ["rest", "first", "good", "bad", "back", "commands", "tenth", "leader", "restart", "replicas", "guest"]
-NAMES += ["run", "schedule", *NEED_SITES]
+NAMES += ["run", "schedule", "https", *NEED_SITES]
 # The default trials would take hours on a slowed clock.
 GOOD_PLAN = 'trial = "10 s"\nbake = "10 s"\n'
 SHORT_PLAN = 'waves = ["1", "25%", "100%"]\ntrial = "5 s"\nbake = "5 s"\nstage = "20 s"\n'
@@ -56,7 +57,7 @@ class Steps:
         Path("good.toml").write_text(GOOD_PLAN)
 
     def take(self, name: str) -> None:
-        if not self._installed and name not in ("join", "rest", "first", "replicas", *NEED_SITES):
+        if not self._installed and name not in ("join", "rest", "first", "replicas", "https", *NEED_SITES):
             self.take("first")
         self.fleet.say(f"STEP {name}")
         getattr(self, name)()
@@ -181,6 +182,26 @@ class Steps:
         self.fleet.until("two runs", lambda: len(runs.read_text().split()) >= 2)
         first, second = map(int, runs.read_text().split()[:2])
         self._expect(second - first == 60, f"the runs were for {first} and {second}")
+
+    def https(self) -> None:
+        """Every machine must serve the name of a site that runs on three of them."""
+        definition = 'serve = "."\nreplicas = 3\nhost = "shop.test"\nhttps.authority = "own"\n'
+        Path("site").mkdir(exist_ok=True)
+        Path("site/index.html").write_text("the site")
+        release = self._publish("site", definition, "--plan short.toml")
+        # The certificate is a release of its own.
+        self.fleet.finish(release.command, more_seconds=2 * release.own_waits())
+        self.fleet.rolling = None
+        began = self.fleet.clock.now()
+
+        def lack_of_page(machine: Machine) -> str | None:
+            curl = ["curl", "-sS", "--noproxy", "*", "--max-time", "60", "--cacert", "fleet/roots/shop.test.crt"]
+            curl += ["--connect-to", f"::{machine.address}:443", "https://shop.test/"]
+            answer = subprocess.run(curl, capture_output=True, text=True, check=False)
+            return None if answer.stdout == "the site" else f"answered {answer.stdout}{answer.stderr}"
+
+        self.fleet.until_each("the page through every front", lack_of_page)
+        self._note_time("https: all serve, from the end of the deployment", began)
 
     def tenth(self) -> None:
         """A tenth dies: `swell status` must show that within 30 s, and a release must complete."""
