@@ -407,6 +407,10 @@ fn report_without_probing(site: &Site<'_>, drivers: &Drivers, tree: Digest) -> O
         Some(StoppedBy::Operator) if site.installed().definition_of(tree).is_removal() => return None,
         Some(StoppedBy::Operator) => (Health::Unknown, "an operator stopped it".to_owned()),
         Some(StoppedBy::Healing { why }) => (Health::Unhealthy, why.clone()),
+        // Its failed probes would count against the next takeover, which may have the same files.
+        None if site.installed().outbox().status().is_with_compose => {
+            (Health::Unknown, "it went back to Compose".to_owned())
+        }
         None => (Health::Unhealthy, known_failure(site, drivers, tree)?),
     };
     Some(HealthReport { health, numbers: HealthNumbers::default(), note })

@@ -126,6 +126,12 @@ fn find_obstacle(symptom: &Symptom, observation: &Observation, before: Option<Ob
         let lacking = observation.behind.iter().find(|lacking| lacking.component == *component)?;
         return Obstacle::of_lag(lacking.reason);
     }
+    let is_with_compose = |observed: &ObservedComponent| {
+        observed.is_with_compose && symptom.component.as_ref() == Some(&observed.view.component)
+    };
+    if symptom.kind == TroubleKind::Stopped && observation.components.iter().any(is_with_compose) {
+        return Some(Obstacle::CannotRun);
+    }
 
     let affected = affected_component(symptom, observation)?;
     match affected.view.state {
