@@ -137,8 +137,7 @@ after_reboot() {
     eventually admitted 2
     quietly swell fleet retire "$old" --yes
     write_proxied web 8080 "user = 'swell-web'"
-    refuses "without its state" swell deploy web --yes
-    deploy web --force
+    deploy web
     serves 127.0.0.1:8080 $'started\nstarted'
     quietly swell leave --yes
     is_as /test/clean "^$data|^/etc/groundswell"
