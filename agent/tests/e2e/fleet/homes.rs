@@ -107,7 +107,8 @@ fn a_retired_machine_starts_its_state_again_when_it_is_enrolled_even_after_a_res
     fleet.start("b");
     until("its stop", || fleet.machine("b").log().contains("this machine was retired"));
 
-    fleet.crash_and_restart("b");
+    fleet.kill("b");
+    fleet.start("b");
     fleet.write("b/data/state/web/orders", "two");
     fleet.ok(&format!("fleet enrol {node} --labels class=db @a"));
     until("its start", || found_on(&fleet, "b") == "[two]");

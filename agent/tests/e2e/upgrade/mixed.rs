@@ -55,6 +55,9 @@ fn mixed_fleet() -> Fleet {
     fleet.plan = "whole_waves = true\nstage_s = 20".to_owned();
     fleet.write_plan();
     fleet.write("web/component.toml", DEFINITION);
+    // New agents ask for this compressed, which released ones know nothing of.
+    let numbers: Vec<String> = (0..300_000).map(|number| number.to_string()).collect();
+    fleet.write("web/numbers", numbers.join("\n"));
     fleet
 }
 

@@ -125,6 +125,8 @@ fn only_changes_are_sent_and_damage_is_named_and_mended() {
     assert!(!run(&fleet, &restore).1.contains("--at"));
     mock.stored().objects.get_mut(&packs[0]).unwrap().pop();
     until("a refused removal", || run(&fleet, &backup).1.contains("were not removed"));
+    // This pushes out the second backup that needs the pack.
+    says(&fleet, &backup, 0, "saved in");
     mock.stored().refused = None;
     says(&fleet, &format!("{backup} --prune --keep-days 1"), 0, "removed");
     assert_eq!(mock.names_with("/backups/").len(), 24);
@@ -156,7 +158,8 @@ fn a_sender_without_the_component_is_missed_until_another_takes_over() {
         !mock.names_with("-whole").is_empty() && fleet.path("a/data/backup-expected.json").exists()
     });
     fleet.destroy("b");
-    fleet.crash_and_restart("a");
+    fleet.kill("a");
+    fleet.start("a");
     fleet.until_prints("status @a", OVERDUE);
     send_from(&fleet, "a", &to, "good");
     fleet.until_output("status @a", |text| !text.contains(OVERDUE));
