@@ -89,7 +89,10 @@ class Processes:
         self._running: dict[Machine, subprocess.Popen[bytes]] = {}
 
     def start(self, machine: Machine) -> None:
-        command = ["unshare", *OWN_PROCESSES, machine.program, "agent", "--config", str(machine.config)]
+        # Proxies and fronts name a socket after their process id, and all machines here share those names.
+        own_ids = f'echo {machine.number % 100 * 320} >/proc/sys/kernel/ns_last_pid; exec "$@"'
+        command = ["unshare", *OWN_PROCESSES, "sh", "-c", own_ids, "sh"]
+        command += [machine.program, "agent", "--config", str(machine.config)]
         with Path(machine.name, "log").open("ab") as log:
             self._running[machine] = subprocess.Popen(
                 command, env=self._environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log

@@ -143,6 +143,8 @@ def main() -> int:
     _, descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors, descriptors))
     folder = tempfile.mkdtemp(prefix="large.", dir="/dev/shm")
+    # Fronts run as a user of their own.
+    os.chmod(folder, 0o711)
     os.chdir(folder)
 
     began = time.monotonic()
