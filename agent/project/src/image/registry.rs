@@ -251,14 +251,17 @@ fn client_config(registry: &str, protocol: ClientProtocol) -> ClientConfig {
 }
 
 fn new_client(registry: &str, protocol: ClientProtocol) -> Result<Client, CliError> {
-    Client::try_from(client_config(registry, protocol)).map_err(|error| {
+    let unusable = |error: Error| {
         CliError::new(
             Code::Local,
             UNBUILT,
             format!("no registry can be asked: {}", root_cause(&error)),
             "install this system's CA certificates",
         )
-    })
+    };
+    // `oci-client` also makes a default client, and panics if the system has no authorities for that.
+    reqwest::Client::builder().build().map_err(Error::from).map_err(unusable)?;
+    Client::try_from(client_config(registry, protocol)).map_err(unusable)
 }
 
 /// Returns the message of the innermost cause, which says most.

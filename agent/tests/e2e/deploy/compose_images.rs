@@ -110,3 +110,17 @@ fn mirrors_and_client_certificates_are_those_of_docker() {
         deploy(&fleet, &registry, &json!({ "db": { "image": format!("{registry}/db:1") } }), "--dry-run");
     assert!(said.contains("the local engine pulls it"), "{said}");
 }
+
+#[test]
+fn a_computer_without_authorities_is_told_to_install_them() {
+    let (fleet, registry) = begin_with_registry();
+    let project = json!({ "name": "shop", "services": { "db": { "image": format!("{registry}/db:1") } } });
+    fleet.write("shop/compose.yaml", project.to_string());
+    fleet.write("authorities/none.pem", "");
+    let mut command = fleet.command("deploy shop --force --dry-run");
+    command.env("HOME", fleet.path("home")).env("XDG_CACHE_HOME", fleet.path("cache"));
+    command.env("SSL_CERT_FILE", fleet.path("authorities/none.pem"));
+    let output = command.env("SSL_CERT_DIR", fleet.path("authorities")).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(said.contains("install this system's CA certificates"), "{said}");
+}
