@@ -36,7 +36,7 @@ use crate::mailbox::{Mailbox, Request};
 use crate::membership::Membership;
 use crate::migrations::Migrations;
 use crate::orders::Orders;
-use crate::peers::{MESSAGE_TIMEOUT, Peers, write_message};
+use crate::peers::{MESSAGE_TIMEOUT, Peers, is_irreplaceable, write_message};
 use crate::platform;
 use crate::schedules::RunGrantor;
 use crate::staging::Packs;
@@ -150,6 +150,10 @@ impl CallServer {
             // The caller sees any failure as the end of its stream.
             let _ = self.access.clone().answer(caller, to, stream).await;
             return;
+        }
+
+        if matches!(&read, Ok(Ok((call, _))) if is_irreplaceable(call)) {
+            stream = self.peers.irreplaceable(caller, stream);
         }
 
         let answering = async {

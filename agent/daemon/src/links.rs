@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use futures::future::BoxFuture;
-use groundswell_api::calls::{Answers, Transport};
+use groundswell_api::calls::{Answers, Transport, message};
 use groundswell_api::network::{Notice, NoticeKind, Route};
 use groundswell_config::Config;
 use groundswell_http::proxy::{self, Proxy};
@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 use crate::membership::Membership;
 use crate::node::LocalNode;
-use crate::peers::{Network, Peers, write_message};
+use crate::peers::{Network, Peers, is_irreplaceable, write_message};
 
 /// A guest needs few links, and members have only so many.
 const GUEST_LINKS: usize = 4;
@@ -185,6 +185,9 @@ impl Transport for LinkNetwork {
     fn deliver(&self, node: NodeId, message: Vec<u8>) -> BoxFuture<'_, io::Result<Answers>> {
         Box::pin(async move {
             let mut stream = self.open_stream(node).await?;
+            if message::peek(&message).is_some_and(|call| is_irreplaceable(&call)) {
+                stream = self.irreplaceable(node, stream);
+            }
             write_message(&mut stream, &message).await?;
             Ok(Box::new(stream) as Answers)
         })

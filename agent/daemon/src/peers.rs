@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use groundswell_api::calls::{Answers, Transport};
+use groundswell_api::calls::{Answers, Call, Transport};
 use groundswell_api::network::Route;
 use groundswell_network::joining::Documents;
 use groundswell_network::transfer::PieceStream;
@@ -118,6 +118,11 @@ impl Transport for Peers {
         }
         self.network.deliver(node, message)
     }
+}
+
+/// Whether the call is part of an operator's order, which fails if the call is cut. Agents repeat their own calls.
+pub(crate) fn is_irreplaceable(call: &Call) -> bool {
+    matches!(call, Call::Challenge | Call::Permitted { .. } | Call::TarFrame { .. })
 }
 
 /// Writes a request or an answer to the stream of a call.

@@ -141,10 +141,9 @@ fn a_component_comes_and_goes_with_no_edit_on_its_machines_and_obeys_signed_comm
                       tasks = { count = ['sh', '-c', 'seq 3; echo $SWELL_VERSION >&2'], fail = ['false'], none = ['none'] }";
     fleet.write("jobs/component.toml", definition);
     fleet.exits("deploy jobs --yes --plan quick.toml --release-version 7", 0);
-    // A survivor could take so early a new link for a duplicate of the dead one, and close it under a call.
-    fleet.kill(0);
     fleet.kill(1);
-    fleet.start_all();
+    fleet.start(1);
+    fleet.until_ready();
     let other = fleet.machine(1).node();
     let state = fleet.machine(1).data("state/jobs/file");
     let there = format!("--socket {}", fleet.machine(1).socket().display());
@@ -155,7 +154,7 @@ fn a_component_comes_and_goes_with_no_edit_on_its_machines_and_obeys_signed_comm
     until_listed("running");
 
     let count = format!("component task jobs count --machine {other}");
-    // The first call may take a link that is about to be replaced.
+    // The first call may take the link to the agent that was killed.
     until("a call that arrives", || fleet.run(&count).status.success());
     fleet.says(&count, 0, &["1\n2\n3\n7\n"]);
     fleet.says("component task jobs fail", 1, &["exit status: 1"]);
