@@ -4,8 +4,9 @@ use std::ops::Range;
 
 use groundswell_lab::demo::publisher::Draft;
 
-use super::drafts::begin;
-use crate::support::Fleet;
+use super::drafts::{begin, offline};
+use super::trees::payload;
+use crate::support::{Fleet, until};
 
 /// Returns a release without deltas, with some noise and a page of about 100 kB for each number.
 fn with_pages(fleet: &Fleet, version: &str, sequence: u64, pages: Range<u32>) -> Draft {
@@ -40,4 +41,22 @@ fn a_first_release_new_files_and_a_machine_that_joins_later_get_packs() {
     let late = fleet.add_member("n4");
     fleet.until_installed("2.0", &[late]);
     assert_fetched_little(&fleet, late);
+}
+
+#[test]
+fn a_release_arrives_although_its_only_holder_restarts_in_the_middle_of_a_pack() {
+    let mut fleet = offline(2);
+    fleet.machine(0).prepend("transfer.upload = '300 kB/s'");
+    fleet.start_all();
+    let draft = fleet.draft_with_size("1.0", 1, 10_000);
+    let half_noise: Vec<u8> = payload("1.0", 2_000_000).iter().map(|byte| byte % 16).collect();
+    std::fs::write(draft.tree.join("large"), half_noise).unwrap();
+    fleet.publish_to(&fleet.signed(&draft), 0);
+
+    let fetched = |fleet: &Fleet| fleet.status(1).counters.downloaded_bytes;
+    until("a part of the pack", || fetched(&fleet) > 100_000);
+    fleet.kill(0);
+    fleet.start(0);
+    fleet.until_installed("1.0", &fleet.all());
+    assert!(fetched(&fleet) < 1_500_000, "it has fetched {} bytes", fetched(&fleet));
 }
