@@ -53,6 +53,14 @@ pub(crate) struct Client {
     pub(crate) _place: Place,
 }
 
+/// What goes along with a request that is counted.
+struct Tracking {
+    progress: Progress,
+    busy: Busy,
+    /// How long its connection was unused before it.
+    idle: Duration,
+}
+
 impl Client {
     /// Returns the response to one request of this client.
     pub(crate) async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
@@ -80,9 +88,10 @@ impl Client {
         } else if is_from_agent || serves_model {
             Tap::uncounted(progress).watch(self.upstream.send(request, start.idle).await, busy)
         } else if self.is_for_hashed_file(&request) {
-            Box::pin(self.answer_for_hashed_file(request, progress, busy, start.idle)).await
+            let tracking = Tracking { progress, busy, idle: start.idle };
+            Box::pin(self.answer_for_hashed_file(request, tracking)).await
         } else {
-            self.answer_and_count(request, progress, busy, start.idle).await
+            self.answer_and_count(request, Tracking { progress, busy, idle: start.idle }).await
         };
         self.finish_response(response, upgrade, version)
     }
@@ -102,17 +111,11 @@ impl Client {
     }
 
     /// Answers with another version's file if the program has none. It is asked first, so that its refusals stand.
-    async fn answer_for_hashed_file(
-        &self,
-        request: Request<Body>,
-        progress: Progress,
-        busy: Busy,
-        idle: Duration,
-    ) -> Response<Body> {
+    async fn answer_for_hashed_file(&self, request: Request<Body>, tracking: Tracking) -> Response<Body> {
         let (head, body) = request.into_parts();
         let copy = Request::from_parts(head.clone(), ());
-        let response =
-            self.answer_and_count(Request::from_parts(head, body), progress, busy.clone(), idle).await;
+        let busy = tracking.busy.clone();
+        let response = self.answer_and_count(Request::from_parts(head, body), tracking).await;
         if !hashed::is_missing(&response) {
             return response;
         }
@@ -155,13 +158,8 @@ impl Client {
     }
 
     /// Sends a request to the program, and counts it. If the program fails it, the old version may answer instead.
-    async fn answer_and_count(
-        &self,
-        request: Request<Body>,
-        progress: Progress,
-        busy: Busy,
-        idle: Duration,
-    ) -> Response<Body> {
+    async fn answer_and_count(&self, request: Request<Body>, tracking: Tracking) -> Response<Body> {
+        let Tracking { progress, busy, idle } = tracking;
         let info = RequestInfo::of(&request, self.proxy.serves_files);
         let route = info.route;
         let tap = Tap::new(RouteCounter::new(&self.proxy, info, &progress), progress.clone());
