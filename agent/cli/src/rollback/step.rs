@@ -148,7 +148,11 @@ impl Step<'_> {
             return Ok(if is_drained(node, machine) { Home::AsBefore } else { Home::Machine(machine) });
         }
 
-        let owner = definition.application.as_ref().filter(|_| definition.state.is_none()).unwrap_or(name);
+        // A process without state of its own stays with its application's main process.
+        let owner = match &definition.application {
+            Some(application) if definition.state.is_none() => application,
+            _ => name,
+        };
         let machine = only(holders(node, owner, audience)).or_else(|| {
             find_state(Agent { daemon, node }, owner, audience, &machines_to_ask(node, audience))
         });
