@@ -48,13 +48,8 @@ pub(super) fn has_link_ended(error: &io::Error) -> bool {
 }
 
 async fn open_once(control: &mut Control, to: NodeId, protocol: StreamProtocol) -> io::Result<Stream> {
-    let mut stream = control.open_stream(peer_of(to), protocol).await.map_err(|error| match error {
-        OpenStreamError::Io(error) => error,
-        OpenStreamError::UnsupportedProtocol(protocol) => {
-            peer_error(io::ErrorKind::Unsupported, to, &format!("does not speak {protocol}"))
-        }
-        _ => peer_error(io::ErrorKind::Other, to, "did not open the stream"),
-    })?;
+    let mut stream =
+        control.open_stream(peer_of(to), protocol).await.map_err(|error| open_error(error, to))?;
     let mut byte = [0];
     match stream.read_exact(&mut byte).await {
         Ok(()) if byte[0] == GREETING => Ok(stream),
@@ -72,6 +67,39 @@ pub(super) async fn greet(stream: &mut Stream) -> io::Result<()> {
     timeout(OPEN_TIMEOUT, greeting).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }
 
+fn open_error(error: OpenStreamError, to: NodeId) -> io::Error {
+    match error {
+        // libp2p's own text names only the channel that closed with the connection.
+        OpenStreamError::Io(error) if error.kind() == io::ErrorKind::ConnectionReset => {
+            let why =
+                format!("the link to node {} was cut before it got this request; try again", to.short());
+            io::Error::new(error.kind(), why)
+        }
+        OpenStreamError::Io(error) => error,
+        OpenStreamError::UnsupportedProtocol(protocol) => {
+            peer_error(io::ErrorKind::Unsupported, to, &format!("does not speak {protocol}"))
+        }
+        _ => peer_error(io::ErrorKind::Other, to, "did not open the stream"),
+    }
+}
+
 fn peer_error(kind: io::ErrorKind, node: NodeId, what: &str) -> io::Error {
     io::Error::new(kind, format!("node {} {what}", node.short()))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::channel::oneshot::Canceled;
+    use groundswell_protocol::identity::PublicKey;
+
+    use super::*;
+
+    #[test]
+    fn a_cut_link_is_named_and_still_counts_as_ended() {
+        let node = PublicKey([7; 32]);
+        let cut = io::Error::new(io::ErrorKind::ConnectionReset, Canceled);
+        let error = open_error(OpenStreamError::Io(cut), node);
+        assert!(error.to_string().starts_with(&format!("the link to node {} was cut", node.short())));
+        assert!(has_link_ended(&error));
+    }
 }
