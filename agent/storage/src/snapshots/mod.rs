@@ -181,7 +181,12 @@ impl Snapshots {
     /// meanwhile, the folders may be incomplete until the call is repeated.
     pub fn restore(&self, id: u64) -> Result<(), SnapshotError> {
         let _lock = self.lock()?;
-        self.get(id)?;
+        let snapshot = self.get(id)?;
+        let is_import = snapshot.reason == Reason::Fetched && snapshot.copy_of.is_none();
+        // The mark must be durable before the data goes, since nobody would add it after a power cut.
+        if is_import {
+            self.mark_replaced_by(id)?;
+        }
         restore::restore(self, id)
     }
 
@@ -203,6 +208,10 @@ impl Snapshots {
     /// Spares from pruning what restores have set aside since the snapshot `imported`. It may be the only copy.
     pub fn keep_replaced_by(&self, imported: u64) -> Result<(), SnapshotError> {
         let _lock = self.lock()?;
+        self.mark_replaced_by(imported)
+    }
+
+    fn mark_replaced_by(&self, imported: u64) -> Result<(), SnapshotError> {
         for snapshot in self.list()? {
             if snapshot.id > imported && snapshot.reason == Reason::BeforeRestore {
                 let path = self.folder(snapshot.id).join(KEPT);

@@ -500,3 +500,14 @@ fn what_an_import_has_replaced_stays_until_it_is_removed() {
     assert_eq!(machine.snapshots.prune(0, &[]).unwrap(), [2]);
     machine.snapshots.remove(4).unwrap();
 }
+
+#[test]
+fn what_an_import_replaces_is_kept_even_if_nothing_follows_the_restore() {
+    let machine = Machine::new();
+    for reason in [Reason::Manual, Reason::BeforeRestore, Reason::Fetched, Reason::BeforeRestore] {
+        machine.snapshots.create(&[], "1.0", reason).unwrap();
+    }
+    machine.snapshots.restore(1).unwrap();
+    machine.snapshots.restore(3).unwrap();
+    assert_eq!(machine.snapshots.prune(0, &[]).unwrap(), [2]);
+}
