@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, PermissionsExt, symli
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use groundswell_release::disk::{parent, sync_directory, sync_file_system, write_atomic};
+use groundswell_release::disk::{parent, sync_file_system, write_atomic};
 use groundswell_units::clock::unix_ms;
 use rustix::fs::{CWD, FileType, Mode, OFlags, fstatvfs, mknodat};
 
@@ -54,11 +54,13 @@ fn mirror_at(original: &Path, copy: &Path, pass: Pass, at_rest_before: i64) -> i
     let known = fs::read(&notes).unwrap_or_default().as_chunks::<32>().0.iter().copied().collect();
     // After a pass that is cut short, no file of the copy can be trusted.
     remove(&notes)?;
-    sync_directory(parent(copy))?;
+    // It is opened before the copy, since a sync may miss write errors from before its descriptor.
+    let folder = File::open(parent(copy))?;
+    folder.sync_all()?;
 
     let mut mirror = Mirror { pass, at_rest_before, known, stamps: Vec::new(), linked: HashMap::new() };
     mirror.copy_entry(&original.canonicalize()?, copy, 0)?;
-    sync_file_system(File::open(parent(copy))?)?;
+    sync_file_system(&folder)?;
     write_atomic(&notes, mirror.stamps.as_flattened(), 0o600).map_err(io::Error::other)
 }
 

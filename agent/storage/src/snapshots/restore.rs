@@ -3,12 +3,14 @@
 //! Nothing depends on what an earlier attempt left, so a restore can always begin again. An excluded folder never
 //! enters a stage, since the next attempt would delete it with that.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
+use groundswell_release::disk::{parent, sync_directory};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::process::geteuid;
 
@@ -45,7 +47,12 @@ pub(super) fn restore(snapshots: &Snapshots, id: u64) -> Result<(), SnapshotErro
 
 /// Takes renames back, the last one first.
 fn undo(moves: &[(PathBuf, PathBuf)]) -> io::Result<()> {
-    moves.iter().rev().try_for_each(|(from, to)| folder::rename(to, from))
+    for (from, to) in moves.iter().rev() {
+        folder::rename(to, from)?;
+    }
+    // The caller will record that nothing has changed, perhaps on another disk.
+    let folders: BTreeSet<&Path> = moves.iter().map(|(from, _)| parent(from)).collect();
+    folders.into_iter().try_for_each(sync_directory)
 }
 
 /// Fills a stage for each state folder. After a failure, `stages` has those that were begun.

@@ -511,3 +511,19 @@ fn what_an_import_replaces_is_kept_even_if_nothing_follows_the_restore() {
     machine.snapshots.restore(3).unwrap();
     assert_eq!(machine.snapshots.prune(0, &[]).unwrap(), [2]);
 }
+
+#[test]
+fn a_restore_that_fails_at_its_second_folder_takes_the_first_back() {
+    let machine = Machine::new();
+    machine.write("a/rows", "old");
+    let file = machine.write("b/media", "old");
+    let id = machine.create(&["a", "b"]).unwrap().id;
+    fs::remove_file(file).unwrap();
+    let rows = machine.write("a/rows", "new");
+    let photo = machine.write("b/media/photo", "new");
+
+    let error = machine.snapshots.clone().excluding(vec![photo]).restore(id).unwrap_err();
+    assert!(error.to_string().contains("holds an excluded path"), "{error}");
+    assert_eq!(fs::read(&rows).unwrap(), b"new");
+    assert!(!rows.with_file_name(folder::STAGE).exists());
+}
