@@ -173,9 +173,16 @@ impl CopyStore {
         if self.check_space(bytes, used).is_ok() {
             return Ok(());
         }
+        let own = self.folder(head);
+        // They go singly, since that of an earlier day may be the last from before some damage.
+        for kept in (2..copies_in(&own).len()).rev() {
+            self.prune(head, used, |index, _| index < kept)?;
+            if self.check_space(bytes, used).is_ok() {
+                return Ok(());
+            }
+        }
         self.prune(head, used, |index, _| index == 0)?;
 
-        let own = self.folder(head);
         let folders = self.component_folders().filter(|folder| *folder != own);
         let others: Vec<Vec<StateCopy>> = folders.map(|folder| copies_in(&folder)).collect();
         let newest_sizes = others.iter().filter_map(|copies| copies.first()).map(|copy| copy.head.bytes);

@@ -185,3 +185,14 @@ async fn a_copy_that_is_too_large_neither_travels_again_nor_keeps_others_out() {
     assert!(fleet.sent.load(Relaxed) < 100_000);
     assert_eq!(fleet.copy_of(3, &noise(1, 2 << 20), 3).await.1.holders, HOLDERS);
 }
+
+#[tokio::test]
+async fn a_holder_with_room_for_four_copies_keeps_that_of_yesterday() {
+    const HOUR_MS: u64 = 3_600_000;
+    let fleet = Fleet::new(Some(450_000));
+    for hour in [1, 25, 49, 50, 51, 52] {
+        fleet.copy(&noise(hour, 100_000), u64::from(hour) * HOUR_MS).await;
+    }
+    let hours: Vec<u64> = fleet.stores[0].copies().iter().map(|copy| copy.head.unix_ms / HOUR_MS).collect();
+    assert_eq!(hours, [52, 51, 25]);
+}
