@@ -240,7 +240,9 @@ impl Tree {
         if name.components().any(|part| !matches!(part, Component::Normal(_) | Component::CurDir)) {
             return Err(io::Error::other(format!("the path {name:?} leads outside")));
         }
-        let path: PathBuf = self.top.join(name).components().collect();
+        let mut path: PathBuf = self.top.join(name).components().collect();
+        // The limit on the tree counts only its length.
+        path.shrink_to_fit();
         check_length(&path).map_err(io::Error::other)?;
         Ok(path)
     }
