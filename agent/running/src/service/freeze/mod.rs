@@ -142,18 +142,22 @@ fn stands_still(pid: Pid) -> bool {
     })
 }
 
-/// Signals the process with this identity, unless it has ended.
-fn send(process: &str, signal: Signal) -> io::Result<()> {
+/// Signals the process with this identity. Returns `false` if it has ended, or if /proc could not be read.
+fn send(process: &str, signal: Signal) -> io::Result<bool> {
     let number = process.split_once('.').and_then(|(pid, _)| pid.parse::<i32>().ok());
-    let Some(pid) = number.filter(|number| *number > 0).and_then(Pid::from_raw) else { return Ok(()) };
+    let Some(pid) = number.filter(|number| *number > 0).and_then(Pid::from_raw) else { return Ok(false) };
     // It is opened before the check, so that its pid cannot be used again in between.
-    let sent = match pidfd_open(pid, PidfdFlags::empty()) {
-        Ok(held) if is_alive(process) => pidfd_send_signal(&held, signal),
-        opened => opened.map(drop),
+    let held = match pidfd_open(pid, PidfdFlags::empty()) {
+        Err(Errno::SRCH) => return Ok(false),
+        opened => opened?,
     };
-    match sent {
-        Err(Errno::SRCH) => Ok(()),
-        sent => Ok(sent?),
+    if !is_alive(process) {
+        return Ok(false);
+    }
+    match pidfd_send_signal(&held, signal) {
+        Ok(()) => Ok(true),
+        Err(Errno::SRCH) => Ok(false),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -161,7 +165,7 @@ fn send(process: &str, signal: Signal) -> io::Result<()> {
 fn thaw<'a>(processes: impl DoubleEndedIterator<Item = &'a str>) -> bool {
     let mut is_complete = true;
     for process in processes.rev() {
-        is_complete &= send(process, Signal::CONT).is_ok();
+        is_complete &= send(process, Signal::CONT).unwrap_or(false);
     }
     is_complete
 }
@@ -200,4 +204,17 @@ pub(super) fn run_guard(words: &[OsString]) -> io::Result<u8> {
     }
     thaw_noted(Path::new(note));
     Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_that_is_not_recognised_does_not_count_as_thawed() {
+        let own = identity(rustix::process::getpid()).unwrap();
+        let unrecognised = format!("{own}0");
+        assert!(thaw(std::iter::once(own.as_str())));
+        assert!(!thaw([own.as_str(), unrecognised.as_str()].into_iter()));
+    }
 }
