@@ -63,6 +63,8 @@ pub struct Setup {
 
 /// Opens the component, answering jobs with the reason for as long as that fails, and then works on them.
 pub async fn run(mut setup: Setup, mut queue: mpsc::Receiver<Job>) {
+    // This comes first, since the service must go on even if its component cannot be opened.
+    freeze::thaw_abandoned(&setup.host.data.join("services").join(setup.config.name.as_str()));
     let (installed, supervisor) = loop {
         let error = match open(&setup).await {
             Ok(opened) => break opened,
@@ -83,7 +85,6 @@ pub async fn run(mut setup: Setup, mut queue: mpsc::Receiver<Job>) {
 async fn open(setup: &Setup) -> Result<(Installation, Supervisor), WorkError> {
     let installed =
         Installation::open(setup.config.clone(), setup.host.clone(), setup.outbox.clone()).await?;
-    freeze::thaw_abandoned(&installed.service_folder());
     let supervisor = Supervisor::open(installed.name(), installed.data(), Path::new(OWN_BINARY)).await?;
     Ok((installed, supervisor))
 }
