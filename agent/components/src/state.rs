@@ -383,6 +383,8 @@ impl<'a> State<'a> {
         // A first attempt that fails changes nothing. After an interrupted one, the state may be half of each.
         if restored.is_ok() || !was_interrupted {
             self.installed.set_restoring(None);
+            // Sharers start next, and a restore that is repeated after a power cut would drop what they write.
+            self.installed.save_or_warn().await;
         }
         restored.map_err(|error| WorkError::Failed(format!("snapshot {id} was not restored: {error}")))?;
         self.installed.note(ServiceStep::Restore, format!("restored the state of snapshot {id}")).await;

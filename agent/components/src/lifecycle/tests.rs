@@ -10,6 +10,7 @@ use groundswell_measuring::Machine;
 use groundswell_release::definition::Definition;
 use groundswell_running::service::{OWN_BINARY, Supervisor};
 use groundswell_storage::slots::{Slots, StagingSource};
+use groundswell_storage::snapshots::Reason;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -274,4 +275,13 @@ async fn no_driver_sees_a_release_that_the_machine_forbids() {
     let why = bench.try_release(&mut component, 0).await.unwrap_err().to_string();
     assert!(why.contains("allow.users"), "{why}");
     assert_eq!((bench.driver.calls().as_str(), component.installed().record().versions.len()), ("", 0));
+}
+
+#[tokio::test]
+async fn the_end_of_a_restore_is_on_the_disk_when_it_returns() {
+    let bench = Bench::new();
+    let mut component = bench.with_first_version().await;
+    let snapshot = component.installed().snapshots().create(&[], "v1", Reason::Manual).unwrap();
+    component.state().restore(snapshot.id).await.unwrap();
+    assert_eq!(ComponentRecord::read(&bench.data, "web").unwrap().restoring, None);
 }
