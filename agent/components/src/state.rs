@@ -348,9 +348,17 @@ impl<'a> State<'a> {
 
     /// Returns what the snapshot before a restore has left out, and which the restore must therefore not replace.
     fn left_alone(&self) -> Vec<PathBuf> {
-        let switch = self.installed.record().switch.filter(|switch| switch.next <= SwitchStep::Restore);
-        let versions = [self.installed.current(), switch.and_then(|switch| switch.from)];
-        versions.into_iter().flatten().flat_map(|tree| self.excluded_by_version(tree)).collect()
+        let mut excluded = Vec::new();
+        if let Some(current) = self.installed.current() {
+            excluded.extend(self.excluded_by_version(current));
+        }
+        if let Some(switch) = self.installed.record().switch
+            && switch.next <= SwitchStep::Restore
+            && let Some(from) = switch.from
+        {
+            excluded.extend(self.excluded_by_version(from));
+        }
+        excluded
     }
 
     /// Brings a snapshot back, and leaves the service stopped.

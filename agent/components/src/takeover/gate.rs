@@ -37,14 +37,17 @@ pub(crate) fn is_due(installed: &Installation, tree: Digest) -> bool {
 
 /// Refuses to start a version whose data is with Compose again.
 pub(crate) fn check_start(installed: &Installation, tree: Digest) -> Result<(), WorkError> {
-    let record = project_of(installed, tree).map(|project| Record::read(installed.data(), &project.name));
-    let record = record.transpose().map_err(|error| WorkError::Blocked(error.to_string()))?;
-    let holding = record.filter(|record| record.holds(&installed.config().name, tree));
-    installed.outbox().show(|status| &mut status.is_with_compose, holding.is_some());
-    match holding {
-        Some(record) => Err(WorkError::Blocked(given_back(&record))),
-        None => Ok(()),
+    let record = match project_of(installed, tree) {
+        Some(project) => Record::read(installed.data(), &project.name)
+            .map_err(|error| WorkError::Blocked(error.to_string()))?,
+        None => Record::default(),
+    };
+    let is_held = record.holds(&installed.config().name, tree);
+    installed.outbox().show(|status| &mut status.is_with_compose, is_held);
+    if is_held {
+        return Err(WorkError::Blocked(given_back(&record)));
     }
+    Ok(())
 }
 
 /// Takes the project over if that was ordered. Otherwise it refuses a trial that would ignore what Compose has.
