@@ -129,4 +129,15 @@ fn a_freeze_fails_no_probe_and_always_ends() {
     fleet.crash_and_restart(0);
     until_thawed();
     assert_eq!(fleet.until_web_runs("1"), pid);
+
+    // The next agent cannot even open the component.
+    let record = fleet.data("services/web/component.json");
+    let intact = read(&record);
+    freeze_again();
+    fleet.kill(0);
+    write(&record, "damaged");
+    fleet.start(0);
+    until_thawed();
+    write(&record, &intact);
+    fleet.until_web_runs("1");
 }
