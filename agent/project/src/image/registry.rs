@@ -100,6 +100,8 @@ enum RequestError {
 enum NetworkFault {
     /// The certificate is bad, or the other side speaks no TLS.
     Tls,
+    /// The other side demands a client certificate.
+    NoClientCertificate,
     /// The name is unknown, or the port is closed.
     NoServer,
     /// Another try may succeed.
@@ -109,7 +111,10 @@ enum NetworkFault {
 impl NetworkFault {
     /// Classifies an error of the resolver, the system or the TLS library by its message.
     fn classify(cause: &str) -> Self {
-        if cause.contains("certificate") || cause.contains("corrupt message") {
+        // TLS 1.2 has no alert for a missing certificate, so servers call it a bad one.
+        if cause.contains("alert: CertificateRequired") || cause.contains("alert: BadCertificate") {
+            Self::NoClientCertificate
+        } else if cause.contains("certificate") || cause.contains("corrupt message") {
             Self::Tls
         } else if cause.contains("lookup") || cause.contains("refused") {
             Self::NoServer
@@ -427,6 +432,13 @@ impl<'a> Pull<'a> {
                 format!("there is no TLS connection with {registry}: {why}"),
                 format!(
                     "put its authority into /etc/docker/certs.d/{registry}/ca.crt, or name it in `insecure-registries` of /etc/docker/daemon.json"
+                ),
+            ),
+            RequestError::Unreachable { fault: NetworkFault::NoClientCertificate, .. } => (
+                Code::Refused,
+                format!("{registry} demands a client certificate"),
+                format!(
+                    "put client.cert and client.key into /etc/docker/certs.d/{registry}, and let your user list that folder"
                 ),
             ),
             RequestError::Unreachable { why, .. } => (
