@@ -473,7 +473,7 @@ impl Backup<'_> {
         let members = members_of(&self.status);
         let is_member = |node: &NodeId| members.binary_search(node).is_ok();
         for found in newest(copies).iter().filter(|found| is_member(&found.copy.head.owner)) {
-            if let Err(error) = self.pull_copy(found)? {
+            if let Err(error) = self.pull_copy_or_newer(found)? {
                 let head = &found.copy.head;
                 contents.gaps.push(format!(
                     "the newest state of {} on {}: {error}",
@@ -512,6 +512,20 @@ impl Backup<'_> {
             report.notes.push(format!("{} did not answer", describe_members(&silent, &contents.machines)));
         }
         Ok(())
+    }
+
+    /// On a slow line, newer copies may have pushed this one out before its turn has come.
+    fn pull_copy_or_newer(&self, found: &FoundCopy) -> Result<Result<(), String>, CliError> {
+        let Err(error) = self.pull_copy(found)? else { return Ok(Ok(())) };
+        let head = &found.copy.head;
+        let mut copies = Survey::of(self.daemon, &found.holders).copies;
+        copies.retain(|other| {
+            other.copy.head.owner == head.owner && other.copy.head.component == head.component
+        });
+        match copies.last() {
+            Some(latest) if latest.copy.head.unix_ms > head.unix_ms => self.pull_copy(latest),
+            _ => Ok(Err(error)),
+        }
     }
 
     /// Fetches a copy from the first holder that delivers it. The inner error is that of the last holder.

@@ -3,7 +3,9 @@
 mod storage;
 
 use std::fs;
+use std::io::Read;
 use std::net::SocketAddr;
+use std::process::Command;
 
 use self::storage::{Mock, Seaweed};
 use super::release_web;
@@ -19,14 +21,19 @@ fn address(storage: SocketAddr) -> String {
     format!("s3://shop/fleet?endpoint=http://{storage}")
 }
 
-/// Runs `swell fleet` with the storage's key, and returns its exit code and all output.
-fn run(fleet: &Fleet, line: &str) -> (Option<i32>, String) {
+/// Prepares `swell fleet` with the storage's key.
+fn command(fleet: &Fleet, line: &str) -> Command {
     let mut command = fleet.command(&format!("fleet {line}"));
     command
         .env("AWS_ACCESS_KEY_ID", "good")
         .env("AWS_SECRET_ACCESS_KEY", "secret")
         .env_remove("AWS_SESSION_TOKEN");
-    let output = command.output().unwrap();
+    command
+}
+
+/// Runs `swell fleet`, and returns its exit code and all output.
+fn run(fleet: &Fleet, line: &str) -> (Option<i32>, String) {
+    let output = command(fleet, line).output().unwrap();
     (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }
 
@@ -176,6 +183,38 @@ fn an_upload_whose_answer_is_late_is_repeated() {
     says(&fleet, &format!("backup {to} @a"), 0, "saved in");
     assert_eq!(mock.stored().stalled.len(), 1);
     says(&fleet, &format!("restore {to} --dry-run --scratch . @a"), 0, "nothing was changed");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_backup_is_whole_although_newer_copies_arrive_meanwhile() {
+    let mock = Mock::start();
+    let to = address(mock.address);
+    let fleet = Fleet::joined(&["a", "b"]);
+    release_web(&fleet, "1", "", STATE);
+    let copy_state = |orders: &[u8]| {
+        for machine in ["a", "b"] {
+            fs::write(fleet.path(&format!("{machine}/data/state/web/orders")), orders).unwrap();
+            let now = Some(fleet.status(machine).now_unix_ms);
+            fleet.until_status(machine, "a copy", |status| {
+                status.membership.copies.iter().any(|copy| copy.unix_ms > now)
+            });
+        }
+    };
+
+    // This is more than a pack, so the backup stalls within the first machine's copy.
+    let mut orders = vec![0; 12 << 20];
+    fs::File::open("/dev/urandom").unwrap().read_exact(&mut orders).unwrap();
+    copy_state(&orders);
+    mock.stored().stalls = true;
+    let mut backup = command(&fleet, &format!("backup {to} @a"));
+    let running = std::thread::spawn(move || backup.output().unwrap());
+    until("a stalled upload", || !mock.stored().stalled.is_empty());
+    copy_state(b"one hat");
+    copy_state(b"two hats");
+    mock.stored().stalled.clear();
+    let output = running.join().unwrap();
+    assert!(output.status.success(), "{output:?}");
 }
 
 #[test]
