@@ -120,7 +120,7 @@ impl Outgoing {
             match push(caller, *candidate, &self.copy, &self.names, &self.read, throttle).await {
                 Ok(()) => holders.push(*candidate),
                 Err(error) => match error.downcast::<SnapshotError>() {
-                    // On a slow link, newer snapshots push this one out. The next resumes with the same member.
+                    // Switches or an operator may remove this snapshot. The next resumes with the same member.
                     Ok(error) => {
                         problem =
                             Some(format!("its snapshot was removed or damaged before it was sent: {error}"));

@@ -10,11 +10,11 @@
 //! A copy arrives in three steps: [`CopyStore::begin`], [`CopyStore::put`] for each batch of objects, and
 //! [`CopyStore::commit`]. The copies of one component share their objects.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use groundswell_api::calls::message::{batch_items, decode_names};
@@ -31,6 +31,8 @@ const NEWEST_KEPT: usize = 2;
 /// Besides those, the last copy of so many days is kept: damage to state is copied too.
 const DAYS_KEPT: usize = 3;
 const DAY_MS: u64 = 86_400_000;
+/// How long a copy stays after a read. A backup on the slowest line that it allows asks again within this time.
+const KEEP_READ: Duration = Duration::from_secs(900);
 /// How long copies stay once their owner is no member any more.
 const KEEP_RETIRED: Duration = Duration::from_secs(30 * 86_400);
 /// Others' copies never take the last tenth of a disk, or if that is less, this much.
@@ -47,11 +49,18 @@ pub struct CopyStore {
     bytes_max: Option<u64>,
     /// The size of all objects, once counted. Writers hold the lock.
     used: Arc<Mutex<Option<u64>>>,
+    /// The last read in each component's folder. So readers keep at most one more copy there.
+    readings: Arc<Mutex<BTreeMap<PathBuf, Reading>>>,
+}
+
+struct Reading {
+    copy_unix_ms: u64,
+    at: Instant,
 }
 
 impl CopyStore {
     pub fn new(root: PathBuf, bytes_max: Option<u64>) -> Self {
-        Self { root, bytes_max, used: Arc::default() }
+        Self { root, bytes_max, used: Arc::default(), readings: Arc::default() }
     }
 
     /// Lists the complete copies.
@@ -112,8 +121,23 @@ impl CopyStore {
         let mut days = BTreeSet::new();
         self.prune(head, &mut used, |index, other| {
             let is_last_of_day = days.insert(other.unix_ms / DAY_MS);
-            (is_last_of_day && days.len() <= DAYS_KEPT) || index < NEWEST_KEPT
+            (is_last_of_day && days.len() <= DAYS_KEPT) || index < NEWEST_KEPT || self.is_being_read(other)
         })
+    }
+
+    /// Keeps a copy for a while, since newer ones would push it out before a slow reader has all of it.
+    pub(super) fn note_reading(&self, head: &Head) {
+        if !self.file(head, "head").exists() {
+            return;
+        }
+        let reading = Reading { copy_unix_ms: head.unix_ms, at: Instant::now() };
+        self.readings.lock().unwrap_or_else(PoisonError::into_inner).insert(self.folder(head), reading);
+    }
+
+    fn is_being_read(&self, head: &Head) -> bool {
+        let readings = self.readings.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(reading) = readings.get(&self.folder(head)) else { return false };
+        reading.copy_unix_ms == head.unix_ms && reading.at.elapsed() < KEEP_READ
     }
 
     /// Reads the names of a copy's objects.
@@ -168,20 +192,34 @@ impl CopyStore {
         Ok(())
     }
 
-    /// Removes older copies until `bytes` more fit: first this component's, then those of others. Each keeps its newest.
+    /// Makes `bytes` more fit. Copies that are being read go last.
     fn make_room(&self, head: &Head, bytes: u64, used: &mut Option<u64>) -> io::Result<()> {
+        if self.remove_older(head, bytes, used, |other| self.is_being_read(other)).is_ok() {
+            return Ok(());
+        }
+        self.remove_older(head, bytes, used, |_| false)
+    }
+
+    /// Removes older copies until `bytes` more fit: first this component's, then those of others. Each keeps its newest.
+    fn remove_older(
+        &self,
+        head: &Head,
+        bytes: u64,
+        used: &mut Option<u64>,
+        is_spared: impl Fn(&Head) -> bool,
+    ) -> io::Result<()> {
         if self.check_space(bytes, used).is_ok() {
             return Ok(());
         }
         let own = self.folder(head);
         // They go singly, since that of an earlier day may be the last from before some damage.
         for kept in (2..copies_in(&own).len()).rev() {
-            self.prune(head, used, |index, _| index < kept)?;
+            self.prune(head, used, |index, other| index < kept || is_spared(other))?;
             if self.check_space(bytes, used).is_ok() {
                 return Ok(());
             }
         }
-        self.prune(head, used, |index, _| index == 0)?;
+        self.prune(head, used, |index, other| index == 0 || is_spared(other))?;
 
         let folders = self.component_folders().filter(|folder| *folder != own);
         let others: Vec<Vec<StateCopy>> = folders.map(|folder| copies_in(&folder)).collect();
@@ -195,7 +233,7 @@ impl CopyStore {
             if let [newest, _, ..] = &copies[..]
                 && self.check_space(bytes, used).is_err()
             {
-                self.prune(&newest.head, used, |_, _| false)?;
+                self.prune(&newest.head, used, |_, other| is_spared(other))?;
             }
         }
         self.check_space(bytes, used)

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::{fs, io};
 
-use groundswell_api::calls::{Answers, Call, CopyView, Transport, message};
+use groundswell_api::calls::{Answers, Call, CopyStep, CopyView, Transport, message};
 use groundswell_protocol::identity::KeyPair;
 use groundswell_release::encryption::sealing::unseal;
 
@@ -151,6 +151,46 @@ async fn the_newest_two_and_the_last_of_recent_days_stay() {
         kept.extend(fleet.restore(&copy).await);
     }
     assert_eq!(kept, [75, 74, 50, 26]);
+}
+
+#[test]
+fn a_scheduled_snapshot_stays_for_as_long_as_it_is_being_sent() {
+    let fleet = Fleet::new(None);
+    let snapshots = Snapshots::new(&fleet.path("old"), "db");
+    let take = |seed: u8| {
+        fs::write(fleet.path("old/state/db/customers"), noise(seed, 100_000)).unwrap();
+        let snapshot = snapshots.create(&[fleet.path("old/state/db")], "1", Reason::Scheduled).unwrap();
+        snapshots.prune_scheduled().unwrap();
+        snapshot.id
+    };
+    let export = snapshots.export(take(0)).unwrap();
+    for seed in 1..=3 {
+        take(seed);
+    }
+    assert_eq!(snapshots.list().unwrap().len(), 3);
+    assert!(export.digests().all(|digest| export.read(&digest).is_ok()));
+
+    drop(export);
+    take(4);
+    assert_eq!(snapshots.list().unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn a_copy_that_is_being_read_stays_unless_it_keeps_new_ones_out() {
+    for (bytes_max, stays) in [(None, true), (Some(350_000), true), (Some(250_000), false)] {
+        let fleet = Fleet::new(bytes_max);
+        let store = &fleet.stores[0];
+        let (first, _) = fleet.copy(&noise(1, 100_000), 1).await;
+        let names = message::encode_names(&store.names(&first.head).unwrap());
+        transfer::serve(store, &first, CopyStep::Get, names).await.unwrap();
+        for time in 2..=5 {
+            assert_eq!(fleet.copy(&noise(time, 100_000), time.into()).await.1.holders, HOLDERS);
+        }
+        assert_eq!(store.names(&first.head).is_ok(), stays);
+        if stays {
+            assert!(fleet.restore(&first).await == noise(1, 100_000));
+        }
+    }
 }
 
 #[tokio::test]

@@ -75,7 +75,10 @@ pub async fn serve(
         CopyStep::Put => store.put(&copy.head, &bytes).map(|()| Vec::new()),
         CopyStep::Commit => store.commit(&copy).map(|()| Vec::new()),
         CopyStep::List => Ok(encode_names(&store.names(&copy.head)?)),
-        CopyStep::Get => Ok(fill_batch(&decode_names(&bytes), |name| store.get(&copy.head, name))?.0),
+        CopyStep::Get => {
+            store.note_reading(&copy.head);
+            Ok(fill_batch(&decode_names(&bytes), |name| store.get(&copy.head, name))?.0)
+        }
     })
     .await
 }

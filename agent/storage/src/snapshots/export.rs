@@ -3,7 +3,7 @@
 //! This is the form in which `copies` sends a snapshot to other members. `import` is the way back.
 
 use std::collections::BTreeMap;
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
@@ -29,6 +29,8 @@ pub(crate) struct Export {
     scratch_bytes: u64,
     /// The records of the index since the last cut.
     pending: Vec<u8>,
+    /// A shared lock on the snapshot's folder, which tells pruning that it is in use.
+    _in_use: File,
 }
 
 /// Where a piece's bytes are.
@@ -41,6 +43,9 @@ enum Source {
 impl Snapshots {
     /// Divides a snapshot into pieces. Reads the index and reflinked files, but no chunks.
     pub(crate) fn export(&self, id: u64) -> Result<Export, SnapshotError> {
+        let folder = self.folder(id);
+        let in_use = File::open(&folder).at(&folder)?;
+        in_use.lock_shared().at(&folder)?;
         let mut export = Export {
             index: Vec::new(),
             pieces: BTreeMap::new(),
@@ -49,12 +54,19 @@ impl Snapshots {
             scratch: tempfile::tempfile_in(&self.root).at(&self.root)?,
             scratch_bytes: 0,
             pending: Vec::new(),
+            _in_use: in_use,
         };
         for record in index::read(self, id)? {
             export.add(record?)?;
         }
         export.cut().at(&self.root)?;
         Ok(export)
+    }
+
+    /// Whether an [`Export`] of this snapshot exists.
+    pub(super) fn is_being_sent(&self, id: u64) -> bool {
+        let Ok(folder) = File::open(self.folder(id)) else { return false };
+        matches!(folder.try_lock(), Err(TryLockError::WouldBlock))
     }
 }
 

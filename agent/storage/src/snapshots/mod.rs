@@ -221,7 +221,7 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Keeps the newest two scheduled snapshots, since the older one may still be on its way to other members.
+    /// Keeps the newest two scheduled snapshots, and any that is on its way to other members.
     pub fn prune_scheduled(&self) -> Result<(), SnapshotError> {
         self.prune_of_job(None, 2)
     }
@@ -232,7 +232,10 @@ impl Snapshots {
         let is_own =
             |snapshot: &Snapshot| snapshot.reason == Reason::Scheduled && snapshot.job.as_deref() == job;
         let scheduled = self.list()?.into_iter().rev().filter(is_own);
-        self.discard(&scheduled.skip(keep).map(|old| old.id).collect::<Vec<_>>())
+        let mut ids: Vec<u64> = scheduled.skip(keep).map(|old| old.id).collect();
+        // Otherwise state that changes faster than it travels would never get a copy.
+        ids.retain(|id| !self.is_being_sent(*id));
+        self.discard(&ids)
     }
 
     pub fn remove(&self, id: u64) -> Result<(), SnapshotError> {
