@@ -37,6 +37,7 @@ use crate::catalog::released_files::{Blobs, Holders, chunks_of, digest_of};
 use crate::catalog::{Agent, title_of, tracked_rollout};
 use crate::context::Context;
 use crate::daemon::Daemon;
+use crate::replicas::homes::is_bound;
 use crate::rollout::find::{RolloutMatch, RolloutSelector};
 
 const BLOBS_AT_ONCE: usize = 256;
@@ -268,7 +269,7 @@ impl ExportArgs {
             let why = "this fleet's keys have not signed it";
             return Err(CliError::new(Code::BadInput, what, why, "sign it with `swell release sign`"));
         };
-        if release.manifest.placement.is_some() {
+        if release.manifest.placement.is_some() && !is_bound(&release.manifest) {
             let todo = "release it without replicas; if it has state, with replicas = \"all\"";
             return Err(refused(&release, "the fleet places its replicas", todo));
         }
@@ -361,6 +362,11 @@ impl ExportArgs {
             format!("wrote {} with {}: {}{suffix}\n", path.display(), titles.join(", "), bytes(size));
         if path.extension().is_none_or(|extension| !extension.eq_ignore_ascii_case(EXTENSION)) {
             text += &format!("note: a watched folder finds only names that end in .{EXTENSION}\n");
+        }
+        for choice in chosen.iter().filter(|choice| is_bound(&choice.release.manifest)) {
+            let title = title_of(&choice.release.manifest);
+            text +=
+                &format!("note: {title} stays with its data, so it only updates the machine that runs it\n");
         }
         text + &screen.faint("next, on the machine: swell release import FILE\n")
     }

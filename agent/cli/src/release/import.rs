@@ -9,12 +9,16 @@ use std::sync::Arc;
 use clap::Args;
 use groundswell_api::calls::request;
 use groundswell_api::client::ClientErrorKind;
+use groundswell_explain::health::member;
+use groundswell_protocol::committee::{Committee, majority};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
 use groundswell_protocol::facts::{BadFact, Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::SlotRecord;
+use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::export::{Exported, damaged};
 use groundswell_release::platforms;
@@ -30,6 +34,7 @@ use tokio::io::AsyncReadExt as _;
 use crate::catalog::{title_of, tracked_rollout};
 use crate::context::Context;
 use crate::daemon::Daemon;
+use crate::members::may_answer;
 
 const BATCH_BYTES: u64 = 8 << 20;
 const BATCH_BLOBS: usize = 4_096;
@@ -145,6 +150,8 @@ fn select_releases(
             .map_err(|why| refused(path, why, "update this agent first, or export it again"))?;
         let outcome = if is_for_others(&manifest, exported, status) {
             Outcome::Refused("is for other labels".to_owned())
+        } else if let Err(why) = check_home(&manifest, exported, status) {
+            Outcome::Refused(why.to_owned())
         } else {
             judge(rollout, &manifest, status, platform, &in_file)
         };
@@ -212,6 +219,54 @@ fn is_for_others(manifest: &Manifest, exported: &Exported, status: &Status) -> b
         _ => false,
     };
     !exported.head.facts.iter().any(selects_machine)
+}
+
+/// Fails if the release is bound to a machine, and would not start on this one.
+fn check_home(manifest: &Manifest, exported: &Exported, status: &Status) -> Result<(), &'static str> {
+    if manifest.placement.is_none() {
+        return Ok(());
+    }
+    let census = pinned_census(manifest, exported).ok_or("comes without its list of members")?;
+    if !is_home(manifest, &census, status) {
+        return Err(
+            "stays with its data on another machine (for data on each, deploy it with replicas = \"all\", \
+                    or in Compose with `mode: global`)",
+        );
+    }
+
+    let local = status.components.iter().find(|local| local.component == manifest.component);
+    let is_installed =
+        local.is_some_and(|local| local.installed.active.is_some() || local.installed.trial.is_some());
+    // Once a release is done, only the grantors can give a machine its first replica.
+    if !is_installed && !hears_grantors(&census, status) {
+        return Err("needs the fleet for its first start (connect this machine, or deploy it with \
+                    replicas = \"all\", or in Compose with `mode: global`)");
+    }
+    Ok(())
+}
+
+fn pinned_census(manifest: &Manifest, exported: &Exported) -> Option<Arc<Census>> {
+    let signed = exported.head.facts.iter().find(|fact| body_id(&fact.body) == manifest.census)?;
+    match Fact::read_body(&signed.body, None) {
+        Ok((_, Statement::Census(census))) => Some(census),
+        _ => None,
+    }
+}
+
+fn is_home(manifest: &Manifest, census: &Census, status: &Status) -> bool {
+    let id = GroupId::of(&manifest.component, &manifest.select);
+    // The agent may know of a move since the release was signed.
+    let known = status.placement.groups.iter().find(|group| group.id == id && group.order >= manifest.order);
+    match known.and_then(|group| group.fixed.as_ref()) {
+        Some(machines) => machines.contains(&status.node),
+        None => manifest.members(census).any(|machine| machine.node == status.node),
+    }
+}
+
+fn hears_grantors(census: &Census, status: &Status) -> bool {
+    let grantors = Committee::SeatGrantors.members(census);
+    let known = grantors.iter().filter_map(|node| member(status, node));
+    known.filter(|grantor| may_answer(grantor, status)).count() >= majority(grantors.len())
 }
 
 /// Decides whether the release is new to this machine, and can be built from the blobs in the file.

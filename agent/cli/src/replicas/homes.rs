@@ -14,7 +14,7 @@ use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::fit::RESERVED_LABEL;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::census::Census;
-use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::{Placement, Replicas};
 use groundswell_release::audiences;
@@ -33,6 +33,12 @@ pub(crate) enum Home {
     AsBefore,
     Machine(NodeId),
     EachMachine,
+}
+
+/// Whether the release has its placement from a home, and not from `replicas`.
+pub(crate) fn is_bound(manifest: &Manifest) -> bool {
+    manifest.placement.is_some()
+        && definition_of(manifest).is_some_and(|definition| !definition.has_replicas())
 }
 
 /// Returns each machine that has a replica of the component with state, and that replica's group.
