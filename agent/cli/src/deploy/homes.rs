@@ -32,6 +32,20 @@ impl Parts<'_> {
         component: &ComponentName,
         definition: &Definition,
     ) -> Result<Home, CliError> {
+        let home = self.find_home(component, definition)?;
+        let session = self.session;
+        if let Home::Machine(node) = home
+            && is_drained(&session.node, node)
+        {
+            let machine = session.context.wording(&session.node).machine(&node);
+            let why = format!("{component} belongs with the data on {machine}, which is drained");
+            let todo = format!("run `swell fleet drain {} --lift`, and deploy again", node.short());
+            return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
+        }
+        Ok(home)
+    }
+
+    fn find_home(&mut self, component: &ComponentName, definition: &Definition) -> Result<Home, CliError> {
         let session = self.session;
         if definition.has_replicas() {
             return Ok(Home::AsBefore);
@@ -155,7 +169,6 @@ impl Parts<'_> {
             }
             Home::AsBefore | Home::EachMachine => None,
         };
-        let machine = machine.filter(|node| !is_drained(&session.node, *node));
 
         let mut is_due = false;
         for (component, process) in listed_processes(main, definition)? {
@@ -184,6 +197,11 @@ fn may_bind(session: &Session, component: &ComponentName, audience: &Select) -> 
         return false;
     }
     if only_member(session, audience).is_some_and(|node| is_drained(status, node)) {
+        return false;
+    }
+    // A machine that is cut off may get its first release from a file, and could start no replica then.
+    let is_cut_off = only_member(session, audience).is_some() && machines_to_ask(status, audience).is_empty();
+    if is_cut_off {
         return false;
     }
     !session.predecessors(component, audience).in_force.iter().any(|release| {

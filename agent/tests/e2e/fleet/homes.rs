@@ -47,6 +47,77 @@ fn a_drained_machine_takes_state_and_is_bound_once_that_is_lifted() {
 }
 
 #[test]
+fn a_new_worker_is_refused_while_the_machine_with_the_state_is_drained() {
+    let mut fleet = Fleet::founded();
+    fleet.join("a", "--component web-jobs");
+    fleet.admit(&["a"]);
+    write_web(&fleet, "");
+    fleet.ok(&format!("{DEPLOY} @a"));
+    fleet.join("b", "--component web-jobs");
+    fleet.admit(&["b"]);
+    fleet.ok("fleet drain a --yes @a");
+    fleet.ok(&format!("{DEPLOY} --force @a"));
+
+    write_web(&fleet, "processes.jobs.run = ['sleep', '600']");
+    let lift = format!("fleet drain {} --lift", fleet.status("a").node.node.short());
+    fleet.says(&format!("{DEPLOY} @a"), 6, &["which is drained", &lift]);
+    fleet.ok(&format!("{lift} @a"));
+    fleet.ok(&format!("{DEPLOY} @a"));
+    assert!(fleet.status("b").node.components.iter().all(|local| local.installed.active.is_none()));
+}
+
+#[test]
+fn an_exported_file_updates_the_machine_with_the_state_and_no_other() {
+    let mut fleet = Fleet::joined(&["a"]);
+    write_web(&fleet, "");
+    fleet.ok(&format!("{DEPLOY} --release-version 1 @a"));
+    fleet.join("b", "");
+    fleet.admit(&["b"]);
+    fleet.says("release export web --out 1.swell @a", 0, &["stays with its data"]);
+    fleet.says("release import 1.swell @a", 0, &["runs here already"]);
+
+    fleet.write("web/news", "2");
+    fleet.ok(
+        "release build --component web --release-version 2 --tree web --plan plan.toml --out 2.release @a",
+    );
+    fleet.ok("release sign 2.release --key fleet/keys/release.key");
+    fleet.ok("release export 2.release --approve --out 2.swell @a");
+    for file in ["1.swell", "2.swell"] {
+        fleet.says(&format!("release import {file} @b"), 6, &["on another machine"]);
+    }
+
+    fleet.stop("b", Signal::TERM);
+    fleet.write("a/data/state/web/orders", "one");
+    fleet.ok("release import 2.swell @a");
+    fleet.until_confirmed("web", "2");
+    until("its state", || found_on(&fleet, "a") == "[one]");
+}
+
+#[test]
+fn a_machine_that_is_cut_off_gets_its_first_state_from_a_file() {
+    let mut fleet = Fleet::joined(&["a", "b", "c"]);
+    fleet.ok("fleet enrol b --labels class=db @a");
+    // After a restart, the others have not heard of `b` lately.
+    for machine in ["b", "c", "a"] {
+        fleet.stop(machine, Signal::TERM);
+    }
+    fleet.start("a");
+    fleet.start("c");
+    fleet.until_status("a", "two known agents", |status| {
+        status.node.members.iter().filter(|member| member.agent.is_some()).count() >= 2
+    });
+    write_web(&fleet, "");
+    fleet.ok(&format!("{DEPLOY} --class db --release-version 1 --detach @a"));
+    fleet.ok("release export web --approve --out 1.swell @a");
+
+    fleet.stop("a", Signal::TERM);
+    fleet.stop("c", Signal::TERM);
+    fleet.start("b");
+    fleet.ok("release import 1.swell @b");
+    fleet.until_confirmed("web", "1");
+}
+
+#[test]
 fn a_machine_that_joins_gets_state_only_when_somebody_says_so() {
     let mut fleet = Fleet::joined(&["a"]);
     release_web(&fleet, "1", "", "[state]");
