@@ -4,6 +4,7 @@ use groundswell_project::compose::Mark;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::manifest::Manifest;
+use groundswell_release::audiences;
 use groundswell_terminal::failure::{CliError, Code};
 
 use crate::catalog::definition_of;
@@ -20,7 +21,12 @@ pub(super) fn check(manifest: &Manifest, status: &Status, what: &str) -> Result<
         return Ok(());
     }
     let id = GroupId::of(&manifest.component, &manifest.select);
-    if !status.placement.groups.iter().any(|group| group.id == id && group.fixed.is_some()) {
+    let group = status.placement.groups.iter().find(|group| group.id == id);
+    let Some(homes) = group.and_then(|group| group.fixed.as_ref()) else { return Ok(()) };
+    // It starts nowhere else, and `swell fleet admit` refuses a second machine for unbound state.
+    if let [home] = homes.as_slice()
+        && audiences::members(status, &manifest.select).map(|member| member.node).eq([*home])
+    {
         return Ok(());
     }
     let why = format!(

@@ -118,6 +118,17 @@ fn a_machine_that_is_cut_off_gets_its_first_state_from_a_file() {
 }
 
 #[test]
+fn a_release_that_was_built_without_an_agent_goes_to_the_only_machine() {
+    let fleet = Fleet::joined(&["a"]);
+    write_web(&fleet, "");
+    fleet.ok(&format!("{DEPLOY} @a"));
+    fleet.ok("release build --component web --release-version 9 --sequence 9 --tree web --plan plan.toml --out 9.release");
+    fleet.ok("release sign 9.release --key fleet/keys/release.key");
+    fleet.ok("release publish 9.release @a");
+    fleet.until_confirmed("web", "9");
+}
+
+#[test]
 fn a_machine_that_joins_gets_state_only_when_somebody_says_so() {
     let mut fleet = Fleet::joined(&["a"]);
     release_web(&fleet, "1", "", "[state]");
