@@ -99,8 +99,11 @@ impl CopyStore {
         let mut used = self.lock();
         if let Err(error) = self.make_room(head, bytes, &mut used) {
             let folder = self.folder(head);
-            let complete: Vec<Head> = copies_in(&folder).into_iter().map(|copy| copy.head).collect();
-            self.remove_unused(&folder, &complete, &mut used)?;
+            let found = FoundCopies::read(&folder);
+            if found.is_all {
+                let complete: Vec<Head> = found.copies.into_iter().map(|copy| copy.head).collect();
+                self.remove_unused(&folder, &complete, &mut used)?;
+            }
             fs::create_dir_all(folder.join(OVERFLOWED))?;
             return Err(error);
         }
@@ -142,8 +145,11 @@ impl CopyStore {
 
     /// Reads the names of a copy's objects.
     pub fn names(&self, head: &Head) -> io::Result<Vec<Digest>> {
-        let list = fs::read(self.file(head, "list")).ok().filter(|list| Digest::of(list) == head.list);
-        Ok(decode_names(&list.ok_or_else(|| damaged("the list of a copy"))?))
+        match fs::read(self.file(head, "list")) {
+            Ok(list) if Digest::of(&list) == head.list => Ok(decode_names(&list)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Err(damaged("the list of a copy")),
+        }
     }
 
     /// Reads an object, still encrypted. A damaged object is removed, so that it is sent again.
@@ -248,20 +254,32 @@ impl CopyStore {
     ) -> io::Result<()> {
         let folder = self.folder(head);
         let mut kept = vec![head.clone()];
-        for (index, other) in copies_in(&folder).into_iter().map(|copy| copy.head).enumerate() {
+        let found = FoundCopies::read(&folder);
+        for (index, other) in found.copies.into_iter().map(|copy| copy.head).enumerate() {
             if keep(index, &other) || other.unix_ms == head.unix_ms {
                 kept.push(other);
             } else {
                 fs::remove_file(self.file(&other, "head"))?;
             }
         }
+        // A copy that cannot be read just now may need any of the objects.
+        if !found.is_all {
+            return Ok(());
+        }
         self.remove_unused(&folder, &kept, used)
     }
 
     /// Removes the objects and lists in a component's folder that none of the `kept` copies needs.
     fn remove_unused(&self, folder: &Path, kept: &[Head], used: &mut Option<u64>) -> io::Result<()> {
-        let needed: HashSet<Digest> =
-            kept.iter().flat_map(|head| self.names(head).unwrap_or_default()).collect();
+        let mut needed: HashSet<Digest> = HashSet::new();
+        for head in kept {
+            match self.names(head) {
+                Ok(names) => needed.extend(names),
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
+                // Unlike damage, this may pass.
+                Err(_) => return Ok(()),
+            }
+        }
         for object in paths_in(&folder.join("objects")) {
             if parse_stem(&object).is_some_and(|name| !needed.contains(&name)) {
                 *used = used.map(|used| used.saturating_sub(size(&object)));
@@ -327,14 +345,32 @@ impl CopyStore {
     }
 }
 
-/// Reads the complete copies in a component's folder, the newest first.
+/// The complete copies in a component's folder.
+struct FoundCopies {
+    /// The newest is first.
+    copies: Vec<StateCopy>,
+    /// No read has failed.
+    is_all: bool,
+}
+
+impl FoundCopies {
+    fn read(folder: &Path) -> Self {
+        let paths = paths_in(folder);
+        // A folder that cannot be listed looks empty.
+        let mut found = Self { copies: Vec::new(), is_all: !paths.is_empty() };
+        for path in paths.iter().filter(|path| path.extension().is_some_and(|kind| kind == "head")) {
+            match fs::read(path) {
+                Ok(bytes) => found.copies.extend(codec::decode(&bytes).ok().and_then(StateCopy::open)),
+                Err(_) => found.is_all = false,
+            }
+        }
+        found.copies.sort_by_key(|copy| std::cmp::Reverse(copy.head.unix_ms));
+        found
+    }
+}
+
 fn copies_in(folder: &Path) -> Vec<StateCopy> {
-    let heads =
-        paths_in(folder).into_iter().filter(|path| path.extension().is_some_and(|kind| kind == "head"));
-    let mut copies: Vec<_> =
-        heads.filter_map(|path| StateCopy::open(codec::decode(&fs::read(path).ok()?).ok()?)).collect();
-    copies.sort_by_key(|copy| std::cmp::Reverse(copy.head.unix_ms));
-    copies
+    FoundCopies::read(folder).copies
 }
 
 fn parse_stem<T: std::str::FromStr>(path: &Path) -> Option<T> {

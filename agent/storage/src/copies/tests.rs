@@ -236,3 +236,23 @@ async fn a_holder_with_room_for_four_copies_keeps_that_of_yesterday() {
     let hours: Vec<u64> = fleet.stores[0].copies().iter().map(|copy| copy.head.unix_ms / HOUR_MS).collect();
     assert_eq!(hours, [52, 51, 25]);
 }
+
+#[tokio::test]
+async fn a_copy_outlasts_a_time_in_which_it_cannot_be_read() {
+    for name in ["1.head", "1.list"] {
+        let fleet = Fleet::new(None);
+        let (first, _) = fleet.copy(&noise(1, 100_000), 1).await;
+        let file = fleet.path(&format!("0/{}/db/{name}", first.head.owner));
+        fs::rename(&file, fleet.path("aside")).unwrap();
+        // Not even root can read a folder.
+        fs::create_dir(&file).unwrap();
+        assert_eq!(fleet.copy(&noise(2, 100_000), 2).await.1.holders, HOLDERS);
+        fs::remove_dir(&file).unwrap();
+        fs::rename(fleet.path("aside"), &file).unwrap();
+
+        let store = &fleet.stores[0];
+        for object in store.names(&first.head).unwrap() {
+            store.get(&first.head, &object).unwrap();
+        }
+    }
+}
