@@ -388,8 +388,13 @@ impl<'a> State<'a> {
 
         let snapshots = self.installed.snapshots().excluding(self.left_alone());
         let restored = blocking(move || snapshots.restore(id)).await?;
-        // A first attempt that fails changes nothing. After an interrupted one, the state may be half of each.
-        if restored.is_ok() || !was_interrupted {
+        let is_whole = match &restored {
+            Ok(()) => true,
+            Err(SnapshotError::HalfRestored(_)) => false,
+            // This attempt has changed nothing. After an interrupted one, the state may be half of each.
+            Err(_) => !was_interrupted,
+        };
+        if is_whole {
             self.installed.set_restoring(None);
             // Sharers start next, and a restore that is repeated after a power cut would drop what they write.
             self.installed.save_or_warn().await;

@@ -16,6 +16,8 @@ pub enum SnapshotError {
     Damaged { id: u64, path: PathBuf },
     #[error("the disk is full at {path:?}; free some space there")]
     Full { path: PathBuf },
+    #[error("{0}; it could not be undone, so the state is incomplete until a restore succeeds")]
+    HalfRestored(Box<Self>),
     #[error("it was interrupted")]
     Interrupted,
     #[error(

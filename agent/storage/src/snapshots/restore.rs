@@ -33,16 +33,22 @@ pub(super) fn restore(snapshots: &Snapshots, id: u64) -> Result<(), SnapshotErro
     let mut moves = Vec::new();
     let swapped = unpack(snapshots, id, &mut stages)
         .and_then(|()| stages.iter_mut().try_for_each(|stage| stage.swap(&mut moves).at(&stage.shown)));
-    if swapped.is_ok() {
-        return stages.iter().try_for_each(|stage| stage.finish().at(&stage.shown));
+    if let Err(error) = swapped {
+        return Err(abandon(&stages, &moves, error));
     }
+    stages.iter().try_for_each(|stage| stage.finish().at(&stage.shown))
+}
+
+/// Takes back a restore that has failed, and returns the error to report.
+fn abandon(stages: &[Stage], moves: &[(PathBuf, PathBuf)], error: SnapshotError) -> SnapshotError {
     // A stage that still holds some of the present state must stay.
-    if undo(&moves).is_ok() {
-        for stage in &stages {
-            let _ = stage.remove();
-        }
+    if undo(moves).is_err() {
+        return SnapshotError::HalfRestored(Box::new(error));
     }
-    swapped
+    for stage in stages {
+        let _ = stage.remove();
+    }
+    error
 }
 
 /// Takes renames back, the last one first.
@@ -327,4 +333,19 @@ fn create_private(folder: &Handle) -> io::Result<Handle> {
     fs::create_dir(private.at(NEW))?;
     fs::create_dir(private.at(OLD))?;
     Ok(private)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_that_cannot_be_undone_says_so() {
+        let folder = tempfile::tempdir().unwrap();
+        let moves = [(folder.path().join("rows"), folder.path().join("aside"))];
+        assert!(matches!(abandon(&[], &moves, SnapshotError::Interrupted), SnapshotError::HalfRestored(_)));
+
+        fs::write(folder.path().join("aside"), "").unwrap();
+        assert!(matches!(abandon(&[], &moves, SnapshotError::Interrupted), SnapshotError::Interrupted));
+    }
 }
