@@ -156,10 +156,20 @@ impl Step<'_> {
         let machine = only(holders(node, owner, audience)).or_else(|| {
             find_state(Agent { daemon, node }, owner, audience, &machines_to_ask(node, audience))
         });
-        machine.map(Home::Machine).ok_or_else(|| {
+        let Some(machine) = machine else {
             let why = format!("{name} ran on one machine, and it is not certain which has its state");
-            Problem::refused(UNSIGNED, why, "deploy it again, to a label that only that machine has")
-        })
+            return Err(Problem::refused(
+                UNSIGNED,
+                why,
+                "deploy it again, to a label that only that machine has",
+            ));
+        };
+        if is_drained(node, machine) {
+            let why = format!("{name} belongs with the data on a machine that is drained");
+            let todo = format!("run `swell fleet drain {} --lift`, and try again", machine.short());
+            return Err(Problem::refused(UNSIGNED, why, todo));
+        }
+        Ok(Home::Machine(machine))
     }
 
     /// Reviews this step's release, with the warnings that only a rollback has.
