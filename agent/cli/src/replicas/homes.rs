@@ -58,6 +58,15 @@ pub(crate) fn all_holders<'a>(
     holders
 }
 
+/// Whether the component is bound to other machines of this one's audience. A lost machine has not heard of a move.
+pub(crate) fn is_bound_elsewhere(status: &Status, component: &ComponentName, node: &NodeId) -> bool {
+    status.placement.groups.iter().filter(|group| group.component == *component).any(|group| {
+        let has_later_release = group.yields_to.iter().any(|later| is_in(later, node, status));
+        let is_left_out = group.fixed.as_ref().is_some_and(|machines| !machines.contains(node));
+        is_left_out && !has_later_release && is_in(&group.audience, node, status)
+    })
+}
+
 /// Returns the machines of the audience that the component is bound to.
 pub(crate) fn holders(status: &Status, component: &ComponentName, audience: &Select) -> BTreeSet<NodeId> {
     let nodes = all_holders(status, component).into_iter().map(|(node, _)| node);

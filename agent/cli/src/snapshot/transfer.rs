@@ -35,6 +35,7 @@ use crate::daemon::Daemon;
 use crate::local_bundle::LocalBundleArgs;
 use crate::members::{Machine, find, list};
 use crate::orders::call_error_with_name;
+use crate::replicas::homes::is_bound_elsewhere;
 
 /// Replaces a component's state with a folder or tar file from this computer
 #[derive(Args, Debug)]
@@ -317,7 +318,8 @@ impl StateArgs {
         }
         // Another environment may run it without a placement.
         for installation in installations(&status, &[]) {
-            if *installation.component == self.component && installation.version.is_some() {
+            let has_it = *installation.component == self.component && installation.version.is_some();
+            if has_it && !is_bound_elsewhere(&status.node, &self.component, &installation.node()) {
                 holders.push(installation.node());
             }
         }
