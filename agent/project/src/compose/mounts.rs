@@ -349,7 +349,7 @@ impl Translation<'_> {
 
         if !mount.is_read_only {
             let why = format!(
-                "{shown} travels with the release, and cannot be written to; add `:ro`, or use a named volume for data"
+                "{shown} travels with the release, and cannot be written to; add `:ro`, or for data use a volume that is bound to no folder"
             );
             mount.keys.note("", why);
         }
