@@ -13,7 +13,7 @@ from machines import Failure, Json, Machine
 
 NEED_SITES = ["sites", "audiences", "budget"]
 NAMES = ["rest", "first", "good", "bad", "back", "commands", "tenth", "leader", "restart", "replicas", "guest"]
-NAMES += ["run", "schedule", "https", *NEED_SITES]
+NAMES += ["run", "schedule", "https", "state", *NEED_SITES]
 # The default trials would take hours on a slowed clock.
 GOOD_PLAN = 'trial = "10 s"\nbake = "10 s"\n'
 SHORT_PLAN = 'waves = ["1", "25%", "100%"]\ntrial = "5 s"\nbake = "5 s"\nstage = "20 s"\n'
@@ -57,7 +57,7 @@ class Steps:
         Path("good.toml").write_text(GOOD_PLAN)
 
     def take(self, name: str) -> None:
-        if not self._installed and name not in ("join", "rest", "first", "replicas", "https", *NEED_SITES):
+        if not self._installed and name not in ("join", "rest", "first", "replicas", "https", "state", *NEED_SITES):
             self.take("first")
         self.fleet.say(f"STEP {name}")
         getattr(self, name)()
@@ -280,6 +280,37 @@ class Steps:
         self._note_time("replicas: a lost one is replaced", began)
         self._bring_back("replicas", [lost])
 
+    def state(self) -> None:
+        """Imported state must be copied by default, and outlast its machine."""
+        fleet = self.fleet
+        release = self._publish("store", f"{SERVICE}replicas = 1\n[state]\n", "--plan short.toml")
+        fleet.finish(release.command, more_seconds=release.own_waits())
+        fleet.rolling = None
+        home = next(machine for machine in fleet.machines if machine.version("store"))
+        others = [machine for machine in fleet.machines if machine is not home]
+        fleet.desk = others[-1]
+        rows = os.urandom(ASSET_BYTES)
+        Path("imported").mkdir()
+        Path("imported/rows").write_bytes(rows)
+        fleet.swell("snapshot import store imported --yes")
+        began = fleet.clock.now()
+        fleet.swell(f"snapshot create store --agent {home.socket}")
+
+        def is_copied() -> bool:
+            copies = json.loads(fleet.swell("snapshot copies --json"))["copies"]
+            return any(copy["bytes"] >= len(rows) for copy in copies)
+
+        fleet.until("a copy on another member", is_copied, pause=5)
+        self._note_time("state: a snapshot is on another member", began)
+        fleet.kill([home])
+        fleet.until("the loss in `swell status`", lambda: home.node in self._shown_as_lost(), pause=2)
+        began = fleet.clock.now()
+        fleet.swell(f"component move store --to {others[-2].name} --yes")
+        self._note_time("state: moved from its lost machine", began)
+        fleet.swell("snapshot export store exported")
+        self._expect(Path("exported/rows").read_bytes() == rows, "the state has changed on its way")
+        self._bring_back("state", [home])
+
     def guest(self) -> None:
         """A guest joins by one peer, and must get the version that the members run."""
         fleet = self.fleet
@@ -293,9 +324,10 @@ class Steps:
         fleet.kill([guest])
 
     def sites(self) -> None:
-        """A release of 3 MB must enter the median site less than twice."""
+        """A release that compresses to 3 MB must enter the median site less than twice."""
         Path("assets").mkdir(exist_ok=True)
-        Path("assets/large").write_bytes(os.urandom(ASSET_BYTES))
+        # As text it has twice the size, so it travels in packs.
+        Path("assets/large").write_text(os.urandom(ASSET_BYTES).hex())
         before = self._bytes_into_sites()
         release = self._publish("assets", "", "")
         self.fleet.finish(release.command, more_seconds=release.own_waits())
