@@ -236,7 +236,16 @@ async fn status_of(upstream: &Upstream, path: &str, headers: &[(String, String)]
 
 /// Says what the program does instead of listening at `wanted`.
 fn why_not_listening(wanted: SocketAddr, variable: &str) -> String {
-    match ports_below(rustix::process::getpid()).first() {
+    explain_listeners(&ports_below(rustix::process::getpid()), wanted, variable)
+}
+
+fn explain_listeners(listeners: &[SocketAddr], wanted: SocketAddr, variable: &str) -> String {
+    // It may have begun to listen since the connection was refused.
+    let on_any_address = SocketAddr::from((std::net::Ipv4Addr::UNSPECIFIED, wanted.port()));
+    if listeners.contains(&wanted) || listeners.contains(&on_any_address) {
+        return format!("it has accepted no connection on ${variable} yet");
+    }
+    match listeners.first() {
         Some(other) if other.port() == wanted.port() => {
             format!("it listens on {}, and must listen on 127.0.0.1", other.ip())
         }
@@ -291,5 +300,14 @@ mod tests {
             });
             assert_eq!(run_check(&upstream, ReadyCheck::Answers(&[])).await.is_ok(), is_ready);
         }
+    }
+
+    #[test]
+    fn a_program_that_listens_late_is_not_told_to_listen_elsewhere() {
+        let wanted = "127.0.0.1:80".parse().unwrap();
+        let explain = |listener: &str| explain_listeners(&[listener.parse().unwrap()], wanted, "PORT");
+        assert!(explain("127.0.0.1:80").ends_with("yet"));
+        assert!(explain("0.0.0.0:80").ends_with("yet"));
+        assert!(explain("[::1]:80").contains("must listen on"));
     }
 }
