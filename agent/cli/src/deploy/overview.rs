@@ -17,7 +17,6 @@ use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::exposure;
 use groundswell_release::plan_file::estimate::Estimate;
 use groundswell_release::release_set::ReleaseSet;
-use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::{bytes, count, roughly, truncated_list};
 use serde::Serialize;
 
@@ -95,7 +94,7 @@ pub(super) fn describe(set: &ReleaseSet, report: &Report<'_>, session: &Session)
             text += &describe_machines(manifest, session);
             continue;
         }
-        text += &describe_release(manifest, release, screen);
+        text += &describe_release(manifest, release, session);
         if is_service(manifest) || manifest.component == last.component {
             text += &describe_machines(manifest, session);
         }
@@ -135,7 +134,8 @@ fn is_service(manifest: &Manifest) -> bool {
     manifest.kind != ComponentKind::Config
 }
 
-fn describe_release(manifest: &Manifest, release: &ReleaseReport<'_>, screen: Screen) -> String {
+fn describe_release(manifest: &Manifest, release: &ReleaseReport<'_>, session: &Session) -> String {
+    let screen = session.context.screen;
     let part = release.part;
     let title = screen.strong(&title_of(manifest));
     let mut text = match &part.before {
@@ -166,7 +166,7 @@ fn describe_release(manifest: &Manifest, release: &ReleaseReport<'_>, screen: Sc
     if definition.state.is_some() && !definition.processes.is_empty() {
         text += "state   is not shared with its other processes\n";
     }
-    text += &super::snapshots::describe(&definition);
+    text += &super::snapshots::describe(&definition, &session.node);
     if manifest.migrates {
         text += "first   its migration runs, on one machine\n";
     }

@@ -24,7 +24,7 @@ fn fleet_with_copied_state() -> Fleet {
     write_web(&fleet, "");
     fleet.says(&format!("{DEPLOY} @b"), 6, &["replicas = 1"]);
     fleet.ok("fleet enrol b --labels class=db @b");
-    fleet.ok(&format!("{DEPLOY} --class db @b"));
+    fleet.says(&format!("{DEPLOY} --class db @b"), 0, &["copied to up to"]);
     fleet.says(&format!("{DEPLOY} --class default @b"), 6, &["a second time"]);
 
     until("that the files are kept", || fleet.path("a/data/stock.json").exists());
@@ -43,7 +43,7 @@ fn a_drained_machine_takes_state_and_is_bound_once_that_is_lifted() {
     write_web(&fleet, "");
     fleet.ok(&format!("{DEPLOY} @a"));
     fleet.ok("fleet drain a --lift @a");
-    fleet.says(&format!("{DEPLOY} @a"), 0, &["no other machine starts it"]);
+    fleet.says(&format!("{DEPLOY} @a"), 0, &["no other machine starts it", "no other machine is there"]);
 }
 
 #[test]
