@@ -170,6 +170,7 @@ impl Overlay {
     fn unload(&mut self, now: Time, packet: Packet) {
         match packet.cargo {
             Cargo::Search | Cargo::Lookup => self.answer_search(now, &packet),
+            Cargo::RelayLookup => self.name_relays(now, &packet),
             Cargo::Invitation(contact) => self.handle_invitation(now, contact),
             Cargo::Sealed(ref sealed) => self.handle_sealed(now, &packet, sealed),
             Cargo::Found { position, contacts } => self.handle_found(now, position, contacts),

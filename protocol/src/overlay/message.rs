@@ -114,6 +114,8 @@ pub enum Cargo {
     Lookup,
     /// The sender asks to be dialled, to learn whether that is possible.
     Invitation(Contact),
+    /// The target itself is to answer with `Found`, and to name neighbours that could be its relays.
+    RelayLookup,
 }
 
 /// A reading of one machine's monotonic clock.
@@ -166,7 +168,7 @@ impl Packet {
     fn is_bounded(&self) -> bool {
         let is_cargo_bounded = match &self.cargo {
             Cargo::Sealed(sealed) => sealed.len() <= SEALED_MAX,
-            Cargo::Search | Cargo::Lookup => true,
+            Cargo::Search | Cargo::Lookup | Cargo::RelayLookup => true,
             Cargo::Invitation(contact) => are_valid_addresses(&contact.addresses),
             Cargo::Found { contacts, .. } => are_bounded(contacts),
         };

@@ -19,6 +19,7 @@ const LOOKUP_PAUSE: Span = Span::seconds(1);
 
 #[derive(Debug)]
 struct Lookup {
+    wants_relays: bool,
     tries: u8,
     next_at: Time,
 }
@@ -36,8 +37,18 @@ impl Lookups {
 impl Overlay {
     /// Looks for a member's addresses for a few seconds. The answer, if any, is [`Action::Located`]. A guest may ask too.
     pub fn look_up(&mut self, now: Time, node: NodeId) {
+        self.begin_lookup(now, node, Lookup { wants_relays: false, tries: 0, next_at: now });
+    }
+
+    /// Asks the member itself, which gives an [`Action::Located`] for each of several neighbours. The one that answers
+    /// [`Self::look_up`] may be behind the same NAT as the member, and then cannot be its relay.
+    pub fn look_up_relays(&mut self, now: Time, node: NodeId) {
+        self.begin_lookup(now, node, Lookup { wants_relays: true, tries: 0, next_at: now });
+    }
+
+    fn begin_lookup(&mut self, now: Time, node: NodeId, lookup: Lookup) {
         if self.lookups.0.len() < LOOKUPS_MAX && !self.lookups.0.contains_key(&node) {
-            self.lookups.0.insert(node, Lookup { tries: 0, next_at: now });
+            self.lookups.0.insert(node, lookup);
             self.repeat_lookups(now);
         }
     }
@@ -46,7 +57,8 @@ impl Overlay {
         self.lookups.0.retain(|_, lookup| now < lookup.next_at || lookup.tries < LOOKUP_TRIES);
         let mut due = Vec::new();
         for (node, lookup) in self.lookups.0.iter_mut().filter(|(_, lookup)| lookup.next_at <= now) {
-            due.push(Packet::new(position(node), Cargo::Lookup).after_losses(lookup.tries));
+            let cargo = if lookup.wants_relays { Cargo::RelayLookup } else { Cargo::Lookup };
+            due.push(Packet::new(position(node), cargo).after_losses(lookup.tries));
             lookup.tries += 1;
             lookup.next_at = now + LOOKUP_PAUSE + self.lag.of_route();
         }
@@ -65,8 +77,27 @@ impl Overlay {
 
     pub(super) fn answer_search(&mut self, now: Time, search: &Packet) {
         let Some(&asker) = search.trail.first() else { return };
+        self.send_found(now, search, asker, self.contacts_around(search.to, asker));
+    }
+
+    pub(super) fn name_relays(&mut self, now: Time, lookup: &Packet) {
+        let Some(&asker) = lookup.trail.first() else { return };
+        let mut relays = Vec::new();
+        for (node, neighbour) in self.neighbours.iter() {
+            if neighbour.carries_packets() && neighbour.is_reachable() {
+                relays.extend(self.contact_of(*node));
+            }
+        }
+        // This machine cannot tell whom the asker can dial, so each answer names others.
+        while relays.len() >= CONTACTS_MAX {
+            relays.swap_remove(self.draw(relays.len()));
+        }
+        self.send_found(now, lookup, asker, relays);
+    }
+
+    fn send_found(&mut self, now: Time, search: &Packet, asker: Position, neighbours: Vec<Contact>) {
         let mut contacts = vec![self.own_contact()];
-        contacts.extend(self.contacts_around(search.to, asker));
+        contacts.extend(neighbours);
         let cargo = Cargo::Found { position: search.to, contacts };
         self.route(now, Packet { route: search.way_back(), ..Packet::new(asker, cargo) });
     }
@@ -92,9 +123,18 @@ impl Overlay {
     }
 
     pub(super) fn handle_found(&mut self, now: Time, sought: Position, contacts: Vec<Contact>) {
-        let Some(beside) = contacts.first() else { return };
+        let Some((sender, neighbours)) = contacts.split_first() else { return };
         for member in &contacts {
-            if self.lookups.0.remove(&member.node).is_some() {
+            let Some(lookup) = self.lookups.0.get(&member.node) else { continue };
+            let relays = if !lookup.wants_relays {
+                std::slice::from_ref(sender)
+            } else if member.node == sender.node {
+                neighbours
+            } else {
+                continue;
+            };
+            self.lookups.0.remove(&member.node);
+            for beside in relays {
                 self.actions.push(Action::Located { member: member.clone(), beside: beside.clone() });
             }
         }

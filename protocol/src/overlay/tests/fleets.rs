@@ -161,6 +161,15 @@ fn hide_behind_nat(size: usize, percent: usize, sites: usize) {
     }
     network.run(5);
     assert_eq!(pairs.iter().filter(|pair| !network.located.contains(pair)).count(), 0);
+
+    for _ in 0..2 {
+        for &(from, to) in &pairs {
+            let node = network.machines[to].id;
+            network.call(from, |overlay, now| overlay.look_up_relays(now, node));
+        }
+        network.run(5);
+    }
+    assert_eq!(pairs.iter().filter(|pair| !network.relayable.contains(pair)).count(), 0);
 }
 
 #[test]

@@ -199,6 +199,7 @@ fn no_bytes_cause_a_panic() {
         carrying(letter.cargo.clone()),
         carrying(Cargo::Search),
         carrying(Cargo::Lookup),
+        carrying(Cargo::RelayLookup),
         carrying(Cargo::Invitation(contacts[0].clone())),
         carrying(Cargo::Found { position: letter.to, contacts: contacts.clone() }),
         Message::Referral(contacts),

@@ -63,6 +63,8 @@ pub(super) struct Network {
     pub(super) machines: Vec<Machine>,
     pub(super) traffic: Traffic,
     pub(super) located: BTreeSet<(usize, usize)>,
+    /// The pairs of which the first has learnt of a neighbour of the second that is not behind NAT.
+    pub(super) relayable: BTreeSet<(usize, usize)>,
     pub(super) now: Time,
     indices: BTreeMap<NodeId, usize>,
     census: Arc<[NodeId]>,
@@ -98,6 +100,7 @@ impl Network {
             indices,
             traffic: Traffic::default(),
             located: BTreeSet::new(),
+            relayable: BTreeSet::new(),
             now: Time(0),
             events: BTreeMap::new(),
             serial: 0,
@@ -306,7 +309,10 @@ impl Network {
                 self.dial(index, self.indices[&node]);
             }
             Action::Connect(node) => self.call(index, |overlay, now| overlay.look_up(now, node)),
-            Action::Located { member, .. } => {
+            Action::Located { member, beside } => {
+                if self.machines[self.indices[&beside.node]].site.is_none() {
+                    self.relayable.insert((index, self.indices[&member.node]));
+                }
                 self.located.insert((index, self.indices[&member.node]));
                 self.perform(index, Action::Dial { node: member.node, addresses: member.addresses });
             }
