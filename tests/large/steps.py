@@ -161,11 +161,11 @@ class Steps:
         self._restart_services("commands", "web", self.fleet.machines)
 
     def run(self) -> None:
-        """`swell run` must reach every tenth machine. Most of them have no link to the operator's."""
+        """`swell run` must reach each of the last forty machines from another, to which it seldom has a link."""
         seconds = []
-        for machine in self.fleet.machines[::-10]:
+        for caller, machine in itertools.pairwise(self.fleet.machines[-41:]):
             began = self.fleet.clock.now()
-            agent = self.fleet.desk.socket
+            agent = caller.socket
             version = self.fleet.swell(f"run web --agent {agent} --machine {machine.name} -- cat version")
             seconds.append(self.fleet.clock.now() - began)
             self._expect(version == self._installed, f"a command on {machine.name} has printed {version}")

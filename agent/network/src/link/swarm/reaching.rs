@@ -1,5 +1,5 @@
-//! Gets a link on demand with any member of a large fleet: finds its addresses, dials it, and otherwise goes through the
-//! neighbour of it that has answered the search.
+//! Gets a link on demand with any member of a large fleet: finds its addresses, dials it, and otherwise goes through a
+//! neighbour of it: first the one that has answered the search, then those that the member names.
 
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,11 @@ const RETRY_FIRST: Duration = Duration::from_millis(300);
 const RETRY_MAX: Duration = Duration::from_secs(4);
 /// How long direct dials have before a relay is tried, if others have dialled the member with success.
 const DIRECT_FIRST: Duration = Duration::from_millis(1_500);
+/// How long a relay has before the next one is tried beside it.
+const NEXT_RELAY_AFTER: Duration = Duration::from_millis(400);
+const RELAYS_MAX: usize = 32;
+/// libp2p holds the dial of a circuit back for a second.
+const CIRCUIT_PATIENCE: Duration = Duration::from_millis(1_300);
 const CIRCUIT_PAUSE: Duration = Duration::from_secs(1);
 /// How long a dial has a place reserved. One to a dead member lasts much longer, and must not hold up the others.
 const RESERVED_FOR: Duration = Duration::from_secs(1);
@@ -41,13 +46,17 @@ struct Demand {
     hints: Vec<String>,
     /// A dial that is in flight went to outdated addresses.
     has_moved: bool,
-    relay: Option<Relay>,
+    relays: Vec<Relay>,
+    /// When the next relay may be dialled.
+    next_relay_at: Instant,
 }
 
 struct Relay {
     contact: Contact,
     due: Instant,
-    was_dialled: bool,
+    dialled_at: Option<Instant>,
+    /// When a circuit through it was last begun.
+    tried_at: Option<Instant>,
 }
 
 impl SwarmTask {
@@ -62,8 +71,16 @@ impl SwarmTask {
         if !self.is_dialable(&node) || self.reaching.demands.len() >= DEMANDS_MAX {
             return false;
         }
-        let demand =
-            Demand { node, until, tries: 0, due: now, hints: Vec::new(), has_moved: false, relay: None };
+        let demand = Demand {
+            node,
+            until,
+            tries: 0,
+            due: now,
+            hints: Vec::new(),
+            has_moved: false,
+            relays: Vec::new(),
+            next_relay_at: now,
+        };
         self.reaching.demands.push(demand);
         self.upkeep_soon();
         true
@@ -81,10 +98,11 @@ impl SwarmTask {
             demand.tries = 0;
         }
         demand.hints = member.addresses;
-        if beside.node != member.node {
+        let is_known = demand.relays.iter().any(|relay| relay.contact.node == beside.node);
+        if beside.node != member.node && !is_known && demand.relays.len() < RELAYS_MAX {
             let patience = if member.is_reachable { DIRECT_FIRST } else { RETRY_FIRST };
-            let due = demand.relay.as_ref().map_or(now + patience, |relay| relay.due);
-            demand.relay = Some(Relay { contact: beside, due, was_dialled: false });
+            let due = demand.relays.first().map_or(now + patience, |first| first.due);
+            demand.relays.push(Relay { contact: beside, due, dialled_at: None, tried_at: None });
         }
         self.upkeep_soon();
     }
@@ -117,7 +135,10 @@ impl SwarmTask {
         if needs_dial && !self.dial_if_room(node, &demand.hints, now) {
             return false;
         }
-        if !has_address || demand.tries > 0 {
+        let is_located = !demand.hints.is_empty() || !demand.relays.is_empty();
+        if is_located && demand.tries > 0 {
+            self.overlay.tell(|overlay, now| overlay.look_up_relays(now, node));
+        } else if !has_address || demand.tries > 0 {
             self.overlay.tell(|overlay, now| overlay.look_up(now, node));
         }
         demand.has_moved = false;
@@ -126,24 +147,46 @@ impl SwarmTask {
         true
     }
 
-    /// Links with the relay, and then dials through it. Returns false if it has to wait for room.
+    /// Dials through the linked relay that has waited longest, and links with another. Returns false if it has to
+    /// wait for room.
     fn try_relay(&mut self, demand: &mut Demand, now: Instant) -> bool {
-        let Some(relay) = &mut demand.relay else { return true };
-        let via = relay.contact.node;
-        if now < relay.due || !self.is_dialable(&via) {
-            return true;
+        let mut linked = Vec::new();
+        let mut unlinked = Vec::new();
+        for relay in &mut demand.relays {
+            let via = relay.contact.node;
+            if now < relay.due || !self.is_dialable(&via) {
+                continue;
+            }
+            if self.connections.is_direct(&via) {
+                linked.push(relay);
+            } else if !self.dialling.contains(&via) {
+                unlinked.push(relay);
+            }
         }
-        if self.connections.is_direct(&via) {
+
+        if !self.relaying.is_dialling(&demand.node)
+            && let Some(relay) = linked.into_iter().min_by_key(|relay| relay.tried_at)
+        {
+            // A relay's first circuit is likely to succeed, so it is not worth more links.
+            if relay.tried_at.is_none() {
+                demand.next_relay_at = now + CIRCUIT_PATIENCE;
+            }
+            relay.tried_at = Some(now);
             relay.due = now + CIRCUIT_PAUSE;
-            self.note_use(&via);
-            self.dial_through(via, demand.node);
+            self.note_use(&relay.contact.node);
+            self.dial_through(relay.contact.node, demand.node);
+        }
+
+        if now < demand.next_relay_at {
             return true;
         }
-        if relay.was_dialled || self.dialling.contains(&via) {
-            return true;
+        let Some(relay) = unlinked.into_iter().min_by_key(|relay| relay.dialled_at) else { return true };
+        if !self.dial_if_room(relay.contact.node, &relay.contact.addresses, now) {
+            return false;
         }
-        relay.was_dialled = self.dial_if_room(via, &relay.contact.addresses, now);
-        relay.was_dialled
+        relay.dialled_at = Some(now);
+        demand.next_relay_at = now + NEXT_RELAY_AFTER;
+        true
     }
 
     fn dial_if_room(&mut self, node: NodeId, hints: &[String], now: Instant) -> bool {

@@ -71,6 +71,10 @@ impl Relaying {
         }
     }
 
+    pub(super) fn is_dialling(&self, node: &NodeId) -> bool {
+        self.dials.values().any(|dialled| dialled == node)
+    }
+
     /// Forgets a dial that has ended. Returns whether it was a dial through a relay.
     pub(super) fn end_dial(&mut self, connection: ConnectionId) -> bool {
         self.dials.remove(&connection).is_some()
@@ -148,11 +152,8 @@ impl SwarmTask {
         wanted.values().map(|wanted| wanted.due).filter(|due| *due > now).min()
     }
 
-    /// Dials a node for one exchange through a certain relay, unless such a dial is in flight.
+    /// Dials a node for one exchange through a certain relay.
     pub(super) fn dial_through(&mut self, relay: NodeId, node: NodeId) {
-        if self.relaying.dials.values().any(|dialled| *dialled == node) {
-            return;
-        }
         let options = circuit_dial(relay, node);
         let id = options.connection_id();
         if self.swarm.dial(options).is_ok() {
