@@ -166,7 +166,7 @@ fn describe_release(manifest: &Manifest, release: &ReleaseReport<'_>, session: &
     if definition.state.is_some() && !definition.processes.is_empty() {
         text += "state   is not shared with its other processes\n";
     }
-    text += &super::snapshots::describe(&definition, &session.node);
+    text += &super::snapshots::describe(&definition, session.node.members.len());
     if manifest.migrates {
         text += "first   its migration runs, on one machine\n";
     }

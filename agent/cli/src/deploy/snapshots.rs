@@ -10,7 +10,7 @@ use crate::agents::OutdatedAgents;
 use crate::catalog::definition_of;
 
 /// Returns lines for the overview, or nothing for a release without state.
-pub(super) fn describe(definition: &Definition, node: &Status) -> String {
+pub(super) fn describe(definition: &Definition, members: usize) -> String {
     let Some(state) = &definition.state else { return String::new() };
     let Some(interval) = definition.snapshot_interval() else {
         return "backup  only at updates and by hand\n".to_owned();
@@ -20,7 +20,7 @@ pub(super) fn describe(definition: &Definition, node: &Status) -> String {
     let hook = if definition.hooks.commands.contains_key(&Hook::Backup) { " after its hook" } else { "" };
     let copies = match state.copies {
         0 => "not copied".to_owned(),
-        _ if node.members.len() == 1 => "no other machine is there to keep a copy".to_owned(),
+        _ if members == 1 => "no other machine is there to keep a copy".to_owned(),
         copies => format!("copied to up to {}", count(copies, "other machine")),
     };
     let mut text = format!("backup  every {every}, frozen for a moment{hook}; {copies}\n");
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn the_schedule_and_what_it_lacks_are_shown() {
-        let shown = |text: &str| describe(&Definition::parse(text).unwrap().for_new_release());
+        let shown = |text: &str| describe(&Definition::parse(text).unwrap().for_new_release(), 3);
         assert_eq!(shown("run = 's'"), "");
         assert!(shown("run = 's'\n[state]").starts_with("backup  every 5 min"));
         assert!(shown("state.exclude = ['photos']").ends_with("without photos\n"));
