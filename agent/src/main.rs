@@ -2,6 +2,8 @@
 //!
 //! `words` parses the command line, and `help` and `manual` describe it. `machine` dispatches the commands that need
 //! Linux, to `join`, `leave`, `bench` and `run`. `run` starts the agent, or hands `--check` to `check`.
+//!
+//! Whatever an agent puts on a machine, `swell leave` must remove, without the agent's help (`leave/`).
 
 // Some commands exist only on Linux.
 #![cfg_attr(not(target_os = "linux"), allow(unused))]

@@ -38,6 +38,8 @@
 //!   processed in windows and need no more.
 //! - **A file delta is at most 64 bytes larger than the `zstd -19` output** for the new file.
 //! - **Output is deterministic**, whatever the thread count. Deltas do depend on the cargo features.
+//! - **File formats are reached only through `Format` and `formats/registry.rs`.** Their markers in a delta never
+//!   change. `swell` is always built with all formats.
 //!
 //! # The formats
 //! All integers are little-endian; each format has a magic and a version. A tree, format 1, or 2 if anything in it is

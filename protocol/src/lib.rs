@@ -43,6 +43,73 @@
 //! | [`recording`] | recording and replay of a node's inputs and effects |
 //! | [`wire`] | the codec and the frames |
 //!
+//! # Invariants
+//! `PROPERTIES.md`, beside this crate's `Cargo.toml`, lists the safety (S1, …) and liveness (L1, …) properties.
+//! - **The node is level-triggered.** After every input it does whatever its state calls for; with many rollouts, several
+//!   inputs share one pass. An effect that was lost in a crash becomes due again, so there is no queue to lose.
+//! - **Gossip only adds speed.** Safety holds with sync alone.
+//! - **The fixed part of a signed statement never changes.** It grows by numbered extensions. `facts/extension.rs` lists
+//!   them and says how to add one.
+//! - **A signature is sent only once it is durable.** A node signs nothing until it has recovered its earlier signatures
+//!   from min(f+1, n−1) other voters. See `node/signing.rs` and `node/writes.rs`.
+//! - **A rollout's members follow from its manifest and the member list (`Census`) that it pins.** If the audience uses
+//!   custom labels, the manifest lists the members, and is accepted only with that inventory or a later one. The newest
+//!   documents decide which machines take the release afterwards.
+//! - **A known stop overrides everything.** Only `rollout/derived.rs` decides whether a rollout is stopped.
+//! - **Rollouts are added only by merging or restoring a manifest, and removed only by retention.** A `Position` among
+//!   them stays valid between those events.
+//! - **Machines measure, the core judges.** The agent delivers samples. Windows, rules and statistics are computed here,
+//!   in integers. Too little data holds a rollout and never passes it.
+//! - **Wall clocks decide only when a trial may begin and when a scheduled run is due.** The grantors' ledgers record
+//!   whether that run has started. Trials, bakes, soaks and leases use monotonic clocks, and a rollback waits for no
+//!   window, pin or lease.
+//! - **A tunnel guarantees what a link does.** The sender is authentic, and a frame arrives once and promptly or not at
+//!   all (S19), so no rule asks which way a frame travelled. A tunnel's keys are derived from the two machines' keys:
+//!   unlike a link, it has no forward secrecy.
+//! - **Settings are components like any other.** The core knows only that a flag's kill skips the waves, and that
+//!   settings go live before the services that read them.
+//!
+//! # Where each rule is
+//! | rule | in `src/` |
+//! |---|---|
+//! | accepting a fact and acting on it | `node/accept.rs`, `node/merge.rs` |
+//! | one rollout; queries across all rollouts | `node/rollout.rs`, `node/rollouts.rs` |
+//! | all timers | `node/timers.rs` |
+//! | effects, for the agent, the simulator and recordings | `node/effects.rs` |
+//! | ranks, jury, leader, wave sizes | `rollout/roster.rs`, `rollout/quorum.rs` |
+//! | open, term, stop, done | `rollout/derived.rs` |
+//! | a juror's view, whose clock pauses while too few jurors are heard | `rollout/view.rs`, `rollout/freshness.rs` |
+//! | the gate | `rollout/gate.rs` |
+//! | propose, open, elect, stop | `node/juror.rs` |
+//! | rules with a limit, and the numbers in a vote | `node/measured.rs`, `measure/alarm.rs`, `node/install/readings.rs` |
+//! | comparing the new version with the old, and which is blamed | `measure/versus/`, `node/install/judging.rs` |
+//! | comparing canaries with controls | `measure/panel.rs`, `measure/compare.rs` |
+//! | windows and pins, and the clock that they use | `node/deferring.rs`, `rollout/view/deferred.rs`, `node/clocks.rs` |
+//! | soak, check, approval; bundles | `node/rings.rs`, `node/install/check.rs`, `node/bundles.rs` |
+//! | who grants, collects or witnesses | `committee.rs` |
+//! | a migration, or any job for one machine | `lease/duty/`, `node/install/migration.rs` |
+//! | a scheduled task | `lease/scheduled/` |
+//! | leases in a budget | `lease/budget/`, `node/granting.rs`, `node/leasing.rs` |
+//! | seats and their leases; a machine's replicas and installs | `placement/`, `node/placing.rs`, `node/replicas.rs` |
+//! | asking another juror for missing facts | `node/inquiry.rs` |
+//! | votes, beacons and fresh news without a full mesh | `node/large_fleet.rs`, `node/circle.rs`, `node/install/canvass.rs` |
+//! | documents, and finding files, without a full mesh | `node/offers.rs`, `node/install/sources.rs`, `node/publishers.rs`, `transfer/site_tree.rs` |
+//! | fetching and building | `node/install/staging.rs` |
+//! | getting fresh beacons, announcing the trial | `node/install/announce.rs` |
+//! | switch, trial, confirm, and when to roll back | `node/install/trial.rs` |
+//! | which trials share a machine, and which lane goes first | `node/install/sharing.rs` |
+//! | rolling back; resuming after a restart | `node/install/revert.rs`, `node/install/resume.rs` |
+//! | recovering the node's own facts before signing | `node/signing.rs` |
+//! | signatures, live and in a replay | `node/signing_source.rs` |
+//! | sync | `sync/summary.rs`, `node/syncing.rs` |
+//! | what older agents may receive | `node/versions.rs` |
+//! | which release supersedes which; retention | `node/succession.rs`, `node/retention.rs` |
+//! | a service and its settings; retries; which machines are behind | `node/install/pairing.rs`, `node/install/retry.rs`, `node/behind.rs` |
+//! | continuing without absent jurors; a clean shutdown | `node/waiver.rs`, `node/leaving.rs` |
+//! | devices: check-ins, consents, imports; their trials; a busy machine | `device/`, `node/devices/`, `node/install/device.rs`, `node/install/busy.rs` |
+//! | slow beacons while a rollout waits; less traffic while idle | `node/resting.rs`, `node/quiet.rs` |
+//! | the broken version of each rule marked `swappable!` | `mutations/twins.rs` |
+//!
 //! # Driving a node
 //! ```
 //! use groundswell_protocol::identity::KeyPair;

@@ -53,6 +53,22 @@
 //! | `operator`, `orders` | what an operator signs besides releases |
 //! | `options`, `local_bundle`, `secrets_key` | options that several commands take |
 //!
+//! # Invariants
+//! - **A command gets its agent, keys and fleet directory only from `Context`** (`context/`).
+//! - **Every command and option in `agent/src/released_commands.txt` must still parse.** Rename with a hidden `alias`.
+//! - **`swell deploy` keeps no state between runs.** It asks the fleet what has changed, and for the base of a delta. The
+//!   exception is a `pull_policy` with an interval, which depends on when this computer last asked the registry.
+//! - **Each operation exists once, as a command.** The console and the web page run that command, so their checks and
+//!   wording cannot differ.
+//! - **A component with state on one machine is a stateful replica, although its definition does not say so.**
+//!   `deploy/homes.rs` chooses its home machine, and later releases and rollbacks inherit that choice (`replicas/homes.rs`).
+//!   Three grantors keep the release's files (`homes.rs` in `agent/daemon`). A release's outcome includes its move to
+//!   another machine, so backups record that too.
+//! - **Each sender of backups writes its own series, and never changes an object** (`fleet/recovery/s3/`). Retention counts
+//!   within a series, so a restored fleet expires none of the earlier backups. The agent runs `swell fleet backup` as a
+//!   child process (`backups/` in `agent/daemon`).
+//! - **This crate compiles for macOS.** Files that need Linux say so at their top, and `.ci/nightly macos` checks it.
+//!
 //! # What is deliberately absent
 //! Nothing here runs an agent or decides a rollout. Building a project is in the crate `project`, the formats of
 //! releases in `release`, and output, questions and exit codes in `terminal`.

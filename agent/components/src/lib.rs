@@ -88,6 +88,53 @@
 //! | | [`record`], `offer`, `shares` | what is remembered; what readers get; the schedule of traffic |
 //!
 //! [`versions`], [`keep`], [`diff`], [`logs`] and [`flags`] answer questions without the task.
+//!
+//! # Invariants
+//!
+//! - **A definition is read from the signed manifest**, never from a slot, which a program may have changed. Its variables
+//!   reach only the program, after privileges are dropped.
+//! - **Only `permission.rs` decides what a release may do.** Nothing else can make the `Permitted` release that drivers
+//!   accept. Its verdict travels in each `Program`.
+//! - **Switching, healing and snapshots reach a kind only through `Driver`.** Whatever follows from the kind alone, on any
+//!   machine, is a method in `definition/kinds.rs` of `agent/release`.
+//! - **A switch is recorded before its hooks run**, so that no crash can replace the snapshot from before the switch.
+//! - **A release alone neither reads a Compose project's data nor starts empty beside it** (`takeover/`). Either needs an
+//!   order signed by the enrol role, which can name only data that the machine has found itself. The originals are only read.
+//! - **No sample mixes two versions.** Each switch restarts measuring, and a release's commands run only on machines where
+//!   that release has run.
+//! - **No crash starts old code with new settings.** The settings that an old version keeps are recorded with the switch of
+//!   the settings.
+//! - **An application's variables are the settings `APP.variables`**, which its processes read without naming them. They are
+//!   stored only in the fleet. Later releases of the application require them, and no version is loaded before they are in
+//!   place.
+//! - **A boot entry is written last and removed first.** It is confirmed at the end of its trial, before the vote. Falling
+//!   back to the old entry needs no agent.
+//! - **One component's failure stops neither the agent nor another component.** It is reported and retried.
+//!
+//! # Adding a kind of component
+//!
+//! A definition says what a release installs (`Installs`) and what it runs (`Runs`). Each variant has a driver, except
+//! `Runs::Nothing`. A new kind needs its own directory and changes in three other files:
+//!
+//! 1. `agent/release/src/definition/file.rs`: add its key to `DefinitionFile`, and pass it on in `KindKeys`.
+//! 2. `agent/release/src/definition/kinds.rs`: add the variant, and select it in `KindKeys::choose`. The compiler then asks
+//!    whether the kind runs programs, acts as root, or must be allowed by the machine or the policy. `choose` must refuse
+//!    keys that conflict with the new one, and `contradictions`, `bad_values` and `missing_files` may need an arm.
+//! 3. `drivers/NAME/mod.rs`: implement `Driver` and `Observer` from `drivers/interface.rs`. Only `handles` is required.
+//!    `drivers/unit/` is a short example of a kind that runs something, and `drivers/packages/` of one that installs.
+//! 4. `drivers/mod.rs`: declare the module, and add the driver to the list in `Drivers::new`.
+//!
+//! A new key must also raise `Definition::min_agent` to `AgentVersion::UNRELEASED`, since released agents would refuse it.
+//! The signed `kind` is only a label for the policy and gets no new value: `effect` names the existing ones that fit.
+//!
+//! A switch calls `check` while the old version is serving, then `prepare`. Once the switch is recorded, it calls `install`,
+//! `start`, `program` and `ready`. A rollback calls `install` and `start` for the older version. `stop` and `clean_up` remove
+//! what the driver has left behind. A driver sees its component through a `Site`, and can neither start nor stop processes.
+//! `Version::prepare_folders` creates the directories that it may write to.
+//!
+//! A kind that keeps something across restarts adds a field to `DriverRecords` in `record.rs`. A kind with its own key in
+//! `allow` adds a `Privilege`, which `permission.rs` and `agent/config/src/component/allow.rs` must handle. Put the kind's
+//! end-to-end tests in `agent/tests/e2e/stories/`, and describe its keys in `docs/services.md`.
 
 #![cfg(target_os = "linux")]
 

@@ -94,14 +94,61 @@
 //! | `orders` | operators' signed commands to this machine |
 //! | `access` | `swell run` and `swell forward`: permission, and the way to a machine |
 //!
-//! # What must stay true
+//! # From a host name to a served request
+//! ```text
+//! agent/release  definition/hosts.rs  turns `host` and an audience into sites
+//! agent/cli      publishing/hosts.rs  refuses a second claim to a host name
+//! fronts/                             finds this machine's role for each site, asks the others what is ready,
+//!                                     and writes the front's table
+//! certificates/                       orders by ACME when the core says so, and shares the result
+//! agent/proxy    front/               terminates TLS, and passes each request to the service's port,
+//!                                     on this machine or through another front
+//! ```
+//!
+//! # From a problem to the operator
+//! ```text
+//! health/                         finds this machine's problems, tells the other members, and polls their
+//!                                 figures while somebody is watching
+//! agent/api                       the status carries every member's report
+//! agent/explain    health         turns the reports into what needs attention, with suggested fixes
+//! agent/cli, agent/web            show it; `operations` in the former runs a fix as a `swell` command
+//! agent/reporting                 sends one message when a problem begins, and one when it is over
+//! ```
+//! Health travels in calls between agents, outside the core. It changes often and is worthless once stale, so as signed
+//! facts it would cost every idle machine traffic and disk writes. A problem carries its cause as data (`causes.rs` in
+//! `agent/api`). It never carries a program's output, which readers fetch with their own key (`last_lines.rs` in
+//! `agent/cli`).
+//!
+//! # Invariants
 //! - **No part sees the loop's state or the backend.** It gets what it needs when it is made, and asks the loop through
 //!   the `mailbox`. A test refuses import cycles between these modules.
-//! - **The agent is whole, or it ends.** Spawn a task that it needs through `vitals`.
-//! - **An orderly end is no evidence.** The event loop's last input is `Input::Leaving`.
-//! - **A timer only asks.** The agent decides whether a maintenance job runs, with systemd and without.
+//! - **If a task that the agent needs dies, the agent exits.** Spawn such tasks through `vitals`.
+//! - **A clean shutdown does not count against a release.** The event loop's last input is `Input::Leaving`.
+//! - **A timer only requests a job.** The agent decides whether a maintenance job runs, with systemd and without.
 //! - **No rollout depends on what members say of their health.** It only informs people; votes decide.
 //! - **The agent never holds an operator's key.** It only verifies what the command line, the console or `swell web` signs.
+//! - **A member without a link is not absent.** Above 32 members, most have no direct link. Ask through `peers`, or rely
+//!   on beacons and `health/watcher.rs`.
+//! - **Packs of compressed chunks are only an optimisation** (`staging/packs/`). No manifest names them. Each chunk is
+//!   checked against the signed index, and whatever the packs lack is fetched as chunks.
+//! - **Only a newer signed member list tells a machine that it was retired** (`joining/retirement.rs` in `agent/network`).
+//!   A refused link proves nothing. `retirement.rs` records what it stops, so that a later agent can start it again.
+//! - **A migration or a scheduled run stops before its lease expires**, even if the agent has died: see `duties/`, and
+//!   `service/watcher.rs` in `agent/running`.
+//! - **Only `swell run` executes something that no release key has signed**, and only `access/permission.rs` allows it.
+//!
+//! ## Fronts, certificates and DNS
+//! - **Only signed releases say which machines front and serve a host name.** A member's own report adds only its front's
+//!   key, its addresses and its readiness (`fronts/routing.rs`). `hosts::holder` in the core settles competing claims
+//!   from the claims alone, so all machines agree.
+//! - **A replaced front remains the supervisor's previous version while it has clients** (`fronts/process.rs`). A long
+//!   grace period instead would delay every stop, every new port and the next agent's start.
+//! - **A certificate's key leaves an agent only sealed, or for that agent's own front** (`certificates/sealed.rs`). The
+//!   link's encryption is not enough, because users of an agent's socket can make calls in its name.
+//! - **Ordering a certificate needs no majority, and uses the CA's clock.** If one of two fronts is left, it must renew.
+//! - **DNS names outside the fleet resolve without the agent and its nftables table.** That table is stateless. It
+//!   redirects 169.254.53.53:53 to the agent's port 253, and overrides other servers' negative answers for the fleet's
+//!   names (`discovery/packet_rules.rs`).
 
 #![cfg(target_os = "linux")]
 

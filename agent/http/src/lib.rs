@@ -12,6 +12,11 @@
 //!
 //! Streams, bodies, handlers and futures are boxed at this boundary. Otherwise hyper's connection code, which is large
 //! and generic, would be compiled again for each user.
+//!
+//! # Invariants
+//! - **HTTP connections are made only in this crate.** Each caller states its own limits. The one exception is the
+//!   operator's client for image registries, which comes with `oci-client`.
+//! - **All memory that a listener holds is charged to a budget** (`budget.rs`).
 
 pub mod budget;
 pub mod client;

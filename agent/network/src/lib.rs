@@ -8,6 +8,11 @@
 //! | [`courtesy`] | limits uploads to the bandwidth that other programs leave |
 //! | [`joining`] | asks to be admitted, and hears who else does |
 //! | [`hubs`] | finds a device the member to check in with |
+//!
+//! # Invariants
+//! - **A link does not guarantee delivery.** No safety argument relies on delivery, on who relays, or on addresses.
+//! - **A non-member never reaches the swarm.** `link/strangers.rs` answers its single request after the handshake and
+//!   before the membership check. A device's check-in takes the same path.
 
 pub mod courtesy;
 pub mod hubs;

@@ -23,6 +23,10 @@
 //! | [`git`] | a project's version |
 //! | [`tools`] | runs a build's programs, and shows their output |
 //!
+//! # Invariants
+//! **No key of a Compose file is dropped silently.** `compose/keys.rs` refuses any key that nothing has read, and
+//! `compose/specification.yaml` lists the keys for a test. The definition's own parser checks `x-swell`.
+//!
 //! # What is deliberately absent
 //! Nothing here contacts an agent or signs anything. The caller says what the machines are, in [`Targets`].
 

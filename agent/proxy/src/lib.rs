@@ -30,6 +30,17 @@
 //! | [`front`] | another process, before all of a machine's proxies: HTTPS, by name and path |
 //! | `shared` | what all connections share |
 //! | [`control`], [`distribution`] | what the agent and a proxy tell each other; a model's answers in a few numbers |
+//!
+//! # Invariants
+//! - **The proxy is part of its service, not of the agent.** The agent only sends it routes, which expire.
+//! - **The front knows only its table** (`front/table.rs`), a file in memory that the agent replaces. It runs as the service
+//!   `_front` under the usual runners, with a new key at each boot. A proxy recognises it by a source address in
+//!   127.83.87.0/24.
+//! - **Fronts tunnel connections to each other.** The second front connects to its service before it accepts, and then
+//!   relays bytes. So it declines before an upload begins, nothing is buffered for a retry, and there is never a second hop.
+//!   Each tunnel costs a handshake.
+//! - **No file of an earlier version is served from that version's directory.** The agent requests each version's hashed
+//!   files as an anonymous client would, and stores the responses (`kept/`).
 
 #![cfg(target_os = "linux")]
 

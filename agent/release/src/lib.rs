@@ -21,6 +21,17 @@
 //!
 //! The crate is offline and blocking, prints nothing and reads no environment variable but `TZDIR`. It starts threads for deltas
 //! and runs external signers. Writes are atomic, and failures are reported as [`problem::Problem`].
+//!
+//! # Invariants
+//! - **No release is built with a private key in it.** Every file of a tree is scanned before encryption, and no option
+//!   skips that.
+//! - **An application's processes are releases of one tree, in one bundle, with the main process first.** Only the
+//!   definitions in their manifests differ (`definition/processes.rs`). A rollback finds a version's processes through
+//!   that bundle.
+//! - **Definitions accept only the spellings that every released agent can read** (`definition/values.rs`).
+//! - **A new default comes with a release, not with an agent.** Released agents refuse unknown keys, so the default
+//!   travels as a comment (`definition/state.rs`) or a container label (`definition/container/labels.rs`), which they
+//!   ignore.
 
 pub mod acl;
 pub mod audiences;

@@ -67,6 +67,22 @@
 //! | [`gpu`] | GPUs |
 //! | [`self_update`] | starts the agent's own releases, and puts the one before back |
 //! | [`notify`], [`own_usage`] | the agent's own process: its service manager, its memory and CPU |
+//!
+//! # Invariants
+//!
+//! - **Every process that a version started stops with it.** Under systemd, its unit ensures that. Otherwise a keeper runs
+//!   as subreaper between the agent and each service or exec probe (`service/keeper.rs`).
+//! - **Nothing stays frozen** (`service/freeze/`). A process is recorded before it gets SIGSTOP, and a guard process or the
+//!   next agent thaws it.
+//! - **A container may be renamed**, so find it through `Engine::containers`. Traefik learns that it is ready from a health
+//!   check that looks for a file of the wrapper (`service/image/gate.rs`).
+//! - **systemd and the keepers are hidden behind `Runner`.** Switching, traffic and healing use the same code for both.
+//! - **A service owns its three directories, and none of its version's files.** Nothing that it leaves in them can block
+//!   a later version.
+//! - **`swell run` stops its command on disconnect**, before the command's input is closed, and even if the agent has died
+//!   (`service/attached/`).
+//! - **An old launcher must be able to start any later agent**, and an unconfirmed agent writes only what its predecessor
+//!   can read. `self_update/mod.rs` has the contract.
 
 #![cfg(target_os = "linux")]
 

@@ -3,6 +3,11 @@
 //!
 //! [`mask`] knows the secrets that this machine has opened, from `archive` also those before a restart.
 //! [`redact`] also removes what only looks like a secret.
+//!
+//! # Invariants
+//! - **Output is masked before it is truncated**, so that a cut cannot leave part of a secret unrecognised.
+//! - **A decrypted secret exists only in memory.** A `Program` is recorded on disk, so it names the files of secrets and
+//!   never holds a value.
 
 mod archive;
 mod finder;

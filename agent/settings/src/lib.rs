@@ -8,6 +8,10 @@
 //! An application's [`variables`] are such a folder too, and so are the [`certificates`] that operators supply.
 //!
 //! The crate is offline and blocking, and prints nothing.
+//!
+//! # Invariants
+//! **An operator's certificate is the settings `NAME.certificate`**, in the application's bundle. No machine has the key of
+//! a private CA.
 
 pub mod certificates;
 pub mod check;

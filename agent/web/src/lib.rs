@@ -11,6 +11,8 @@
 //! | [`operations`] | likewise for restarts, rollbacks and the like; reads logs |
 //! | [`server`] | connections, routes, and the stream of changes |
 //!
+//! The page reads the control API like any other client, so it cannot delay a rollout.
+//!
 //! All text reaches HTML through `maud`, which escapes it. Links are relative, so a proxy may serve the page under a path.
 
 pub mod access;

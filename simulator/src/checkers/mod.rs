@@ -1,4 +1,4 @@
-//! Checks the safety (S1-S14) and liveness (L1-L6) properties defined in ARCHITECTURE.md.
+//! Checks the safety (S1-S14) and liveness (L1-L6) properties defined in protocol/PROPERTIES.md.
 //!
 //! The world shows each effect to the checkers before performing it. They keep their own state, independent of the
 //! nodes', and only record violations.

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-/// A safety (S) or liveness (L) property. ARCHITECTURE.md defines each of them.
+/// A safety (S) or liveness (L) property. protocol/PROPERTIES.md defines each of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum Property {
     S1,

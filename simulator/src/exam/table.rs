@@ -11,7 +11,7 @@ pub fn table(findings: &[Finding]) -> String {
          Written by `cargo run --release -p groundswell-simulator --features exam --bin swell-exam -- --write --shrink 60`.\n\n\
          Each row is a mutation that breaks one rule of the core. Seeds run from 1 upwards until an expected\n\
          property is violated; the exam fails if {SEEDS_MAX} seeds are not enough. The first sign is the first\n\
-         seed with any violation or panic. ARCHITECTURE.md defines the properties.\n\n\
+         seed with any violation or panic. protocol/PROPERTIES.md defines the properties.\n\n\
          Nodes and faults give the size of the failing scenario before and after `swell-sim shrink`.\n\n\
          | mutation | what breaks | must be caught by | caught by | seeds | first sign | nodes | faults |\n\
          |---|---|---|---|---|---|---|---|\n"

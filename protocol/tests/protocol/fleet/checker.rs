@@ -1,4 +1,4 @@
-//! Checks the safety invariants (S1-S10 in ARCHITECTURE.md) on every step of a test fleet.
+//! Checks the safety invariants (S1-S10 in protocol/PROPERTIES.md) on every step of a test fleet.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! Old settings that a service keeps for now, because only its next version goes with the new ones (invariant S14 in
-//! ARCHITECTURE.md). The core says which readers are such *keepers*.
+//! protocol/PROPERTIES.md). The core says which readers are such *keepers*.
 //!
 //! What is kept belongs to one version of the reader, and is recorded with the settings' switch. So the next version
 //! starts with the new settings, and the old one always with the old, whenever either starts and whatever was killed.
