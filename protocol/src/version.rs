@@ -31,13 +31,22 @@ impl AgentVersion {
     pub const DEPLOY: Self = Self::new(0, 3, 0);
     /// The first agents that know devices, and beacons that announce a pause.
     pub const DEVICES: Self = Self::new(0, 3, 0);
-    /// The last version that was released. Its agents read nothing that was added since.
-    pub const RELEASED: Self = Self::new(0, 3, 0);
-    /// What everything needs that was added since [`Self::RELEASED`]. At a release, its uses get names of their own.
-    pub const UNRELEASED: Self = Self::new(0, 4, 0);
-
     /// The first agents that route through the [overlay](crate::overlay).
-    pub const OVERLAY: Self = Self::UNRELEASED;
+    pub const OVERLAY: Self = Self::new(0, 4, 0);
+    /// The first agents that read hosts, further processes, schedules and snapshot options in a definition.
+    pub const APPLICATIONS: Self = Self::new(0, 4, 0);
+    /// The first agents that can be fronts.
+    pub const HTTPS: Self = Self::new(0, 4, 0);
+    /// The first agents that give an application its variables.
+    pub const VARIABLES: Self = Self::new(0, 4, 0);
+    /// The first agents that take snapshots by default, without stopping the service.
+    pub const DEFAULT_SNAPSHOTS: Self = Self::new(0, 4, 0);
+    /// The first agents that enforce a policy's limits on `swell run`.
+    pub const RUN_LIMITS: Self = Self::new(0, 4, 0);
+    /// The last version that was released. Its agents read nothing that was added since.
+    pub const RELEASED: Self = Self::new(0, 4, 0);
+    /// What everything needs that was added since [`Self::RELEASED`]. At a release, its uses get names of their own.
+    pub const UNRELEASED: Self = Self::new(0, 5, 0);
 
     /// This build.
     pub const OWN: Self = Self::new(

@@ -115,6 +115,7 @@ pub(super) fn since(number: u16) -> AgentVersion {
     match number {
         LEAST_AGENT..=CLOCK => AgentVersion::EXTENSIBLE,
         ENOUGH..=BUILD => AgentVersion::DEPLOY,
+        RUN => AgentVersion::RUN_LIMITS,
         _ => AgentVersion::UNRELEASED,
     }
 }
@@ -135,6 +136,7 @@ mod tests {
     #[test]
     fn no_released_agent_is_taken_to_understand_a_new_extension() {
         assert_eq!([17, 18, 27].map(|number| since(number).to_string()), ["0.2.0", "0.3.0", "0.3.0"]);
-        assert!((28..=u16::MAX).all(|number| since(number) > AgentVersion::RELEASED));
+        assert_eq!(since(28).to_string(), "0.4.0");
+        assert!((29..=u16::MAX).all(|number| since(number) > AgentVersion::RELEASED));
     }
 }

@@ -283,7 +283,7 @@ impl Parts<'_> {
         let args = BuildArgs {
             purpose: Purpose::UnreadSettings,
             // An older agent is no front, so it has no use for the key.
-            needs_agent: Some(AgentVersion::UNRELEASED),
+            needs_agent: Some(AgentVersion::HTTPS),
             ..self.build_args(&wanted.component, version, &tree, before)
         };
         self.build(&args, before)?;

@@ -33,14 +33,14 @@ pub(super) fn describe(definition: &Definition, members: usize) -> String {
 /// Warns if some agents will not do what [`describe`] says.
 pub(super) fn warning(services: &[&Manifest], node: &Status) -> Option<String> {
     let mut definitions = services.iter().copied().filter_map(definition_of);
-    let older = OutdatedAgents::of(node, AgentVersion::UNRELEASED).older;
+    let older = OutdatedAgents::of(node, AgentVersion::DEFAULT_SNAPSHOTS).older;
     if older.is_empty() || !definitions.any(|definition| definition.snapshot_interval().is_some()) {
         return None;
     }
     Some(format!(
         "on {} with an agent before {}, scheduled backups need a `backup` hook, or `every`, which stops the service",
         count(older.len() as u64, "machine"),
-        AgentVersion::UNRELEASED
+        AgentVersion::DEFAULT_SNAPSHOTS
     ))
 }
 

@@ -193,7 +193,7 @@ impl RotateArgs {
             least_agent = least_agent.at_least(AgentVersion::EXTENSIBLE.max(old_policy.needs_agent));
         }
         if limits.is_some_and(|limits| limits.run.is_some()) {
-            least_agent = least_agent.at_least(AgentVersion::UNRELEASED);
+            least_agent = least_agent.at_least(AgentVersion::RUN_LIMITS);
         }
         least_agent.resolve(old_policy.needs_agent, handover, &[], &context.names())
     }

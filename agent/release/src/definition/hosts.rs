@@ -322,7 +322,7 @@ mod tests {
             assert_eq!(definition.proxied["http"].protocol, Protocol::Http);
             assert_eq!(definition.ready_path(), Some("/up"));
             assert_eq!(definition.trusted_proxies, Some(Vec::new()));
-            assert_eq!(definition.min_agent(), AgentVersion::UNRELEASED);
+            assert_eq!(definition.min_agent(), AgentVersion::APPLICATIONS);
             assert_eq!(definition.host_warning(), None);
         }
     }

@@ -86,7 +86,7 @@ impl Definition {
 }
 
 impl State {
-    pub(super) fn has_unreleased_keys(&self) -> bool {
+    pub(super) fn has_snapshot_options(&self) -> bool {
         !self.exclude.is_empty() || self.freeze_max.is_some()
     }
 
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn only_a_part_of_the_state_can_be_excluded() {
         let parse = |path: &str| Definition::parse(&format!("state.exclude = ['{path}']"));
-        assert_eq!(parse("volumes/data/photos").unwrap().min_agent(), AgentVersion::UNRELEASED);
+        assert_eq!(parse("volumes/data/photos").unwrap().min_agent(), AgentVersion::APPLICATIONS);
         for path in ["", ".", "../other", "/var/lib/photos", "*.jpg"] {
             assert!(parse(path).is_err(), "{path}");
         }

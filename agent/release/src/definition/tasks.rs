@@ -140,7 +140,7 @@ mod tests {
         let daily = Definition::parse("tasks.mail = { run = ['./mail'], schedule = '@daily' }").unwrap();
         assert_eq!(plain.tasks, daily.tasks);
         assert_eq!(plain.min_agent(), AgentVersion::DEPLOY);
-        assert_eq!(daily.min_agent(), AgentVersion::UNRELEASED);
+        assert_eq!(daily.min_agent(), AgentVersion::APPLICATIONS);
         assert_eq!(daily.schedules["mail"].times.next_after(1), Some(86_400));
     }
 

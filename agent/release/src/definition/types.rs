@@ -120,14 +120,14 @@ impl Definition {
             self.own_probe().into_iter().chain(&self.live).any(|probe| !probe.headers.is_empty());
         let has_processes = self.application.is_some() || !self.processes.is_empty();
         if self.retries_on_old || has_headers || has_processes || !self.schedules.is_empty() {
-            return AgentVersion::UNRELEASED;
+            return AgentVersion::APPLICATIONS;
         }
         // A host implies `trusted_proxies`.
         if self.trusted_proxies.is_some() || self.fallback.is_some() {
-            return AgentVersion::UNRELEASED;
+            return AgentVersion::APPLICATIONS;
         }
-        if self.state.as_ref().is_some_and(State::has_unreleased_keys) || self.is_on_each_machine {
-            return AgentVersion::UNRELEASED;
+        if self.state.as_ref().is_some_and(State::has_snapshot_options) || self.is_on_each_machine {
+            return AgentVersion::APPLICATIONS;
         }
         let is_newer = self.name.is_some()
             || self.build.is_some()

@@ -248,10 +248,10 @@ fn all_of_twenty_allow_eight_links() {
 }
 
 #[test]
-fn released_agents_keep_the_full_mesh_until_they_are_upgraded() {
+fn older_agents_keep_the_full_mesh_until_they_are_upgraded() {
     let mut network = Network::new(50, 13);
     for old in 48..50 {
-        network.machines[old].version = AgentVersion::RELEASED;
+        network.machines[old].version = AgentVersion::new(0, 3, 0);
         for index in 0..48 {
             network.learn_address(index, old);
         }

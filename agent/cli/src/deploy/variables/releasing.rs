@@ -181,12 +181,11 @@ impl<'a> Releaser<'a> {
         if self.args.force {
             return Ok(());
         }
-        let mut older = OutdatedAgents::for_release(node, AgentVersion::UNRELEASED).older;
+        let mut older = OutdatedAgents::for_release(node, AgentVersion::VARIABLES).older;
         older.retain(|id| audiences::members(node, &target.audience).any(|member| member.node == *id));
         if !older.is_empty() {
             let machines = describe_members(&older, &self.session.context.names());
-            let why =
-                format!("they need agent {}, and {machines} run an older one", AgentVersion::UNRELEASED);
+            let why = format!("they need agent {}, and {machines} run an older one", AgentVersion::VARIABLES);
             return Err(CliError::new(Code::Refused, UNCHANGED, why, "update those agents"));
         }
 
@@ -212,7 +211,7 @@ impl<'a> Releaser<'a> {
             audience: AudienceArgs::of(target.audience.clone()),
             out: Some(tree.with_extension("release")),
             // An older agent would install them, give them to nobody, and vote for them.
-            needs_agent: Some(AgentVersion::UNRELEASED),
+            needs_agent: Some(AgentVersion::VARIABLES),
             force: self.args.force,
             secrets_key: self.args.secrets_key.clone(),
             ..BuildArgs::new(target.component.clone(), sequence.unwrap_or(0).to_string(), tree)
