@@ -43,7 +43,7 @@ impl Wording {
 
     fn format_time(&self, at: u64, format: &str) -> String {
         match i64::try_from(at).ok().and_then(|at| Timestamp::from_second(at).ok()) {
-            Some(time) => time.to_zoned(self.zone.clone()).strftime(format).to_string(),
+            Some(time) => time.to_zoned_datetime(self.zone.clone()).strftime(format).to_string(),
             None => "the far future".to_owned(),
         }
     }

@@ -1,15 +1,13 @@
 //! When a task runs: a cron expression in a time zone.
 
-use std::cmp::Ordering;
 use std::fmt;
 use std::time::Duration;
 
+use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule, Seconds};
-use croner::{CivilDateTime, Cron, CronDateTime, CronError, Resolution, Weekday};
 use groundswell_protocol::time::UnixSeconds;
-use jiff::civil::DateTime;
-use jiff::tz::{AmbiguousOffset, TimeZone};
-use jiff::{SignedDuration, Timestamp, Zoned};
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ZonedDateTime};
 
 /// How long a task may take, unless it says otherwise.
 pub const TASK_TIMEOUT: Duration = Duration::from_secs(86_400);
@@ -50,7 +48,7 @@ impl Times {
     }
 
     pub fn next_after(&self, time: UnixSeconds) -> Option<UnixSeconds> {
-        let LocalTime(next) = self.cron.find_next_occurrence(&LocalTime(self.local(time)?), false).ok()?;
+        let next = self.cron.find_next_occurrence(&self.local(time)?, false).ok()?;
         next.timestamp().as_second().try_into().ok()
     }
 
@@ -69,9 +67,9 @@ impl Times {
         u64::from_le_bytes(bytes)
     }
 
-    fn local(&self, time: UnixSeconds) -> Option<Zoned> {
+    fn local(&self, time: UnixSeconds) -> Option<ZonedDateTime> {
         let instant = Timestamp::from_second(time.try_into().ok()?).ok()?;
-        Some(instant.to_zoned(self.zone.clone()))
+        Some(instant.to_zoned_datetime(self.zone.clone()))
     }
 }
 
@@ -79,52 +77,6 @@ impl fmt::Display for Times {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.written, self.zone.iana_name().unwrap_or("UTC"))
     }
-}
-
-/// Lets croner search in our `jiff`. Its own feature for that would bring a second version of the library.
-#[derive(Clone)]
-struct LocalTime(Zoned);
-
-impl CronDateTime for LocalTime {
-    fn to_civil(&self) -> CivilDateTime {
-        let time = &self.0;
-        let parts = [time.month(), time.day(), time.hour(), time.minute(), time.second()];
-        let [month, day, hour, minute, second] = parts.map(|part| u32::from(part.unsigned_abs()));
-        CivilDateTime::new(
-            croner::CivilDate::from_parts_unchecked(time.year().into(), month, day),
-            croner::CivilTime::from_parts_unchecked(hour, minute, second),
-        )
-    }
-
-    fn civil_weekday(&self) -> Weekday {
-        Weekday::from_days_from_sunday(self.0.weekday().to_sunday_zero_offset().unsigned_abs().into())
-    }
-
-    fn resolve_civil(&self, civil: CivilDateTime) -> Result<Resolution<Self>, CronError> {
-        let time = self.0.time_zone().to_ambiguous_zoned(to_jiff(civil).ok_or(CronError::InvalidDate)?);
-        let checked = |found: Result<Zoned, jiff::Error>| found.map(Self).map_err(|_| CronError::InvalidTime);
-        Ok(match time.offset() {
-            AmbiguousOffset::Unambiguous { .. } => Resolution::Single(checked(time.earlier())?),
-            AmbiguousOffset::Fold { .. } => {
-                Resolution::Ambiguous(checked(time.clone().earlier())?, checked(time.later())?)
-            }
-            AmbiguousOffset::Gap { .. } => Resolution::Gap,
-        })
-    }
-
-    fn checked_add_seconds(&self, seconds: i64) -> Option<Self> {
-        self.0.checked_add(SignedDuration::from_secs(seconds)).ok().map(Self)
-    }
-
-    fn cmp_instant(&self, other: &Self) -> Ordering {
-        self.0.timestamp().cmp(&other.0.timestamp())
-    }
-}
-
-fn to_jiff(civil: CivilDateTime) -> Option<DateTime> {
-    let parts = [civil.month(), civil.day(), civil.hour(), civil.minute(), civil.second()];
-    let [month, day, hour, minute, second] = parts.map(|part| i8::try_from(part).ok());
-    DateTime::new(civil.year().try_into().ok()?, month?, day?, hour?, minute?, second?, 0).ok()
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ fn parse_moment(text: &str, wording: &Wording) -> Result<Timestamp, String> {
     let (text, zone) = split_zone(text, &wording.zone)?;
     let unreadable = |_| "that is neither a duration nor a date".to_owned();
     let now = Timestamp::from_second(wording.now.try_into().unwrap_or(0)).map_err(unreadable)?;
-    let today = now.to_zoned(zone.clone()).date();
+    let today = now.to_zoned_datetime(zone.clone()).date();
     let end_of = |day: Date| day.tomorrow().map(DateTime::from);
     let local = match text.to_ascii_lowercase().as_str() {
         "today" => end_of(today),

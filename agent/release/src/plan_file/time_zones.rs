@@ -51,8 +51,8 @@ fn find_in(databases: &[&TimeZoneDatabase], written: &str, now: Timestamp) -> Re
 /// Lists the zone's offsets from UTC in seconds, each after the Unix time from which it applies.
 fn offsets_around(zone: &tz::TimeZone, now: Timestamp) -> Result<Vec<(u64, i32)>, jiff::Error> {
     // Whole years, so that a plan has the same bytes all year.
-    let year = now.to_zoned(tz::TimeZone::UTC).year();
-    let new_year = |year| jiff::civil::date(year, 1, 1).to_zoned(tz::TimeZone::UTC);
+    let year = now.to_zoned_datetime(tz::TimeZone::UTC).year();
+    let new_year = |year| jiff::civil::date(year, 1, 1).to_zoned_datetime(tz::TimeZone::UTC);
     let from = new_year(year - 1)?.timestamp();
     let until = new_year(year + 1 + YEARS_AHEAD)?.timestamp();
 

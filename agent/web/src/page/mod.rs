@@ -189,7 +189,7 @@ impl View<'_> {
 
     fn time(&self, unix_ms: u64) -> String {
         let time = i64::try_from(unix_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-        time.unwrap_or_default().to_zoned(self.wording.zone.clone()).strftime("%F %T %Z").to_string()
+        time.unwrap_or_default().to_zoned_datetime(self.wording.zone.clone()).strftime("%F %T %Z").to_string()
     }
 }
 
