@@ -114,6 +114,61 @@ move_work() {
     fi
 }
 
+# check_redirects URL: reads wget's log of that download, and fails unless every redirect in it led to https.
+check_redirects() {
+    current=$1
+    # The second form is that of wget2, which names the address of each response.
+    sed -n -e 's/^  *[Ll][Oo][Cc][Aa][Tt][Ii][Oo][Nn]:[[:space:]]*//p' -e 's/^HTTP response [^[]*\[\(.*\)\]$/\1/p' |
+        while read -r target; do
+            case $target in
+            "$1" | [Hh][Tt][Tt][Pp][Ss]://*) current=$target ;;
+            *)
+                if [ "${current%%:*}" = http ] || ! is_relative "$target"; then
+                    echo "it redirects to $target, and without https the files and their checksums can be replaced on the way" >&2
+                    exit 1
+                fi
+                ;;
+            esac
+        done
+}
+
+# is_relative TARGET: whether wget keeps the scheme when it is redirected there.
+is_relative() {
+    case $1 in
+    /*) true ;;
+    '' | *:*) false ;;
+    # BusyBox, which has no --version, takes the first word for a host that it reaches by http.
+    *) wget --version >/dev/null 2>&1 ;;
+    esac
+}
+
+# download_with_wget NAME
+# No option keeps every wget on https, so the file counts only if the log shows that it stayed there. Whoever answers over http
+# can add to the log, but cannot remove the redirect that led there. The log is kept in memory, since a full disk would cut it off.
+download_with_wget() {
+    # The BusyBox of Debian 12 crashes on -T.
+    timeout=-T60 ended=0
+    { wget "$timeout" --help; } >/dev/null 2>&1 || ended=$?
+    [ "$ended" -lt 128 ] || timeout=''
+    ended=0
+    # BusyBox's wget knows only these options.
+    log=$(LC_ALL=C wget -S ${timeout:+"$timeout"} -t 3 -O "$work/$1" "$from/$1" 2>&1) || ended=$?
+    printf '%s\n' "$log" | check_redirects "$from/$1" || return 1
+    if [ "$ended" != 0 ]; then
+        printf '%s\n' "$log" | grep '^[^ ]' | tail -n 2 >&2
+        return 1
+    fi
+    if ! printf '%s\n' "$log" | grep -Eq '^(  HTTP/|HTTP response )'; then
+        echo "wget does not show where it was redirected; install curl, or remove \`logfile\` from wgetrc" >&2
+        return 1
+    fi
+    case $log in
+    *'certificate validation not implemented'*)
+        echo "warning: this wget did not check the certificate of $from; install curl or openssl to have it checked" >&2
+        ;;
+    esac
+}
+
 # download NAME: into the work folder.
 download() {
     case $from in
@@ -123,11 +178,7 @@ download() {
             curl --fail --silent --show-error --location --proto-redir =https --connect-timeout 30 \
                 --speed-limit 1 --speed-time 60 --output "$work/$1" "$from/$1"
         elif has wget; then
-            # BusyBox's wget knows only these options.
-            wget -T 60 -t 3 -O "$work/$1" "$from/$1" 2>"$work/wget.log" || {
-                grep . "$work/wget.log" | tail -n 2 >&2
-                return 1
-            }
+            download_with_wget "$1"
         else
             echo "neither curl nor wget is installed" >&2
             return 1
@@ -148,6 +199,7 @@ fetch() {
     done
     [ "$status" = 0 ] ||
         fail "cannot get $from/$1" "$why" "check the address and the network, and run this again; nothing was installed"
+    [ -z "$why" ] || printf '%s\n' "$why" >&2
 }
 
 checksum() {

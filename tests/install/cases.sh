@@ -5,6 +5,8 @@ source ./common.sh
 trap 'echo "error: line $LINENO: $BASH_COMMAND" >&2' ERR
 
 url=http://127.0.0.1:8000 program=swell-linux-$(uname -m)
+quietly openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -addext subjectAltName=DNS:localhost \
+    -keyout key.pem -out certificate.pem
 quietly systemd-run --same-dir python3 serve.py
 eventually curl --fail $url/1/SHA256SUMS
 useradd --create-home guest
@@ -103,6 +105,32 @@ for client in curl wget busybox; do
     cmp "/srv/my bin/swell" "1/$program"
     rm -r "/srv/my bin"
 done
+
+echo "ca_certificate = $PWD/certificate.pem" >wgetrc
+# redirected PATH: installs from there over https, with the server's certificate trusted by every client.
+redirected() {
+    WGETRC=$PWD/wgetrc SSL_CERT_FILE=$PWD/certificate.pem CURL_CA_BUNDLE=$PWD/certificate.pem \
+        install_sh --from "https://localhost:8443/$1/old" --to /srv/bin
+}
+for client in curl wget busybox; do
+    step "redirects with $client"
+    tools=${with[$client]}
+    for path in to-http to-upper-case to-no-scheme to-https/to-http to-http/to-https; do
+        refuses "cannot get" redirected $path
+    done
+    refuses "cannot get" install_sh --from $url/to-same-scheme/old --to /srv/bin
+    nothing_is_left
+    for path in to-https to-path to-https/to-path; do
+        says "installed swell 1.0.0" redirected $path
+        rm -r /srv/bin
+    done
+done
+tools=${with[wget]}
+says "installed swell 1.0.0" redirected to-parent
+rm -r /srv/bin
+echo "logfile = /dev/null" >>wgetrc
+refuses "does not show where it was redirected" redirected to-http
+nothing_is_left
 unset tools
 
 step "a temporary folder that is small, full, read-only or missing"
