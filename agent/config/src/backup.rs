@@ -42,7 +42,8 @@ pub(super) struct BackupFile {
     secret_key: String,
     /// How often a backup is sent. Default: `"15m"`. Needs agent 0.4.0.
     every: Option<Time>,
-    /// For how many days the last backup of the day is kept, besides the newest 24. Default: 30. Needs agent 0.4.0.
+    /// For how many days the last backup of the day is kept, in addition to the newest 24. Default: 30. Needs agent
+    /// 0.4.0.
     keep_days: Option<NonZeroU16>,
 }
 

@@ -16,9 +16,9 @@ const BUDGET_BYTES_MIN: u64 = 100_000;
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct DeviceConfig {
-    /// The time between check-ins, from 1 s to 7 days. Default: 5 min, and 30 min on a metered line.
+    /// The time between check-ins, from 1 s to 7 days. Default: 5 min, and 30 min on a metered connection.
     check_in: Option<Interval>,
-    /// The most traffic that the device may use in a month on a metered line, such as `"50 MB"`. Default: no limit.
+    /// The device's monthly traffic limit on a metered connection, such as `"50 MB"`. Default: no limit.
     monthly_budget: Option<Budget>,
 }
 

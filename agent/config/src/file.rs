@@ -32,10 +32,10 @@ const DEFAULT_BYTES_MAX: u64 = 8 << 30;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ConfigFile {
-    /// The folder for everything that the agent writes. Required.
+    /// The directory for everything that the agent writes. Required.
     data: Spanned<PathBuf>,
-    /// The fleet's bundle, which has the policies and the list of members to start from. Required, but the file need not
-    /// exist after `swell join`.
+    /// The fleet bundle, which contains the initial policies and member list. Required, but the file need not exist
+    /// after `swell join`.
     fleet: Spanned<PathBuf>,
     /// The 64 hexadecimal digits after the fleet's name in `swell fleet show`. With it, a bundle of another fleet is
     /// refused even at the first start.
@@ -45,7 +45,7 @@ pub(crate) struct ConfigFile {
     /// machines behind an HTTP proxy.
     #[serde(default)]
     listen: Vec<Spanned<String>>,
-    /// Addresses to tell other machines instead of those in `listen`, as behind port forwarding.
+    /// Addresses to advertise to other machines instead of those in `listen`, for example behind port forwarding.
     #[serde(default)]
     announce: Vec<Spanned<String>>,
     /// Machines to connect to first, such as `"/dns4/fleet.example/udp/7946/quic-v1/p2p/ID"`. They are needed only once,
@@ -55,8 +55,8 @@ pub(crate) struct ConfigFile {
     /// Finds other machines in the local network by mDNS. Default: `false`; the installed file has `true`.
     #[serde(default)]
     discover: bool,
-    /// Carries the links of machines that cannot reach each other. Relayed bytes count against no bandwidth cap.
-    /// Default: `true`, but `false` if the file has `[transfer]` or a cap.
+    /// Relays connections between machines that cannot reach each other. Relayed traffic does not count towards
+    /// bandwidth caps. Default: `true`, but `false` if the file has `[transfer]` or a cap.
     relay: Option<bool>,
     /// How many links to other machines the agent accepts. Default: 72.
     links_max: Option<NonZeroU16>,
@@ -70,22 +70,22 @@ pub(crate) struct ConfigFile {
     run_keys: Vec<KeyHolder>,
     /// The key for which copies of this machine's state are encrypted. Default: the one that came with the join token.
     recovery_key: Option<keys::Key>,
-    /// The most space that this machine gives to copies of other machines' state. Default: `"8 GiB"`.
+    /// The maximum disk space for copies of other machines' state. Default: `"8 GiB"`.
     copies_bytes_max: Option<Size>,
     /// Makes this machine send the whole fleet's backup to S3-compatible storage. Needs agent 0.4.0.
     backup: Option<Spanned<backup::BackupFile>>,
     /// The Unix socket of the control API, which `swell` commands use. Default: `agent.sock` in `data`.
     socket: Option<Spanned<PathBuf>>,
-    /// An address that serves only the agent's metrics and Prometheus targets, such as `"127.0.0.1:9746"`. It asks for no
-    /// password.
+    /// An address that serves only the agent's metrics and Prometheus targets, such as `"127.0.0.1:9746"`. It has no
+    /// authentication.
     metrics: Option<Spanned<SocketAddr>>,
-    /// The address at which feature flags are answered. Default: `"127.0.0.1:8016"`, once the machine has any flags.
+    /// The address at which feature flags are served. Default: `"127.0.0.1:8016"`, once the machine has any flags.
     flags: Option<SocketAddr>,
-    /// Where names under `swell.internal` are answered. `"system"` makes the agent the machine's first name server, which
-    /// needs root and the program `ip`; the package writes this into a new file. An address such as `"127.0.0.1:8600"`
-    /// answers only those names, and only there.
+    /// Where the agent serves DNS for host names under `swell.internal`. `"system"` makes the agent the machine's first
+    /// name server, which needs root and the program `ip`; the package writes this into a new file. An address such as
+    /// `"127.0.0.1:8600"` answers only those names, and only there.
     dns: Option<Dns>,
-    /// Where the machine takes the clients of applications with a `host`. Needs agent 0.4.0.
+    /// Where the machine accepts client connections for applications with a `host`. Needs agent 0.4.0.
     #[serde(default)]
     front: FrontConfig,
     /// Serves a web page that shows the fleet, at an address such as `"127.0.0.1:9747"`.
@@ -95,7 +95,7 @@ pub(crate) struct ConfigFile {
     /// Settings that apply to all receivers.
     #[serde(default)]
     notifications: receivers::NotificationsFile,
-    /// Who is told about trouble, rollouts, lost machines and expiring policies.
+    /// Where to send notifications about problems, rollouts, lost machines and expiring policies.
     #[serde(default)]
     receiver: Vec<Spanned<receivers::ReceiverFile>>,
     /// The Prometheus server that answers the `query` of a plan's rules, such as `"http://10.0.0.9:9090"`.
@@ -106,15 +106,15 @@ pub(crate) struct ConfigFile {
     download_bytes_per_second: Option<Spanned<u64>>,
     /// Caps on bandwidth, and their schedule. Default: no caps.
     transfer: Option<Spanned<transfer::TransferFile>>,
-    /// Makes the machine a device, which may be off or away and checks in from time to time. An elector stays an ordinary
-    /// member even with this table.
+    /// Makes the machine a device, which may be off or offline and checks in from time to time. A voter stays an
+    /// ordinary member even with this table.
     device: Option<DeviceConfig>,
-    /// Folders such as `["/media"]`. The agent imports each exported release (`*.swell`) that appears there, up to four
-    /// levels down.
+    /// Directories such as `["/media"]`. The agent imports each exported release (`*.swell`) that appears there, up to
+    /// four levels down.
     #[serde(default)]
     import_from: Vec<Spanned<PathBuf>>,
-    /// The most space for data that is being fetched or is kept for other machines. A release's download must fit in it.
-    /// Default: `"8 GiB"`.
+    /// The maximum disk space for data that is being fetched or is kept for other machines. A release's download must
+    /// fit in it. Default: `"8 GiB"`.
     store_bytes_max: Option<Size>,
     /// How many components may be on trial on this machine at once. Set it to 1 if components can break each other in
     /// ways that they do not declare. Default: 128.
@@ -123,10 +123,10 @@ pub(crate) struct ConfigFile {
     /// The format and level of the agent's own log.
     #[serde(default)]
     log: LogFile,
-    /// With this table the machine takes any component that is released to its labels, within the table's limits. Without
-    /// it, the machine takes only those in `[[component]]`.
+    /// With this table the machine accepts any component that is released to its labels, within the table's limits.
+    /// Without it, the machine accepts only those in `[[component]]`.
     allow: Option<Spanned<Allow>>,
-    /// The components that the machine takes, and its own settings for them.
+    /// The components that the machine accepts, and its own settings for them.
     #[serde(default)]
     component: Vec<Spanned<ComponentConfig>>,
     /// Routine jobs, such as backups.

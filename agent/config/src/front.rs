@@ -19,7 +19,7 @@ pub struct FrontConfig {
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct FrontFile {
-    /// Lets a release choose this machine in `fronts`, although it is not released to it. Default: `false`.
+    /// Lets a release choose this machine in `fronts`, even if the application is not released to it. Default: `false`.
     for_others: bool,
     /// Where plain HTTP is redirected, and challenges are answered. A port alone is opened for IPv4 and IPv6. Default: 80.
     http: Option<Value>,

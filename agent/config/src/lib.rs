@@ -97,7 +97,7 @@ pub struct Config {
     pub metrics: Option<SocketAddr>,
     /// Where feature flags are answered.
     pub flags: Option<SocketAddr>,
-    /// Where names under `swell.internal` are answered.
+    /// Where the agent serves DNS for host names under `swell.internal`.
     pub dns: Option<Dns>,
     /// Where applications with a `host` are served.
     pub front: FrontConfig,

@@ -143,10 +143,10 @@ pub(super) struct JobFile {
     keep: Option<Spanned<u16>>,
     /// For `clean`: replaces `age` in each component's `keep`.
     age: Option<Time>,
-    /// For `check-disks`: up to 64 folders to check besides the agent's data and the components' folders.
+    /// For `check-disks`: up to 64 directories to check besides the agent's data and the components' directories.
     paths: Option<Spanned<Value>>,
-    /// For `check-disks`: the least free space, such as `"15%"` or `"20 GB"`. Default: a disk is short of room below both
-    /// 10 % and 5 GB.
+    /// For `check-disks`: the minimum free space, such as `"15%"` or `"20 GB"`. Default: a disk is low on space below
+    /// both 10 % and 5 GB.
     free: Option<FreeSpace>,
     /// For `run`: the user that the command runs as. Default: the agent's.
     #[serde(default, deserialize_with = "name_or_number")]

@@ -146,7 +146,7 @@ pub struct Receiver {
     /// Machines treat receivers with the same name as one.
     pub name: String,
     pub channel: Channel,
-    /// The least severity that it gets.
+    /// The minimum severity that it receives.
     pub severity: Severity,
     /// The events that it gets. Empty means all.
     pub events: Vec<EventKind>,
@@ -287,7 +287,7 @@ pub(super) struct ReceiverFile {
     webhook: Option<String>,
     /// The URL of an incoming webhook of Slack.
     slack: Option<String>,
-    /// An integration key for PagerDuty's Events API v2. Incidents are resolved when their cause ends.
+    /// An integration key for PagerDuty's Events API v2. Incidents are resolved when the problem goes away.
     pagerduty: Option<String>,
     /// Addresses that get each message as plain text. It needs `from`.
     email: Option<Texts>,
@@ -309,8 +309,8 @@ pub(super) struct ReceiverFile {
     from: Option<String>,
     /// For `email`: the password of the user in `smtp`.
     password: Option<String>,
-    /// The least severity that it gets: `"info"`, `"warning"` or `"critical"`. Default: `"info"`, but `"warning"` for
-    /// PagerDuty without `events`.
+    /// The minimum severity that it receives: `"info"`, `"warning"` or `"critical"`. Default: `"info"`, but `"warning"`
+    /// for PagerDuty without `events`.
     severity: Option<String>,
     /// The events that it gets: `unhealthy`, `replica_missing`, `machine_behind`, `disk_low`, `task_failed`, `machine_lost`, `started`,
     /// `finished`, `rolled_back`, `held`, `approval_wanted`, `policy_expires`, `backup_overdue`, `host_down` or `certificate_expires`. Default: all.
@@ -320,7 +320,7 @@ pub(super) struct ReceiverFile {
     /// Windows in which only critical messages are sent, such as `"22:00-07:00 Europe/Berlin"`. The others follow
     /// afterwards if they are still true.
     quiet: Option<Texts>,
-    /// It gets only what is still unresolved after this time, which makes it a step of escalation. Default: at once.
+    /// It gets only what is still unresolved after this time, which makes it an escalation step. Default: at once.
     after: Option<Time>,
 }
 

@@ -47,8 +47,8 @@ pub(super) struct TransferFile {
     link_upload: Option<Rate>,
     /// The agent uses only the upload bandwidth that other programs leave free. It needs Linux. Default: `false`.
     yield_to_others: bool,
-    /// Says that traffic costs money, so the agent never spends bytes to save time. Default: on a device, what
-    /// NetworkManager says; otherwise `false`.
+    /// Marks the connection as metered, so the agent never uses extra traffic to save time. Default: on a device, what
+    /// NetworkManager reports; otherwise `false`.
     metered: Option<bool>,
     /// The network interface that `yield_to_others` watches. Default: that of the default route.
     interface: Option<String>,

@@ -72,13 +72,15 @@ pub(super) fn check_path(path: &Path) -> Option<String> {
     }
     first
         .starts_with('$')
-        .then(|| format!("no shell reads {text:?}: write the whole path instead of {first}"))
+        .then(|| format!("no shell reads {text:?}: write the absolute path instead of {first}"))
 }
 
 fn tilde_warning(text: &str) -> String {
     let home = std::env::var("HOME").unwrap_or_else(|_| "/home/me".to_owned());
     let whole = text.replacen('~', &home, 1);
-    format!("no shell reads {text:?}, which names a folder called `~`: write the whole path, like {whole:?}")
+    format!(
+        "no shell reads {text:?}, which names a directory called `~`: write the absolute path, like {whole:?}"
+    )
 }
 
 /// Warns about each address that two settings try to bind.
@@ -157,7 +159,7 @@ mod tests {
             ("['./server', '&&', 'echo']", r#"run = ["sh", "-c", "./server && echo"]"#),
             ("['./server --port', '80']", r#"run = ["./server", "--port", "80"]"#),
             ("['python3 x.py']", r#"run = ["python3", "x.py"]"#),
-            ("['~/server']", "a folder called `~`"),
+            ("['~/server']", "a directory called `~`"),
         ] {
             let warnings = run_warnings(run);
             assert!(warnings.len() == 1 && warnings[0].contains(todo), "{run}: {warnings:?}");

@@ -104,7 +104,7 @@ pub(super) struct WebFile {
     token_file: Option<PathBuf>,
     /// A certificate authority whose client certificates may read the page. It needs `certificate`.
     client_authority: Option<PathBuf>,
-    /// Host names besides `localhost` to which a page without tokens answers, as behind a proxy.
+    /// Host names other than `localhost` at which a page without tokens is served, for example behind a proxy.
     hosts: Option<Texts>,
 }
 

@@ -15,9 +15,9 @@ use crate::identity::PublicKey;
 #[derive(Clone, Debug, Default, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ReleaseLimits {
-    /// The largest waves, such as `[{ nodes = 1 }, { permille = 100 }]`: first one machine, then 100 thousandths of them.
-    /// A release may not go to more machines at once than a plan with these waves would. After the last, all may follow.
-    /// At most 32 entries.
+    /// The largest waves, such as `[{ nodes = 1 }, { permille = 100 }]`: first one machine, then 100 thousandths of
+    /// them. A release may not go to more machines at once than a plan with these waves would. After the last wave, all
+    /// remaining machines may follow. At most 32 entries.
     pub ladder: Vec<Rung>,
     /// The shortest trial that a plan may have, in seconds. This also limits `after` in a plan's `enough`.
     pub trial_s: u32,
@@ -27,7 +27,7 @@ pub struct ReleaseLimits {
     pub kinds: Vec<ComponentKind>,
     /// Up to 32 users that released programs may run as. Each machine enforces this.
     pub users: Vec<String>,
-    /// Signatures that every release needs besides those of the release role.
+    /// Signatures that every release needs in addition to those of the release role.
     pub approvals: Vec<Approval>,
     /// Whether machines may allow `swell run` and `swell forward`. Default: `true`, but `false` if there are approvals or
     /// a role's threshold is above 1. Needs agent 0.4.0.

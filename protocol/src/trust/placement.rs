@@ -52,7 +52,7 @@ impl Resources {
 pub struct Autoscaling {
     pub up_after_s: u32,
     pub down_after_s: u32,
-    /// The most replicas that one change adds or removes.
+    /// The maximum number of replicas that one change adds or removes.
     pub step: u16,
     /// It also keeps as many as this hour of the day usually needs.
     pub is_ahead: bool,

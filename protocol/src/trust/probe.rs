@@ -24,13 +24,13 @@ pub const PROBE_COMMAND_BYTES_MAX: usize = 4_096;
 pub struct Probe {
     #[serde(flatten)]
     pub action: ProbeAction,
-    /// The milliseconds from the switch to the first try, at most an hour. Default: 0.
+    /// The milliseconds from the switch to the first attempt, at most an hour. Default: 0.
     #[serde(default)]
     pub initial_delay_ms: u32,
-    /// The milliseconds from one try to the next, from 100 to an hour. Default: 10000.
+    /// The milliseconds between attempts, from 100 to an hour. Default: 10000.
     #[serde(default = "default_period_ms")]
     pub period_ms: u32,
-    /// How many milliseconds one try may take, at most an hour. Default: 1000.
+    /// How many milliseconds one attempt may take, at most an hour. Default: 1000.
     #[serde(default = "default_timeout_ms")]
     pub timeout_ms: u32,
     /// How many successes in a row make the probe pass, from 1 to 1,000. Default: 1.
@@ -50,7 +50,7 @@ pub struct Probe {
 pub enum ProbeAction {
     /// Passes if `GET` gets a status from 200 to 399. Write it like `http = { path = "/health" }`.
     Http {
-        /// The port on this machine. Default: 0, which stands for the component's first port.
+        /// The port on this machine. Default: 0, which means the component's first port.
         #[serde(default)]
         port: u16,
         /// The path and query, beginning with a slash. Required.
@@ -58,17 +58,17 @@ pub enum ProbeAction {
     },
     /// Passes if the port accepts a connection. Write it like `tcp = { port = 5432 }`.
     Tcp {
-        /// The port on this machine. Default: 0, which stands for the component's first port.
+        /// The port on this machine. Default: 0, which means the component's first port.
         #[serde(default)]
         port: u16,
     },
     /// Passes if a command exits with 0. Write it like `exec = { command = ["./bin/check"] }`.
     Exec {
-        /// The program and its arguments, at most 64 words. It runs in the version's folder, as the component's user.
-        /// Required.
+        /// The program and its arguments, at most 64 words. It runs in the version's directory, as the component's
+        /// user. Required.
         command: Vec<String>,
     },
-    /// Passes if the component's process runs and was not restarted since the last try. Write `process = {}`.
+    /// Passes if the component's process runs and was not restarted since the last attempt. Write `process = {}`.
     Process,
 }
 

@@ -19,18 +19,19 @@ use super::ComponentConfig;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Allow {
-    /// Allows running as root, and a `group` or `no_new_privileges = false`, which can amount to that. Default: `false`
-    /// if the file has `[allow]`, otherwise `true`.
+    /// Allows running as root, and a `group` or `no_new_privileges = false`, which can be equivalent to root. Default:
+    /// `false` if the file has `[allow]`, otherwise `true`.
     root: Option<bool>,
-    /// The ports that a release may open, such as `[80, "8000-9999"]`. A `host` counts as 80 and 443. This is no
+    /// The ports that a release may open, such as `[80, "8000-9999"]`. A `host` counts as 80 and 443. This is not a
     /// firewall. Default: any.
     ports: Option<Vec<PortRange>>,
     /// The users and groups that a release may use for all that it runs: the service, hooks, probes and the commands of
     /// its plan. A release without `user` runs as the agent's. Default: any that `root` allows.
     users: Option<Vec<String>>,
-    /// Absolute paths below which a release may have `writable` paths, state folders, and volumes of a container.
+    /// Absolute paths below which a release may have `writable` paths, state directories, and volumes of a container.
     pub(super) paths: Vec<PathBuf>,
-    /// The capabilities that a release may ask for. A container has Docker's usual ones without this.
+    /// The capabilities that a release may ask for. Containers get Docker's default capabilities without being listed
+    /// here.
     capabilities: Vec<Capability>,
     /// The existing systemd units that a release may name in `unit`.
     units: Vec<String>,
@@ -41,15 +42,15 @@ pub struct Allow {
     images: bool,
     /// Allows releases of a kernel or an operating system.
     boot: bool,
-    /// Allows a container `--privileged`, `--cap-add=ALL`, `--security-opt` and `--device-cgroup-rule`.
+    /// Allows a container to use `--privileged`, `--cap-add=ALL`, `--security-opt` and `--device-cgroup-rule`.
     privileged: bool,
     /// Allows a container to mount the socket of Docker, podman or containerd.
     engine_socket: bool,
     /// The machine's namespaces that a container may share, as with `--network=host` or `--pid=host`.
     host_namespaces: Vec<Namespace>,
-    /// What a container may name in `--device`: paths, their folders, or names of the Container Device Interface.
+    /// What a container may name in `--device`: paths, their directories, or names of the Container Device Interface.
     devices: Vec<PathBuf>,
-    /// Allows a container `--gpus`.
+    /// Allows a container to use `--gpus`.
     gpus: bool,
 }
 

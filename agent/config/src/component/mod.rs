@@ -30,8 +30,8 @@ pub struct ComponentConfig {
     /// `user`. Default: `false`.
     #[serde(default)]
     pub agent: bool,
-    /// The program and its arguments, started in the folder of the active version. Without it here or in the definition,
-    /// the component only installs files.
+    /// The program and its arguments, started in the directory of the active version. Without it here or in the
+    /// definition, the component only installs files.
     #[serde(default, deserialize_with = "command_line")]
     pub run: Vec<String>,
     /// Addresses that the agent opens and hands to each version, such as `["0.0.0.0:80"]`. They replace, in order, the
@@ -48,12 +48,12 @@ pub struct ComponentConfig {
     /// The group that its programs run as. Default: the user's own.
     #[serde(default, deserialize_with = "name_or_number")]
     pub group: Option<String>,
-    /// Keeps its programs from gaining privileges, even through `sudo`. Default: `true` if `user` is set.
+    /// Prevents its programs from gaining privileges, even through `sudo`. Default: `true` if `user` is set.
     #[serde(default)]
     pub no_new_privileges: Option<bool>,
     /// The time from SIGTERM to SIGKILL, in milliseconds. Default: 5000.
     pub grace_ms: Option<u64>,
-    /// How the agent knows that a new process can take clients. Default: `{ settle_ms = 200 }`.
+    /// How the agent knows that a new process is ready for requests. Default: `{ settle_ms = 200 }`.
     #[serde(default)]
     pub ready: Option<ReadyConfig>,
     /// With `"overlap"`, the new version is ready before the old one stops. With `"in_turn"`, the old one stops first.
@@ -70,19 +70,19 @@ pub struct ComponentConfig {
     pub resources: ResourcesFile,
     /// The programs get exactly these Linux capabilities, such as `["CAP_NET_RAW"]`.
     pub capabilities: Option<Vec<Capability>>,
-    /// Lets it write only to its state, cache and log folders, a private `/tmp`, and `writable`. Default: `false`.
+    /// Lets it write only to its state, cache and log directories, a private `/tmp`, and `writable`. Default: `false`.
     pub read_only_root: Option<bool>,
     /// Further absolute paths that stay writable with `read_only_root`.
     pub writable: Option<Vec<PathBuf>>,
     /// Overrides the definition's `[metrics]`, key by key, as in `{ port = 9100, path = "/metrics" }`.
     pub metrics: Option<MetricsEndpoint>,
-    /// Overrides the definition's `[scaling]`, key by key. `act = false` holds if either file says it.
+    /// Overrides the definition's `[scaling]`, key by key. `act = false` applies if either file sets it.
     pub scaling: Option<Scaling>,
     /// `"systemd"` runs each process as a unit, which keeps running when the agent stops. `"agent"` uses the agent's own
     /// supervisor. Default: `"systemd"` for a release with a definition, if systemd booted the machine and the agent is
     /// root; otherwise `"agent"`.
     pub runner: Option<RunnerKind>,
-    /// Which old versions stay on the disk. Default: `{ versions = 3, age = "30d", bytes = "2GB" }` for releases with a
+    /// Which old versions are kept on disk. Default: `{ versions = 3, age = "30d", bytes = "2GB" }` for releases with a
     /// definition, and no old versions for others.
     #[serde(default, deserialize_with = "keep_rule")]
     pub keep: Option<Keep>,
@@ -110,7 +110,7 @@ pub struct BootConfig {
     pub root: Option<PathBuf>,
 }
 
-/// How the agent knows that a new process can take clients.
+/// How the agent knows that a new process is ready for requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum ReadyConfig {
@@ -125,11 +125,11 @@ fn keep_rule<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Keep>, D::Erro
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct KeepFile {
-        /// How many old versions stay.
+        /// How many old versions are kept.
         versions: Option<u16>,
         /// A version is removed when it has not run for this long.
         age: Option<Time>,
-        /// The most space that the old versions may take together.
+        /// The maximum total size of the old versions.
         bytes: Option<Size>,
     }
     let KeepFile { versions, age, bytes } = KeepFile::deserialize(from)?;

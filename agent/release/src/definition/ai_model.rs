@@ -185,7 +185,7 @@ struct ModelFile {
     tolerance: Option<Number>,
     /// Requests that a new version must answer well before it gets clients.
     validation: Option<Validation>,
-    /// Copies real requests to the new version, and throws its answers away after comparing them.
+    /// Copies real requests to the new version, and discards its answers after comparing them.
     shadow: Option<Shadow>,
     /// Lets the new version answer some of the clients.
     ab: Option<AbFile>,
@@ -396,11 +396,11 @@ impl TryFrom<Value> for DriftRule {
             /// How long drift must stay above the limit, at most a day. Default: 5 min.
             #[serde(rename = "for")]
             lasts: Option<Time>,
-            /// `"warn"` shows it in `swell status`, and `"go_back"` returns the machine to the version before.
+            /// `"warn"` shows it in `swell status`, and `"go_back"` rolls the machine back to the previous version.
             /// Default: `"warn"`.
             then: Option<String>,
-            /// `"previous"` compares with the last answers of the version before. `"own"` compares with this version's
-            /// first 500, for a release that is meant to answer differently. Default: `"previous"`.
+            /// `"previous"` compares with the last answers of the previous version. `"own"` compares with this
+            /// version's first 500, for a release that is meant to answer differently. Default: `"previous"`.
             baseline: Option<String>,
         }
         let File { above, lasts, then, baseline } = table_or("above", value)?;

@@ -42,7 +42,8 @@ impl Boot {
         if let Some(modules) = &entry.modules
             && !tree.join(modules).join("modules.dep").is_file()
         {
-            let why = "has no modules.dep: name the folder of one kernel, like \"modules/6.12.0\", and run depmod on it";
+            let why = "has no modules.dep: name the directory of one kernel, like \"modules/6.12.0\", and run \
+                depmod on it";
             found.push(("boot.modules".to_owned(), format!("{} {why}", modules.display())));
         }
         found
@@ -94,7 +95,7 @@ pub enum BootHook {
     /// Succeeds if the machine runs this version.
     Verify,
     Confirm,
-    /// Makes the version before the one that boots.
+    /// Makes the previous version the default for booting.
     Revert,
     Undrain,
 }
@@ -129,12 +130,12 @@ struct BootFile {
     initrd: Option<Texts>,
     /// Options that are added to the machine's kernel command line, such as `"mitigations=auto"`.
     options: Option<Texts>,
-    /// A folder that is copied to `/lib/modules`. Its name is the kernel's release, as in `"modules/6.12.0"`, and it must
-    /// contain `modules.dep`.
+    /// A directory that is copied to `/lib/modules`. Its name is the kernel's release, as in `"modules/6.12.0"`, and it
+    /// must contain `modules.dep`.
     modules: Option<PathBuf>,
     /// Changes nothing, and fails with a reason if the machine cannot take the version.
     check: Option<Words>,
-    /// Writes the version beside the running one, and has only the next boot try it.
+    /// Installs the version next to the running one, and selects it for the next boot only.
     install: Option<Words>,
     /// Takes the machine out of a load balancer or cluster before the reboot.
     drain: Option<Words>,
@@ -142,11 +143,11 @@ struct BootFile {
     reboot: Option<Words>,
     /// Exits with 0 if the machine runs this version, and with 1 if it does not.
     verify: Option<Words>,
-    /// Makes the running version the one that always boots.
+    /// Makes the running version the default for booting.
     confirm: Option<Words>,
-    /// Makes the version before the one that boots, whether or not this one was installed, booted or confirmed.
+    /// Makes the previous version the default for booting, whether or not this one was installed, booted or confirmed.
     revert: Option<Words>,
-    /// Puts the machine back once its services are healthy. It is repeated until it succeeds.
+    /// Puts the machine back into service once its services are healthy. It is repeated until it succeeds.
     undrain: Option<Words>,
     /// How long each command may take, and how long the shutdown may take to begin. At most a day. Default: 15 min.
     timeout: Option<Time>,

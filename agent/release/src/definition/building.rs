@@ -12,17 +12,19 @@ pub const PYTHON_PACKAGES: &str = ".packages";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Build {
-    /// A command for `sh`, which runs in the project's folder. What it writes to `$SWELL_OUTPUT` goes into the release.
+    /// A command for `sh`, which runs in the project's directory. What it writes to `$SWELL_OUTPUT` goes into the
+    /// release.
     pub command: Option<String>,
     /// The paths in the project that go into the release. `"."` is the source as git sees it and what `command` writes,
-    /// without what `.swellignore` names. Any other path goes in whole, even if git ignores it. Default: `["."]`.
+    /// except what `.swellignore` lists. Any other path is included completely, even if git ignores it. Default:
+    /// `["."]`.
     pub files: Option<Vec<PathBuf>>,
     /// Installs the project's Python or Node packages into the release. `"pip"` and `"npm"` mean the same.
     pub dependencies: Option<Dependencies>,
-    /// Packages to install besides the project's own, such as a server. It needs `dependencies`.
+    /// Packages to install in addition to the project's own, such as a server. It needs `dependencies`.
     pub add: Vec<String>,
-    /// Platforms to build for besides those that the machines have today: `amd64`, `arm64`, `arm/v7`, `arm/v6`, `386`,
-    /// `riscv64`, `ppc64le`, `s390x` or `loong64`.
+    /// Platforms to build for in addition to those of the current machines: `amd64`, `arm64`, `arm/v7`, `arm/v6`,
+    /// `386`, `riscv64`, `ppc64le`, `s390x` or `loong64`.
     pub platforms: Vec<String>,
 }
 

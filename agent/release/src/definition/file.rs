@@ -37,19 +37,19 @@ const DEFAULT_RESTARTS: u16 = 10;
 pub(super) struct DefinitionFile {
     /// The component's name for `swell deploy`, unless `--component` gives another.
     name: Option<ComponentName>,
-    /// The application of which this is a further process. `swell deploy` writes this. Needs agent 0.4.0.
+    /// The application that this process belongs to. `swell deploy` writes this. Needs agent 0.4.0.
     application: Option<ComponentName>,
-    /// How `swell deploy` makes the release's files from the project.
+    /// How `swell deploy` builds the release's files from the project.
     build: Option<Build>,
     /// What sort of release this is; the fleet's limits can forbid kinds. `"system"` means `"kernel"`.
     /// Default: `"kernel"` with `[boot]`, `"ai-model"` with `[model]`, otherwise `"service"`.
     kind: Option<ComponentKind>,
-    /// The program and its arguments. It runs in the foreground, in its version's folder. With `image` it replaces the
-    /// image's `CMD`. A component with nothing to run only installs files.
+    /// The program and its arguments. It runs in the foreground, in its version's directory. With `image` it replaces
+    /// the image's `CMD`. A component with nothing to run only installs files.
     #[serde(deserialize_with = "command_line")]
     run: Vec<String>,
-    /// Further [processes](../processes.md) that run from the same files, such as `[processes.worker]`. Each has a `run`,
-    /// and the keys in which it differs. Needs agent 0.4.0.
+    /// Further [processes](../processes.md) that run from the same files, such as `[processes.worker]`. Each has its
+    /// own `run`, and any keys that it overrides. Needs agent 0.4.0.
     pub(super) processes: BTreeMap<String, toml::Table>,
     /// An existing systemd unit that the agent starts and stops instead of `run`, such as `"nginx.service"`.
     unit: Option<String>,
@@ -59,21 +59,22 @@ pub(super) struct DefinitionFile {
     image: Option<String>,
     /// The volumes, networks and options of the container. It needs `image`.
     container: Option<Container>,
-    /// A folder of the release that a built-in web server serves as a static site, instead of `run`.
+    /// A directory of the release that a built-in web server serves as a static site, instead of `run`.
     serve: Option<PathBuf>,
-    /// With `serve`: the page in that folder that a browser gets for a path without a file, such as `"index.html"` for a
-    /// single-page application. Needs agent 0.4.0.
+    /// With `serve`: the page in that directory that a browser gets for a path without a file, such as `"index.html"`
+    /// for a single-page application. Needs agent 0.4.0.
     fallback: Option<PathBuf>,
-    /// The name under which it is served by [HTTPS](../https.md), such as `"shop.example"` or `"shop.example/api"`; a list
-    /// of up to 100; or a table of those by environment. It needs no `[ports]`. Needs agent 0.4.0.
+    /// The host name at which it is served over [HTTPS](../https.md), such as `"shop.example"` or `"shop.example/api"`;
+    /// a list of up to 100; or a table of those by environment. It needs no `[ports]`. Needs agent 0.4.0.
     host: Option<Hosts>,
     /// The fronts and the certificates of `host`. Needs agent 0.4.0.
     https: Option<Https>,
-    /// The addresses or networks of the proxies before it, such as `["10.0.0.0/8"]`. Only they may set `X-Forwarded-For`
-    /// and the like. Default: none with `host`; otherwise every client may, with a warning. Needs agent 0.4.0.
+    /// The addresses or networks of the proxies in front of it, such as `["10.0.0.0/8"]`. Only they may set
+    /// `X-Forwarded-For` and the like. Default: none with `host`; otherwise every client may, with a warning. Needs
+    /// agent 0.4.0.
     #[serde(deserialize_with = "networks")]
     trusted_proxies: Option<Vec<Network>>,
-    /// Takes the component off the machines; `"purge"` also deletes its data. `swell component remove` writes this.
+    /// Removes the component from the machines; `"purge"` also deletes its data. `swell component remove` writes this.
     removed: Option<Removed>,
     /// Environment variables for the component's programs. `${secret:NAME}` in a value inserts that secret.
     environment: BTreeMap<String, String>,
@@ -82,7 +83,7 @@ pub(super) struct DefinitionFile {
     /// How many processes run on each machine, from 1 to 64. With a range such as `{ min = 1, max = 4 }`, `min` run until
     /// `[scaling]` or `swell component scale` adds more. Default: 1.
     instances: Option<Count>,
-    /// The CPU and memory that each instance wants, and the most that it may use.
+    /// The CPU and memory that each instance requests, and its limits.
     resources: ResourcesFile,
     /// The user that its programs run as. The machine creates a user whose name begins with `swell-`; any other must
     /// exist. With `image`, it is a user of the image. Default: the agent's user, or the image's `USER`.
@@ -91,15 +92,15 @@ pub(super) struct DefinitionFile {
     /// The group that its programs run as. Default: the user's own.
     #[serde(deserialize_with = "name_or_number")]
     group: Option<String>,
-    /// Keeps its programs from gaining privileges, even through `sudo`. Default: `true` if `user` is set.
+    /// Prevents its programs from gaining privileges, even through `sudo`. Default: `true` if `user` is set.
     no_new_privileges: Option<bool>,
     /// The programs get exactly these Linux capabilities, such as `["CAP_NET_RAW"]`. Default: those of the user.
     capabilities: Option<Vec<Capability>>,
-    /// Lets it write only to its state, cache and log folders, a private `/tmp`, and `writable`. Default: `false`.
+    /// Lets it write only to its state, cache and log directories, a private `/tmp`, and `writable`. Default: `false`.
     read_only_root: bool,
     /// Further absolute paths that stay writable with `read_only_root`.
     writable: Vec<PathBuf>,
-    /// How the agent knows that a new process can take clients.
+    /// How the agent knows that a new process is ready for requests.
     ready: Option<ReadyFile>,
     /// A probe that the running service must keep passing. The service is restarted if it fails.
     live: Option<ProbeFile>,
@@ -117,30 +118,30 @@ pub(super) struct DefinitionFile {
     /// and the client gets that answer. It needs the proxy, and versions that overlap. Default: `false`.
     /// Needs agent 0.4.0.
     retry_on_old_version: bool,
-    /// Other components that must be on the same machine, each with its least version, as in `db = "1.4"`.
+    /// Other components that must be on the same machine, each with its minimum version, as in `db = "1.4"`.
     needs: NeedsFile,
     /// The components whose files it reads, usually its settings. It needs them as if they were in `[needs]`.
     config: Vec<ComponentName>,
     /// The names of secrets that it gets as files in `$CREDENTIALS_DIRECTORY`, or in a container in `/run/secrets`. They
     /// come from the settings in `config`, or from `secrets` in the machine's `agent.toml`.
     secrets: Vec<String>,
-    /// How the service takes a change of the settings in `config`. Default: it is restarted.
+    /// How the service picks up a change to the settings in `config`. Default: it is restarted.
     reload: Reload,
     /// With `kind = "config"`: the file of feature flags. Default: `flags.flagd.json`, `.yaml` or `.yml`.
     flags: Option<PathBuf>,
     /// With `kind = "config"`: the service whose ports, process and metrics the plan's probes and rules judge.
     /// Default: the first by name of those that read these settings.
     judged_by: Option<ComponentName>,
-    /// The data of which the agent takes snapshots.
+    /// The data that the agent snapshots.
     state: Option<StateFile>,
     /// Commands that run around a switch of versions.
     hooks: HooksFile,
-    /// Commands that an operator can run with `swell component task`, as in `reindex = ["./server", "reindex"]`.
-    /// A task that also runs by a schedule is a table.
+    /// Commands that an operator can run with `swell component task`, as in `reindex = ["./server", "reindex"]`. A task
+    /// that also runs on a schedule is a table.
     tasks: BTreeMap<String, WrittenTask>,
     /// What the agent does when the service keeps failing.
     heal: HealFile,
-    /// Where the service offers Prometheus metrics. Default: the agent looks for `/metrics` on likely ports.
+    /// Where the service exposes Prometheus metrics. Default: the agent looks for `/metrics` on likely ports.
     metrics: Option<MetricsEndpoint>,
     /// Makes the number of instances on each machine follow its load.
     scaling: Option<Scaling>,
@@ -161,17 +162,17 @@ pub(super) struct DefinitionFile {
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct StateFile {
-    /// The folders to save, either inside `$STATE_DIRECTORY` or absolute. Default: all of `$STATE_DIRECTORY`.
+    /// The directories to save, either inside `$STATE_DIRECTORY` or absolute. Default: all of `$STATE_DIRECTORY`.
     folders: Vec<PathBuf>,
-    /// Going back from this version also restores the data that the earlier version left. Default: `false`.
+    /// Rolling back from this version also restores the data that the earlier version left. Default: `false`.
     restore_on_rollback: bool,
     /// How many automatic snapshots are kept. Default: 3.
     snapshots: Option<u16>,
-    /// Folders within the state that snapshots leave out and a restore leaves alone, written as in `folders`. A
+    /// Directories within the state that snapshots leave out and a restore leaves alone, written as in `folders`. A
     /// container's volume is `"volumes/NAME"`. Needs agent 0.4.0.
     exclude: Vec<PathBuf>,
-    /// The longest that the service is frozen for a snapshot, and at most a third of `watchdog`. One that needs more is
-    /// skipped. Default: 10 s. Needs agent 0.4.0.
+    /// The maximum time for which the service is frozen for a snapshot, and at most a third of `watchdog`. A snapshot
+    /// that needs longer is skipped. Default: 10 s. Needs agent 0.4.0.
     freeze_max: Option<Time>,
     /// The time between scheduled snapshots, or `"0s"` for none. The service is frozen for a moment for each. An agent
     /// before 0.4.0 stops it instead, unless it has a `backup` hook. Default: 5 min, from agent 0.4.0 on.
@@ -183,7 +184,8 @@ struct StateFile {
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct HooksFile {
-    /// Runs once for each release and ring, on one machine, before any switches. If it fails, the rollout stops.
+    /// Runs once for each release and environment, on one machine, before any machine switches. If it fails, the
+    /// rollout stops.
     migrate: Option<Vec<String>>,
     /// Runs before each snapshot of the running service, for example to write a dump into its state.
     backup: Option<Vec<String>>,
@@ -191,9 +193,9 @@ struct HooksFile {
     before_switch: Option<Vec<String>>,
     /// Runs once the new version is ready.
     after_switch: Option<Vec<String>>,
-    /// Runs when the machine goes back from this version, before the earlier one starts.
+    /// Runs when the machine rolls back from this version, before the earlier one starts.
     before_rollback: Option<Vec<String>>,
-    /// Runs when the machine goes back from this version, once the earlier one is ready.
+    /// Runs when the machine rolls back from this version, once the earlier one is ready.
     after_rollback: Option<Vec<String>>,
     /// How long each hook may take, at most a day. Default: 60 s, and 30 min for `migrate`.
     timeout: Option<Time>,

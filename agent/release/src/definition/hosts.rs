@@ -73,15 +73,16 @@ fn read_hosts(value: Value) -> Result<Vec<Host>, String> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Https {
-    /// The labels of the machines that take its clients, such as `{ role = "edge" }`. Those that it is not released to
-    /// must consent in [`[front]`](agent.md#front). Default: the machines that it is released to. Needs agent 0.4.0.
+    /// The labels of the machines that accept its client connections, such as `{ role = "edge" }`. Machines that it is
+    /// not released to must opt in with [`[front]`](agent.md#front). Default: the machines that it is released to.
+    /// Needs agent 0.4.0.
     #[serde(deserialize_with = "fronts")]
     pub fronts: Option<Select>,
-    /// The URL of an ACME directory, or `"own"` for a root that stays with your keys. Default: Let's Encrypt. Needs
-    /// agent 0.4.0.
+    /// The URL of an ACME directory, or `"own"` for a private CA that is stored with your keys. Default: Let's Encrypt.
+    /// Needs agent 0.4.0.
     pub authority: Authority,
-    /// The root that the ACME server's own certificate is checked against, as PEM text. Default: the usual roots. Needs
-    /// agent 0.4.0.
+    /// The CA certificate with which the ACME server's own certificate is verified, as PEM text. Default: the usual
+    /// trusted CAs. Needs agent 0.4.0.
     pub authority_ca: Option<String>,
     /// The contact address of the ACME account. Default: none. Needs agent 0.4.0.
     pub email: Option<String>,
@@ -133,7 +134,7 @@ impl Https {
             (
                 is_supplied && (self.authority_ca.is_some() || self.email.is_some()),
                 "https",
-                "`authority_ca` and `email` are for an ACME authority",
+                "`authority_ca` and `email` are for an ACME certificate authority",
             ),
             (
                 !self.authority_ca.as_deref().is_none_or(is_root),

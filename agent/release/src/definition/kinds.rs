@@ -378,7 +378,7 @@ impl Runs {
                 outside.into_iter().chain(own.iter().flat_map(|own| own.bad_values())).collect()
             }
             Self::Folder(folder) => {
-                mistakes_if(&[(is_outside(folder), "serve", "the folder must be inside the tree")])
+                mistakes_if(&[(is_outside(folder), "serve", "the directory must be inside the tree")])
             }
             Self::Model { model, .. } => model.bad_values(),
             _ => Vec::new(),
@@ -398,7 +398,7 @@ impl Runs {
             Self::Folder(folder) => mistakes_if(&[(
                 !tree.join(folder).is_dir(),
                 "serve",
-                &format!("the tree has no folder {}", folder.display()),
+                &format!("the tree has no directory {}", folder.display()),
             )]),
             Self::Model { model, .. } => model.missing_files(tree),
             _ => Vec::new(),

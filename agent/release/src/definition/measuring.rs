@@ -178,8 +178,8 @@ impl Definition {
         // With [state] the data is evidently each machine's own.
         if self.hooks.commands.contains_key(&super::Hook::BeforeRollback) && self.state.is_none() {
             general.push(
-                "`before_rollback` runs on each machine that goes back, also on one alone, and would migrate a shared \
-                 database down under the others: for that, use `migrate` in [hooks]",
+                "`before_rollback` runs on each machine that rolls back, also on one alone, and would migrate a \
+                 shared database down under the others: for that, use `migrate` in [hooks]",
             );
         }
 

@@ -75,7 +75,7 @@ pub(super) fn check_program(tree: &Path, program: &str) -> Result<(), String> {
         .map_err(|error| format!("{name}: {error}"))?;
     match head.split(|byte| *byte == b'\n').next() {
         Some([b'#', b'!', .., b'\r']) => {
-            Err(format!("{name} has Windows line ends, so its interpreter would not be found"))
+            Err(format!("{name} has Windows line endings, so its interpreter would not be found"))
         }
         _ => Ok(()),
     }
@@ -91,7 +91,7 @@ fn check_file(tree: &Path, file: &Path) -> Result<(), String> {
         let is_absolute_link = path.read_link().is_ok_and(|target| target.is_absolute());
         if !real.starts_with(&root) || is_absolute_link {
             return Err(format!(
-                "{shown} leads out of the tree, to {}: put the file there, or name it by its whole path",
+                "{shown} leads out of the tree, to {}: put the file there, or name it by its absolute path",
                 real.display()
             ));
         }

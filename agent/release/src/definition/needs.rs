@@ -121,7 +121,7 @@ pub fn find_cycle(
 #[derive(Deserialize)]
 #[serde(try_from = "Value")]
 struct NeedFile {
-    /// The least version, or `"*"` for any. Default: any.
+    /// The minimum version, or `"*"` for any. Default: any.
     min_version: Option<String>,
     /// The other component may be absent. If it is there, `min_version` applies and it starts first. Default: `false`.
     optional: bool,

@@ -40,9 +40,9 @@ struct PortFile {
     /// and `packages` without `run`.
     opened_by: Option<Opener>,
     /// How the proxy passes connections on. `"http"` covers HTTP/1.1, HTTP/2 without TLS and gRPC, whose errors and
-    /// latency it measures. `"tcp"` passes anything unread, such as TLS. `"auto"` decides by the first bytes of each
-    /// connection. Default: `"http"`; for a container, what is usual on its port number, or else `"auto"`. With
-    /// `trusted_proxies`, the port named `http` gets `"http"` in place of `"auto"`.
+    /// latency it measures. `"tcp"` forwards any protocol without inspecting it, such as TLS. `"auto"` decides by the
+    /// first bytes of each connection. Default: `"http"`; for a container, what is usual on its port number, or else
+    /// `"auto"`. With `trusted_proxies`, the port named `http` gets `"http"` in place of `"auto"`.
     protocol: Option<Protocol>,
     /// The proxy begins each connection to the program with the client's address, in version 1 of the PROXY protocol.
     /// Default: `false`.

@@ -25,15 +25,15 @@ pub(super) struct ProbeFile {
     tcp: bool,
     /// A command. The probe passes if it exits with 0.
     exec: Option<Vec<String>>,
-    /// The name of the port in `[ports]` that `http` or `tcp` asks. Default: the first.
+    /// The name of the port in `[ports]` that `http` or `tcp` probes. Default: the first.
     port: Option<String>,
-    /// How long to wait before the first try, at most an hour. Default: no delay.
+    /// How long to wait before the first attempt, at most an hour. Default: no delay.
     delay: Option<Time>,
-    /// The time from one try to the next, from 100 ms to an hour. Default: 10 s.
+    /// The time between attempts, from 100 ms to an hour. Default: 10 s.
     period: Option<Time>,
-    /// How long one try may take, at most an hour. Default: 1 s.
+    /// How long one attempt may take, at most an hour. Default: 1 s.
     timeout: Option<Time>,
-    /// How many tries in a row must fail before the service is restarted, from 1 to 1,000. Default: 3.
+    /// How many attempts in a row must fail before the service is restarted, from 1 to 1,000. Default: 3.
     failures: Option<u32>,
 }
 
@@ -53,15 +53,16 @@ pub(super) struct ReadyFile {
     tcp: bool,
     /// A command. The service is ready once that exits with 0.
     exec: Option<Vec<String>>,
-    /// The name of the port in `[ports]` that `http` or `tcp` asks. Default: the first.
+    /// The name of the port in `[ports]` that `http` or `tcp` probes. Default: the first.
     port: Option<String>,
     /// How long it may take to become ready, at most a day. Default: 30 s, or 30 min with `completes = "must"`.
     within: Option<Time>,
-    /// The time between tries, from 100 ms to an hour. Once the service is ready it is at least 5 s. Default: 100 ms.
+    /// The time between attempts, from 100 ms to an hour. Once the service is ready it is at least 5 s. Default: 100
+    /// ms.
     period: Option<Time>,
-    /// How long one try may take, at most an hour. Default: 1 s.
+    /// How long one attempt may take, at most an hour. Default: 1 s.
     timeout: Option<Time>,
-    /// How many tries in a row must fail before a service that was ready counts as unhealthy. Default: 3.
+    /// How many attempts in a row must fail before a service that was ready counts as unhealthy. Default: 3.
     failures: Option<u32>,
 }
 

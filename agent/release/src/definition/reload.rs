@@ -49,8 +49,8 @@ struct ReloadFile {
     /// A command that must succeed on the new files before the service gets them, such as `["nginx", "-t"]`.
     #[serde(deserialize_with = "command_line")]
     check: Vec<String>,
-    /// How long the service is watched after a reload, at most a minute. If it exits meanwhile, or fails its probe at the
-    /// end, the old files return. Default: 500 ms.
+    /// How long the service is watched after a reload, at most a minute. If it exits meanwhile, or fails its probe at
+    /// the end, the old files are restored. Default: 500 ms.
     watch: Option<Time>,
 }
 

@@ -145,7 +145,7 @@ impl Definition {
             (
                 folders.any(|path| goes_up(path) || path.to_string_lossy().starts_with(['$', '~'])),
                 "state.folders",
-                "write a folder inside $STATE_DIRECTORY, like \"db\", or a whole path",
+                "write a directory inside $STATE_DIRECTORY, like \"db\", or an absolute path",
             ),
             (
                 self.heal.as_ref().is_some_and(|heal| !heal.then.is_sorted_by(|step, next| step < next)),
@@ -157,7 +157,7 @@ impl Definition {
                     .as_deref()
                     .is_some_and(|page| is_outside(page) || !matches!(self.runs, Runs::Folder(_))),
                 "fallback",
-                "`fallback` is a page inside the folder of `serve`, like \"index.html\"",
+                "`fallback` is a page inside the directory of `serve`, like \"index.html\"",
             ),
             (
                 !self.tasks.keys().all(|name| is_name(name, "_-:")),
@@ -332,7 +332,7 @@ pub(crate) fn check_ring_programs(plan: &Plan, tree: &Path) -> Result<(), Proble
     for ring in &plan.rings {
         let Some(program) = ring.check.as_ref().and_then(|check| check.command.first()) else { continue };
         check_program(tree, program).map_err(|why| {
-            let what = format!("the check of ring {} cannot run", ring.name);
+            let what = format!("the check of environment {} cannot run", ring.name);
             Problem::bad_input(what, why, "correct `check` in the plan, or the file in the tree")
         })?;
     }

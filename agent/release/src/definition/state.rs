@@ -94,7 +94,8 @@ impl State {
         let mut found = mistakes_if(&[(
             !self.exclude.iter().all(|path| self.can_exclude(path)),
             "state.exclude",
-            "write a folder inside the state, without patterns, like \"photos\"; in a container \"volumes/NAME/photos\"",
+            "write a directory inside the state, without patterns, like \"photos\"; in a container \
+             \"volumes/NAME/photos\"",
         )]);
         found.extend(bad_times(&[("state.freeze_max", self.freeze_max)]));
         found

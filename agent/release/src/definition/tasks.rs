@@ -18,7 +18,8 @@ struct TaskTable {
     /// The program and its arguments. Needs agent 0.4.0.
     #[serde(deserialize_with = "command_line")]
     run: Vec<String>,
-    /// When it runs by itself: minute, hour, day, month and weekday as in cron, such as `"0 3 * * *"`. Needs agent 0.4.0.
+    /// When it runs automatically: minute, hour, day, month and weekday as in cron, such as `"0 3 * * *"`. Needs agent
+    /// 0.4.0.
     schedule: Option<String>,
     /// The time zone of `schedule`, such as `"Europe/Berlin"`. Default: `"UTC"`. Needs agent 0.4.0.
     time_zone: Option<String>,
@@ -27,7 +28,7 @@ struct TaskTable {
     every_machine: bool,
     /// Starts the latest run late if it could not start on time. Default: `true`. Needs agent 0.4.0.
     make_up: Option<bool>,
-    /// A run that takes longer is ended, and has failed. At most a day, which is the default. Needs agent 0.4.0.
+    /// A run that takes longer is killed, and counts as failed. At most a day, which is the default. Needs agent 0.4.0.
     timeout: Option<Time>,
 }
 

@@ -34,7 +34,7 @@ const OPTIONS: &str = r#"
 # [scaling]                      # targets for each instance, within `instances`
 # cpu = 0.5
 
-# [needs]                        # components on the same machine, with their least versions
+# [needs]                        # components on the same machine, with their minimum versions
 # db = "1.4"
 
 # [state]                        # $STATE_DIRECTORY is snapshotted at each switch

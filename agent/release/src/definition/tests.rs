@@ -195,7 +195,7 @@ fn a_new_definition_fits_its_tree_and_wrong_files_are_named() {
         ("./ap.py", "did you mean app.py"),
         ("./app.py", "chmod"),
         ("app.py", "./app.py"),
-        ("./windows", "line ends"),
+        ("./windows", "line endings"),
     ] {
         let found = Definition::parse_for(&format!("run = '{program}'"), Some(tree)).unwrap_err();
         assert!(found[0].what.contains(why), "{found:?}");

@@ -312,7 +312,7 @@ pub struct Need {
     pub optional: bool,
 }
 
-/// The data of which the agent takes snapshots.
+/// The data that the agent snapshots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
     /// Absolute, or relative to `$STATE_DIRECTORY`. Empty: all of that.

@@ -51,17 +51,17 @@ impl Capability {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ResourcesFile {
-    /// The CPU that it wants. This is its weight under systemd, and counts when replicas are placed.
+    /// The CPU that it requests. This is its weight under systemd, and counts when replicas are placed.
     cpu: Option<Cpu>,
-    /// The most CPU that it may use. Only systemd and container engines enforce this, not the agent's own supervisor.
+    /// Its CPU limit. Only systemd and container engines enforce this, not the agent's own supervisor.
     cpu_max: Option<Cpu>,
-    /// The memory that it wants. A machine with less refuses the release. Default: none, or for a model the size of the
-    /// release.
+    /// The memory that it requests. A machine with less refuses the release. Default: none, or for a model the size of
+    /// the release.
     memory: Option<Size>,
-    /// The most memory that it may use. The agent's own supervisor checks this by polling, so a short peak can pass.
+    /// Its memory limit. The agent's own supervisor checks this by polling, so it can miss a short peak.
     memory_max: Option<Size>,
-    /// The GPU memory that it wants, which is checked against all of the machine's GPUs together. A machine without a GPU
-    /// refuses the release.
+    /// The GPU memory that it requests, which is checked against all of the machine's GPUs together. A machine without
+    /// a GPU refuses the release.
     gpu_memory: Option<Size>,
 }
 

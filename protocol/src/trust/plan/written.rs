@@ -67,7 +67,7 @@ pub struct WrittenPlan {
     /// the earlier ones, and the remaining machines follow at the end. At most 32 waves.
     /// Default: `["1", "4", "16", "5%", "25%", "50%", "100%"]`.
     waves: Option<Item>,
-    /// How long a machine's probes must pass before it calls itself healthy. Default: 5 min.
+    /// How long a machine's probes must pass before it reports itself healthy. Default: 5 min.
     trial: Option<Item>,
     /// How long a healthy machine must then stay healthy before it counts towards the next wave. Default: 10 min.
     bake: Option<Item>,
@@ -77,12 +77,12 @@ pub struct WrittenPlan {
     /// How long the rollout may stall before it is stopped. It must be at least `trial` and `bake` together.
     /// Default: 1 h, or 2 × (`trial` + `bake`) + `stage` if that is more.
     hold: Option<Item>,
-    /// After a stop, the healthy machines go back spread over this time. Default: 30 s.
+    /// After a stop, the rollbacks of the healthy machines are spread over this time. Default: 30 s.
     revert_spread: Option<Item>,
-    /// With `traffic`: how long the old version keeps running after the trial, so that going back is immediate.
+    /// With `traffic`: how long the old version keeps running after the trial, so that rolling back is immediate.
     /// Default: 0, and 5 min with `"blue-green"`.
     keep_old: Option<Item>,
-    /// How long a machine that says it is busy may put off its switch. Default: 4 h, and 10 min in the critical lane.
+    /// How long a machine that is marked busy may postpone its switch. Default: 4 h, and 10 min in the critical lane.
     busy: Option<Item>,
     /// Trials begin only inside these windows, such as `"Mon-Fri 09:00-16:00 Europe/Paris"`. At most 16. Default: at any
     /// time.
@@ -95,27 +95,27 @@ pub struct WrittenPlan {
     /// The time zone of each `window`, `start` and `blackout` that names none, such as `"Europe/Paris"`, `"UTC"` or
     /// `"UTC+05:30"`.
     time_zone: Option<Item>,
-    /// Zones of the fleet that go by their own time, such as `{ tokyo = "Asia/Tokyo" }`. This applies to blackout days,
-    /// and to windows that name no time zone.
+    /// Zones of the fleet that use their own time zone, such as `{ tokyo = "Asia/Tokyo" }`. This applies to blackout
+    /// days, and to windows that name no time zone.
     zone_times: Option<Item>,
-    /// The rings that the release passes through, in order, such as `["staging", "production"]`. The waves apply to each.
-    /// Machines of a ring that is not listed go with the last. At most 16.
+    /// The environments that the release passes through, in order, such as `["staging", "production"]`. The waves apply
+    /// to each. Machines of an unlisted environment are updated with the last one. At most 16.
     rings: Option<Rings>,
-    /// The rings that open only after `swell rollout approve`.
+    /// The environments that open only after `swell rollout approve`.
     approve: Option<Item>,
-    /// How long each ring but the last must be done and healthy before the next opens. Default: 0.
+    /// How long each environment but the last must be done and healthy before the next opens. Default: 0.
     soak: Option<Item>,
-    /// Settings for a single ring.
+    /// Settings for a single environment.
     ring: Option<Item>,
     /// How many machines may be down or on trial at once, over all rollouts. Default: no limit.
     unavailable: Option<Item>,
     /// Which release goes first on a machine: `"critical"`, `"high"`, `"normal"` or `"low"`. A critical release needs the
     /// signature of the emergency role. Default: `"normal"`.
     lane: Option<Item>,
-    /// Ends a machine's trial early once it has served enough requests.
+    /// Finishes a machine's trial early once it has served enough requests.
     enough: Option<Item>,
-    /// Waves are normally split so that enough of the machines that judge the rollout stay off trial. `true` keeps the
-    /// waves whole. Default: `false`.
+    /// Waves are normally split so that enough of the machines that judge the rollout stay off trial. `true` prevents
+    /// this splitting. Default: `false`.
     whole_waves: bool,
     ladder: Option<Vec<Rung>>,
     trial_s: Option<u32>,
@@ -131,8 +131,8 @@ pub struct WrittenPlan {
     /// The rollout is stopped when this many thousandths of those machines have failed. In fleets of four or more it
     /// takes at least two machines. At most 1000. Default: 150.
     stop_permille: Option<u16>,
-    /// The milliseconds between a machine's signs of life during the rollout, from 200 to 60000. A machine that misses
-    /// three counts as silent. Default: 2000.
+    /// The milliseconds between a machine's beacons (heartbeats) during the rollout, from 200 to 60000. A machine that
+    /// misses three counts as silent. Default: 2000.
     beacon_ms: Option<u32>,
     /// Checks that each machine runs on the new version. Without any, it is healthy while its process keeps running.
     probes: Vec<Probe>,
@@ -148,8 +148,8 @@ pub struct WrittenPlan {
     /// up to 16 rising numbers that end with 100, such as `[5, 25, 100]`, or `"blue-green"` for `[0, 100]`. The versions
     /// must overlap, on ports that the agent or the proxy opens. Default: all at once.
     traffic: Option<Shares>,
-    /// With `traffic`: `"client"` keeps an address that has reached the new version with it, and `"random"` chooses anew
-    /// for each connection. Default: `"random"`.
+    /// With `traffic`: `"client"` keeps a client address on the new version once it has reached it, and `"random"`
+    /// chooses again for each connection. Default: `"random"`.
     traffic_by: TrafficBy,
     /// The usual rules to leave out, by their metric, such as `["cpu", "disk"]`. `["all"]` leaves out all of them.
     without: Vec<String>,
