@@ -262,7 +262,7 @@ impl Model {
             return Err("There is no rollout to approve, or no agent.".to_owned());
         };
         if rollout.ending.is_some() {
-            return Err("That rollout has ended and accepts no commands.".to_owned());
+            return Err("That rollout has finished and accepts no commands.".to_owned());
         }
         let ring = approval::parts(&status.node, rollout)
             .and_then(|parts| approval::choose_ring(rollout, &parts, None))
@@ -325,7 +325,7 @@ impl Model {
         let paused = selected.paused;
         let name = release_name(selected);
         if selected.ending.is_some() {
-            self.notify_error(&format!("{name} has ended and accepts no commands."));
+            self.notify_error(&format!("{name} has finished and accepts no commands."));
             return Action::None;
         }
         match order {

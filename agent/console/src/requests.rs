@@ -67,7 +67,7 @@ impl Requests {
 async fn answer(client: Client, runner: Option<Arc<dyn Runner>>, request: Request) -> Answer {
     let Some(runner) = runner else {
         let (Request::Preview(operation) | Request::Perform(operation) | Request::Logs(operation)) = request;
-        return Answer::text(operation, "This console only shows.".to_owned());
+        return Answer::text(operation, "This console is read-only.".to_owned());
     };
     match request {
         Request::Preview(operation) => match runner.preview(client, operation.clone()).await {

@@ -31,13 +31,14 @@ pub fn evidence(parts: &[&RolloutStatus], index: usize, wording: &Wording) -> Ve
             let mut facts = vec![rings::votes(part, ring)];
             facts.extend(rings::soak(ring, wording));
             facts.extend(rings::check(ring, wording));
-            let line = format!("ring {} ({}): {}", ring.plan.name, describe_ring(ring), facts.join("; "));
+            let line =
+                format!("environment {} ({}): {}", ring.plan.name, describe_ring(ring), facts.join("; "));
             lines.push(with_part(parts, part, &line));
         }
         lines.extend(measured::findings(part, wording).iter().map(|line| with_part(parts, part, line)));
     }
     if lines.is_empty() {
-        lines.push("none, since no ring comes before it".to_owned());
+        lines.push("none, since no environment comes before it".to_owned());
     }
     lines
 }
@@ -60,7 +61,7 @@ fn remaining_for_part(status: &Status, part: &RolloutStatus, index: usize, wordi
     let mut lines = Vec::new();
     for earlier in &part.gates.rings[..index] {
         if earlier.first < earlier.end && matches!(earlier.state, RingState::Waiting | RingState::Open) {
-            lines.push(format!("the waves of ring {}", earlier.plan.name));
+            lines.push(format!("the waves of environment {}", earlier.plan.name));
         }
     }
 
@@ -111,12 +112,13 @@ pub fn approval_question(status: &Status, id: RolloutId, index: usize) -> Vec<St
     let names: Vec<String> = parts.iter().map(|part| release_name(part)).collect();
     let machines = count(ring.end - ring.first, "machine");
     let wording = Wording::of(status);
-    let mut lines = vec![format!("Approve ring {} ({machines}) for {}?", ring.plan.name, names.join(", "))];
+    let mut lines =
+        vec![format!("Approve environment {} ({machines}) for {}?", ring.plan.name, names.join(", "))];
     for line in evidence(&parts, index, &wording) {
         lines.push(format!("Evidence: {line}"));
     }
     for line in remaining(status, &parts, index, &wording) {
-        lines.push(format!("Still before it: {line}"));
+        lines.push(format!("Still blocked by: {line}"));
     }
     lines
 }

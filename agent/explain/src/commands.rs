@@ -9,7 +9,7 @@ use crate::rings::gates_before;
 
 pub const PAUSE: &str =
     "nothing more is opened; running trials finish normally; resume continues the rollout";
-pub const RESUME: &str = "voting machines open the next nodes as soon as the evidence allows";
+pub const RESUME: &str = "voters open the next nodes as soon as the evidence allows";
 
 /// Says what happens if the rollout is promoted to `open` ranks.
 pub fn promote(status: &Status, rollout: &RolloutStatus, open: u32) -> String {
@@ -74,7 +74,7 @@ fn without_quorum(status: &Status, rollout: &RolloutStatus, open: u32) -> String
     let wording = Wording::of(status);
     let absent = absent_jurors(rollout);
     let silent = format!(
-        "; {} of {} voting machines are silent ({})",
+        "; {} of {} voters are silent ({})",
         absent.len(),
         rollout.quorum.jurors,
         wording.machines(&absent)
@@ -87,7 +87,8 @@ fn without_quorum(status: &Status, rollout: &RolloutStatus, open: u32) -> String
     }
     let budget = if rollout.gates.unavailable.is_empty() { "" } else { " and past the budget" };
     let mut text = format!(
-        "{silent}, so machines begin without their news{budget}; a failing one still goes back, but the rest may need `abort`"
+        "{silent}, so machines begin without their news{budget}; a failing one still rolls back, but the rest may \
+         need `abort`"
     );
     if !old.is_empty() {
         text.push_str(&format!("; agents before 0.3.0 may go on waiting ({})", wording.machines(&old)));
@@ -100,11 +101,11 @@ fn without_quorum(status: &Status, rollout: &RolloutStatus, open: u32) -> String
 
 pub fn abort(rollout: &RolloutStatus) -> String {
     let mut text =
-        "every node on it goes back, the failing ones at once; a fix needs a higher sequence".to_owned();
+        "every node on it rolls back, the failing ones at once; a fix needs a higher sequence".to_owned();
     let others = rollout.gates.bundle.iter().filter(|part| part.component != rollout.component);
     let others: Vec<&str> = others.map(|part| part.component.as_str()).collect();
     if !others.is_empty() {
-        text.push_str(&format!("; the rest of its bundle goes back too: {}", others.join(", ")));
+        text.push_str(&format!("; the rest of its bundle rolls back too: {}", others.join(", ")));
     }
     text
 }

@@ -24,7 +24,7 @@ use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_units::formatting::{count, micros};
 
-use gates::{clock_direction, describe_pin, lacks_budget, utc, waits_for_budget};
+use gates::{clock_direction, describe_pin_for_history, lacks_budget, utc, waits_for_budget};
 
 pub use rollout_state::{RolloutState, is_planned_wait, needs_operator};
 
@@ -87,22 +87,22 @@ fn hold_text(hold: Hold) -> HoldText {
         Hold::Window => HoldText::plain("waits for its window"),
         Hold::Pinned => HoldText::plain("waits for pinned machines"),
         Hold::Approval => HoldText::plain("waits for approval"),
-        Hold::Soak => HoldText::plain("waits while a ring soaks"),
-        Hold::Check => HoldText::plain("waits for a ring's check"),
-        Hold::CheckFailed => held!("a ring's check failed"),
-        Hold::NoGoodMachine => held!("no machine of a ring runs it"),
+        Hold::Soak => HoldText::plain("waits while an environment soaks"),
+        Hold::Check => HoldText::plain("waits for an environment's check"),
+        Hold::CheckFailed => held!("an environment's check failed"),
+        Hold::NoGoodMachine => held!("no machine of an environment runs it"),
         Hold::Bundle => HoldText::plain("waits for another part of its bundle"),
         Hold::Devices => HoldText::plain("waits for devices to check in"),
         Hold::DevicesMissing => held!("devices that began have not come back"),
         Hold::DevicesFailed => held!("it has failed on devices"),
-        Hold::TooFewJurors => held!("too few voting machines can be heard"),
+        Hold::TooFewJurors => held!("too few voters can be heard"),
         Hold::Failures => held!("too many open nodes failed"),
         Hold::Paused => HoldText::plain("paused by an operator"),
         Hold::Superseded => held!("a later release is here"),
         Hold::Bound => held!("this machine opened another release of the same sequence"),
         Hold::Conflict => HoldText::plain("stopped: two signed releases have the same sequence"),
         Hold::SignersRevoked => held!("the newest policy no longer accepts its signers"),
-        Hold::CensusOutdated => held!("its list of members is outdated"),
+        Hold::CensusOutdated => held!("its member list is outdated"),
         Hold::Expired => held!("it has expired"),
         Hold::SequenceTooFar => held!("its sequence is too far ahead"),
         Hold::RequirementNotDone => held!("something that it requires is not done"),
@@ -216,13 +216,24 @@ pub fn describe_stage(stage: Stage) -> &'static str {
         Stage::Activating => "switching",
         Stage::Trial => "on trial",
         Stage::Healthy => "healthy",
-        Stage::Reverting => "going back",
+        Stage::Reverting => "rolling back",
         Stage::Reprobing => "back on the old version, probing it",
         Stage::Failed => "failed",
-        Stage::Reverted => "reverted",
+        Stage::Reverted => "rolled back",
         Stage::Confirmed => "confirmed",
         Stage::Skipped => "takes no part",
+        Stage::Stuck => "stuck: unhealthy, with no version to roll back to",
+    }
+}
+
+/// Returns the name that the stage has in traces. Queries depend on it, so it does not follow [`describe_stage`] when
+/// that is reworded.
+pub fn stage_name(stage: Stage) -> &'static str {
+    match stage {
+        Stage::Reverting => "going back",
+        Stage::Reverted => "reverted",
         Stage::Stuck => "stuck: unhealthy, with nothing to go back to",
+        other => describe_stage(other),
     }
 }
 
@@ -434,11 +445,11 @@ pub fn describe_event(event: &Event) -> String {
             format!("{component}: {}.", words::alert(rule, *firing, *value))
         }
         Event::Pinned { pin } if pin.until == 0 => {
-            format!("A pin was lifted: {}.", describe_pin(pin, PublicKey::short))
+            format!("A pin was lifted: {}.", describe_pin_for_history(pin, PublicKey::short))
         }
         Event::Pinned { pin } => format!(
             "Pinned: {} until {}{}.",
-            describe_pin(pin, PublicKey::short),
+            describe_pin_for_history(pin, PublicKey::short),
             utc(pin.until),
             note_suffix(&pin.reason)
         ),
@@ -448,14 +459,14 @@ pub fn describe_event(event: &Event) -> String {
         Event::Clock { ahead_s: 0 } => "This machine's clock agrees with the fleet's again.".to_owned(),
         Event::Clock { ahead_s } => {
             format!(
-                "This machine's clock is {} s {}: set it. Meanwhile windows go by most electors' time.",
+                "This machine's clock is {} s {}: set it. Meanwhile windows use the time of a majority of the voters.",
                 ahead_s.unsigned_abs(),
                 clock_direction(*ahead_s)
             )
         }
         Event::Checked { node, passed, note, .. } => {
             format!(
-                "The ring's check {} on {}{}.",
+                "The environment's check {} on {}{}.",
                 if *passed { "passed" } else { "failed" },
                 node.short(),
                 note_suffix(note)
@@ -481,7 +492,7 @@ pub fn describe_event(event: &Event) -> String {
             )
         }
         Event::Switched { component, tree, revert } => {
-            let how = if *revert { "Reverted" } else { "Switched" };
+            let how = if *revert { "Rolled back" } else { "Switched" };
             format!("{how} {component}: tree {} is active.", tree.short())
         }
         Event::Health { component, report } => {
@@ -492,7 +503,7 @@ pub fn describe_event(event: &Event) -> String {
             "The disk refused a write: nothing that depends on it was sent, and it is tried again.".to_owned()
         }
         Event::FreezeSuspected { heard, needed } => format!(
-            "No fresh news from enough electors ({heard} of {needed}): this node may be cut off from them."
+            "No fresh news from enough voters ({heard} of {needed}): this node may be cut off from them."
         ),
         Event::NeedsAgent { needs, name } => needs_agent_sentence(*needs, name),
         Event::Synced { with, learned } => format!("Synced with {}: {learned} new facts.", with.short()),

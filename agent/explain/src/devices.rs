@@ -129,18 +129,19 @@ impl Gates<'_> {
             let sentence =
                 format!("No more devices begin, since it has failed on {}.", count(tally.bad, "device"));
             let advice = format!(
-                "take it back with {end}, or, if the failures are not its fault, let more begin with `{promote}`"
+                "roll it back with {end}, or, if the failures are not its fault, let more begin with `{promote}`"
             );
             return Some(Reason { sentence, advice, ends_at: None });
         }
 
         let sentence = format!(
-            "No more devices begin, since {} began and did not report a good end: the release may have cut them off. It goes on when they do.{}",
+            "No more devices begin, since {} began and did not report success: the release may have cut them off. \
+             It continues when they do.{}",
             tally.failures() + tally.left + tally.silent,
             self.unfinished(tally)
         );
         let advice = format!(
-            "look at one of them; take it back with {end}; or, if they are merely off, let more begin with `{promote}`"
+            "look at one of them; roll it back with {end}; or, if they are merely off, let more begin with `{promote}`"
         );
         Some(Reason { sentence, advice, ends_at: None })
     }
@@ -164,7 +165,7 @@ impl Gates<'_> {
     fn device_progress(&self, tally: &DeviceTally) -> String {
         let mut devices = count(tally.devices, "device");
         if let Some(ring) = self.rollout.gates.rings.get(tally.ring as usize) {
-            devices += &format!(" in ring {}", ring.plan.name);
+            devices += &format!(" in environment {}", ring.plan.name);
         }
         if !tally.is_open {
             return format!("{devices} come after the always-on members.");
@@ -308,7 +309,7 @@ pub fn describe_check_ins(own: &CheckInStatus, wording: &Wording) -> OwnCheckIns
     OwnCheckIns {
         schedule: format!("{last}; {next}"),
         line: format!(
-            "{kind}: checks in every {}; used {}{budget} on metered lines this month",
+            "{kind}: checks in every {}; used {}{budget} on metered connections this month",
             span(line.every().0),
             bytes(line.used_bytes)
         ),

@@ -37,14 +37,14 @@ fn a_missing_approval_is_explained_in_full() {
     status.rollouts[0].gates.rings[0].soak_left_ms = None;
     assert_eq!(
         assert_says(&status, &[]),
-        "web 1.2.0 (sequence 2) is in ring staging, wave 2 of 3: 3 of 12 members open.
+        "web 1.2.0 (sequence 2) is in environment staging, wave 2 of 3: 3 of 12 members open.
 This node has rank 5 in wave 3 (12 nodes open by then): not open yet, staged.
-It waits until an operator approves ring production (9 machines). Ring staging has 3 of 3 machines healthy.
-Rings: staging (complete), production (needs approval).
+It waits until an operator approves environment production (9 machines). Environment staging has 3 of 3 machines healthy.
+Environments: staging (complete), production (needs approval).
 The release expires on Sun 2027-02-14 09:00 CET (in 30 days); nothing opens after that.
 Votes of the open nodes: 3 healthy: 00000000, 01010101, 02020202.
 Not watched so far: errors, latency and memory (its plan has no rules).
-It would be stopped by 2 bad nodes (0 now), by no progress for 60 min (this timer is paused), by 4 voting machines saying so, or by an operator.
+It would be stopped by 2 bad nodes (0 now), by no progress for 60 min (this timer is paused), by 4 voters saying so, or by an operator.
 An operator can approve it with `swell rollout approve web`, or abort it."
     );
 }
@@ -78,7 +78,10 @@ fn soaks_checks_and_dead_rings_say_what_ends_them() {
         &status,
         &["failed on 01010101 (exit code 3)", "stops on Fri 2027-01-15 09:50:00 CET", "abort web"],
     );
-    assert_says(&held(Hold::NoGoodMachine), &["no machine of ring staging is healthy", "bring a machine"]);
+    assert_says(
+        &held(Hold::NoGoodMachine),
+        &["no machine of environment staging is healthy", "bring a machine"],
+    );
 }
 
 #[test]
@@ -119,7 +122,7 @@ fn urgent_releases_list_every_pin_even_when_done() {
     assert_says(
         &status,
         &[
-            "whose pin ends on Sun 2027-01-17 09:00 CET",
+            "whose pin expires on Sun 2027-01-17 09:00 CET",
             "with `swell unpin --ring production`.",
             "shows 3 more",
         ],
@@ -158,7 +161,7 @@ fn a_budget_names_those_who_use_it_only_while_a_machine_waits() {
     status.rollouts[0].gates.full[0].machines = 1;
     assert!(needs_operator(&status.rollouts[0]), "no trial's end makes room");
     status.rollouts[0].gates.my_wait = Some(Wait::Lease { refused: false, needed: 8 });
-    assert_says(&status, &["a lease, which 8 voting machines must grant"]);
+    assert_says(&status, &["a lease, which 8 voters must grant"]);
 }
 
 #[test]
@@ -190,10 +193,10 @@ fn an_approval_shows_its_evidence_and_what_remains() {
     let parts = [&status.rollouts[0]];
     assert!(
         evidence(&parts, 1, &wording)[0]
-            .starts_with("ring staging (soaking): 3 of 3 machines healthy; soak of")
+            .starts_with("environment staging (soaking): 3 of 3 machines healthy; soak of")
     );
     assert_eq!(
         remaining(&status, &parts, 1, &wording),
-        ["the soak of ring staging", "the check of ring staging"]
+        ["the soak of environment staging", "the check of environment staging"]
     );
 }

@@ -81,7 +81,10 @@ impl Gates<'_> {
                 "It waits for machines whose window has only just opened.".to_owned()
             }
             None => {
-                format!("It waits for its window: {}. Trials that have begun go on.", self.windows(&closed))
+                format!(
+                    "It waits for its window: {}. Trials that have begun continue.",
+                    self.windows(&closed)
+                )
             }
         };
         let advice = format!(
@@ -120,11 +123,12 @@ impl Gates<'_> {
     fn approval(&self) -> Option<Reason> {
         let ring = next_unapproved(self.rollout)?;
         let before = current_ring(self.rollout).filter(|before| before.first < ring.first);
-        let evidence = before
-            .map(|before| format!(" Ring {} has {}.", before.plan.name, rings::votes(self.rollout, before)));
+        let evidence = before.map(|before| {
+            format!(" Environment {} has {}.", before.plan.name, rings::votes(self.rollout, before))
+        });
         Some(Reason {
             sentence: format!(
-                "It waits until an operator approves ring {} ({}).{}",
+                "It waits until an operator approves environment {} ({}).{}",
                 ring.plan.name,
                 count(ring.end - ring.first, "machine"),
                 evidence.unwrap_or_default()
@@ -138,7 +142,7 @@ impl Gates<'_> {
         let ring = current_ring(self.rollout)?;
         Some(Reason {
             sentence: format!(
-                "It waits while ring {} stays healthy: its {}.",
+                "It waits while environment {} stays healthy: its {}.",
                 ring.plan.name,
                 rings::soak(ring, self.wording)?
             ),
@@ -167,16 +171,19 @@ impl Gates<'_> {
         let check = rings::check(ring, self.wording)?;
         let (sentence, advice) = match self.rollout.hold {
             Hold::CheckFailed => (
-                format!("It is held in ring {name}, whose {check}. A check is not repeated{}.", self.stall()),
                 format!(
-                    "`{}` and release a fix, or go on all the same with `{}`",
+                    "It is held in environment {name}, whose {check}. A check is not repeated{}.",
+                    self.stall()
+                ),
+                format!(
+                    "`{}` and release a fix, or continue anyway with `{}`",
                     self.command("abort"),
                     self.promote()
                 ),
             ),
             _ => (
-                format!("It waits in ring {name}, whose {check}. It goes on when that has passed."),
-                format!("wait, abort it, or go on without the check with `{}`", self.promote()),
+                format!("It waits in environment {name}, whose {check}. It continues when that has passed."),
+                format!("wait, abort it, or continue without the check with `{}`", self.promote()),
             ),
         };
         Some(Reason { sentence, advice, ends_at: None })
@@ -193,13 +200,14 @@ impl Gates<'_> {
         let ring = current_ring(self.rollout)?;
         Some(Reason {
             sentence: format!(
-                "It is held because no machine of ring {} is healthy on it and heard from ({}), so the ring proves nothing. It goes on when one is; otherwise nothing more opens{}.",
+                "It is held because no machine of environment {} is healthy on it and heard from ({}), so the \
+                 environment proves nothing. It continues when one is; otherwise nothing more opens{}.",
                 ring.plan.name,
                 rings::votes(self.rollout, ring),
                 self.stall()
             ),
             advice: format!(
-                "bring a machine of ring {} back, abort it, or go on without that evidence with `{}`",
+                "bring a machine of environment {} back, abort it, or continue without that evidence with `{}`",
                 ring.plan.name,
                 self.promote()
             ),
@@ -218,12 +226,14 @@ impl Gates<'_> {
             [] => return None,
             [signed] => (
                 format!(
-                    "It waits for pinned machines, whose pin ends on {}.",
+                    "It waits for pinned machines, whose pin expires on {}.",
                     self.wording.time(signed.pin.until)
                 ),
                 Some(signed.pin.until),
             ),
-            _ => ("It waits for pinned machines, and goes on when their pins have ended.".to_owned(), None),
+            _ => {
+                ("It waits for pinned machines, and continues when their pins have expired.".to_owned(), None)
+            }
         };
         let commands: Vec<String> =
             pins.iter().map(|signed| unpin_command(&signed.pin, self.wording)).collect();
@@ -330,9 +340,7 @@ impl Gates<'_> {
     /// Why this machine does not begin although its rank is open.
     pub(super) fn own_wait(&self) -> Option<String> {
         if self.rollout.gates.lacks_news {
-            return Some(
-                "This machine waits for fresh news from its voting machines, and too few answer.".to_owned(),
-            );
+            return Some("This machine waits for fresh news from its voters, and too few answer.".to_owned());
         }
         let why = match self.rollout.gates.my_wait.as_ref()? {
             Wait::Window { opens_at: Some(at) } => format!("its window, which opens on {}", self.wording.time(*at)),
@@ -341,13 +349,13 @@ impl Gates<'_> {
             }
             Wait::Pin { register } => match self.status.pins.iter().find(|signed| signed.pin.register == *register) {
                 Some(signed) => format!(
-                    "a pin to end on {}, or for {}",
+                    "a pin to expire on {}, or for {}",
                     self.wording.time(signed.pin.until),
                     unpin_command(&signed.pin, self.wording)
                 ),
-                None => "a pin to end".to_owned(),
+                None => "a pin to expire".to_owned(),
             },
-            Wait::Turn => "its turn, of which a check-in will tell".to_owned(),
+            Wait::Turn => "its turn, which it learns of at a check-in".to_owned(),
             Wait::Busy { by, left_ms } => format!("the end of its work ({by}), but at most {} more", span(*left_ms)),
             Wait::Part { component } => {
                 format!("{component}, an earlier part of its bundle, to run here: see `swell rollout explain {component}`")
@@ -366,7 +374,7 @@ impl Gates<'_> {
             }
             Wait::Lease { refused: false, needed } => format!(
                 "a lease, which {} must grant, and too few have answered: `swell status` shows who is heard",
-                count(*needed, "voting machine")
+                count(*needed, "voter")
             ),
         };
         Some(format!("This machine waits for {why}."))
@@ -384,10 +392,10 @@ impl Gates<'_> {
     fn passed_over(&self) -> Option<String> {
         let tally = &self.rollout.tally;
         let groups = [
-            (tally.deferred, "for a window or a pin on a ring, which it comes back to"),
+            (tally.deferred, "for a window or a pin on an environment, which it comes back to"),
             (
                 tally.pinned,
-                "with a pin of their own, which it can do without if another of their ring runs it",
+                "with a pin of their own, which it can do without if another of their environment runs it",
             ),
         ];
         let groups = groups.iter().filter(|(number, _)| *number > 0);
@@ -414,7 +422,7 @@ impl Gates<'_> {
             lines.push(format!(
                 "An operator has let the first {} go on without {}.",
                 count(waiver.open.min(self.rollout.members), "node"),
-                count(waiver.absent.count_ones(), "voting machine")
+                count(waiver.absent.count_ones(), "voter")
             ));
         }
         lines.extend(self.passed_over());
@@ -423,7 +431,7 @@ impl Gates<'_> {
             && self.rollout.hold != Hold::Approval
         {
             lines.push(format!(
-                "Ring {} will need an approval, which `{}` can give in advance.",
+                "Environment {} will need an approval, which `{}` can give in advance.",
                 ring.plan.name,
                 self.command("approve")
             ));
@@ -474,8 +482,9 @@ impl Gates<'_> {
             None => format!("{} sequence {} (not here)", part.component, part.order.sequence),
         };
         let parts: Vec<String> = self.rollout.gates.bundle.iter().map(part).collect();
-        (!parts.is_empty())
-            .then(|| format!("{}; they go live in this order, and a stop takes all back", parts.join(", ")))
+        (!parts.is_empty()).then(|| {
+            format!("{}; they go live in this order, and a stop rolls all of them back", parts.join(", "))
+        })
     }
 
     /// Describes the pins on the release: all if it is urgent, otherwise the first to end.
@@ -538,7 +547,7 @@ pub fn wrong_clocks(status: &Status, wording: &Wording) -> Option<String> {
         return None;
     }
     let clocks = truncated_list(&clocks, NODES_SHOWN);
-    Some(format!("{clocks}; windows go by the fleet's median, but set the time there"))
+    Some(format!("{clocks}; windows use the fleet's median time, but correct those clocks"))
 }
 
 /// Returns a sentence about wrong clocks, if there are any.

@@ -53,7 +53,7 @@ pub(super) fn held_by_rule(rollout: &RolloutStatus) -> String {
     let is_undecided = |vote: &&VoteStatus| vote.state == Some(VoteState::Trying) && !vote.note.is_empty();
     if let Some(vote) = rollout.votes.iter().find(is_undecided) {
         return format!(
-            "It is held by its rules, and goes on by itself when they are met. A node says that {}.",
+            "It is held by its rules, and continues automatically when they are met. A node says that {}.",
             vote.note
         );
     }
@@ -64,7 +64,7 @@ pub(super) fn held_by_rule(rollout: &RolloutStatus) -> String {
         nodes => format!(" and {nodes} without a value"),
     };
     format!(
-        "It is held by its rules: {} of {} open nodes are beyond a limit{}{unknown}, and {} hold it. It goes on \
+        "It is held by its rules: {} of {} open nodes are beyond a limit{}{unknown}, and {} hold it. It continues \
          when they are back within it; a node that stays beyond a limit with `then = \"stop\"` fails.",
         tally.by_rules.saturating_sub(tally.not_known),
         open_count(rollout),
@@ -76,8 +76,8 @@ pub(super) fn held_by_rule(rollout: &RolloutStatus) -> String {
 pub(super) fn held_by_comparison(rollout: &RolloutStatus) -> String {
     if let Some(worse) = metrics(rollout, |result| verdict(result) == Some(Verdict::Worse)) {
         return format!(
-            "It is held because {worse} is worse than on machines without it. It goes on if the difference \
-             falls within the tolerance."
+            "It is held because {worse} is worse than on machines without it. It continues if the difference falls \
+             within the tolerance."
         );
     }
     let unclear = metrics(rollout, |result| verdict(result) == Some(Verdict::Unclear));
@@ -99,7 +99,8 @@ pub(super) fn held_by_missing_values(rollout: &RolloutStatus) -> String {
         nodes => format!("on {nodes} of {} open nodes", open_count(rollout)),
     };
     format!(
-        "It is held because the value of {} is not known {on}, and what is not known does not pass. It goes on when values arrive.",
+        "It is held because the value of {} is not known {on}, and what is not known does not pass. It continues \
+         when values arrive.",
         metrics(rollout, is_not_known).as_deref().unwrap_or("a metric")
     )
 }
@@ -229,7 +230,8 @@ fn whom_to_ask(rollout: &RolloutStatus, wording: &Wording) -> String {
         names.push(wording.machine(&rollout.leader));
     }
     format!(
-        "Measurements go to its voting machines alone, and this node is none: for the numbers, ask the agent on {} with --agent.",
+        "Measurements go to its voters alone, and this node is not one: for the numbers, ask the agent on {} with \
+         --agent.",
         names.join(" or ")
     )
 }

@@ -13,7 +13,7 @@ use crate::describe::nonzero_counts;
 pub(super) fn overview(rollout: &RolloutStatus) -> Option<String> {
     let ring = |ring: &RingStatus| format!("{} ({})", ring.plan.name, describe_ring(ring));
     let rings: Vec<String> = rollout.gates.rings.iter().map(ring).collect();
-    (!rings.is_empty()).then(|| format!("Rings: {}.", rings.join(", ")))
+    (!rings.is_empty()).then(|| format!("Environments: {}.", rings.join(", ")))
 }
 
 /// Counts a ring's votes, as in `3 of 4 machines healthy, 1 failed`.
@@ -80,18 +80,18 @@ pub fn gates_before(rollout: &RolloutStatus, open: u32) -> Vec<String> {
     for ring in rollout.gates.rings.iter().filter(|ring| ring.first < ring.end.min(open)) {
         let name = &ring.plan.name;
         if lacks_approval(ring) {
-            gates.push(format!("the approval of ring {name}"));
+            gates.push(format!("the approval of environment {name}"));
         }
         // Nothing follows the last ring, so it neither soaks nor runs a check.
         if ring.end >= open.min(rollout.members) || ring.state == RingState::Passed {
             continue;
         }
         if ring.plan.soak_s > 0 && !has_soaked(ring) {
-            gates.push(format!("the soak of ring {name}"));
+            gates.push(format!("the soak of environment {name}"));
         }
         match &ring.check {
-            Some(result) if !result.passed => gates.push(format!("the failed check of ring {name}")),
-            None if ring.plan.check.is_some() => gates.push(format!("the check of ring {name}")),
+            Some(result) if !result.passed => gates.push(format!("the failed check of environment {name}")),
+            None if ring.plan.check.is_some() => gates.push(format!("the check of environment {name}")),
             _ => {}
         }
     }

@@ -121,12 +121,13 @@ impl TaskWords<'_> {
 
     pub fn obstacle(&self, obstacle: &Obstacle) -> String {
         match obstacle {
-            Obstacle::StillRuns(node) => format!("an earlier run has not ended on {}", self.machine(node)),
+            Obstacle::StillRuns(node) => format!("an earlier run has not finished on {}", self.machine(node)),
             Obstacle::NoMajority | Obstacle::Refused if self.task.ring.is_none() => {
                 "its start cannot be recorded; check the machine's disk".to_owned()
             }
             Obstacle::NoMajority => {
-                "too few machines answer; most must be in reach, with agent 0.4.0 or later".to_owned()
+                "too few machines answer; a majority of the voters must be reachable, with agent 0.4.0 or later"
+                    .to_owned()
             }
             Obstacle::Refused => {
                 "too few machines have recorded its start; if that lasts, check their disks".to_owned()

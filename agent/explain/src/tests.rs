@@ -41,10 +41,10 @@ fn waiting_for_health_is_explained_in_full() {
         explanation(&rollout),
         "web 1.2.0 (sequence 2) is in wave 2 of 3: 3 of 12 members open.
 This node has rank 2 in wave 2 (3 nodes open by then): open, on trial, 90 s left.
-It waits for health: 3 open, 2 good (healthy for the bake of 10 min and heard from), 3 needed to go on. 8 of 12 voting machines must agree to open more.
+It waits for health: 3 open, 2 good (healthy for the bake of 10 min and heard from), 3 needed to go on. 8 of 12 voters must agree to open more.
 Votes of the open nodes: 2 healthy: 00000000, 01010101; 1 trying: 02020202.
 Not watched so far: errors, latency and memory (its plan has no rules).
-It would be stopped by 2 bad nodes (0 now), by no progress for 50 min more, by 4 voting machines saying so, or by an operator.
+It would be stopped by 2 bad nodes (0 now), by no progress for 50 min more, by 4 voters saying so, or by an operator.
 An operator can wait, pause it, abort it, or promote it without a vote."
     );
 }
@@ -68,7 +68,7 @@ fn failures_are_listed_with_their_notes() {
     rollout.ballots[0].stop = Some(StopReason::Evidence);
     assert_eq!(
         hold_line(&rollout),
-        "It is held by failures: 1 bad and 1 doubtful of 3 open nodes, and 2 hold it (2 bad ones stop it). 8 of 12 voting machines must agree to open more. 1 of the 4 needed say stop: 00000000 (enough nodes failed)."
+        "It is held by failures: 1 bad and 1 doubtful of 3 open nodes, and 2 hold it (2 bad ones stop it). 8 of 12 voters must agree to open more. 1 of the 4 needed say stop: 00000000 (enough nodes failed)."
     );
     assert_eq!(
         explanation(&rollout).lines().nth(3),
@@ -92,7 +92,7 @@ fn outage_is_distinguished_from_failures() {
     };
     assert_eq!(
         hold_line(&rollout),
-        "It is held by failures: 0 bad and 2 doubtful of 3 open nodes, and 2 hold it (2 bad ones stop it). 2 of the doubtful fell silent together with most of their zone, which looks like an outage and stops nothing: it goes on when they are back. 8 of 12 voting machines must agree to open more."
+        "It is held by failures: 0 bad and 2 doubtful of 3 open nodes, and 2 hold it (2 bad ones stop it). 2 of the doubtful fell silent together with most of their zone, which looks like an outage and stops nothing: it continues when they are back. 8 of 12 voters must agree to open more."
     );
 }
 
@@ -105,12 +105,12 @@ fn awaited_leader_is_named_with_its_last_contact() {
     }
     assert_eq!(
         hold_line(&rollout),
-        "It waits for its leader: this machine allows 12 nodes open, and 07070707, who leads term 2, was heard 400 ms ago and has proposed nothing; a leader that stays silent is replaced. 5 of the 8 voting machines needed have opened 12."
+        "It waits for its leader: this machine allows 12 nodes open, and 07070707, who leads term 2, was heard 400 ms ago and has proposed nothing; a leader that stays silent is replaced. 5 of the 8 voters needed have opened 12."
     );
     rollout.leader = node(5);
     rollout.proposed = Some(13);
     assert!(hold_line(&rollout).contains("is this node and has proposed 13"), "{}", hold_line(&rollout));
-    assert!(hold_line(&rollout).ends_with("0 of the 8 voting machines needed say that it is done."));
+    assert!(hold_line(&rollout).ends_with("0 of the 8 voters needed say that it is done."));
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn silent_jurors_are_named() {
     }
     assert_eq!(
         hold_line(&rollout),
-        "It is held because only 7 of 12 voting machines can be heard and 8 must agree: all timers are paused until more come back (silent: 00000000, 01010101, 02020202, 03030303, 04040404). 8 of 12 voting machines must agree to open more."
+        "It is held because only 7 of 12 voters can be heard and 8 must agree: all timers are paused until more come back (silent: 00000000, 01010101, 02020202, 03030303, 04040404). 8 of 12 voters must agree to open more."
     );
     assert!(explanation(&rollout).contains("by no progress for 60 min (this timer is paused)"));
 }
@@ -139,14 +139,14 @@ fn every_other_reason_has_its_sentence_and_its_advice() {
         (Hold::SignersRevoked, "Policy 1, the newest, no longer accepts", "under the newest policy"),
         (
             Hold::CensusOutdated,
-            "Version 1 of the list of members has been here for more than 60 min",
+            "Version 1 of the member list has been here for more than 60 min",
             "is for the present members",
         ),
         (Hold::Expired, "It has expired on this machine's clock", "this machine's clock"),
         (Hold::SequenceTooFar, "Its sequence 2 is too far above", "--raise-epoch"),
         (Hold::RequirementNotDone, "It requires another component's release", "release what it requires"),
         (Hold::OutsideLimits, "Policy 1, the newest, limits what a release may do", "`swell fleet show`"),
-        (Hold::Ended, "It has ended.", "higher sequence"),
+        (Hold::Ended, "It has finished.", "higher sequence"),
     ] {
         let rollout = held(hold);
         assert!(hold_line(&rollout).starts_with(sentence), "{hold:?}: {}", hold_line(&rollout));
@@ -195,7 +195,7 @@ fn ending_is_reported_with_its_reason() {
         "web 1.2.0 (sequence 2) was stopped with 3 of 12 members open: 4 voting machines saw enough nodes fail.
 This node has rank 5 in wave 3 (12 nodes open by then): never opened, staged.
 Votes of the open nodes: 1 failed, and the old version is healthy: 00000000; 1 healthy: 01010101; 1 trying: 02020202.
-Nodes on it go back to the version before, the failing ones at once; a fixed release with a higher sequence may follow."
+Nodes on it roll back to the previous version, the failing ones at once; a fixed release with a higher sequence may follow."
     );
     let mut done = opened(rollout("web", 2), 13, &[HEALTHY; 12]);
     done.ending = Some(Ending::Done);
@@ -250,7 +250,7 @@ fn unmet_requirement_is_shown_with_its_state() {
     let mut status = status(vec![db]);
     assert!(explain(&status, &web).contains("db 1.1.0 (sequence 1) was stopped"));
     status.rollouts.push(rollout("db", 2));
-    assert!(explain(&status, &web).contains("db 1.2.0 (sequence 2) has not ended"));
+    assert!(explain(&status, &web).contains("db 1.2.0 (sequence 2) has not finished"));
     web.requires[0].done = true;
     assert!(!explain(&status, &web).contains("requires db"));
     status.components.push(component("db", "0.9"));
@@ -369,7 +369,7 @@ fn a_release_that_runs_nothing_has_no_rules_that_miss_its_process() {
 #[test]
 fn a_hold_is_said_once_after_the_name_of_its_rollout() {
     for (hold, words) in [
-        (Hold::TooFewJurors, "is held: too few voting machines can be heard"),
+        (Hold::TooFewJurors, "is held: too few voters can be heard"),
         (Hold::Rule, "is held by a rule"),
         (Hold::Paused, "is paused by an operator"),
         (Hold::Window, "waits for its window"),
@@ -389,7 +389,7 @@ fn without_a_quorum_every_advice_says_what_else_it_takes() {
         rollout.gates.waiver = Some(Waiver { open: 12, absent: 0xfc0 });
         assert_says(
             &rollout,
-            &["first 12 nodes go on without 6 voting machines", "`swell rollout promote web --to done`"],
+            &["first 12 nodes go on without 6 voters", "`swell rollout promote web --to done`"],
         );
     }
 }
@@ -424,7 +424,7 @@ fn a_member_without_a_jurors_view_says_so() {
     let mut status = sample::large_status(100, Vec::new());
     status.node = node(99);
     let mut rollout = rollout("web", 1);
-    assert!(!explain(&status, &rollout).contains("Only its voting machines"));
+    assert!(!explain(&status, &rollout).contains("Only its voters"));
     rollout.tally.hold_at = 0;
-    assert!(explain(&status, &rollout).contains("Only its voting machines"));
+    assert!(explain(&status, &rollout).contains("Only its voters"));
 }

@@ -81,7 +81,7 @@ impl Signing {
     ) -> Result<T, Problem> {
         let (answer, answered) = oneshot::channel();
         let _ = self.0.send(request(answer)).await;
-        answered.await.unwrap_or_else(|_| Err(refused("`swell web` is ending")))
+        answered.await.unwrap_or_else(|_| Err(refused("`swell web` is shutting down")))
     }
 
     pub(crate) async fn propose(&self, order: Order, rollout: RolloutId) -> Result<Proposal, Problem> {
@@ -134,7 +134,7 @@ async fn propose(
     let mut status = client.status().await.map_err(agent_problem)?.node;
     client.add_votes(&mut status, |rollout| rollout.rollout == id).await;
     let live = status.rollouts.iter().find(|rollout| rollout.rollout == id && rollout.ending.is_none());
-    let claimed = live.ok_or_else(|| refused("the rollout has ended"))?;
+    let claimed = live.ok_or_else(|| refused("the rollout has finished"))?;
     let keys = operator.keys()?;
     let local_bundle =
         operator.bundle(&keys.iter().map(|key| key.public()).collect::<Vec<_>>(), status.fleet)?;
@@ -188,7 +188,7 @@ async fn sign(
     let status = client.status().await.map_err(agent_problem)?.node;
     if !status.rollouts.iter().any(|rollout| rollout.rollout == proposal.rollout && rollout.ending.is_none())
     {
-        return Err(refused("the rollout has ended meanwhile"));
+        return Err(refused("the rollout has finished meanwhile"));
     }
     // All are signed before any is sent, so that a missing key approves no part.
     let keys = operator.keys()?;

@@ -246,7 +246,7 @@ async fn wrong_tries_are_slowed_and_a_removed_token_ends_its_stream() {
             .unwrap()
             .unwrap();
         assert_eq!(
-            rest.matches("<h2>Zones and rings").count(),
+            rest.matches("<h2>Zones and environments").count(),
             1,
             "what has not changed is sent once: {rest}"
         );

@@ -174,15 +174,16 @@ fn alarm(model: &Model) -> Option<String> {
     let node = &status.node;
     if node.conflict {
         return Some(
-            "Two policies or lists of members of one version are signed: ask whoever holds the keys.".into(),
+            "Two policies or member lists with the same version are signed: ask whoever holds the keys."
+                .into(),
         );
     }
     match node.signing {
         Signing::Cloned => Some("Another machine uses this node's key: give one of them a new one.".into()),
         Signing::NotEnrolled => Some("This node is not a member: `swell fleet enrol NODE` adds it.".into()),
-        Signing::Recovering { heard, needed } => Some(format!(
-            "This node may not sign yet: it has heard from {heard} of {needed} voting machines."
-        )),
+        Signing::Recovering { heard, needed } => {
+            Some(format!("This node may not sign yet: it has heard from {heard} of {needed} voters."))
+        }
         Signing::Yes => gates::alarm(status).or_else(|| unseen_trouble(model)),
     }
 }

@@ -95,7 +95,7 @@ fn approval_prompt(question: &[String], area: Rect, palette: Palette) -> Popup {
         Span::styled("y", palette.accent()),
         Span::raw(" approves, any other key does nothing"),
     ]));
-    Popup::new("Approve a ring", lines, width)
+    Popup::new("Approve an environment", lines, width)
 }
 
 fn abort_prompt(model: &Model, rollout: RolloutId, palette: Palette) -> Popup {
@@ -107,7 +107,7 @@ fn abort_prompt(model: &Model, rollout: RolloutId, palette: Palette) -> Popup {
             Span::raw("?"),
         ]),
         Line::default(),
-        Line::from("Every node on it goes back to the version before, and"),
+        Line::from("Every node on it rolls back to the prior version, and"),
         Line::from("this is permanent: a fix needs a new release."),
         Line::default(),
         Line::from(vec![Span::styled("y", palette.bad()), Span::raw(" aborts, any other key does nothing")]),
@@ -122,8 +122,8 @@ fn help(palette: Palette) -> Vec<Line<'static>> {
         ("↑ ↓  Tab", "choose a line, or a rollout"),
         ("Esc", "follow the newest again"),
         ("p  r", "pause the rollout, resume it"),
-        ("a", "abort it: every node goes back"),
-        ("g", "approve its next ring: it may go on"),
+        ("a", "abort it: every node rolls back"),
+        ("g", "approve its next environment: it may go on"),
         ("e", "explain its state"),
         ("q", "quit"),
     ];

@@ -22,19 +22,31 @@ pub fn utc(unix_seconds: u64) -> String {
     time.map_or_else(|| "the far future".to_owned(), |time| time.strftime("%F %T UTC").to_string())
 }
 
-/// Says where a pin applies: `on 1a2b3c4d`, `in ring staging` or `everywhere`.
+/// Says where a pin applies: `on 1a2b3c4d`, `in environment staging` or `everywhere`.
 pub fn describe_machines(machines: &Machines, name: impl Fn(&NodeId) -> String) -> String {
     match machines {
         Machines::One(node) => format!("on {}", name(node)),
-        Machines::Ring(ring) => format!("in ring {ring}"),
+        Machines::Ring(ring) => format!("in environment {ring}"),
         Machines::All => "everywhere".to_owned(),
     }
 }
 
-/// Says what a pin does, as in `web is kept at 1.0.0 in ring staging`.
+/// Says what a pin does, as in `web is kept at 1.0.0 in environment staging`.
 pub fn describe_pin(pin: &Pin, name: impl Fn(&NodeId) -> String) -> String {
+    describe_pin_on(pin, &describe_machines(&pin.machines, name))
+}
+
+/// Says what a pin does in the words of the signed history. They never change, because `verify` compares them.
+pub(crate) fn describe_pin_for_history(pin: &Pin, name: impl Fn(&NodeId) -> String) -> String {
+    let machines = match &pin.machines {
+        Machines::Ring(ring) => format!("in ring {ring}"),
+        Machines::One(_) | Machines::All => describe_machines(&pin.machines, name),
+    };
+    describe_pin_on(pin, &machines)
+}
+
+fn describe_pin_on(pin: &Pin, machines: &str) -> String {
     let component = pin.component.as_ref().map_or("every component", |component| component.as_str());
-    let machines = describe_machines(&pin.machines, name);
     match &pin.keeps {
         Keeps::Running => format!("{component} is kept as it is {machines}"),
         Keeps::AtMost { version, .. } => format!("{component} is kept at {version} {machines}"),
@@ -141,7 +153,7 @@ pub fn describe_wait(wait: &Wait) -> &'static str {
         Wait::Window { .. } => "waits for its window",
         Wait::Pin { .. } => "pinned",
         Wait::Turn => "waits for its turn",
-        Wait::Busy { .. } => "put off while this machine is busy",
+        Wait::Busy { .. } => "postponed while this machine is busy",
         Wait::Part { .. } => "waits for an earlier part of the bundle",
         Wait::Lane { .. } => "waits for a release of a higher lane",
         Wait::Lease { refused: true, .. } => "waits for a place in the budget",

@@ -19,7 +19,7 @@ impl Gates<'_> {
             return format!("An operator can {advice}.");
         }
         format!(
-            "An operator can {advice}. Even then too few voting machines are heard to open anything (silent: {}): {}.",
+            "An operator can {advice}. Even then too few voters are heard to open anything (silent: {}): {}.",
             self.wording.machines(&absent),
             self.without_quorum()
         )
@@ -85,7 +85,8 @@ impl Gates<'_> {
             && promotion::ready(rollout).all(|vote| vote.rank < rollout.open);
         if is_shipped {
             return format!(
-                "bring silent nodes back, which then take it too; abort it; or, once it is healthy on the machines that are left, end it with `{promote} --to done`"
+                "bring silent nodes back, which then take it too; abort it; or, once it is healthy on the machines \
+                 that are left, finish it with `{promote} --to done`"
             );
         }
         let is_too_old = promotion::too_old(self.status).any(|node| node == self.status.node);
@@ -122,10 +123,12 @@ pub(super) fn after_ending(status: &Status, rollout: &RolloutStatus, ending: End
     let advice = match ending {
         Ending::Done => return after_done(status, rollout),
         Ending::Stopped if rollout.my_stage == Stage::Stuck => {
-            "This node has no version to go back to, so it keeps running it, unless it is an application's further process: release a fix with a higher sequence."
+            "This node has no version to roll back to, so it keeps running it, unless it is an application's \
+             further process: release a fix with a higher sequence."
         }
         Ending::Stopped => {
-            "Nodes on it go back to the version before, the failing ones at once; a fixed release with a higher sequence may follow."
+            "Nodes on it roll back to the previous version, the failing ones at once; a fixed release with a \
+             higher sequence may follow."
         }
         Ending::Superseded => "Nodes go on to the later release.",
     };
@@ -142,14 +145,14 @@ fn after_done(status: &Status, rollout: &RolloutStatus) -> String {
     } else if rollout.gates.lacks_news {
         "This node takes it once silent nodes are back, or those that are gone are removed with `swell fleet retire`."
     } else if !pins_of(status, rollout).is_empty() {
-        "Pinned machines take it when their pins end."
+        "Pinned machines take it when their pins expire."
     } else if rollout.local_error.is_some() {
         "This node does not run it yet: remove the cause of the error, and the next try installs it."
     } else if !is_settled_here {
         "It is done in the fleet, but has not passed a trial on this node: `swell status` shows what runs here."
     } else {
         return format!(
-            "Nothing is left to do; `swell rollback {}{}` goes back to an older version.",
+            "Nothing is left to do; `swell rollback {}{}` rolls back to an older version.",
             rollout.component,
             audiences::options(&rollout.select)
         );

@@ -57,7 +57,7 @@ fn state_in_fleet(status: &Status, required: &RequirementStatus) -> String {
         (Some(other), _) => match other.ending {
             None => {
                 return format!(
-                    "{} has not ended ({})",
+                    "{} has not finished ({})",
                     name_with_sequence(other),
                     describe_hold(other.hold)
                 );
@@ -106,10 +106,10 @@ pub(super) fn not_begun(status: &Status, rollout: &RolloutStatus, wording: &Word
         let shortcut = if rollout.open < rollout.members {
             format!("`swell rollout promote {id}` opens the next wave now")
         } else {
-            format!("`swell rollout promote {id} --to done` ends it now, whatever the others' trials say")
+            format!("`swell rollout promote {id} --to done` finishes it now, whatever the others' trials say")
         };
         lines.push(format!(
-            "Open, and silent as if off: {}. It goes on without such a node at most {} after opening it; {shortcut}.",
+            "Open, and silent as if off: {}. It continues without such a node at most {} after opening it; {shortcut}.",
             names(&off),
             seconds(rollout.plan.stage_s)
         ));
@@ -133,10 +133,12 @@ pub(super) fn describe_shutdowns(rollout: &RolloutStatus) -> Option<String> {
     let consequence = if tally.left > tally.good {
         "They are more than have proved it good, so it waits for them to come back if no others do."
     } else {
-        "It goes on without them."
+        "It continues without them."
     };
     let nodes = count(tally.left, "node");
-    Some(format!("Shut down in order during the trial or bake, which is no failure: {nodes}. {consequence}"))
+    Some(format!(
+        "Shut down cleanly during the trial or bake, which does not count as a failure: {nodes}. {consequence}"
+    ))
 }
 
 /// Explains why failures without a healthy old version do not stop the rollout.

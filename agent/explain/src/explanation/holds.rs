@@ -30,7 +30,8 @@ pub(super) fn explain_hold(status: &Status, rollout: &RolloutStatus, wording: &W
             good_needed(status, rollout)
         ),
         Hold::TooFewJurors => format!(
-            "It is held because only {} of {} voting machines can be heard and {} must agree: all timers are paused until more come back (silent: {}).",
+            "It is held because only {} of {} voters can be heard and {} must agree: all timers are paused until \
+             more come back (silent: {}).",
             tally.fresh_jurors,
             rollout.quorum.jurors,
             rollout.quorum.quorum,
@@ -48,7 +49,7 @@ pub(super) fn explain_hold(status: &Status, rollout: &RolloutStatus, wording: &W
         Hold::Paused => {
             "An operator paused it: running trials continue, nothing more is opened, and the timer that stops a rollout without progress is paused.".to_owned()
         }
-        Hold::Superseded => format!("It is held because {} is here; should that one stop, this one goes on.", superseding_name(status, rollout)),
+        Hold::Superseded => format!("It is held because {} is here; should that one stop, this one continues.", superseding_name(status, rollout)),
         Hold::Bound => format!(
             "This machine opened another release of {} with sequence {} before and opens no second one of that sequence.",
             rollout.component, rollout.order.sequence
@@ -67,7 +68,8 @@ pub(super) fn explain_hold(status: &Status, rollout: &RolloutStatus, wording: &W
             rollout.outside_limits.as_deref().unwrap_or("this one is outside")
         ),
         Hold::CensusOutdated => format!(
-            "Version {} of the list of members has been here for more than {}, and the release pins an older one: this machine no longer begins it.",
+            "Version {} of the member list has been here for more than {}, and the release pins an older one: this \
+             machine no longer begins it.",
             status.census,
             seconds(rollout.plan.hold_s)
         ),
@@ -84,7 +86,7 @@ pub(super) fn explain_hold(status: &Status, rollout: &RolloutStatus, wording: &W
         Hold::NotKnown => measured::held_by_missing_values(rollout),
         Hold::BudgetUsedUp => measured::held_by_budget(rollout),
         Hold::WaitingForLeader => describe_leader_wait(status, rollout, wording),
-        Hold::Ended => "It has ended.".to_owned(),
+        Hold::Ended => "It has finished.".to_owned(),
         // `Gates::reason` explains these, unless what held it has only just ended.
         Hold::Window | Hold::Pinned | Hold::Approval | Hold::Soak | Hold::Check | Hold::CheckFailed
         | Hold::NoGoodMachine | Hold::Bundle | Hold::Devices | Hold::DevicesMissing | Hold::DevicesFailed => {
@@ -165,7 +167,8 @@ fn describe_zone_outage(rollout: &RolloutStatus) -> String {
     match rollout.tally.zone_out {
         0 => String::new(),
         silent => format!(
-            " {silent} of the doubtful fell silent together with most of their zone, which looks like an outage and stops nothing: it goes on when they are back."
+            " {silent} of the doubtful fell silent together with most of their zone, which looks like an outage \
+             and stops nothing: it continues when they are back."
         ),
     }
 }

@@ -90,7 +90,8 @@ pub fn headline(status: &Status, rollout: &RolloutStatus) -> String {
 fn describe_missing_votes(rollout: &RolloutStatus, wording: &Wording) -> String {
     let jurors: Vec<_> = rollout.ballots.iter().map(|ballot| ballot.juror).collect();
     format!(
-        "Only its voting machines know its votes and what it waits for, and none has told this node. Try again, or ask one with --agent: {}.",
+        "Only its voters know its votes and what it waits for, and none has told this node. Try again, or ask one \
+         with --agent: {}.",
         wording.machines(&jurors)
     )
 }
@@ -122,7 +123,8 @@ fn outlook(gates: &Gates<'_>, reason: Option<&Reason>) -> Vec<String> {
     let Gates { status, rollout, wording } = gates;
     let mut lines = Vec::new();
     if rollout.awaits_migration() {
-        let line = "No machine switches before its migration has ended; `swell component list` shows it on the one that runs it.";
+        let line = "No machine switches before its migration has finished; `swell component list` shows it on the \
+            one that runs it.";
         lines.push(line.to_owned());
     }
     if reason.is_none() {
@@ -182,7 +184,8 @@ fn describe_ending(rollout: &RolloutStatus) -> String {
                 ),
             };
             format!(
-                "{name} is done: all of its {members} were opened, and nodes keep it as the version to go back to.{left_out}"
+                "{name} is done: all of its {members} were opened, and nodes keep it as the version to roll back \
+                 to.{left_out}"
             )
         }
     }
@@ -202,7 +205,7 @@ fn describe_progress(rollout: &RolloutStatus) -> String {
         None => format!("{name} has not begun: none of its {members} is open, and there will be {waves}."),
         Some(last) => format!(
             "{name} is in {}wave {} of {}: {} of {members} open.",
-            current_ring(rollout).map(|ring| format!("ring {}, ", ring.plan.name)).unwrap_or_default(),
+            current_ring(rollout).map(|ring| format!("environment {}, ", ring.plan.name)).unwrap_or_default(),
             wave_of(rollout, last),
             rollout.targets.len(),
             open_count(rollout)
@@ -273,6 +276,6 @@ fn describe_stop_conditions(rollout: &RolloutStatus) -> String {
         count(tally.stop_at, "bad node"),
         tally.bad,
         measured::stop_condition(rollout),
-        count(rollout.quorum.faulty + 1, "voting machine")
+        count(rollout.quorum.faulty + 1, "voter")
     )
 }

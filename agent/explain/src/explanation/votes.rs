@@ -14,7 +14,7 @@ pub(super) fn describe_ballots(rollout: &RolloutStatus, wording: &Wording) -> St
     let next = rollout.proposed.into_iter().chain([rollout.allowed]).find(|number| *number > rollout.open);
     let quorum = rollout.quorum.quorum;
     let mut text = match next {
-        None => format!("{quorum} of {} voting machines must agree to open more.", rollout.quorum.jurors),
+        None => format!("{quorum} of {} voters must agree to open more.", rollout.quorum.jurors),
         Some(next) => {
             let agree = rollout.ballots.iter().filter(|ballot| ballot.open >= next).count();
             let what = if next > rollout.members {
@@ -22,7 +22,7 @@ pub(super) fn describe_ballots(rollout: &RolloutStatus, wording: &Wording) -> St
             } else {
                 format!("have opened {next}")
             };
-            format!("{agree} of the {quorum} voting machines needed {what}.")
+            format!("{agree} of the {quorum} voters needed {what}.")
         }
     };
 

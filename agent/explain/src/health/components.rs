@@ -591,14 +591,14 @@ pub fn coverage(agent: &AgentStatus) -> Option<String> {
         return Some("a device knows only its own health".to_owned());
     }
     if super::member(status, &status.node).is_none() {
-        return Some("this machine is no member, and cannot ask any".to_owned());
+        return Some("this machine is not a member, and cannot ask any".to_owned());
     }
 
     let always_on = status.members.iter().filter(|member| !member.enrolment.is_device());
     let machines = always_on.clone().count();
     if health.is_uncertain {
         return Some(format!(
-            "it is not known whether {} of {machines} machines are well",
+            "it is not known whether {} of {machines} machines are healthy",
             health.unreported
         ));
     }
@@ -620,7 +620,7 @@ pub fn coverage(agent: &AgentStatus) -> Option<String> {
         agent.version.parse().is_ok_and(|version: AgentVersion| version < AgentVersion::OVERLAY);
     if asks_a_sample && machines > JURY_MAX {
         return Some(format!(
-            "figures are from {} of {machines} machines; the others report only trouble, and a dead one reports nothing",
+            "figures are from {} of {machines} machines; the others report only problems, and a dead one reports nothing",
             health.reports.len()
         ));
     }

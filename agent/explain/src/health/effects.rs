@@ -75,7 +75,8 @@ pub fn of_restart(
 ) -> Effects {
     let Some(first) = machines.first() else { return Effects::default() };
     let names = wording.machines(machines);
-    let order = if machines.len() > 1 { ", one machine after the other; a failure ends that" } else { "" };
+    let order =
+        if machines.len() > 1 { ", one machine after the other; a failure stops the sequence" } else { "" };
     let mut effects = Effects::harmless(format!("{component} will be restarted on {names}{order}"));
     let reports: Vec<_> =
         machines.iter().map(|node| agent.health.report_of(node)?.component(component)).collect();

@@ -96,8 +96,8 @@ impl Operation {
             Verb::Task => format!("Run the task {value} of {subject}"),
             Verb::Clean => format!("Remove old versions from {machines}"),
             Verb::Silence => format!("Silence {subject} for {value}"),
-            Verb::Unsilence if subject.is_empty() => "End the silence".to_owned(),
-            Verb::Unsilence => format!("End the silence of {subject}"),
+            Verb::Unsilence if subject.is_empty() => "Lift the silence".to_owned(),
+            Verb::Unsilence => format!("Lift the silence of {subject}"),
         }
     }
 

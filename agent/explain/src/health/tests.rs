@@ -162,7 +162,7 @@ fn a_machine_of_a_large_fleet_counts_without_a_report_or_a_beacon() {
     assert_eq!(rows(&agent, &installations(&agent, &[]))[0].describe_ready(), "99 of 100");
     assert_eq!(coverage(&agent).unwrap(), "the figures of 1 of 100 machines have not come yet");
     agent.health.is_uncertain = true;
-    assert_eq!(coverage(&agent).unwrap(), "it is not known whether 1 of 100 machines are well");
+    assert_eq!(coverage(&agent).unwrap(), "it is not known whether 1 of 100 machines are healthy");
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn a_cause_comes_first_and_components_that_use_each_other_leave_one_to_mend() {
     assert_eq!(causes(&agent), ["db", "api by db", "web by api"]);
     assert_eq!(
         attention(&agent)[2].suggestions(),
-        ["mend api first, which it uses", "swell logs web --machine m1"]
+        ["first fix api, which it depends on", "swell logs web --machine m1"]
     );
 
     let wording = wording(&agent);

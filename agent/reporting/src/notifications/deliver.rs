@@ -55,14 +55,14 @@ async fn run(command: &[String], message: &Value) -> Result<(), SendError> {
             // It may have ended just now.
             let _ = kill_process_group(group, Signal::KILL);
         }
-        return Err(format!("{program} did not end within {} s", TIMEOUT.as_secs()).into());
+        return Err(format!("{program} did not finish within {} s", TIMEOUT.as_secs()).into());
     };
     let status = status.map_err(failed)?;
     if status.success() {
         return Ok(());
     }
 
-    let why = format!("{program} ended with {status}: {}", read_complaint(errors).trim());
+    let why = format!("{program} exited with {status}: {}", read_complaint(errors).trim());
     Err(SendError {
         why: why.trim_end_matches([':', ' ']).to_owned(),
         is_rejection: false,

@@ -70,8 +70,8 @@ pub(super) fn title(message: &Message) -> String {
 fn text(message: &Message) -> &str {
     match message.notice.event {
         _ if !message.resolved => &message.notice.text,
-        EventKind::RolledBack => "Another release has followed, or the rollback has ended.",
-        EventKind::Held => "It goes on, is paused, or has ended.",
+        EventKind::RolledBack => "Another release has followed, or the rollback has finished.",
+        EventKind::Held => "It continues, is paused, or has finished.",
         EventKind::ApprovalWanted => "It is approved, or no longer waits for that.",
         EventKind::MachineLost => "All machines are heard again, or were retired.",
         EventKind::PolicyExpires => "The policy was renewed.",
@@ -83,7 +83,7 @@ fn text(message: &Message) -> &str {
         EventKind::CertificateExpires => "It was renewed, or the name is no longer served.",
         EventKind::BackupOverdue => "It is up to date again, or no longer wanted.",
         EventKind::DiskLow => "There is room again.",
-        EventKind::Started | EventKind::Finished | EventKind::Test => "It is over.",
+        EventKind::Started | EventKind::Finished | EventKind::Test => "It is resolved.",
     }
 }
 

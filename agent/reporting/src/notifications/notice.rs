@@ -246,7 +246,7 @@ fn waiting_rollout(status: &Status, rollout: &RolloutStatus) -> Option<Notice> {
     }
     if matches!(rollout.hold, Hold::Approval) {
         let ring = &next_unapproved(rollout)?.plan.name;
-        let notice = warning(EventKind::ApprovalWanted, &format!("needs an approval for ring {ring}"));
+        let notice = warning(EventKind::ApprovalWanted, &format!("needs an approval for environment {ring}"));
         return Some(Notice { revision: ring.clone(), ..notice });
     }
     Some(warning(EventKind::Held, &describe_waiting_after_name(rollout)))

@@ -256,11 +256,11 @@ impl Notifier {
                 if let Some(why) = &refused {
                     tracing::warn!("The receiver {name} reaches only some: {why}.");
                 }
-                tracing::info!(messages = mine.len(), "Told the receiver {name}: {first}.");
+                tracing::info!(messages = mine.len(), "Notified the receiver {name}: {first}.");
                 (Step::Delivered, Fate::Sent(refused))
             }
             Err(error) => {
-                tracing::warn!("The receiver {name} cannot be told, and is tried again: {}.", error.why);
+                tracing::warn!("The receiver {name} cannot be notified, and is retried: {}.", error.why);
                 (Step::Release, Fate::Failed(error))
             }
         };

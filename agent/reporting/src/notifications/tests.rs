@@ -174,7 +174,7 @@ fn a_message_about_a_release_names_its_audience() {
     record.began_unix_ms = Some(1);
     record.select.rings = vec!["staging".to_owned()];
     let text = Notice::of_record(&record, &sample::status(Vec::new())).unwrap().text;
-    assert!(text.starts_with("Only for ring staging.\n"), "{text}");
+    assert!(text.starts_with("Only for environment staging.\n"), "{text}");
     assert!(!release_notice(1, None).text.contains("Only for"));
 }
 

@@ -119,7 +119,7 @@ impl EventMetrics {
         );
         registry.register("refused", "Frames and facts refused, by whose fault", self.refused.clone());
         registry.register("persist_failures", "Writes that the disk refused", self.persist_failures.clone());
-        registry.register("ring_checks", "Checks between rings, by result", self.ring_checks.clone());
+        registry.register("ring_checks", "Checks between environments, by result", self.ring_checks.clone());
         registry.register("syncs", "Syncs with peers that ended", self.syncs.clone());
         registry.register("facts_learned", "Facts learned through sync", self.facts_learned.clone());
         registry.register("alarms", "Conditions that need an operator", self.alarms.clone());
@@ -129,8 +129,8 @@ impl EventMetrics {
             "When the newest policy should have been rotated",
             self.policy_expires.clone(),
         );
-        registry.register("census_version", "Version of the newest census", self.census.clone());
-        registry.register("census_members", "Members of the newest census", self.members.clone());
+        registry.register("census_version", "Version of the newest member list", self.census.clone());
+        registry.register("census_members", "Members of the newest member list", self.members.clone());
     }
 
     /// Sets the gauges of the policy and the census.

@@ -26,7 +26,7 @@ const HELP: [(&str, &str); 8] = [
     (HOLD, "1 for what a live rollout waits for"),
     (NEEDS_OPERATOR, "Whether a live rollout is held, or waits for an approval"),
     (EXPIRES, "When the release of a live rollout expires"),
-    (RING, "1 for the state that a ring of a live rollout is in"),
+    (RING, "1 for the state that an environment of a live rollout is in"),
     (OWN_WAIT, "1 for what keeps this machine from beginning a release that is open for it"),
     (BLOCKING, "Pins that keep a release from machines"),
     (PIN, "When a pin in force ends"),

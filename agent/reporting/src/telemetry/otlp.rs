@@ -1,7 +1,7 @@
 //! Builds and posts the messages of OTLP, OpenTelemetry's protocol. `traces` decides what is sent, and when.
 
 use groundswell_api::rollouts::RolloutRecord;
-use groundswell_explain::describe::{describe_ending, describe_stage};
+use groundswell_explain::describe::{describe_ending, stage_name};
 use groundswell_http::post::{Endpoint, SendError};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
@@ -52,7 +52,7 @@ pub(super) fn narrow_to_machine(span: &mut Span, record: &RolloutRecord, node: N
     span.span_id = span_id(record.rollout, Some(node));
     span.name = format!("update {}", record.component);
     span.attributes.push(text("groundswell.node", node.short()));
-    span.attributes.push(text("groundswell.stage", describe_stage(stage)));
+    span.attributes.push(text("groundswell.stage", stage_name(stage)));
 }
 
 pub(super) fn event(name: &str, message: &str, unix_ms: u64) -> span::Event {

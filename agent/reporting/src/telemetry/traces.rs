@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use groundswell_api::output::without_output;
 use groundswell_api::receivers::{Item, Step};
 use groundswell_api::rollouts::RolloutRecord;
-use groundswell_explain::describe::{describe_event, describe_stage, rollout_of};
+use groundswell_explain::describe::{describe_event, rollout_of, stage_name};
 use groundswell_http::post::{Endpoint, SendError};
 use groundswell_protocol::facts::{RolloutId, VoteState};
 use groundswell_protocol::identity::NodeId;
@@ -96,7 +96,7 @@ impl Tracer {
     /// Adds the event to its rollout's trace, if it is one that spans show.
     pub fn observe_event(&self, event: &Event, unix_ms: u64) {
         let name = match event {
-            Event::Stage { to, .. } => describe_stage(*to),
+            Event::Stage { to, .. } => stage_name(*to),
             Event::Vote { node, state: VoteState::Failed(_), .. } if *node == self.node => "vote",
             Event::Trouble { .. } => "error",
             Event::Opened { .. } => "wave",

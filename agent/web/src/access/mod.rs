@@ -202,7 +202,7 @@ impl Access {
         let why = if why.contains("UnsupportedCertVersion") {
             "it has version 1; make it with extendedKeyUsage=clientAuth"
         } else if why.contains("CaUsedAsEndEntity") {
-            "it is an authority's own; use one that the authority has signed"
+            "it is a CA's own certificate; use one that the CA has signed"
         } else {
             why
         };

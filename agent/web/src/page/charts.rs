@@ -43,7 +43,7 @@ const LEGEND: [(&str, &str); 8] = [
     ("healthy", "s7"),
     ("done", "s8"),
     ("failed", "s9"),
-    ("told to go back", "s10"),
+    ("told to roll back", "s10"),
 ];
 
 impl State {

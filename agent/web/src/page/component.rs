@@ -175,7 +175,7 @@ fn settings_files(name: &ComponentName, settings: &SettingsView) -> Markup {
                     @if let Some(text) = file_text(&file.base64) {
                         pre tabindex="0" { (text) }
                     } @else {
-                        p.soft { "It is too large, or no text." }
+                        p.soft { "It is too large, or is not text." }
                     }
                 }
             }

@@ -68,7 +68,8 @@ pub(crate) fn confirmation(proposal: &Proposal, signature: &str) -> String {
                     code { (target.rollout.rollout.to_string()) }
                     @match &target.vouched {
                         Some(vouched) => (notice(Severity::Good, &format!("Verified against your own fleet bundle: {vouched}."))),
-                        None => (notice(Severity::Warn, "Not verified: this is the agent's word alone. Name your bundle with `swell web --dir DIR`.")),
+                        None => (notice(Severity::Warn, "Not verified: this comes from the agent alone. Name your \
+                            bundle with `swell web --dir DIR`.")),
                     }
                 }
             }
@@ -132,7 +133,7 @@ pub(crate) fn preview(asked: &Operation, preview: &Preview, ticket: &str, signat
             a href=(subject_href(operation)) { "Cancel" }
         }
         @match asked.verb {
-            Verb::Rollback => (value_form(asked, "Or go back to this version", "Show what would happen")),
+            Verb::Rollback => (value_form(asked, "Or roll back to this version", "Show what would happen")),
             Verb::Silence => (value_form(asked, "Or for this long, such as 30m or 2d", "Show what would happen")),
             _ => {}
         }
@@ -165,7 +166,7 @@ pub(crate) fn outcome(operation: &Operation, outcome: &Outcome) -> String {
         Some(false) => (Severity::Bad, "It has failed."),
         None => (
             Severity::Plain,
-            "It is still going on, for as long as `swell web` runs. The history will show how it ends.",
+            "It is still running, for as long as `swell web` runs. The history will show how it ends.",
         ),
     };
     let content = html! {

@@ -25,7 +25,7 @@ pub(super) fn sections(view: &View<'_>, address: &Address, fleet: &FleetModel<'_
     let heading = html! {
         h1 { "Machines" }
         form role="search" action="machines" {
-            label for="search" { "Name, id, zone, ring or class" }
+            label for="search" { "Name, id, zone, environment or class" }
             input #search name="search" type="search" value=(address.search);
             button { "Find" }
         }
@@ -34,7 +34,7 @@ pub(super) fn sections(view: &View<'_>, address: &Address, fleet: &FleetModel<'_
         p.soft {
             (count(found.len() as u64, "machine"))
             @if let Some(zone) = &address.zone { ", zone “" (zone) "”" }
-            @if let Some(ring) = &address.ring { ", ring “" (ring) "”" }
+            @if let Some(ring) = &address.ring { ", environment “" (ring) "”" }
             "."
         }
         (table("Machines", &["Machine", "Zone", "Ring", "Heard", "Link", "Agent", "Runs"], rows))

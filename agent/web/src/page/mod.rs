@@ -275,7 +275,7 @@ impl Page {
                 button #live type="button" aria-pressed="true" hidden { "Live" }
             }
             p #offline.notice.bad role="alert" hidden {
-                "The connection is lost, and what you see is old. Trying again."
+                "The connection is lost, and what you see is out of date. Trying again."
             }
             p #summary.unseen role="status" { (self.summary) }
             main #main tabindex="-1" data-changes=(changes) { (self.body()) }

@@ -93,8 +93,9 @@ fn attention(view: &View<'_>, fleet: &FleetModel<'_>, details: &Details) -> Mark
 fn local_alarms(agent: &AgentStatus) -> Vec<String> {
     let mut alarms = agent.output_warnings();
     if agent.node.conflict {
-        alarms
-            .push("two policies or lists of members of one version are signed: a key is misused".to_owned());
+        alarms.push(
+            "two policies or member lists with the same version are signed: a key is misused".to_owned(),
+        );
     }
     if agent.node.signing == Signing::Cloned {
         alarms.push("another machine uses this machine's key".to_owned());
@@ -222,7 +223,7 @@ fn zones_and_rings(view: &View<'_>) -> Markup {
     let is_cut = rings.len() > RINGS_MAX || zones.len() > ROWS;
     let rings: Vec<&str> = rings.into_iter().take(RINGS_MAX).collect();
     let mut headings = vec!["Zone"];
-    headings.extend(rings.iter().map(|ring| name_or(ring, "no ring")));
+    headings.extend(rings.iter().map(|ring| name_or(ring, "no environment")));
 
     let mut rows = Vec::new();
     for (zone, counts) in zones.iter().take(ROWS) {
@@ -231,8 +232,8 @@ fn zones_and_rings(view: &View<'_>) -> Markup {
         rows.push(cells);
     }
     html! {
-        (titled_table("Zones and rings", &headings, rows))
-        @if is_cut { p.soft { "There are more zones or rings; the page of machines finds them." } }
+        (titled_table("Zones and environments", &headings, rows))
+        @if is_cut { p.soft { "There are more zones or environments; the page of machines finds them." } }
     }
 }
 

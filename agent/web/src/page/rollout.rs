@@ -47,7 +47,7 @@ pub(super) fn sections(view: &View<'_>, address: &Address, steps: &[Step]) -> Op
         (charts::progress(rollout))
     };
     let explanation = html! {
-        h2 { "Why it is where it is" }
+        h2 { "Why it is in this state" }
         div.explanation { @for line in explain_with(status, rollout, view.wording).lines() { p { (sentence(line)) } } }
     };
     let rows = shown(address, rollout.votes.len());
@@ -107,7 +107,7 @@ fn actions(view: &View<'_>, rollout: &RolloutStatus) -> Markup {
                 }
             }
         } @else if view.mode == Mode::Reader {
-            p.soft { "This page only shows. An operator can act on it with " code { "swell web" } "." }
+            p.soft { "This page is read-only. An operator can act on it with " code { "swell web" } "." }
         }
     }
 }

@@ -73,6 +73,6 @@ impl Survey<'_> {
 fn point_to_cause(item: &mut Item, cause: ComponentName) {
     let useless = item.remedies.extract_if(.., |remedy| remedy.verb != Verb::Logs);
     item.offers.extend(useless);
-    item.advice = Some(format!("mend {cause} first, which it uses"));
+    item.advice = Some(format!("first fix {cause}, which it depends on"));
     item.cause = Some(cause);
 }

@@ -33,7 +33,7 @@ impl Survey<'_> {
             machines: vec![vote.node],
             rollout: Some(rollout.rollout),
             remedies: vec![logs],
-            advice: Some(format!("deploy a fix, or give it up with `swell component remove {component}`")),
+            advice: Some(format!("deploy a fix, or remove it with `swell component remove {component}`")),
             ..Item::new(TroubleKind::RolloutHeld, title, why)
         })
     }

@@ -29,7 +29,8 @@ impl Survey<'_> {
             // No restart or rollback of the application mends a name, and the front's reason says what does.
             item.advice = Some("`swell doctor` shows each name, and what to change".to_owned());
         } else if item.kind == TroubleKind::Uncopied {
-            let advice = "mend that, and check with `swell snapshot copies`; if the data may be lost, write copies = 0 in [state]";
+            let advice = "fix that, and check with `swell snapshot copies`; if the data may be lost, write copies \
+                = 0 in [state]";
             item.advice = Some(advice.to_owned());
         } else if let Some(component) = &item.component {
             item.remedies = self.component_remedies(item, component);
@@ -107,11 +108,11 @@ impl Survey<'_> {
         let commands: Vec<_> = item.offers.iter().map(|task| format!("`{}`", task.command_line())).collect();
         let advice = if commands.is_empty() {
             format!(
-                "that folder belongs to {name}: make room in it on that machine, or give it a larger disk"
+                "that directory belongs to {name}: make room in it on that machine, or give it a larger disk"
             )
         } else {
             format!(
-                "that folder belongs to {name}; if one of its tasks makes room, run it: {}",
+                "that directory belongs to {name}; if one of its tasks makes room, run it: {}",
                 truncated_list(&commands, 3)
             )
         };
@@ -125,7 +126,7 @@ fn fit_to_obstacle(item: &mut Item, obstacle: Option<Obstacle>) {
         // The agent itself keeps it stopped, as after a takeover that went back.
         Some(Obstacle::CannotRun) if item.kind == TroubleKind::Stopped => {
             item.remedies.clear();
-            "mend that, and deploy it again; the agent does not start it until then"
+            "fix that, and deploy it again; the agent does not start it until then"
         }
         Some(Obstacle::CannotRun) => {
             item.offers.extend(item.remedies.extract_if(.., |remedy| remedy.verb == Verb::Restart));
@@ -142,7 +143,7 @@ fn fit_to_obstacle(item: &mut Item, obstacle: Option<Obstacle>) {
         }
         Some(Obstacle::Other) => {
             item.offers.extend(item.remedies.extract_if(.., |remedy| remedy.verb == Verb::Restart));
-            "check what it depends on, such as a database; starting it anew has not helped so far"
+            "check what it depends on, such as a database; restarting it has not helped so far"
         }
         None => return,
     };

@@ -456,7 +456,7 @@ impl<'a> Survey<'a> {
             TroubleKind::Behind => format!("{names} {is} behind with {component}"),
             TroubleKind::Task => format!("a scheduled task of {component} has failed or was missed"),
             TroubleKind::Host => format!("a host of {component} is not served on {names}"),
-            TroubleKind::Certificate => format!("a certificate of {component} is near its end on {names}"),
+            TroubleKind::Certificate => format!("a certificate of {component} expires soon on {names}"),
             TroubleKind::Backup => format!("the fleet's backup is overdue, as seen on {names}"),
             TroubleKind::Unsent => format!("{names} cannot send notifications"),
             TroubleKind::Disk => format!("{names} {is} short of disk space"),
