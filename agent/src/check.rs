@@ -151,8 +151,8 @@ impl CheckReport {
     /// Checks that no agent with a different `socket` is using the data folder.
     fn check_unused(&mut self, data: &Path) {
         if is_in_use(data) {
-            let why = format!("another agent uses the data folder {}", data.display());
-            self.add_unmet("data", why, "stop that agent, or give this one a `data` folder of its own");
+            let why = format!("another agent uses the data directory {}", data.display());
+            self.add_unmet("data", why, "stop that agent, or give this one a `data` directory of its own");
         }
     }
 
@@ -169,7 +169,7 @@ impl CheckReport {
             self.add_unmet(
                 "data",
                 why,
-                "let the user that runs the agent own that folder, or name another one",
+                "let the user that runs the agent own that directory, or name another one",
             );
         }
     }
@@ -206,7 +206,7 @@ impl CheckReport {
         {
             let why =
                 format!("{} belongs to another fleet than {}", config.data.display(), config.fleet.display());
-            self.add_unmet("data", why, "give this agent a data folder of its own, or the right bundle");
+            self.add_unmet("data", why, "give this agent a data directory of its own, or the right bundle");
         }
         self.check_identity(config, &bundle);
     }
@@ -227,7 +227,7 @@ impl CheckReport {
             }
             Ok(key) if bundle.census().is_none_or(|census| census.member(&key.public()).is_none()) => {
                 self.notes.push(format!(
-                    "node {} is not in the bundle's census: enrol it, or wait until peers bring a newer one",
+                    "node {} is not in the bundle's member list: enrol it, or wait until peers bring a newer one",
                     key.public().short()
                 ));
             }

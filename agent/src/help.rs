@@ -6,8 +6,8 @@ use clap::Command;
 
 pub(crate) const ABOUT: &str = "Server-less software updates for fleets.
 
-Every machine runs an agent. A signed release spreads by gossip, its binary deltas travel from peer to \
-peer, it goes live in canary waves, and the fleet itself decides, on evidence, to go on or to roll back.";
+Every machine runs an agent. A signed release spreads by gossip, and its binary deltas travel from peer to peer. \
+It goes live in canary waves, and the machines vote on its health to decide whether to continue or roll back.";
 
 pub(crate) const AFTER_HELP: &str = "THE AGENT is the first of these:
   --agent or --socket; $SWELL_SOCKET; $SWELL_AGENT
@@ -26,12 +26,12 @@ EXIT CODES:
   8  a rollout waits for signatures, an approval or its time
 
 EXAMPLES:
-  swell demo                                       # a whole fleet right here
+  swell demo                                       # a demo fleet, run locally
   swell fleet init --name shop                     # keys, and a join token
-  swell fleet admit --all --agent ssh://web-1      # sign the machines in
-  swell init                                       # in a project's folder
+  swell fleet admit --all --agent ssh://web-1      # admit waiting machines
+  swell init                                       # in a project's directory
   swell deploy                                     # build it, and roll it out
-  swell rollout explain                            # why is it where it is?
+  swell rollout explain                            # explain its current state
   swell delta diff app-1.0 app-1.1                 # a delta, without any fleet";
 
 /// The daily commands, which get a line each in the overview.
@@ -39,10 +39,10 @@ const DAILY: [&str; 8] = ["init", "deploy", "status", "rollout", "rollback", "en
 /// The other commands, which the overview only names under a heading.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Set up", &["demo", "join", "leave", "agent", "identity", "default-config"]),
-    ("Steer", &["release", "pin", "unpin", "pins", "config", "flag", "secret", "console", "web"]),
+    ("Control", &["release", "pin", "unpin", "pins", "config", "flag", "secret", "console", "web"]),
     ("One machine", &["component", "snapshot", "maintenance", "notifications", "reload", "busy"]),
     ("Check", &["doctor", "history", "incident"]),
-    ("Reach in", &["run", "forward"]),
+    ("Access", &["run", "forward"]),
     ("Tools", &["delta", "bench", "completions", "manual"]),
 ];
 

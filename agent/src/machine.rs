@@ -22,7 +22,7 @@ pub(crate) enum MachineVerb {
     Join(join::JoinArgs),
     Leave(leave::LeaveArgs),
     Agent(run::AgentArgs),
-    /// Prints the agent.toml that the packages and `swell join` begin with
+    /// Prints the default agent.toml, as the packages and `swell join` install it
     #[command(after_help = "EXAMPLES:\n  swell default-config > agent.toml")]
     DefaultConfig,
     Demo(run::DemoArgs),

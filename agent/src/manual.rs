@@ -23,7 +23,7 @@ pub(crate) struct CompletionsArgs {
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:\n  swell manual ~/.local/share/man/man1")]
 pub(crate) struct ManualArgs {
-    /// The folder for the pages
+    /// The directory for the pages
     #[arg(value_name = "DIR")]
     folder: PathBuf,
 }

@@ -37,11 +37,11 @@ const UNLOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
   swell agent --config agent.toml --record recordings/   # for swell-sim replay
 
 SIGNALS:
-  SIGTERM and SIGINT end it and its services. SIGHUP leaves the services running for the next agent.
+  SIGTERM and SIGINT stop the agent and its services. SIGHUP leaves the services running for the next agent.
 
 RECORDINGS:
-  Hold all inputs and effects of the node, so that a developer can replay them. They hold no \
-  secret key, but do include documents, addresses and the text of health reports. Each start makes one of at \
+  A recording contains all inputs and effects of the node, so that a developer can replay them. It contains no \
+  secret key, but does include documents, addresses and the text of health reports. Each start makes one of at \
   most 256 MiB; a directory keeps a node's newest 8.")]
 pub(crate) struct AgentArgs {
     /// The agent's configuration
@@ -64,7 +64,7 @@ pub(crate) struct AgentArgs {
     drill: bool,
 }
 
-/// Shows a whole fleet on this machine: a good release, a bad one, a killed leader
+/// Runs a demo fleet on this machine: a good release, a bad one, a killed leader
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell demo
@@ -74,7 +74,7 @@ pub(crate) struct DemoArgs {
     /// How many agents
     #[arg(long, alias = "nodes", value_name = "N", default_value_t = 12)]
     machines: usize,
-    /// Leave everything in this directory, which must not exist
+    /// Keep the demo's files in this directory, which must not exist
     #[arg(long, alias = "keep", value_name = "DIR")]
     out: Option<PathBuf>,
     /// Your own first version
@@ -165,8 +165,8 @@ fn wait_until_unlocked(data: &Path) {
 fn agent_failure(error: &AgentError, config: &Path) -> CliError {
     let what = "cannot run the agent";
     if let Some(folder) = used_folder(error, config) {
-        let why = format!("another agent uses the data folder {}", folder.display());
-        let todo = "stop that agent, or give this one a `data` folder of its own, and with it an identity of its own";
+        let why = format!("another agent uses the data directory {}", folder.display());
+        let todo = "stop that agent, or give this one a `data` directory of its own, and with it an identity of its own";
         return CliError::new(Code::Local, what, why, todo);
     }
     let (code, todo) = match error {
@@ -184,7 +184,7 @@ fn agent_failure(error: &AgentError, config: &Path) -> CliError {
             (Code::Local, "name a new file with --record, or a directory, in which each start makes one")
         }
         AgentError::Control(BindError::InUse(_)) => {
-            (Code::Local, "stop that agent, or give this one a `data` folder and a `socket` of its own")
+            (Code::Local, "stop that agent, or give this one a `data` directory and a `socket` of its own")
         }
         AgentError::Link(_) | AgentError::Control(_) => {
             (Code::Local, "see what else uses the address or socket, or choose another in the configuration")
@@ -307,7 +307,7 @@ mod tests {
         let journal = Journal::open(&path).expect("a new journal");
         for error in [&by_socket, &by_port, &by_journal] {
             let failure = agent_failure(error, &config);
-            assert!(failure.why.starts_with("another agent uses the data folder"), "{failure}");
+            assert!(failure.why.starts_with("another agent uses the data directory"), "{failure}");
         }
         drop(journal);
         assert!(agent_failure(&by_socket, &config).why.contains("answers on"), "an agent with other data");

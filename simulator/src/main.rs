@@ -41,17 +41,17 @@ enum Verb {
     Shrink(cli::shrink::Shrink),
     /// Simulates distributing a release and compares the time with the physical limit.
     Spread(cli::spread::Spread),
-    /// Plays a rollout to devices that are on for part of each day.
+    /// Simulates a rollout to devices that are on for part of each day.
     Devices(cli::devices::Devices),
     /// Measures the simulator's speed against its targets.
     Bench(cli::bench::Bench),
-    /// Measures how well rules tell good releases from worse ones.
+    /// Measures how well health rules distinguish good releases from bad ones.
     Health(cli::health::Health),
     /// Predicts a plan's duration, exposure and traffic on a fleet.
     WhatIf(cli::whatif::WhatIf),
     /// Prints the completions for a shell.
     Completions { shell: clap_complete::Shell },
-    /// Writes a man page for every command into a folder.
+    /// Writes a man page for every command into a directory.
     Manual { dir: PathBuf },
 }
 

@@ -63,7 +63,7 @@ struct BundleRings<'a> {
 impl BundleRings<'_> {
     fn choose_next(&self) -> Result<usize, Problem> {
         let Some(next) = self.first_where(lacks_approval) else {
-            let why = "every ring that needs an approval has one, or is open already";
+            let why = "every environment that needs an approval has one, or is open already";
             return Err(self.refusal(why, self.explain_hint()));
         };
 
@@ -72,7 +72,7 @@ impl BundleRings<'_> {
             && earlier < next
         {
             return Err(self.refusal(
-                format!("ring {} is approved already, and is not complete yet", self.name(earlier)),
+                format!("environment {} is approved already, and is not complete yet", self.name(earlier)),
                 format!("wait for it, or approve the next in advance with --ring {}", self.name(next)),
             ));
         }
@@ -88,7 +88,10 @@ impl BundleRings<'_> {
         {
             let earlier = self.name(next);
             return Err(self.refusal(
-                format!("ring {earlier} comes before {name} and is not approved; an approval covers all earlier rings"),
+                format!(
+                    "environment {earlier} comes before {name} and is not approved; an approval covers all earlier \
+                    environments"
+                ),
                 format!("approve that first, with --ring {earlier}"),
             ));
         }
@@ -103,7 +106,7 @@ impl BundleRings<'_> {
             Some(next) => format!("the next that does is {}", self.name(next)),
             None => self.explain_hint(),
         };
-        Err(self.refusal(format!("ring {name} waits for no approval"), todo))
+        Err(self.refusal(format!("environment {name} waits for no approval"), todo))
     }
 
     /// Returns the position of the first ring that meets the condition in any part.
@@ -143,7 +146,7 @@ fn find_ring(rollout: &RolloutStatus, named: &str) -> Result<usize, Problem> {
         return Ok(index);
     }
 
-    let why = format!("its plan has no ring {named:?}, but {}", names.join(", "));
+    let why = format!("its plan has no environment {named:?}, but {}", names.join(", "));
     let todo = match nearest(named, &names) {
         Some(near) => format!("did you mean `{near}`?"),
         None => "name one of those".to_owned(),

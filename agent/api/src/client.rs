@@ -196,7 +196,7 @@ impl Client {
                     ClientError::new(
                         ClientErrorKind::AgentFailure,
                         "the agent cannot be reached",
-                        "the connection to its machine has ended",
+                        "the connection to its machine was closed",
                         "check that ssh to it works, and try again",
                     )
                 })?;

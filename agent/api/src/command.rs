@@ -146,7 +146,7 @@ fn check_gates(
     let signed_parts =
         manifest.bundle.iter().flat_map(|bundle| &bundle.parts).map(|part| (&part.component, part.order));
     if claimed_rings.ne(&manifest.plan.rings) || claimed_parts.ne(signed_parts) {
-        return Err("the agent reports other rings or parts than were signed".to_owned());
+        return Err("the agent reports other environments or parts than were signed".to_owned());
     }
     Ok(())
 }

@@ -47,7 +47,7 @@ pub fn pattern(text: &str) -> Result<Regex, String> {
         let why = error.to_string();
         let why = why.lines().last().unwrap_or_default().trim_start_matches("error: ");
         format!(
-            "it is no regular expression ({why}); for these very characters write {}",
+            "it is not a regular expression ({why}); to match it literally, write {}",
             regex::escape(text)
         )
     })

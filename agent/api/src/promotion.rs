@@ -124,7 +124,7 @@ pub fn next_step(status: &Status, rollout: &RolloutStatus) -> Result<u32, Proble
         let name = name_for_commands(status, rollout);
         return Err(Problem::refused(
             "cannot promote the rollout",
-            format!("its next wave is in ring {}, which is not approved", ring.plan.name),
+            format!("its next wave is in environment {}, which is not approved", ring.plan.name),
             format!("run `swell rollout approve {name}`, or go past the approval with --to {next}"),
         ));
     }

@@ -37,7 +37,7 @@ impl ReceiverView {
         let Self { name, waiting, .. } = self;
         if let Some(problem) = &self.problem {
             return Some(format!(
-                "the receiver {name} cannot be told ({problem}); messages that are tried again: {waiting}"
+                "the receiver {name} cannot be notified ({problem}); messages that are tried again: {waiting}"
             ));
         }
         let refused = self.refused.as_ref()?;

@@ -11,21 +11,21 @@ use groundswell_units::formatting::seconds;
 use crate::context::Context;
 use crate::options::{parse_note, parse_time};
 
-/// Puts switches off on this machine for a while
+/// Postpones version switches on this machine for a while
 #[derive(Args, Debug)]
 #[command(
-    after_help = "A release waits at most its plan's `busy`, 4 hours by default. Going back never waits. A service \
-does the same for as long as its file $CACHE_DIRECTORY/swell.busy exists.
+    after_help = "A release waits at most for its plan's `busy` time, 4 hours by default. Rollbacks never wait. A \
+service can mark itself busy by creating the file $CACHE_DIRECTORY/swell.busy.
 
 EXAMPLES:
   swell busy 20m --reason 'a sale'
   swell busy off"
 )]
 pub struct BusyArgs {
-    /// For how long, or `off`
+    /// How long the machine is busy, or `off`
     #[arg(value_name = "TIME", value_parser = parse_time_or_off)]
     time: Duration,
-    /// Why, for `swell status`
+    /// The reason, shown in `swell status`
     #[arg(long, value_name = "TEXT", default_value = "", value_parser = parse_note)]
     reason: String,
 }
@@ -45,8 +45,8 @@ pub(crate) fn run(args: &BusyArgs, context: &Context) -> Result<CommandOutput, C
     };
     context.machine_daemon()?.request(async |client| client.set_busy(&request).await)?;
     let text = match request.seconds {
-        0 => "this call puts nothing off any more\n".to_owned(),
-        time => format!("switches are put off for {}, as far as their plans allow\n", seconds(time)),
+        0 => "this command no longer postpones switches\n".to_owned(),
+        time => format!("switches are postponed for {}, as far as their plans allow\n", seconds(time)),
     };
     Ok(CommandOutput::new(text, &request))
 }

@@ -18,7 +18,7 @@ use crate::context::Context;
 
 const KEY_FILE: &str = "identity.key";
 
-/// Prints a node's id and libp2p peer id; makes its key if it is missing.
+/// Prints a machine's id and libp2p peer id, and generates its key if there is none.
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell identity --data /var/lib/groundswell

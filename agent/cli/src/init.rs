@@ -21,7 +21,7 @@ const FIRST_PORT: u16 = 8080;
 #[derive(Args, Debug)]
 #[command(
     after_help = "It recognises a Dockerfile, Python (Flask, FastAPI, Django), Node (Next.js, Nuxt, SvelteKit, Nest,
-Astro, Vite), Go, Rust, a static site and a Procfile. Of several candidates it takes one, and names the others.
+Astro, Vite), Go, Rust, a static site and a Procfile. If several match, it picks one and lists the others.
 A Compose file needs no component.toml.
 
 EXAMPLES:
@@ -31,19 +31,20 @@ EXAMPLES:
   swell init --use node                # although there is a Dockerfile"
 )]
 pub struct InitArgs {
-    /// The project's folder
+    /// The project's directory
     #[arg(default_value = ".")]
     folder: PathBuf,
-    /// What the fleet calls it [default: the folder's name]
+    /// The component's name [default: the directory's name]
     #[arg(long, alias = "component", value_parser = ComponentName::new)]
     name: Option<ComponentName>,
-    /// Serve it by HTTPS under this name, such as shop.example or shop.example/api; can be repeated
+    /// Serve it over HTTPS at this host name, such as shop.example or shop.example/api; can be repeated
     #[arg(long = "host", value_name = "NAME", value_delimiter = ',')]
     hosts: Vec<Host>,
-    /// The port to which its clients come [default: none with --host, else the first from 8080 that no project beside it has]
+    /// The port that clients connect to [default: none with --host, else the first from 8080 that no neighbouring
+    /// project uses]
     #[arg(long, value_parser = value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// The candidate to describe, such as dockerfile, node, python or go:cmd/server; template guesses nothing
+    /// The project type, such as dockerfile, node, python or go:cmd/server; `template` writes a generic file
     #[arg(long = "use", value_name = "CANDIDATE")]
     choice: Option<String>,
 }
@@ -73,7 +74,12 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
     }
 
     let name = args.name.clone().or_else(|| name_of(&folder)).ok_or_else(|| {
-        CliError::new(Code::Usage, "cannot name the component", "the folder's name will not do", "add --name")
+        CliError::new(
+            Code::Usage,
+            "cannot name the component",
+            "the directory's name is not a valid component name",
+            "add --name",
+        )
     })?;
     let Draft { what, text, notes, choices, companion } = draft(&folder, &name, args)?;
     let file = write_definition(&args.folder, &text)?;
@@ -103,7 +109,8 @@ pub(crate) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, C
 fn report_compose_file(file: &Path, hosts: &[Host], next: &str) -> CommandOutput {
     let found = file.file_name().unwrap_or_default().to_string_lossy();
     let mut lines = format!(
-        "found   {found}, which needs no component.toml; with --name or --use, one is written for this folder's own program\n"
+        "found   {found}, which needs no component.toml; with --name or --use, one is written for this directory's \
+         own program\n"
     );
     let mut notes = Vec::new();
     if !hosts.is_empty() {
@@ -141,14 +148,14 @@ fn draft(folder: &Path, name: &ComponentName, args: &InitArgs) -> Result<Draft, 
 
     if folder.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
         let what = format!("cannot describe {}", folder.display());
-        let todo = "name the folder of your project";
+        let todo = "name the directory of your project";
         return Err(CliError::new(Code::BadInput, what, "it is empty", todo));
     }
     // The heading names a user already.
     let template = template_for(folder)?.replacen("\n# user = ", "\n# or: user = ", 1);
-    let note = "say in it what to run, and how; its comments show the keys".to_owned();
+    let note = "edit it to say what to run, and how; its comments show the keys".to_owned();
     Ok(Draft {
-        what: "no project that it knows".to_owned(),
+        what: "no known project type".to_owned(),
         text: heading(name) + &Clients { hosts: &args.hosts, port: None }.host_keys() + &template,
         notes: vec![note],
         choices: Vec::new(),

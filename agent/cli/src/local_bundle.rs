@@ -20,7 +20,7 @@ pub(crate) struct LocalBundleArgs {
     /// An older way to say what --dir does.
     #[arg(long, value_name = "FILE", hide = true)]
     bundle: Option<PathBuf>,
-    /// Take the agent's word instead of verifying it against your fleet bundle
+    /// Trust the agent, instead of verifying its answers against your fleet bundle
     #[arg(long, conflicts_with = "bundle")]
     trust_agent: bool,
 }
@@ -132,7 +132,7 @@ impl LocalBundleArgs {
         } else {
             "since no fleet bundle is here: name your fleet directory with --dir"
         };
-        let _ = writeln!(io::stderr(), "note: the agent's word was taken for what was signed, {why}");
+        let _ = writeln!(io::stderr(), "note: the agent was trusted about what was signed, {why}");
     }
 }
 

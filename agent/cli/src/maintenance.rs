@@ -12,7 +12,7 @@ use groundswell_units::formatting::{bytes, span, when};
 
 use crate::context::Context;
 
-/// Shows and runs the routine jobs of a machine: backups, clean-ups, log rotation, checks of disks
+/// Shows and runs a machine's maintenance jobs: backups, clean-ups, log rotation and disk checks
 #[derive(Subcommand, Debug)]
 pub enum MaintenanceVerb {
     List(ListArgs),
@@ -28,18 +28,18 @@ pub enum MaintenanceVerb {
 Jobs are the [[maintenance]] sections of agent.toml. The JSON has the last ten runs of each.")]
 pub struct ListArgs;
 
-/// Runs a job now, whatever its window, and waits for the result
+/// Runs a job now, even outside its window, and waits for the result
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell maintenance run backup
   swell maintenance run vacuum --agent ssh://db-1
 
-Components on trial are left alone. The job's next regular run stays as it is. Exits with 1 if the run fails.")]
+Components on trial are left alone. The job's next scheduled run does not change. Exits with 1 if the run fails.")]
 pub struct RunArgs {
     /// The job's name
     #[arg(value_parser = |name: &str| ComponentName::new(&name.trim().to_lowercase()).map_err(|_| "no job can have this name"))]
     name: ComponentName,
-    /// Only if it is due on this machine now; the job's systemd timer uses this
+    /// Run the job only if it is due on this machine now; the job's systemd timer uses this
     #[arg(long)]
     if_due: bool,
 }

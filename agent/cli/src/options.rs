@@ -16,13 +16,13 @@ pub(crate) struct AudienceArgs {
     /// Only for the machines of this zone; may be repeated
     #[arg(long, value_name = "ZONE")]
     zone: Vec<String>,
-    /// Only for the machines of this ring, which is what an environment is; may be repeated
+    /// Only for the machines of this environment (the label `ring`); may be repeated
     #[arg(long, visible_alias = "environment", alias = "env", value_name = "RING")]
     ring: Vec<String>,
     /// Only for the machines of this class; may be repeated
     #[arg(long, value_name = "CLASS")]
     class: Vec<String>,
-    /// Only for the machines with this label of your own; may be repeated
+    /// Only for the machines with this custom label; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = parse_selected)]
     label: Vec<(LabelKey, String)>,
 }
@@ -30,7 +30,7 @@ pub(crate) struct AudienceArgs {
 /// Why an operator gives an order.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct ReasonArgs {
-    /// Why, for the history
+    /// The reason, recorded in the history
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true, value_parser = parse_note)]
     pub(crate) reason: String,
 }

@@ -66,7 +66,7 @@ pub(crate) fn find_machines(
     }
 
     let why = if means_all(texts) {
-        format!("no machine of {} has {component}, devices apart", audiences::describe(audience))
+        format!("no machine of {} has {component}, not counting devices", audiences::describe(audience))
     } else {
         format!("none of those that you named is among {}", audiences::describe(audience))
     };

@@ -13,8 +13,9 @@ use crate::context::Context;
 #[command(after_help = "EXAMPLES:
   swell reload
 
-Caps of [transfer], maintenance jobs and the settings of components change at once; a component whose settings changed is restarted, \
-as with a new version. Changes that need an agent restart are listed. A configuration with mistakes changes nothing.")]
+Bandwidth caps in [transfer], maintenance jobs and component settings take effect immediately; a component whose \
+settings changed is restarted, as with a new version. Changes that need an agent restart are listed. A \
+configuration with mistakes changes nothing.")]
 pub struct ReloadArgs;
 
 pub(crate) fn run(context: &Context) -> Result<CommandOutput, CliError> {

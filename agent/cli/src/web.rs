@@ -36,7 +36,7 @@ use crate::operations::operator::ConsoleOperator;
 const USUAL_PORT: u16 = 9748;
 const RETRY_EVERY: Duration = Duration::from_secs(5);
 
-/// Serves the fleet's web page here, with commands if an operator's key is here too
+/// Serves the fleet's web page locally. With an operator's key, the page can also run commands
 #[derive(Args, Debug)]
 #[command(after_help = "It prints a link with a token, and runs until Ctrl-C. Keys stay on this machine.
 
@@ -47,13 +47,13 @@ EXAMPLES:
   swell web --listen 0.0.0.0:9748 --certificate web.pem \\
       --certificate-key web.key --token-file readers --operator-token-file ops")]
 pub struct WebArgs {
-    /// Any address but loopback needs TLS [default: 127.0.0.1:9748, or a free port]
+    /// The address to listen on. Any address other than loopback needs TLS [default: 127.0.0.1:9748, or a free port]
     #[arg(long, value_name = "ADDRESS", value_parser = parse_listen)]
     listen: Option<SocketAddr>,
     /// Open it in a browser
     #[arg(long)]
     open: bool,
-    /// Sign nothing, and read no key
+    /// Serve a read-only page, without loading any key
     #[arg(long, conflicts_with_all = ["key", "operator_token_file", "operator_authority", "admin_token_file"])]
     read_only: bool,
     /// The server's TLS certificate and its chain, as PEM
@@ -62,19 +62,20 @@ pub struct WebArgs {
     /// Its private key, as PEM
     #[arg(long, value_name = "FILE")]
     certificate_key: Option<PathBuf>,
-    /// Tokens that may read: a name and a token on each line
+    /// A file of read-only tokens, with a name and a token on each line
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// Tokens that may also pause, resume, approve, promote and abort rollouts with your key
+    /// A file of tokens that may also pause, resume, approve, promote and abort rollouts with your key
     #[arg(long, value_name = "FILE")]
     operator_token_file: Option<PathBuf>,
-    /// Tokens that may do all that you can: also read logs, restart, scale, drain, run tasks and roll back
+    /// A file of tokens that may do everything you can, and so also read logs, restart, scale, drain, run tasks and
+    /// roll back
     #[arg(long, value_name = "FILE")]
     admin_token_file: Option<PathBuf>,
-    /// Client certificates from this authority may read
+    /// Give read access to client certificates from this CA
     #[arg(long, value_name = "FILE")]
     client_authority: Option<PathBuf>,
-    /// Client certificates from this authority may also steer rollouts with your key
+    /// Let client certificates from this CA also control rollouts with your key
     #[arg(long, value_name = "FILE")]
     operator_authority: Option<PathBuf>,
     #[command(flatten)]
@@ -216,10 +217,10 @@ fn page_url(listener: &TcpListener, config: &WebConfig, token: Option<&str>) -> 
 fn greeting(fleet_name: &str, url: &str, keys: &Keys, screen: Screen) -> CommandOutput {
     let ability = match keys {
         Keys::Operator(_) => "Operators can sign commands there.".to_owned(),
-        Keys::ReadOnly { why } => format!("It only shows ({why})."),
+        Keys::ReadOnly { why } => format!("It is read-only ({why})."),
     };
     let link = screen.strong(url);
-    let text = format!("The page of the fleet {fleet_name}:\n\n  {link}\n\n{ability} Ctrl-C ends it.\n");
+    let text = format!("The page of the fleet {fleet_name}:\n\n  {link}\n\n{ability} Ctrl-C stops it.\n");
     CommandOutput::new(text, &serde_json::json!({ "url": url, "signs": matches!(keys, Keys::Operator(_)) }))
 }
 

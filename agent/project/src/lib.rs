@@ -125,7 +125,7 @@ impl Project {
         let file = definition.map_or_else(|| folder.join(DEFINITION_FILE), Path::to_owned);
         if definition.is_none() && !file.exists() {
             let todo =
-                if folder.is_dir() { "write one with `swell init`" } else { "check the folder's name" };
+                if folder.is_dir() { "write one with `swell init`" } else { "check the directory's name" };
             return Err(CliError::new(
                 Code::NotFound,
                 UNBUILT,

@@ -38,11 +38,11 @@ pub fn members_of(
     census.members.iter().enumerate().filter(takes_part).count().try_into().unwrap_or(u32::MAX)
 }
 
-/// Describes an audience as `ring staging`, `zones a, b and class arm`, or `all machines`.
+/// Describes an audience as `environment staging`, `zones a, b and class arm`, or `all machines`.
 pub fn describe(audience: &Select) -> String {
     let lists = [
         (["zone", "zones"], &audience.zones),
-        (["ring", "rings"], &audience.rings),
+        (["environment", "environments"], &audience.rings),
         (["class", "classes"], &audience.classes),
     ];
     let mut parts = Vec::new();
@@ -59,7 +59,7 @@ pub fn describe(audience: &Select) -> String {
     if parts.is_empty() { "all machines".to_owned() } else { parts.join(" and ") }
 }
 
-/// Returns a text like ` (for ring staging)`, or an empty one for all machines.
+/// Returns a text like ` (for environment staging)`, or an empty one for all machines.
 pub fn suffix(audience: &Select) -> String {
     if audience.is_everybody() { String::new() } else { format!(" (for {})", describe(audience)) }
 }
@@ -212,7 +212,7 @@ mod tests {
         assert_eq!(sequences(meant_by_component(&status.rollouts.iter().collect::<Vec<_>>())), [1, 3]);
         assert_eq!(
             describe(&Select { classes: vec!["a".into(), "b".into()], ..ring("r") }),
-            "ring r and classes a, b"
+            "environment r and classes a, b"
         );
     }
 }

@@ -74,7 +74,7 @@ impl FleetBundle {
             Statement::Policy(policy) if policy.version == 1 && policy.founds() == named => {
                 Self::verify(facts, named)
             }
-            _ => Err("its first document is not the policy that founds the fleet".to_owned()),
+            _ => Err("its first document is not the fleet's first policy".to_owned()),
         }
     }
 
@@ -104,7 +104,7 @@ impl FleetBundle {
                 let inventory = Arc::clone(inventory);
                 self.add_inventory(inventory, fact)?;
             }
-            _ => return Err("it holds a document that is neither a policy nor a census".to_owned()),
+            _ => return Err("it holds a document that is neither a policy nor a member list".to_owned()),
         }
         Ok(())
     }
@@ -149,7 +149,7 @@ impl FleetBundle {
         let version = policy.version;
         let Some((before, before_fact)) = self.policies.last() else {
             return if version != 1 || policy.founds() != self.fleet {
-                Err("its first document is not the policy that founds the fleet".to_owned())
+                Err("its first document is not the fleet's first policy".to_owned())
             } else if fact.role_signed(policy.role(RoleName::Root)) {
                 Ok(())
             } else {
@@ -183,16 +183,16 @@ impl FleetBundle {
         let Some((before, before_fact)) = &self.census else { return Ok(()) };
         match census_order(census).cmp(&census_order(before)) {
             Ordering::Equal if fact.id != before_fact.id => {
-                Err(format!("there are two censuses of version {}", census.version))
+                Err(format!("there are two member lists of version {}", census.version))
             }
             Ordering::Less => {
-                Err(format!("census {} is older than census {}", census.version, before.version))
+                Err(format!("member list {} is older than member list {}", census.version, before.version))
             }
             Ordering::Greater
                 if before.version.checked_add(1) == Some(census.version)
                     && census.previous != before_fact.id =>
             {
-                Err(format!("census {} does not follow census {}", census.version, before.version))
+                Err(format!("member list {} does not follow member list {}", census.version, before.version))
             }
             _ => Ok(()),
         }
@@ -201,13 +201,13 @@ impl FleetBundle {
     /// Checks that `census` is signed by the enrol role of the policy that it names. It need not be the newest.
     pub fn check_signed_census(&self, census: &Census, fact: &Fact) -> Result<(), String> {
         let version = census.version;
-        let policy = self
-            .policy(census.policy)
-            .ok_or_else(|| format!("census {version} names policy {}, which is not here", census.policy))?;
+        let policy = self.policy(census.policy).ok_or_else(|| {
+            format!("member list {version} names policy {}, which is not here", census.policy)
+        })?;
         if fact.role_signed(policy.role(RoleName::Enrol)) {
             Ok(())
         } else {
-            Err(format!("too few enrol keys of policy {} have signed census {version}", census.policy))
+            Err(format!("too few enrol keys of policy {} have signed member list {version}", census.policy))
         }
     }
 
@@ -420,7 +420,7 @@ mod tests {
         let founded = FleetBundle::from_first_policy(first_policy(&keys)).expect("founds");
         let duplicate = census_of(&founded, &keys, &[4]);
         let why = bundle.clone().add(duplicate).expect_err("duplicate version");
-        assert!(why.contains("two censuses"), "{why}");
+        assert!(why.contains("two member lists"), "{why}");
 
         let next = census_of(&bundle, &keys, &[1, 2]);
         bundle.clone().add(next).expect("follows");

@@ -114,7 +114,7 @@ pub fn retire<S: Signer>(
     if let Some(unknown) = leaving.iter().find(|node| census.member(node).is_none()) {
         return Err(Problem::not_found(
             format!("{what} {}", unknown.short()),
-            format!("it is not among the {} nodes of census {}", census.members.len(), census.version),
+            format!("it is not among the {} nodes of member list {}", census.members.len(), census.version),
             "see who is enrolled with `swell fleet show`",
         ));
     }
@@ -187,7 +187,7 @@ fn replace_census<S: Signer>(
     source: BundleSource,
     signers: &[S],
 ) -> Result<(), Problem> {
-    let what = "cannot sign the new census";
+    let what = "cannot sign the new member list";
     let policy = bundle.newest_policy().clone();
     let (version, previous) = match (bundle.census(), bundle.census_fact()) {
         (Some(census), Some(fact)) => match next_version(census, policy.version, what)? {
@@ -211,7 +211,8 @@ fn replace_census<S: Signer>(
         return Err(Problem::refused(
             what,
             format!(
-                "a census has 1 to {MEMBERS_MAX} nodes and at most {LABELS_MAX} different zones, rings and classes"
+                "a member list has 1 to {MEMBERS_MAX} nodes and at most {LABELS_MAX} different zones, environments \
+                 and classes"
             ),
             "use fewer labels, or create a second fleet",
         ));
@@ -222,7 +223,10 @@ fn replace_census<S: Signer>(
     if fact.signed.body.len() > CENSUS_MAX {
         return Err(Problem::refused(
             what,
-            format!("it would need {} bytes, more than the {CENSUS_MAX} of a census", fact.signed.body.len()),
+            format!(
+                "it would need {} bytes, more than the {CENSUS_MAX} of a member list",
+                fact.signed.body.len()
+            ),
             "use fewer and shorter labels, or create a second fleet",
         ));
     }
@@ -244,7 +248,7 @@ fn next_version(before: &Census, policy: u32, what: &str) -> Result<u32, Problem
         None => Err(Problem::refused(
             what,
             format!(
-                "census {} has the highest possible version: somebody else must have signed it",
+                "member list {} has the highest possible version: somebody else must have signed it",
                 before.version
             ),
             "replace the enrol key with `swell fleet rotate --new enrol --remove enrol=KEY`, then enrol again",

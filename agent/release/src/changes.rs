@@ -60,10 +60,12 @@ fn terms(manifest: &Manifest) -> Vec<String> {
     lines
 }
 
-/// Describes an audience as a review shows it, like `zones a, b; rings staging`.
+/// Describes an audience as a review shows it, like `zones a, b; environments staging`.
 pub fn describe_selection(select: &Select) -> String {
     let mut parts = Vec::new();
-    for (name, labels) in [("zones", &select.zones), ("rings", &select.rings), ("classes", &select.classes)] {
+    for (name, labels) in
+        [("zones", &select.zones), ("environments", &select.rings), ("classes", &select.classes)]
+    {
         if !labels.is_empty() {
             parts.push(format!("{name} {}", labels.join(", ")));
         }
@@ -71,5 +73,5 @@ pub fn describe_selection(select: &Select) -> String {
     for (key, values) in &select.labels {
         parts.push(format!("label {key}={}", values.join(" or ")));
     }
-    if parts.is_empty() { "all nodes of the census".to_owned() } else { parts.join("; ") }
+    if parts.is_empty() { "all members".to_owned() } else { parts.join("; ") }
 }

@@ -271,7 +271,7 @@ impl ReleaseDirectory {
         if fact.id != self.manifest.census {
             return Err(Problem::bad_input(
                 format!("cannot use {}", path.display()),
-                "it is not the census that the manifest pins",
+                "it is not the member list that the manifest pins",
                 "build the release again, or get an undamaged copy",
             ));
         }
@@ -288,7 +288,7 @@ impl ReleaseDirectory {
         let bytes = read_bounded(path, CENSUS_MAX + SIGNATURES_BYTES)?;
         let bad = |why: String| {
             Problem::bad_input(
-                format!("cannot use the census {}", path.display()),
+                format!("cannot use the member list {}", path.display()),
                 why,
                 "build the release again, or get an undamaged copy",
             )

@@ -48,7 +48,7 @@ pub(super) fn read_open(path: &Path, file: &File, most: usize) -> Result<Vec<u8>
     if bytes.len() > most {
         return Err(Problem::bad_input(
             format!("cannot read {}", path.display()),
-            format!("it is larger than the {most} bytes that such a file may have"),
+            format!("it is larger than the {most} bytes that such a file is limited to"),
             "name the right file: this one is damaged or something else",
         ));
     }

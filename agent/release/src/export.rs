@@ -123,7 +123,7 @@ impl Exported {
             Problem::bad_input(format!("cannot import {}", path.display()), why, todo)
         };
         if path.is_dir() {
-            return Err(wrong_file("it is a folder", "name a file that `swell release export` wrote"));
+            return Err(wrong_file("it is a directory", "name a file that `swell release export` wrote"));
         }
         let mut file = open_regular(path)?;
         let unreadable = |error: std::io::Error| damaged(path, format!("it cannot be read: {error}"));

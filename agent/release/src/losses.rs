@@ -54,7 +54,7 @@ impl Loss {
     pub fn effect(self) -> &'static str {
         match self {
             Self::Service => {
-                "it runs no program, so it ENDS the service on each machine whose agent.toml has no `run`"
+                "it runs no program, so it STOPS the service on each machine whose agent.toml has no `run`"
             }
             Self::Definition => "it has no definition any more, so machines only copy its files",
             Self::Encryption => "it is not encrypted any more, so every member can read its files",
@@ -67,12 +67,14 @@ impl Loss {
         let (why, todo) = match self {
             Self::Service if has_definition => (
                 format!(
-                    "{before} runs a program, and this definition has no `run`, `unit` or `image`: the service would end"
+                    "{before} runs a program, and this definition has no `run`, `unit` or `image`: the service would stop"
                 ),
                 format!("put that line back, or {to_end_service}"),
             ),
             Self::Service => (
-                format!("{before} runs a program, and this release has no definition: the service would end"),
+                format!(
+                    "{before} runs a program, and this release has no definition: the service would stop"
+                ),
                 format!("{RESTORE_DEFINITION}, or {to_end_service}"),
             ),
             Self::Definition => (

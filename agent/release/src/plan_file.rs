@@ -116,11 +116,11 @@ fn describe_syntax_error(error: &toml::de::Error, text: &str) -> String {
     let line = line_of(error, text);
     let is_unquoted = line.split_once('=').is_some_and(|(_, value)| !value.contains(['"', '\'']));
     let hint = if line.starts_with("[rings.") {
-        "; a ring's heading is [ring.NAME], without the s"
+        "; an environment's heading is [ring.NAME], without the s"
     } else if line.contains(['“', '”', '„', '‘', '’']) {
         "; write straight quotes (\")"
     } else if line.contains(|letter: char| letter.is_whitespace() && !letter.is_ascii()) {
-        "; the line has a space that is not ASCII: type it anew"
+        "; the line has a space that is not ASCII: retype it"
     } else if is_unquoted {
         "; times, shares and names stand in quotes, like trial = \"5 min\""
     } else {
@@ -239,7 +239,7 @@ mod tests {
             ("rings = ['a', 'b']\n[rings.a]", "without the s"),
             (
                 "rings = ['a', 'b']\n[ring.a]\nsaok = '1h'",
-                "line 3: a ring has no field \"saok\"; did you mean `soak`?",
+                "line 3: an environment has no field \"saok\"; did you mean `soak`?",
             ),
             ("rings = ['a', 'b']\n[ring.a]\n\nlane = 'low'", "line 4: `lane` is a field of the plan"),
             ("trial = '1m'\ntrial_s = 60", "line 2: `trial_s`: it sets the same as `trial`"),

@@ -174,7 +174,7 @@ fn pinned_census(release: &ReleaseDirectory, bundle: &FleetBundle) -> Result<Opt
     let Statement::Census(census) = &fact.statement else { return Ok(None) };
     bundle.check_signed_census(census, &fact).map_err(|why| {
         Problem::bad_input(
-            format!("cannot use the census in {}", release.path().display()),
+            format!("cannot use the member list in {}", release.path().display()),
             why,
             "do not sign this release; get the newest fleet bundle, or ask who built it",
         )
@@ -265,17 +265,17 @@ fn warn_of_census(pinned: Option<&Census>, bundle: &FleetBundle, warnings: &mut 
         let order = (pinned.policy, pinned.version).cmp(&(newest.policy, newest.version));
         if order.is_lt() {
             warnings.push(format!(
-                "it pins census {}, and {} is the newest: jurors soon refuse to begin it; build it again",
+                "it pins member list {}, and {} is the newest: jurors soon refuse to begin it; build it again",
                 pinned.version, newest.version
             ));
         } else if order.is_eq() && pinned != newest.as_ref() {
             warnings.push(format!(
-                "it pins a different census {} than this bundle has: see below what changed",
+                "it pins a different member list {} than this bundle has: see below what changed",
                 pinned.version
             ));
         } else if order.is_gt() {
             warnings.push(format!(
-                "it pins census {}, newer than the {} in this bundle: see below what changed",
+                "it pins member list {}, newer than the {} in this bundle: see below what changed",
                 pinned.version, newest.version
             ));
         }

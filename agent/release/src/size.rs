@@ -41,7 +41,7 @@ pub(super) fn check_free_space(tree: &Tree, folder: &Path) -> Result<(), Problem
     Err(Problem::local(
         "cannot build the release",
         format!("it needs {} MiB, and its disk has {} MiB free", needed.div_ceil(1 << 20), free >> 20),
-        "free some space, or name a folder on another disk with --out",
+        "free some space, or name a directory on another disk with --out",
     ))
 }
 

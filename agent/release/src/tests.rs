@@ -325,7 +325,7 @@ fn review_notices_another_census_of_the_same_version() {
             .expect("enrolled");
     }
     let summary = review(&fixture.build("one", &[]).release, &known_to_signer, 0).expect("reviewed");
-    assert!(summary.warnings.iter().any(|warning| warning.contains("a different census 2")));
+    assert!(summary.warnings.iter().any(|warning| warning.contains("a different member list 2")));
     assert_eq!(summary.census.change.map(|change| (change.added, change.removed)), Some((1, 1)));
 }
 
@@ -352,7 +352,7 @@ fn review_shows_census_changes() {
         assert_eq!(summary.warnings.iter().any(|warning| warning.contains("newer than")), warned);
     }
     let outdated = review(&first.release, &fixture.fleet, 0).expect("reviewed");
-    assert!(outdated.warnings.iter().any(|warning| warning.contains("pins census 1")));
+    assert!(outdated.warnings.iter().any(|warning| warning.contains("pins member list 1")));
 
     let mut agent = MemoryRecipient { trust: known_to_signer.facts(), ..MemoryRecipient::default() };
     let mut second = second;

@@ -38,7 +38,7 @@ impl VerifiedRelease {
         bundle: &FleetBundle,
     ) -> Result<Self, String> {
         let [manifest, census] = <[SignedFact; 2]>::try_from(documents)
-            .map_err(|_| "the agent did not return a manifest and its census".to_owned())?;
+            .map_err(|_| "the agent did not return a manifest and its member list".to_owned())?;
         let release = read(bundle, manifest, claimed.rollout.0)?;
         let Statement::Manifest(manifest) = &release.statement else {
             return Err("the document is not a manifest".to_owned());
@@ -64,7 +64,7 @@ impl VerifiedRelease {
         }
 
         let Statement::Census(census) = read(bundle, census, manifest.census)?.statement else {
-            return Err("the document is not a census".to_owned());
+            return Err("the document is not a member list".to_owned());
         };
         let by_release_keys =
             release.signed.signatures.iter().filter(|signature| role.keys.contains(&signature.key));

@@ -18,7 +18,7 @@ use groundswell_cli::new_file::NewFile;
 /// The extension that `swell delta diff` appends.
 const SUFFIX: &str = "delta";
 
-/// Makes the new file or directory from OLD and a delta
+/// Rebuilds the new file or directory from OLD and a delta
 #[derive(Args, Debug)]
 #[command(
     after_help = "The new version appears under its name only after it is verified and flushed to disk.

@@ -17,7 +17,7 @@ use groundswell_cli::new_file::NewFile;
 
 const MODE: u32 = 0o644;
 
-/// Makes a delta from OLD to NEW: two files, or two directories
+/// Creates a delta from OLD to NEW: two files, or two directories
 #[derive(Args, Debug)]
 #[command(after_help = "The delta appears under its name only after it is complete and flushed to disk.
 

@@ -11,7 +11,7 @@ use clap::Subcommand;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 
-/// Makes, applies, inspects and benchmarks deltas between files or directories
+/// Creates, applies, inspects and benchmarks deltas between files or directories
 #[derive(Subcommand, Debug)]
 pub(crate) enum DeltaVerb {
     Diff(diff::DiffArgs),

@@ -55,11 +55,11 @@ const EXPIRED_PLAUSIBLY_S: u64 = 180 * 86_400;
 /// The least free disk space: enough for the journal and one release of the agent.
 const FREE_BYTES_MIN: u64 = 100_000_000;
 
-/// Makes this machine's key, starts its agent, and asks the fleet to admit it
+/// Generates this machine's key, starts its agent, and asks the fleet to admit it
 #[derive(Args, Debug)]
 #[command(
-    after_help = "`swell fleet init` and `swell fleet token` print the line to paste. Running it again changes only \
-what differs.
+    after_help = "`swell fleet init` and `swell fleet token` print the command to paste. It is safe to run again, \
+and changes only what differs.
 
 EXAMPLES:
   swell join TOKEN
@@ -72,52 +72,53 @@ EXAMPLES:
   swell join TOKEN --config a/agent.toml --listen 127.0.0.1:7001 --run"
 )]
 pub(crate) struct JoinArgs {
-    /// The token [default: $SWELL_TOKEN, else the one of before]
+    /// The token [default: $SWELL_TOKEN, else the token used last time]
     token: Option<String>,
     /// Read the token from this file, or with `-` from standard input
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     token_file: Option<PathBuf>,
-    /// Take only these components [default: any that is released to its labels, but none as root]
+    /// Accept only these components [default: any that is released to its labels, but none as root]
     #[arg(long, alias = "components", value_name = "NAME,...", value_parser = |text: &str| parse_list(text, ComponentName::new))]
     component: Vec<List<ComponentName>>,
-    /// Let releases have: containers; for those also privileged, engine-socket, gpus, host-network, host-pid, a path,
-    /// a device or a capability. `run` lets operators use `swell run` and `swell forward` here, and `run=KEY` one person
+    /// What releases may use: `containers`, and for containers also `privileged`, `engine-socket`, `gpus`,
+    /// `host-network`, `host-pid`, a path, a device or a capability. `run` lets operators use `swell run` and `swell
+    /// forward` on this machine, and `run=KEY` allows that for one key
     #[arg(long, value_name = "WHAT,...", value_parser = |text: &str| parse_list(text, permissions::parse))]
     allow: Vec<List<permissions::Permission>>,
     /// The labels to ask for
     #[arg(long, alias = "label", value_name = "zone=Z,ring=R,class=C", value_parser = LabelChanges::parse_without_own)]
     labels: Vec<LabelChanges>,
-    /// What operators call this machine [default: its host name]
+    /// This machine's name in the fleet [default: its host name]
     #[arg(long, value_parser = parse_label)]
     name: Option<String>,
-    /// A machine that is often off or on mobile data: it only checks in
+    /// Join as a device: a machine that is often off or on mobile data, and only checks in
     #[arg(long)]
     device: bool,
-    /// Ask not to sit on juries
+    /// Ask not to be a voter
     #[arg(long)]
     no_elector: bool,
-    /// Machines to ask, or their wss:// URLs, besides those in the token and in the local network
+    /// Machines to contact, or their wss:// URLs, in addition to those in the token and in the local network
     #[arg(long, value_name = "HOST[:PORT]", value_parser = |text: &str| parse_list(text, parse_peer))]
     peer: Vec<List<String>>,
-    /// The agent's configuration; made if it is missing
+    /// The agent's configuration file, which is created if it is missing
     #[arg(long, value_name = "FILE", default_value = SYSTEM_PATH)]
     config: PathBuf,
-    /// For a new configuration: the data folder [default: /var/lib/groundswell, or `data` beside another --config]
+    /// For a new configuration: the data directory [default: /var/lib/groundswell, or `data` beside another --config]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// For a new configuration: where to listen for peers [default: 0.0.0.0:7946]
     #[arg(long, value_name = "IP:PORT", value_parser = parse_ip_and_port)]
     listen: Option<SocketAddr>,
-    /// Set the present key aside, and join as a new machine
+    /// Set the current key aside, and join as a new machine
     #[arg(long)]
     new_key: bool,
-    /// Return only when the machine is admitted or refused
+    /// Wait until the machine is admitted or refused
     #[arg(long, group = "then")]
     wait: bool,
-    /// Make no key and start nothing: each clone of this disk joins when it boots
+    /// Do not generate a key or start the agent: each clone of this disk joins when it boots
     #[arg(long, group = "then")]
     no_start: bool,
-    /// Become the agent, instead of starting the systemd unit
+    /// Run the agent in the foreground, instead of starting the systemd unit
     #[arg(long, group = "then")]
     run: bool,
 }
@@ -268,7 +269,9 @@ impl JoinArgs {
         // In a container no agent runs yet that could be asked.
         let may_be_member = is_member || (running.is_none() && config.data.join("fleet").exists());
         if may_be_member && !self.new_key && changes_enrolment {
-            print_note("note: a member keeps the labels of the census: change them with `swell fleet enrol`");
+            print_note(
+                "note: a member keeps its labels in the member list: change them with `swell fleet enrol`",
+            );
         }
 
         let has_new_components = config::add_components(
@@ -346,7 +349,7 @@ impl JoinArgs {
                 start::start_unit()?;
             }
         } else if outdated.is_some() || !report.running {
-            let first = if report.running { "end the agent with SIGHUP, then " } else { "" };
+            let first = if report.running { "stop the agent with SIGHUP, then " } else { "" };
             return screen.print(
                 &CommandOutput::new(
                     format!("{line}next: {first}swell agent --config {}\n", self.config.display()),
@@ -426,8 +429,8 @@ fn begin_anew(token: Option<&Token>, config: &Config) -> Result<(), Problem> {
     };
     check_expiry(token)?;
     if is_in_use(data) {
-        let why = "this machine has left only in part";
-        return Err(Problem::refused("cannot join", why, "run `swell leave` to its end first"));
+        let why = "this machine has only partly left";
+        return Err(Problem::refused("cannot join", why, "let `swell leave` finish first"));
     }
     let aside = set_membership_aside(data).map_err(|error| Problem::writing(data, &error))?;
     print_note(&format!(

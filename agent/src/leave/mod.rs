@@ -45,25 +45,27 @@ use crate::join::SYSTEM_PATH;
 
 const REFUSED: &str = "cannot leave";
 
-/// Takes this machine out of its fleet: ends its agent and services, and removes what they made
+/// Takes this machine out of its fleet: stops its agent and services, and removes what the agent set up
 #[derive(Args, Debug)]
-#[command(after_help = "It shows what it will do, and asks. If it is interrupted, run it again.
+#[command(
+    after_help = "It shows what it will do, and asks for confirmation. If it is interrupted, run it again.
 
-Units, containers, users and DNS settings that the agent made go. Your own units, installed packages, kernels and \
-the program itself stay. So does all data, unless you add --purge.
+It removes the units, containers, users and DNS settings that the agent created. It keeps your own units, \
+installed packages, kernels and the program itself. It also keeps all data, unless you add --purge.
 
-The fleet is not told. On your own computer, run `swell fleet drain NAME` before if the machine has replicas, and \
-`swell fleet retire NAME` afterwards.
+The fleet is not notified. On your own computer, run `swell fleet drain NAME` first if the machine has replicas, \
+and `swell fleet retire NAME` afterwards.
 
 EXAMPLES:
   swell leave
-  swell leave --purge --yes                        # in a script; data goes too
-  swell leave --config a/agent.toml                # an agent of your own user")]
+  swell leave --purge --yes                        # no prompt; deletes data
+  swell leave --config a/agent.toml                # an agent of your own user"
+)]
 pub(crate) struct LeaveArgs {
-    /// Also delete the data folder, with this machine's key and its services' state
+    /// Also delete the data directory, with this machine's key and its services' state
     #[arg(long)]
     purge: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
     /// The agent's configuration
@@ -97,7 +99,7 @@ pub(crate) fn run(args: &LeaveArgs, screen: Screen) -> Result<ExitCode, CliError
 /// Stops the agent and removes what it made. Returns the plan as it was carried out.
 fn carry_out(plan: Plan, args: &LeaveArgs, settings: &Settings, runtime: &Runtime) -> Result<Plan, CliError> {
     if plan.needs_left_mark {
-        mark_as_left(&settings.data).map_err(|error| unfinished("write to the data folder", error))?;
+        mark_as_left(&settings.data).map_err(|error| unfinished("write to the data directory", error))?;
     }
     agent::stop(settings)?;
 
@@ -141,6 +143,6 @@ async fn remove_containers(plan: &Plan, settings: &Settings) -> Result<(), CliEr
 
 /// The error of a step that comes after the question.
 fn unfinished(step: &str, why: impl Display) -> CliError {
-    let todo = "the machine has left only in part: remove the cause, and run the command again";
+    let todo = "the machine has only partly left: remove the cause, and run the command again";
     CliError::new(Code::Local, format!("cannot {step}"), why.to_string(), todo)
 }

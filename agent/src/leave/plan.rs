@@ -83,7 +83,12 @@ impl Plan {
 
         if traces.has_packages && package::is_busy() {
             let why = "dpkg is at work, perhaps for a release, and must not be interrupted";
-            return Err(CliError::new(Code::Local, REFUSED, why, "run the command again when it has ended"));
+            return Err(CliError::new(
+                Code::Local,
+                REFUSED,
+                why,
+                "run the command again when it has finished",
+            ));
         }
 
         let has_joined = ["join.json", "journal"].iter().any(|name| data.join(name).exists());

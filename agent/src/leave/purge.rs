@@ -14,7 +14,7 @@ use groundswell_units::formatting::truncated_list;
 use super::settings::{Fate, Settings, USUAL_DATA};
 use super::{mounts, unfinished};
 
-const REFUSED: &str = "cannot delete the data folder";
+const REFUSED: &str = "cannot delete the data directory";
 const NAMES_SHOWN: usize = 5;
 
 /// The entries of the data folder that a purge deletes. Refuses if they may include what no agent has made.

@@ -47,7 +47,7 @@ impl Settings {
     pub(super) fn read(path: &Path) -> Result<Self, Problem> {
         let path = std::path::absolute(path).map_err(|error| Problem::reading(path, &error))?;
         let invalid = |why: String| {
-            let what = format!("cannot find the data folder in {}", path.display());
+            let what = format!("cannot find the data directory in {}", path.display());
             Problem::bad_input(what, why, "correct the file; only its line `data = \"FOLDER\"` is needed")
         };
         let exists = path.try_exists().map_err(|error| Problem::reading(&path, &error))?;
@@ -102,7 +102,7 @@ impl Settings {
             return Err(CliError::new(
                 Code::Local,
                 REFUSED,
-                "only root may take out this machine's agent",
+                "only root may remove this machine's agent",
                 todo,
             ));
         }
@@ -149,7 +149,7 @@ pub(crate) fn refuse_if_left(config: &Path) -> Result<(), CliError> {
     let enabling =
         if settings.is_of_system() { " and running `systemctl enable --now groundswell`" } else { "" };
     let todo = format!(
-        "join a fleet with `swell join TOKEN`; or, unless it was retired, take that back by deleting {}{enabling}",
+        "join a fleet with `swell join TOKEN`; or, unless it was retired, undo the leave by deleting {}{enabling}",
         settings.data.join(MARK).display()
     );
     Err(CliError::new(Code::Refused, "cannot run the agent", "this machine has left its fleet", todo))

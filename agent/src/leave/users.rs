@@ -81,7 +81,7 @@ impl Users {
             let name = &user.name;
             if let Some(pid) = user.process() {
                 self.remains.insert(format!(
-                    "the user {name}, since the process {pid} still runs as it: end that, and leave again"
+                    "the user {name}, since the process {pid} still runs as it: stop that, and leave again"
                 ));
                 continue;
             }

@@ -9,22 +9,22 @@ use super::{print_json, print_line};
 
 #[derive(Args)]
 pub(crate) struct Devices {
-    /// How many, besides three hubs.
+    /// The number of devices, in addition to three hubs.
     #[arg(long, default_value_t = 1_000, value_parser = value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
     devices: u32,
-    /// How much of the day each is on, on average.
+    /// The average share of the day for which each device is on.
     #[arg(long, value_name = "PERCENT", default_value_t = 30, value_parser = value_parser!(u8).range(1..=100))]
     on: u8,
-    /// All are off until an hour after the release, and then return within one minute.
+    /// All devices are off until an hour after the release, and then come online within one minute.
     #[arg(long, conflicts_with = "on")]
     together: bool,
-    /// They check in every 30 minutes instead of every 5.
+    /// Devices check in every 30 minutes instead of every 5.
     #[arg(long)]
     metered: bool,
     /// What the release does on a device.
     #[arg(long, value_enum, default_value = "good")]
     release: Quality,
-    /// How long after the release the run ends.
+    /// How long the simulation runs after the release.
     #[arg(long, default_value_t = 24, value_parser = value_parser!(u32).range(1..=720))]
     hours: u32,
     #[arg(long, default_value_t = 1)]

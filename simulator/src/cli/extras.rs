@@ -8,10 +8,10 @@ pub(crate) struct ExtrasArgs {
     /// Adds rules, load, releases that are up but worse, and machines that lie about their numbers.
     #[arg(long)]
     rules: bool,
-    /// Adds windows, rings, budgets, lanes, pins and bundles.
+    /// Adds windows, environments, budgets, lanes, pins and bundles.
     #[arg(long)]
     gates: bool,
-    /// Adds releases for single zones, rings and classes, and a machine that is off meanwhile.
+    /// Adds releases for single zones, environments and classes, and a machine that is off meanwhile.
     #[arg(long)]
     audiences: bool,
     /// Adds components with replicas, their updates, drains and changes of their number.

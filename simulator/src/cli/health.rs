@@ -11,7 +11,7 @@ pub(crate) struct Health {
     /// Runs only the cases whose name begins with this, such as good, errors, slower, zone, liars or bytes.
     #[arg(long, value_name = "NAME")]
     only: Option<String>,
-    /// Plays no case more often than this.
+    /// The maximum number of runs per case.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: Option<u64>,
     /// Parallel runs. [default: one for each core]

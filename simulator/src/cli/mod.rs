@@ -37,7 +37,7 @@ EXAMPLES
   swell-sim run my-scenario.toml --json
   swell-sim swarm --seeds 1000                     # prints the seeds that break a rule
   swell-sim swarm --seeds 100 --rules              # the same, judged by measurements
-  swell-sim swarm --seeds 100 --gates              # the same, with windows, rings, budgets and pins
+  swell-sim swarm --seeds 100 --gates              # the same, with windows, environments, budgets and pins
   swell-sim replay 17
   swell-sim replay recordings/swell-1234abcd-0001764367200.rec
   swell-sim report split-brain -o out.html
@@ -105,6 +105,6 @@ pub(crate) fn print_completions(shell: clap_complete::Shell, mut command: clap::
 pub(crate) fn write_manual(folder: &std::path::Path, command: clap::Command) -> Result<u8, CliError> {
     let written = std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(command, folder));
     written.map(|()| 0).map_err(|error| {
-        CliError::new(format!("cannot write in {}: {error}", folder.display()), "name another folder")
+        CliError::new(format!("cannot write in {}: {error}", folder.display()), "name another directory")
     })
 }

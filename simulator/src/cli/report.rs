@@ -24,7 +24,7 @@ pub(crate) struct ReportArgs {
     /// Overrides the scenario's fleet size; for a seed, the range that was given to `swarm`.
     #[arg(long, value_name = "N|A..B", value_parser = sizes)]
     nodes: Option<RangeInclusive<u32>>,
-    /// The seed to play a scenario with. [default: the scenario's, or 1]
+    /// The seed to run a scenario with. [default: the scenario's, or 1]
     #[arg(long)]
     seed: Option<u64>,
     #[command(flatten)]
@@ -53,7 +53,7 @@ pub(super) fn check(path: &Path) -> Result<(), CliError> {
     page::check_writable(path).map_err(|error| {
         CliError::new(
             format!("the report {} cannot be written: {error}", path.display()),
-            "name a file in a folder that exists and that you may write to",
+            "name a file in a directory that exists and that you may write to",
         )
     })
 }

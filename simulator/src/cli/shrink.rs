@@ -81,7 +81,7 @@ impl Shrink {
             .and_then(|()| write_atomically(&self.out.with_extension("log"), log))
             .map_err(|error| {
                 let what = format!("{} cannot be written: {error}", self.out.display());
-                CliError::new(what, "name a file in a folder that exists and that you may write to")
+                CliError::new(what, "name a file in a directory that exists and that you may write to")
             })
     }
 }

@@ -34,19 +34,19 @@ EXAMPLES
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct WhatIf {
-    /// The plan file that `swell release build` takes; `swell release plan > plan.toml` makes one.
+    /// The plan file that `swell release build` takes; `swell release plan > plan.toml` writes one.
     #[arg(long, value_name = "PLAN.toml")]
     plan: PathBuf,
-    /// The fleet: `swell fleet show --json > roster.json` makes it.
+    /// The fleet: `swell fleet show --json > roster.json` writes it.
     #[arg(long, value_name = "ROSTER.json", required_unless_present = "nodes")]
     fleet: Option<PathBuf>,
-    /// Instead of a fleet: so many machines in four zones.
+    /// Instead of a fleet: this many machines in four zones.
     #[arg(long, conflicts_with = "fleet", value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
     nodes: Option<u32>,
     /// Seeds per situation. With fewer than 20, the middle 90 % covers all runs.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     seeds: u64,
-    /// When the release is published, such as 2026-12-04T15:00:00+01:00. It matters to windows. [default: now]
+    /// When the release is published, such as 2026-12-04T15:00:00+01:00. This affects time windows. [default: now]
     #[arg(long, value_name = "MOMENT", value_parser = calendar::moment)]
     at: Option<u64>,
     /// Size of the new version.
@@ -175,8 +175,8 @@ fn check_rings(plan: &Plan, groups: &[Group]) -> Result<(), CliError> {
     match plan.rings.iter().find(|ring| groups.iter().all(|group| group.ring != ring.name)) {
         None => Ok(()),
         Some(ring) => Err(CliError::new(
-            format!("no machine is in the plan's ring {:?}", ring.name),
-            "give a fleet with these rings: `swell fleet show --json > roster.json`, then --fleet roster.json",
+            format!("no machine is in the plan's environment {:?}", ring.name),
+            "give a fleet with these environments: `swell fleet show --json > roster.json`, then --fleet roster.json",
         )),
     }
 }

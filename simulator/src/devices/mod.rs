@@ -23,16 +23,16 @@ pub enum Quality {
     Unhealthy,
     /// The device never starts again.
     Bricks,
-    /// The same, in the middle of its bake.
+    /// The device dies in the middle of its bake, and never starts again.
     BricksLater,
-    /// The device reaches nobody while it runs.
+    /// The device loses its network while the release runs.
     CutsNetwork,
 }
 
 #[derive(Clone, Debug)]
 pub struct DeviceOptions {
     pub devices: u32,
-    /// How much of the day each is on, on average.
+    /// The average share of the day for which each device is on.
     pub on_percent: u8,
     /// All are off at first, and are switched on within one minute.
     pub return_together: bool,

@@ -60,7 +60,7 @@ fn usage_errors_are_reported_before_running() {
         (vec!["run", "split-brian"], "did you mean `split-brain`?"),
         (vec!["run", "leader-killed", "--nodes", "2"], "did you mean `3`?"),
         (vec!["run", "no-such-file.toml"], "cannot be read"),
-        (vec!["run", "calm-day", "--report", "no such folder/page.html"], "folder that exists"),
+        (vec!["run", "calm-day", "--report", "no such folder/page.html"], "directory that exists"),
         (vec!["swarm", "--seeds", "1", "--nodes", "9..4"], "the smaller first"),
         (vec!["swarm", "--seeds", "1", "--from", "not a commit"], "is not a commit"),
         (vec!["spread", "--bytes", "20"], "did you mean 20B?"),

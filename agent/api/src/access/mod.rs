@@ -116,7 +116,7 @@ impl Failure {
     }
 
     pub fn local(why: impl Into<String>) -> Self {
-        let todo = "`swell status` shows how the component fares there".to_owned();
+        let todo = "`swell status` shows the component's state there".to_owned();
         Self { kind: FailureKind::Local, why: why.into(), todo }
     }
 }

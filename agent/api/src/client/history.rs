@@ -24,7 +24,7 @@ impl Client {
             .map_err(|error| ClientError::interrupted(&error))?
         {
             out.write_all(&bytes).map_err(|error| {
-                let todo = "make room in the temporary folder, or set TMPDIR";
+                let todo = "make room in the temporary directory, or set TMPDIR";
                 ClientError::new(
                     ClientErrorKind::Disk,
                     "cannot keep a copy of the history",

@@ -46,7 +46,7 @@ fn explain_failure(socket: &Path, error: &std::io::Error) -> ClientError {
             ClientErrorKind::NotRunning,
             "the agent cannot be reached",
             format!("{socket} is not a socket"),
-            "name the file agent.sock in the agent's data folder",
+            "name the file agent.sock in the agent's data directory",
         ),
         ErrorKind::NotFound => ClientError::new(
             ClientErrorKind::NotRunning,

@@ -17,9 +17,9 @@ use super::target::{Target, TargetArgs};
 use super::{connect, failed, unreachable};
 use crate::context::Context;
 
-/// Brings a port of an application to this machine's loopback
+/// Forwards a local port to a port of an application
 #[derive(Args, Debug)]
-#[command(after_help = "It lasts until Ctrl-C. Every user of this machine can connect meanwhile.
+#[command(after_help = "It runs until Ctrl-C. Meanwhile, every user of this machine can connect.
 The other machine must allow your key, as for `swell run`.
 
 EXAMPLES:
@@ -28,9 +28,9 @@ EXAMPLES:
 pub struct ForwardArgs {
     #[command(flatten)]
     target: TargetArgs,
-    /// A port of its definition, by number or name
+    /// A port in the component's definition, by number or name
     port: String,
-    /// The port here, or 0 for any [default: the same number if it is free, else any]
+    /// The local port, or 0 for any free port [default: the same number if it is free, else any free port]
     #[arg(long, value_name = "PORT")]
     local_port: Option<u16>,
 }

@@ -76,7 +76,7 @@ async fn connect_once(target: &Target, purpose: Purpose, what: &str) -> Result<A
     let port = match Message::from_frame(&answer).map_err(broken)? {
         Message::Ready { port } => port,
         Message::Failed(failure) => return Err(failed(what, &failure)),
-        _ => return Err(unreachable(what, "its answer makes no sense")),
+        _ => return Err(unreachable(what, "its answer is invalid")),
     };
 
     if node != target.agent {

@@ -34,8 +34,8 @@ const TERMINATED: u8 = 143;
 #[derive(Args, Debug)]
 #[command(
     after_help = "It gets the running version's files, user, variables and secrets, in its container if it has one.
-The machine must allow your key: `swell join --allow run`. The command goes into its history.
-Exits with the command's exit code, and with 5 if the connection breaks, which ends the command.
+The machine must allow your key: `swell join --allow run`. The command is recorded in its history.
+Exits with the command's exit code, and with 5 if the connection breaks, which kills the command.
 
 EXAMPLES:
   swell run web -- python manage.py shell

@@ -34,7 +34,7 @@ pub(super) struct TargetArgs {
     /// The application, or one of its processes
     #[arg(value_parser = ComponentName::new)]
     component: ComponentName,
-    /// Which machine, by name or id [default: one that runs it, devices apart]
+    /// Which machine, by name or id [default: one that runs it and is not a device]
     #[arg(long, alias = "on", value_name = "MACHINE", conflicts_with_all = ["zone", "ring", "class", "label"])]
     machine: Option<String>,
     #[command(flatten)]
@@ -144,7 +144,7 @@ impl TargetArgs {
             )
         });
         best.map(Installation::node).ok_or_else(|| {
-            let why = format!("none that fits and answers has {component}, devices apart");
+            let why = format!("no matching machine that answers has {component}, not counting devices");
             CliError::new(Code::NotFound, what, why, "see `swell status`, or name a --machine")
         })
     }

@@ -159,7 +159,7 @@ mod tests {
         assert!(
             describe_older_agents(&node, &production, &Admitted::default())
                 .unwrap()
-                .contains("is for ring staging")
+                .contains("is for environment staging")
         );
     }
 
@@ -169,6 +169,11 @@ mod tests {
         let node = sample::status(all.collect());
         assert!(check_bound(&node, &manifest(100, ring("r7")), "").is_ok());
         assert!(check_bound(&node, &manifest(100, Select::default()), "").is_ok());
-        assert!(check_bound(&node, &manifest(100, ring("new")), "").unwrap_err().why.contains("for ring r1"));
+        assert!(
+            check_bound(&node, &manifest(100, ring("new")), "")
+                .unwrap_err()
+                .why
+                .contains("for environment r1")
+        );
     }
 }

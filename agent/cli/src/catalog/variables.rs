@@ -63,7 +63,7 @@ impl<'a> Record<'a> {
         let title = title_of(&release.manifest);
         let folder = self.fetch(release).ok_or_else(|| unavailable(&title))?;
         from_released(&folder).map_err(|why| {
-            let todo = "take that component away with `swell component remove`";
+            let todo = "remove that component with `swell component remove`";
             CliError::new(Code::Refused, format!("cannot read {title}"), why, todo)
         })
     }

@@ -77,7 +77,7 @@ pub(crate) fn holds_certificate(settings: &Settings, definition: &Definition) ->
     if definitions.iter().any(|process| process.config.contains(&component)) {
         let why = format!("it is in the settings {component}, which go to the application's machines");
         let todo =
-            format!("move {} to a folder of settings that `config` does not name", secrets::path_of(name));
+            format!("move {} to a settings directory that `config` does not name", secrets::path_of(name));
         return Err(unusable(name, why, todo).into());
     }
     Ok(true)
@@ -87,7 +87,7 @@ pub(crate) fn missing(name: &str, project: &Path) -> Problem {
     let folder = project.join(USUAL_FOLDER);
     let definition = path_word(folder.join(DEFINITION_FILE));
     let todo = format!("write kind = \"config\" into {definition}, and {}", how_to_set(name, &folder));
-    unusable(name, "no folder of settings in the project has that secret", todo)
+    unusable(name, "no settings directory in the project has that secret", todo)
 }
 
 /// Returns the file of the audience's environment, or else the one for all.

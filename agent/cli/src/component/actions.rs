@@ -35,14 +35,15 @@ pub struct Target {
     /// The component, or an application with all its processes; NAME-main is its main process alone
     #[arg(value_parser = ComponentName::new)]
     component: ComponentName,
-    /// Other members by name or id, separated by commas; or `all` that have it. That needs the operator's key
+    /// Other members by name or id, separated by commas; or `all` for every member that has the component. This needs
+    /// the operator's key
     #[arg(long, alias = "on", value_name = "MACHINE", value_delimiter = ',')]
     machine: Vec<String>,
     #[command(flatten)]
     audience: AudienceArgs,
     #[command(flatten)]
     reason: ReasonArgs,
-    /// Do not ask before downtime on another machine
+    /// Do not ask for confirmation before causing downtime on another machine
     #[arg(long)]
     yes: bool,
 }
@@ -165,7 +166,7 @@ pub(super) fn act(
     }
     if !target.audience.select().is_everybody() {
         let what = "cannot choose machines by their labels";
-        let why = "without --machine it is about this machine alone";
+        let why = "without --machine, the command applies only to this machine";
         return Err(CliError::new(Code::Usage, what, why, "add --machine all"));
     }
     request.run_here()

@@ -19,18 +19,19 @@ use serde::Serialize;
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell component check ./build
-  swell component check web db                 # also finds cycles of needs
+  swell component check web db                 # also finds dependency cycles
   swell component check ./build --config agent.toml --component web
 
 Exits with 3 if there is a mistake.")]
 pub struct CheckArgs {
-    /// Trees with a component.toml, or definitions by themselves, whose programs are then not looked for
+    /// Directories with a component.toml, or definition files. For a file alone, its programs are not checked
     #[arg(default_value = ".")]
     paths: Vec<PathBuf>,
-    /// Also say what this agent.toml would refuse. Users and memory are checked only by the machine itself
+    /// Also report what this agent.toml would refuse. Users and memory are checked only by the machine itself
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The component of each path, in their order [default: the definition's name, or that of its folder or file]
+    /// The component name for each path, in the same order [default: the definition's name, or that of its directory or
+    /// file]
     #[arg(long, value_parser = ComponentName::new)]
     component: Vec<ComponentName>,
 }
@@ -130,7 +131,7 @@ fn describe_cycle(report: &FileReport, reports: &[FileReport]) -> Option<String>
     };
     let cycle = find_cycle(report.name.as_ref()?, needs_of)?;
     let names: Vec<&str> = cycle.iter().map(ComponentName::as_str).collect();
-    Some(format!("its needs form a cycle ({}): take one out", names.join(" needs ")))
+    Some(format!("its needs form a cycle ({}): remove one of them", names.join(" needs ")))
 }
 
 /// Fails with the reason why an agent with this configuration would refuse the definition.

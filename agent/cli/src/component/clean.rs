@@ -21,17 +21,17 @@ use crate::orders;
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell component clean --dry-run                  # what stays, and why
-  swell component clean web --versions 0           # all that may go
+  swell component clean web --versions 0           # all that can be removed
   swell component clean --age 30d --bytes 2GB
   swell component clean --machine web-7
 
-The agent applies each component's `keep` of agent.toml by itself. A limit given here replaces that one, this once. \
-The active version, the one to go back to and those that a rollout needs always stay.")]
+The agent applies each component's `keep` in agent.toml automatically. A limit given here overrides it for this \
+run. The active version, the rollback target and versions that a rollout needs are always kept.")]
 pub struct CleanArgs {
     /// The component [default: all]
     #[arg(value_parser = ComponentName::new)]
     component: Option<ComponentName>,
-    /// Remove nothing
+    /// Only show what would be removed
     #[arg(long)]
     dry_run: bool,
     /// Keep at most this many old versions of a component
@@ -40,10 +40,10 @@ pub struct CleanArgs {
     /// Keep only old versions that ran within this time
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     age: Option<Duration>,
-    /// Keep at most this much of a component's old versions
+    /// Limit the disk space of a component's old versions to this size
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     bytes: Option<u64>,
-    /// Another member, by name or id. That needs the operator's key
+    /// Another member, by name or id. This needs the operator's key
     #[arg(long, alias = "on", value_name = "MACHINE")]
     machine: Option<String>,
     #[command(flatten)]
@@ -118,7 +118,7 @@ fn row(cleaned: &CleanedVersion, dry_run: bool) -> [String; 6] {
     };
     let why = match cleaned.reason {
         Reason::Active => "the active one",
-        Reason::Fallback => "the one to go back to",
+        Reason::Fallback => "the rollback target",
         Reason::Rollout => "a task or a rollout needs it",
         Reason::WithinRule => "within the limits",
         Reason::TooMany => "over the limit on versions",

@@ -16,19 +16,19 @@ use crate::context::Context;
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell component diff web 1.4.0 1.5.0
-  swell component diff web 1.4.0 3f2a91 --stat     # by its tree; no lines
+  swell component diff web 1.4.0 3f2a91 --stat     # by digest; files only
   swell component diff web 1.4.0 1.5.0 etc/web.conf")]
 pub struct DiffArgs {
     /// The component
     #[arg(value_parser = ComponentName::new)]
     component: ComponentName,
-    /// The old version: its name, or at least four digits of its tree
+    /// The old version: its name, or at least four digits of its tree's digest
     from: String,
     /// The new version
     to: String,
-    /// Only this file or folder
+    /// Only this file or directory
     path: Option<String>,
-    /// List the files without their lines
+    /// Only list the changed files, without their diffs
     #[arg(long)]
     stat: bool,
 }
@@ -58,7 +58,7 @@ fn render(comparison: &VersionDiff, screen: Screen) -> String {
     }
     let more = (added + removed + changed).saturating_sub(changes.len());
     if more > 0 {
-        let _ = writeln!(text, "and {more} more: name a folder to see them");
+        let _ = writeln!(text, "and {more} more: name a directory to see them");
     }
 
     for change in changes {
@@ -102,7 +102,7 @@ fn describe_side(side: Option<&Side>) -> String {
     match side {
         None => "-".to_owned(),
         Some(Side::File { bytes: size, mode }) => format!("{mode:o} {}", bytes(*size)),
-        Some(Side::Folder { mode }) => format!("{mode:o} folder"),
+        Some(Side::Folder { mode }) => format!("{mode:o} directory"),
         Some(Side::Link { target }) => format!("link to {}", literal(target)),
     }
 }

@@ -47,7 +47,7 @@ pub(super) fn run(args: &HistoryArgs, context: &Context) -> Result<CommandOutput
 fn version_row(view: &VersionView) -> [String; 7] {
     let place = match view.place {
         Place::Active => "active",
-        Place::Fallback => "to go back to",
+        Place::Fallback => "rollback target",
         Place::OnDisk => "on disk",
         Place::Gone => "gone",
     };

@@ -24,7 +24,7 @@ use crate::local_bundle::LocalBundleArgs;
 use crate::options::ReasonArgs;
 use crate::replicas::{GroupArgs, recommend, relocation, scale};
 
-/// Defines components, and steers them on this machine or another
+/// Checks component definitions, and controls components on any machine
 #[derive(Subcommand, Debug)]
 pub enum ComponentVerb {
     #[command(hide = true)]
@@ -34,7 +34,7 @@ pub enum ComponentVerb {
     /// Starts a component that was stopped or has failed
     #[command(after_help = "EXAMPLES:\n  swell component start web
 
-If a done release has failed on this machine, it is also tried again at once.")]
+If a completed release has failed on this machine, it is also retried immediately.")]
     Start(Target),
     /// Stops a component until it is started again
     #[command(after_help = "EXAMPLES:
@@ -60,31 +60,32 @@ It stays stopped across restarts of the agent and the machine. Its releases wait
     Clean(clean::CleanArgs),
 }
 
-/// Sets how many replicas the fleet runs of a component, or how many instances one machine does
+/// Sets a component's number of replicas in the fleet, or of instances on one machine
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell component scale web --replicas 5
   swell component scale web --replicas auto --ring staging
   swell component scale web 4 --machine web-7
 
-A number holds against the load, across restarts and releases, until `auto`. --replicas needs the operator's key.")]
+A fixed number overrides autoscaling, across restarts and releases, until you set `auto`. --replicas needs the \
+operator's key.")]
 pub struct ScaleArgs {
     #[command(flatten)]
     group: GroupArgs,
-    /// How many on one machine, within `instances` of its definition; or `auto`, to follow the load
+    /// The number of instances on one machine, within `instances` in its definition; or `auto`, to follow the load
     #[arg(value_parser = parse_instances, required_unless_present = "replicas")]
     #[arg(conflicts_with_all = ["zone", "ring", "class", "label", "detach"])]
     instances: Option<Action>,
-    /// Another member, by name or id. That needs the operator's key
+    /// Another member, by name or id. This needs the operator's key
     #[arg(long, alias = "on", value_name = "MACHINE")]
     machine: Option<String>,
-    /// How many machines run it, within `replicas` of its definition; or `auto`
+    /// The number of machines that run it, within `replicas` in its definition; or `auto`
     #[arg(long, value_name = "N", value_parser = scale::parse_number, conflicts_with_all = ["instances", "machine"])]
     replicas: Option<scale::Number>,
     /// Do not wait until the replicas are ready
     #[arg(long)]
     detach: bool,
-    /// Do not ask before downtime on another machine
+    /// Do not ask for confirmation before causing downtime on another machine
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

@@ -27,9 +27,9 @@ use crate::orders;
 
 /// Runs one of a component's [tasks] on one machine, and shows its output
 #[derive(Args, Debug)]
-#[command(after_help = "It needs the operator's key, and goes into that machine's history.
-Exits with 1 if the task fails. After Ctrl-C the task goes on, and `swell logs` has its output.
-A task with a schedule is refused while another run of it goes on.
+#[command(after_help = "It needs the operator's key, and is recorded in that machine's history.
+Exits with 1 if the task fails. After Ctrl-C the task keeps running, and `swell logs` has its output.
+A task with a schedule is refused while another run of it is in progress.
 
 EXAMPLES:
   swell component task web reindex
@@ -39,7 +39,7 @@ pub struct TaskArgs {
     /// The component
     #[arg(value_parser = ComponentName::new)]
     component: ComponentName,
-    /// Its name in [tasks]
+    /// The task's name in [tasks]
     task: String,
     /// Where to run it, by name or id [default: any machine that runs the component]
     #[arg(long, alias = "on", value_name = "MACHINE", conflicts_with_all = ["zone", "ring", "class"])]

@@ -210,7 +210,7 @@ impl Context {
             return Err(CliError::new(
                 Code::Unreachable,
                 "no agent is running here",
-                "this command is about one machine, so it does not go to the fleet's agent by itself",
+                "this command applies to one machine, so it does not use the fleet's default agent",
                 format!("name that machine's agent, as in --agent {remembered}"),
             ));
         }
@@ -236,7 +236,7 @@ impl Context {
             Ok(daemon) => Ok(Some(daemon)),
             Err(error) => {
                 if source != AgentSource::ThisMachine && !self.screen.json {
-                    print_labelled_note(&format!("going on without the agent {address}: {}", error.why));
+                    print_labelled_note(&format!("continuing without the agent {address}: {}", error.why));
                 }
                 Ok(None)
             }

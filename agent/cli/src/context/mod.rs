@@ -31,7 +31,7 @@ pub struct CommonArgs {
     /// The agent: ssh://HOST, a socket, or a name [default: see `swell help`]
     #[arg(long, global = true, value_name = "AGENT")]
     agent: Option<String>,
-    /// The agent, by its socket on this machine
+    /// The path of a local agent's socket
     #[arg(long, global = true, value_name = "PATH")]
     socket: Option<PathBuf>,
     /// The fleet directory [default: fleet]
@@ -40,10 +40,10 @@ pub struct CommonArgs {
     /// A key file to sign with [default: those in the fleet directory]
     #[arg(long, global = true, value_name = "FILE")]
     key: Vec<PathBuf>,
-    /// A program to sign with, as for a hardware token
+    /// A program to sign with, for example for a hardware token
     #[arg(long, global = true, value_name = "COMMAND")]
     signer: Vec<String>,
-    /// The passphrase of locked keys [default: $SWELL_PASSPHRASE_FILE, else prompt]
+    /// A file with the passphrase of locked keys [default: $SWELL_PASSPHRASE_FILE, else prompt]
     #[arg(long, global = true, value_name = "FILE")]
     passphrase_file: Vec<PathBuf>,
     /// Print JSON

@@ -193,8 +193,9 @@ impl Parts<'_> {
             return Ok(());
         }
         if session.has_no_directory() {
-            let why =
-                format!("{name} needs a certificate under your own root, which stays in the fleet directory");
+            let why = format!(
+                "{name} needs a certificate from your private CA, which is stored in the fleet directory"
+            );
             return Err(CliError::new(Code::NotFound, UNDEPLOYED, why, "name that with --dir"));
         }
 

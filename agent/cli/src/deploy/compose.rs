@@ -117,7 +117,7 @@ fn find_deployed(project: &Compose, session: &Session, force: bool) -> Result<Ve
             {
                 deployed.push(Deployed { manifest, mark });
             } else if is_wanted && !force && !is_removal(&manifest) {
-                let why = format!("the fleet has a component {name} that is no service of this project");
+                let why = format!("the fleet has a component {name} that is not a service of this project");
                 let todo = "name the project with --component, or replace that one with --force";
                 return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
             }
@@ -514,7 +514,8 @@ impl<'a> Deployment<'a> {
             let definition = definition_of(manifest).unwrap_or_default();
             let values = definition.config.first().map(|name| format!("; then remove {name}"));
             return Some(format!(
-                "{} keeps running, although the project has no such service now. Once this is done, `swell component remove {}{}` ends it{}",
+                "{} keeps running, although the project has no such service now. Once this is done, `swell \
+                 component remove {}{}` removes it{}",
                 mark.service,
                 manifest.component,
                 audiences::options(&manifest.select),

@@ -79,7 +79,7 @@ impl Parts<'_> {
     fn choose_first_home(&mut self, component: &ComponentName) -> Result<Home, CliError> {
         let session = self.session;
         let machines = audiences::members(&session.node, &self.audience).count();
-        let why = format!("{component} has state, and each of {machines} machines would have other data");
+        let why = format!("{component} has state, and each of {machines} machines would have different data");
         if !may_bind(session, component, &self.audience) {
             let had_state = self.definitions_in_force(component).iter().any(|before| before.state.is_some());
             if machines > 1 && !had_state {

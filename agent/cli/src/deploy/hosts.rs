@@ -66,9 +66,9 @@ impl Answer {
             },
             HostState::FrontDown => error_or("its front does not run", BRIEF),
             HostState::NotAllowed => error_or("its agent.toml does not let it be a front", BRIEF),
-            HostState::Conflict => error_or("another component has the name", BRIEF),
+            HostState::Conflict => error_or("another component has the host name", BRIEF),
             HostState::Starting | HostState::Backend | HostState::Other => {
-                error_or("its front has not taken up the name", FOR_RETRY)
+                error_or("its front does not serve the host name yet", FOR_RETRY)
             }
         }
     }

@@ -47,9 +47,9 @@ use crate::settings::folder::FolderArgs;
 
 const UNDEPLOYED: &str = "nothing was deployed";
 
-/// Builds a project, rolls it out, and follows that to its end
+/// Builds a project, rolls it out, and waits for the result
 #[derive(Args, Debug)]
-#[command(after_help = "Exits with 0 when it is done, and with 1 when it was stopped.
+#[command(after_help = "Exits with 0 when the rollout is done, and with 1 when it was stopped.
 Exits with 8 when it waits for signatures, an approval or a window, or when a host is not served yet.
 Ctrl-C leaves the rollout running.
 
@@ -62,16 +62,16 @@ EXAMPLES:
   swell deploy --ring production --same-as staging
   swell deploy --yes --key release.key --agent ssh://web-1   # with $SWELL_FLEET")]
 pub struct DeployArgs {
-    /// The project's folder
+    /// The project's directory
     #[arg(default_value = ".")]
     folder: PathBuf,
     /// The version [default: the image's tag, else from git]
     #[arg(long, value_name = "VERSION", value_parser = parse_version)]
     release_version: Option<String>,
-    /// Build nothing, and release the bytes that are done in this environment
+    /// Do not build; deploy the same files that were rolled out in this environment
     #[arg(long, value_name = "ENVIRONMENT", conflicts_with = "release_version")]
     same_as: Option<String>,
-    /// How it is built and run [default: component.toml in the folder, else its Compose file]
+    /// The definition of how to build and run it [default: component.toml in the directory, else its Compose file]
     #[arg(long, value_name = "FILE")]
     definition: Option<PathBuf>,
     /// The component, or the Compose project [default: `name` in the definition]
@@ -93,34 +93,34 @@ pub struct DeployArgs {
 struct FleetArgs {
     #[command(flatten)]
     audience: AudienceArgs,
-    /// For all machines [default: for those that its last release was for]
+    /// Deploy to all machines [default: the same machines as its last release]
     #[arg(long, conflicts_with_all = ["zone", "ring", "class", "label"])]
     everywhere: bool,
-    /// The rollout plan [default: one in which requests decide as soon as they can]
+    /// The rollout plan [default: one whose trials finish as soon as enough requests have been served]
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
-    /// critical, high, normal or low [default: the plan's]
+    /// The release's priority: critical, high, normal or low [default: the plan's]
     #[arg(long, value_parser = parse_lane)]
     lane: Option<Lane>,
     /// A short description of the release
     #[arg(long, value_name = "TEXT", value_parser = parse_note)]
     note: Option<String>,
-    /// Paths that used to succeed are meant to be refused or gone, so that does not stop the rollout
+    /// Do not stop the rollout if paths that used to succeed are now refused or not found
     #[arg(long)]
     allow_refusals: bool,
     /// Only show what would change
     #[arg(long)]
     dry_run: bool,
-    /// Return once it is published
+    /// Exit once the release is published, without waiting for the rollout
     #[arg(long)]
     detach: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Go on although nothing has changed, another rollout is under way, or something looks unintended
+    /// Deploy even if nothing has changed, another rollout is in progress, or something looks unintended
     #[arg(long)]
     force: bool,
-    /// The fleet's id, where there is no fleet directory [default: $SWELL_FLEET]
+    /// The fleet's id, if there is no fleet directory [default: $SWELL_FLEET]
     #[arg(long, value_name = "ID", value_parser = parse_fleet)]
     fleet: Option<FleetId>,
 }
@@ -140,7 +140,7 @@ pub(crate) fn run(args: &DeployArgs, context: &Context) -> Result<ExitCode, CliE
         return compose::run(args, context);
     }
     if !args.service.is_empty() {
-        let why = "--service is for a Compose project, and this is none";
+        let why = "--service is for a Compose project, and this is not one";
         return Err(CliError::new(
             Code::Usage,
             UNDEPLOYED,

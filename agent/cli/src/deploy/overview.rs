@@ -161,7 +161,7 @@ fn describe_release(manifest: &Manifest, release: &ReleaseReport<'_>, session: &
 
     let serves_in_turn = !definition.ports.is_empty() && definition.switch_mode() != SwitchMode::Overlap;
     if serves_in_turn && part.before.is_some() {
-        text += "back    if it fails, the old version must start again, since the two cannot overlap\n";
+        text += "back    if it fails, the old version must be restarted, since the two cannot overlap\n";
     }
     if definition.state.is_some() && !definition.processes.is_empty() {
         text += "state   is not shared with its other processes\n";

@@ -188,7 +188,8 @@ impl<'a> Parts<'a> {
         let id = other.rollout.0.short();
         let why = format!("{component} {} is being rolled out", other.version);
         let todo = format!(
-            "wait for it with `swell rollout wait {id}`, stop it with `swell rollout abort {id}`, or overtake it with --force"
+            "wait for it with `swell rollout wait {id}`, stop it with `swell rollout abort {id}`, or supersede it \
+             with --force"
         );
         Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo))
     }

@@ -38,7 +38,7 @@ impl Parts<'_> {
 
         for (component, process) in listed_processes(name, definition)? {
             if is_taken(&component, name, &self.audience, self.session.agent())? {
-                let why = format!("the fleet has a component {component} that is no process of {name}");
+                let why = format!("the fleet has a component {component} that is not a process of {name}");
                 let todo = "give the process another name, or replace that component with --force";
                 return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
             }

@@ -28,10 +28,11 @@ use crate::context::Context;
 use crate::release::build_args::{BuildArgs, Purpose};
 use crate::secrets_key::SecretsKeyArgs;
 
-/// Takes a component off its machines, in waves
+/// Removes a component from its machines, in waves
 #[derive(Args, Debug)]
 #[command(
-    after_help = "It is a signed release, so `swell rollback` undoes it. The component's state stays, unless --purge is given.
+    after_help = "The removal is a signed release, so `swell rollback` undoes it. The component's state stays, \
+        unless --purge is given.
 
 EXAMPLES:
   swell component remove web
@@ -41,7 +42,7 @@ pub struct RemoveArgs {
     /// The component, or an application with all its processes
     #[arg(value_parser = ComponentName::new)]
     component: ComponentName,
-    /// Once it is done, delete the state, cache, logs and snapshots. That cannot be undone
+    /// After the removal, also delete the state, cache, logs and snapshots. This cannot be undone
     #[arg(long)]
     purge: bool,
     #[command(flatten)]
@@ -98,7 +99,8 @@ pub(crate) struct Removal<'a> {
 impl<'a> Removal<'a> {
     /// Ends a process that its application does not have any more.
     pub(crate) fn of_process(component: &'a ComponentName, application: &'a ComponentName) -> Self {
-        let note = to_note(&format!("ends it, since {application} has no such process now; its state stays"));
+        let note =
+            to_note(&format!("removes it, since {application} has no such process now; its state stays"));
         Self { component, application: Some(application), purges: false, note }
     }
 
@@ -160,7 +162,7 @@ impl Parts<'_> {
                     .push(format!("one certificate stays: run `swell component remove {component}`"));
                 continue;
             }
-            let note = "removes it, since nothing has its name now".to_owned();
+            let note = "removes it, since nothing uses its host name now".to_owned();
             self.add_removal(&Removal { component, application: None, purges: false, note })?;
         }
         self.audience = audience;
@@ -203,7 +205,7 @@ impl RemoveArgs {
             .any(|definition| definition.installs.needs_reboot() || definition.installs.is_machine_wide());
         if changes_machine || self.component.as_str() == "swell" {
             let todo = "remove it with each machine's own tools";
-            return Err(self.error(Code::Refused, "it is installed outside its own folders", todo));
+            return Err(self.error(Code::Refused, "it is installed outside its own directories", todo));
         }
         Ok(())
     }

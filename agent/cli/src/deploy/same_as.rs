@@ -54,7 +54,7 @@ impl<'a> Parts<'a> {
         let Some(mut code) = self.scan_code(component, &definition, trees)? else { return Ok(()) };
         if code.digest() != manifest.tree {
             let why = "this disk does not keep its files as they were";
-            let todo = "set $TMPDIR to one that tells upper case from lower";
+            let todo = "set $TMPDIR to a case-sensitive file system";
             return Err(CliError::new(Code::Local, UNDEPLOYED, why, todo));
         }
         code.args.release_version = manifest.version.clone();

@@ -76,7 +76,8 @@ impl Session {
         let id = named_fleet(args)?;
         let mut context = with_project_directory(context, project);
         if !context.has_directory() && id.is_none() {
-            let todo = "name the fleet directory with --dir, or the fleet's id with --fleet; `swell fleet init` founds a fleet";
+            let todo = "name the fleet directory with --dir, or the fleet's id with --fleet; `swell fleet init` \
+                creates a fleet";
             return Err(CliError::new(Code::NotFound, UNDEPLOYED, "no fleet is known here", todo));
         }
 

@@ -31,10 +31,10 @@ const TERMS: &str = "a takeover stops the project until its new services run, an
 
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(super) struct TakeoverArgs {
-    /// Copy the data that docker compose has of this project on the machines, and stop its containers
+    /// Copy this project's existing Docker Compose data on the machines, and stop its containers
     #[arg(long)]
     take_over: bool,
-    /// Start without that data, and leave those containers alone
+    /// Start without the existing Docker Compose data, and leave its containers alone
     #[arg(long, conflicts_with = "take_over")]
     no_take_over: bool,
 }
@@ -210,7 +210,7 @@ impl Takeover {
         if !survey.containers.is_empty() {
             remarks.push(format!("Compose runs {}, which a takeover stops", survey.containers.join(", ")));
         }
-        remarks.extend(survey.failure.map(|why| format!("the last takeover went back, since {why}")));
+        remarks.extend(survey.failure.map(|why| format!("the last takeover was rolled back, since {why}")));
         if self.args.take_over && !needs_order {
             remarks.push(format!("there is nothing of a Compose project {} to take over", project.name));
         }
@@ -308,7 +308,7 @@ impl Takeover {
             let order = Order::TakeOver { project: project.clone(), decision: decision.clone() };
             let request = permit::<()>(daemon, &machine, order, &signers, UNDEPLOYED)?;
             daemon.ask(*node, &request).map_err(|error| CliError {
-                todo: format!("put that right on {machine}, and deploy again; Compose has all as it was"),
+                todo: format!("fix that on {machine}, and deploy again; the Compose project is unchanged"),
                 ..call_error_with_name(UNDEPLOYED, &error, &machine.to_string())
             })?;
         }

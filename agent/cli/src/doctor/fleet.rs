@@ -89,8 +89,7 @@ fn check_quorum(findings: &mut Findings, agent: &AgentStatus, wording: &Wording)
     // A drawn jury has about the same share of absent machines as all electors have.
     let needed = (electors * u64::from(quorum.quorum)).div_ceil(u64::from(quorum.jurors).max(1));
     let about = if electors > u64::from(quorum.jurors) { "about " } else { "" };
-    let state =
-        format!("{present} of {electors} voting machines answer, and a rollout needs {about}{needed}");
+    let state = format!("{present} of {electors} voters answer, and a rollout needs {about}{needed}");
     let remedy = if gone.is_empty() {
         "add machines: three can lose one".to_owned()
     } else {
@@ -208,7 +207,7 @@ fn check_clocks(findings: &mut Findings, agent: &AgentStatus, wording: &Wording)
             "clocks",
             Level::Warning,
             what,
-            "let it follow a time server: `timedatectl set-ntp true` there",
+            "synchronise it with a time server: `timedatectl set-ntp true` there",
         );
     }
 }
@@ -225,7 +224,7 @@ fn check_users(findings: &mut Findings, agent: &AgentStatus, wording: &Wording) 
 
     for (component, nodes) in run_as_root.into_iter().take(FINDINGS_MAX) {
         let remedy = format!(
-            "write `user = \"swell-{component}\"` in its component.toml and deploy that; each machine makes this user"
+            "write `user = \"swell-{component}\"` in its component.toml and deploy that; each machine creates this user"
         );
         findings.add(
             "users",
@@ -234,10 +233,8 @@ fn check_users(findings: &mut Findings, agent: &AgentStatus, wording: &Wording) 
             remedy,
         );
     }
-    findings.ok_unless_found(
-        "users",
-        "no service runs as root; containers and existing units were not looked into",
-    );
+    findings
+        .ok_unless_found("users", "no service runs as root; containers and existing units were not checked");
 }
 
 /// Looks for running components whose health rules get no data.
@@ -300,14 +297,14 @@ fn check_receivers(findings: &mut Findings, agent: &AgentStatus, wording: &Wordi
         0 => findings.add(
             "notifications",
             Level::Warning,
-            "no machine that was asked has a receiver, so nobody is told of trouble",
+            "no machine that was asked has a receiver, so nobody is notified of problems",
             remedy,
         ),
         1 if reports.len() > 1 => {
             findings.add(
                 "notifications",
                 Level::Warning,
-                format!("only {} sends them, and cannot tell of its own loss", wording.machines(&senders)),
+                format!("only {} sends them, and cannot report its own failure", wording.machines(&senders)),
                 remedy,
             );
         }

@@ -81,7 +81,7 @@ fn check_directory(findings: &mut Findings, local: &FleetBundle, remote: &FleetB
         findings.add(
             "directory",
             Level::Problem,
-            "it is of another fleet than the agent",
+            "it belongs to a different fleet than the agent",
             "name another --dir or --agent",
         );
     } else if versions(remote) != versions(local) {
@@ -89,7 +89,7 @@ fn check_directory(findings: &mut Findings, local: &FleetBundle, remote: &FleetB
         findings.add(
             "directory",
             Level::Warning,
-            "it and the fleet have different policies or lists of members",
+            "it and the fleet have different policies or member lists",
             sync,
         );
     }
@@ -183,7 +183,7 @@ fn check_backup(
 
     let Some(files) = paths_where(local_keys, |key| !seen.contains_key(&key.public())) else {
         let oldest = seen.values().min().copied().unwrap_or(0);
-        let what = format!("a copy of each key was seen {}", when(oldest, unix_seconds()));
+        let what = format!("a backup of each key was verified {}", when(oldest, unix_seconds()));
         findings.ok_unless_found("keys backup", what);
         return Ok(());
     };

@@ -15,17 +15,17 @@ use serde::Serialize;
 
 use crate::context::Context;
 
-/// Checks your keys and the fleet for what will hurt later
+/// Checks your keys and the fleet for risks and misconfiguration
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Each finding comes with its remedy. Exits with 1 if there is a problem; a warning does not count.
+    after_help = "Each finding comes with a suggested fix. Exits with 1 if there is a problem; a warning does not count.
 
 EXAMPLES:
   swell doctor
   swell doctor --keys-backup /media/usb/keys       # compare, and remember"
 )]
 pub struct DoctorArgs {
-    /// A copy of the folder of keys. It is compared with yours, and the result is remembered
+    /// A backup of the keys directory. It is compared with your keys, and the result is remembered
     #[arg(long, value_name = "DIR")]
     keys_backup: Option<PathBuf>,
 }

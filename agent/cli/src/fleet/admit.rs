@@ -30,7 +30,7 @@ use crate::members::{find, fingerprint};
 proves which one it is.
 
 EXAMPLES:
-  swell fleet admit --agent ssh://web-1            # lists, and asks
+  swell fleet admit --agent ssh://web-1            # lists, then prompts
   swell fleet admit --all
   swell fleet admit web-4 3b1f09c2 --labels ring=staging,team=shop"
 )]
@@ -38,19 +38,20 @@ pub struct AdmitArgs {
     /// The machines to admit, by name or fingerprint
     #[arg(value_name = "MACHINE", conflicts_with = "all")]
     machines: Vec<String>,
-    /// Admit all whose tokens are good, and exit with 1 if others are left waiting
+    /// Admit all machines with a valid token, and exit with 1 if others are left waiting
     #[arg(long)]
     all: bool,
-    /// Do not ask: unless machines are named, this admits all whose tokens are good
+    /// Do not ask for confirmation. Unless machines are named, this admits all machines with a valid token
     #[arg(long)]
     yes: bool,
-    /// Labels to give them, instead of those that they ask for; keys besides zone, ring and class are your own
+    /// Labels to give them, instead of those that they ask for; keys other than `zone`, `ring` and `class` are custom
+    /// labels
     #[arg(long, value_name = "KEY=VALUE,...")]
     labels: Vec<LabelChanges>,
-    /// They may not sit on juries
+    /// Do not make them voters
     #[arg(long)]
     no_elector: bool,
-    /// They are devices, even if they did not say so
+    /// Admit them as devices, even if they did not ask for that
     #[arg(long)]
     device: bool,
     #[command(flatten)]
@@ -70,7 +71,7 @@ pub(super) fn run(args: &AdmitArgs, context: &Context) -> Result<CommandOutput, 
     let screen = context.screen;
     let mut editor = Editor::connect(context)?;
     let waiting = {
-        let _spinner = spinner("asking who waits", screen);
+        let _spinner = spinner("looking for waiting machines", screen);
         editor.applicants()?
     };
     let (mut chosen, left) = args.choose(waiting, screen)?;
@@ -189,13 +190,15 @@ fn row(applicant: &Applicant, state: &str) -> [String; 8] {
 
 fn render(chosen: &[Applicant], left: &[Applicant], editor: &Editor, screen: Screen) -> String {
     if chosen.is_empty() && left.is_empty() {
-        return "nobody waits; `swell status` on a machine shows whom it has asked\n".to_owned();
+        return "no machine is waiting; `swell status` on a machine shows which peers it has asked\n"
+            .to_owned();
     }
     let mut text = render_table(chosen, left, screen);
     if !chosen.is_empty()
         && let Some(census) = editor.bundle.census()
     {
-        text += &format!("census {} has {}\n", census.version, count(census.members.len() as u64, "node"));
+        text +=
+            &format!("member list {} has {}\n", census.version, count(census.members.len() as u64, "node"));
         if !editor.agent_has_documents() && census.members.len() > chosen.len() {
             text += "note: this agent has not reached the other members; run `swell fleet sync` with one of them\n";
         }
@@ -205,7 +208,7 @@ fn render(chosen: &[Applicant], left: &[Applicant], editor: &Editor, screen: Scr
     }
     if left.iter().any(|applicant| applicant.problem.is_some()) {
         text += &screen
-            .faint("a machine whose token is not good must join again with a new one: swell fleet token\n");
+            .faint("a machine whose token is not valid must join again with a new one: swell fleet token\n");
     }
     text
 }

@@ -7,10 +7,11 @@ use serde_json::json;
 
 use crate::context::Context;
 
-/// Shows or sets the agent that commands talk to when none is named
+/// Shows or sets the default agent for commands
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The fleet directory remembers it. Commands about one machine, like `component stop`, never use it.
+    after_help = "The default agent is stored in the fleet directory. Commands about one machine, like `component \
+        stop`, never use it.
 
 EXAMPLES:
   swell fleet agent
@@ -21,7 +22,7 @@ pub struct AgentArgs {
     /// A member's agent, as for --agent; it must answer
     #[arg(value_name = "AGENT")]
     address: Option<String>,
-    /// Remember none
+    /// Forget the default agent
     #[arg(long, conflicts_with = "address")]
     forget: bool,
 }

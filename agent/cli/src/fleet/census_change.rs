@@ -52,10 +52,10 @@ pub(super) fn save_and_report(
 fn render(report: &CensusReport, change: CensusChange) -> String {
     let nodes = count(report.nodes as u64, "node");
     let mut text = if change.is_empty() {
-        format!("census {} of {nodes} already matches: nothing was changed in it", report.census)
+        format!("member list {} of {nodes} already matches: nothing was changed in it", report.census)
     } else {
         format!(
-            "census {} has {nodes}: {} new, {} with other labels, {} gone",
+            "member list {} has {nodes}: {} new, {} with other labels, {} gone",
             report.census, change.added, change.changed, change.removed
         )
     };

@@ -121,7 +121,7 @@ impl Editor {
         let waiting: Vec<Waiting> = self
             .daemon
             .ask(self.agent(), &request::AllJoinRequests)
-            .map_err(|error| CliError::from_call("cannot ask who waits", &error))?;
+            .map_err(|error| CliError::from_call("cannot list the waiting machines", &error))?;
         let mut applicants: Vec<Applicant> =
             waiting.iter().filter_map(|waiting| self.verify(waiting)).collect();
 

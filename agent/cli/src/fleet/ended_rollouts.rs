@@ -97,7 +97,7 @@ fn advice_on_old_agents(status: &Status, names: &Admitted) -> Option<String> {
         return None;
     };
     Some(format!(
-        "removed keys can still stop what runs, because {why}. End that now with `swell fleet rotate --force`"
+        "removed keys can still stop what runs, because {why}. Prevent that now with `swell fleet rotate --force`"
     ))
 }
 

@@ -21,21 +21,21 @@ use crate::members::find_nodes;
 const DEFAULT_LABEL: &str = "default";
 const MACHINES_SHOWN: usize = 20;
 
-/// Enrols nodes, or changes the labels of enrolled ones
+/// Adds machines to the member list, or changes the labels of members
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell fleet enrol 3b1f...                        # as swell identity prints it
   swell fleet enrol 12D3KooW... --labels zone=rack-7,ring=production
-  swell fleet enrol web-1 --labels team=shop,gpu=  # your own; takes gpu off
+  swell fleet enrol web-1 --labels team=shop,gpu=  # custom; removes gpu
   swell fleet enrol kiosk-4 --device
 
-The change goes to the fleet's agent. If none answers, the last line says how to send it.")]
+The change is sent to the fleet's agent. If none answers, the last line says how to send it.")]
 pub struct EnrolArgs {
-    /// Nodes: 64 hexadecimal digits, or libp2p peer ids; members also by name
+    /// The machines, by id (64 hexadecimal digits) or libp2p peer id. Members can also be given by name
     #[arg(required = true, value_name = "MACHINE")]
     nodes: Vec<String>,
-    /// Labels to give them: zone is a rack or a site, ring an environment, class a type; other keys are your own
-    /// [default: as before, else `default`]
+    /// Labels to give them: `zone` is a rack or a site, `ring` an environment, and `class` a type of machine; other
+    /// keys are custom labels [default: as before, else `default`]
     #[arg(long, value_name = "KEY=VALUE,...")]
     labels: Vec<LabelChanges>,
     /// The machine's name [default: as before]
@@ -48,13 +48,13 @@ pub struct EnrolArgs {
     ring: Option<String>,
     #[arg(long, hide = true)]
     class: Option<String>,
-    /// May sit on juries: a machine that is always on [default: as before, else yes]
+    /// Make it a voter, which suits a machine that is always on [default: as before, else yes]
     #[arg(long, conflicts_with = "no_elector")]
     elector: bool,
-    /// May not sit on juries
+    /// Do not make it a voter
     #[arg(long)]
     no_elector: bool,
-    /// A machine that is often off or on mobile data: it only checks in. --elector undoes it
+    /// Make it a device: a machine that is often off or on mobile data, and only checks in. --elector undoes this
     #[arg(long, conflicts_with = "elector")]
     device: bool,
     #[command(flatten)]
@@ -96,7 +96,7 @@ pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, 
     if args.device && had_elector && !has_elector(&bundle) {
         return Err(CliError::new(
             Code::Refused,
-            "cannot make devices of all electors",
+            "cannot turn all voters into devices",
             "no machine would be left for devices to check in with, or to judge a release",
             "first make another one always-on: `swell fleet enrol MACHINE --elector`",
         ));
@@ -134,7 +134,8 @@ pub(super) fn describe_own_labels(machines: &[Enrolment], names: &Admitted) -> S
         machines.iter().filter(|machine| machine.description.labels.len() > usize::from(machine.is_device()));
     let mut text = String::new();
     for machine in labelled.take(MACHINES_SHOWN) {
-        text += &format!("{} has the own labels {}\n", names.name_or_id(&machine.node), own_labels(machine));
+        text +=
+            &format!("{} has the custom labels {}\n", names.name_or_id(&machine.node), own_labels(machine));
     }
     text
 }

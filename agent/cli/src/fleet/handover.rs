@@ -90,7 +90,7 @@ fn warn_of_old_agents(daemon: &Daemon) {
 /// Returns the last line of a command that changes the fleet's documents, which says who has them now.
 pub(super) fn describe(is_handed_over: bool, context: &Context) -> String {
     if is_handed_over {
-        return "the agent has it and spreads it\n".to_owned();
+        return "the agent has it and distributes it\n".to_owned();
     }
     let agent = if matches!(context.remembered_agent(), Ok(Some(_))) { "" } else { " --agent AGENT" };
     format!(

@@ -24,11 +24,12 @@ use super::token::{Invitee, Terms, describe};
 use crate::context::Context;
 use crate::options::parse_days;
 
-/// Makes the fleet's keys and its first policy
+/// Creates a fleet: generates its keys and signs its first policy
 #[derive(Args, Debug)]
 #[command(
     after_help = "Roles: root signs policies, release signs releases, operator signs pause, resume, promote and \
-abort, enrol signs who belongs to the fleet. The optional emergency role also signs critical releases. Take root.key off this machine once the fleet is set up.
+abort, enrol signs the member list. The optional emergency role also signs critical releases. Take root.key off \
+this machine once the fleet is set up.
 
 EXAMPLES:
   swell fleet init --name shop
@@ -47,13 +48,13 @@ pub struct InitArgs {
     /// How many keys of a role must sign [default: 1]
     #[arg(long, value_name = "ROLE=N", value_parser = parse_role_number)]
     threshold: Vec<(KeyRole, u8)>,
-    /// How many keys of a role to make here [default: as many as must sign, less those of --add]
+    /// How many keys of a role to generate here [default: as many as must sign, minus those of --add]
     #[arg(long, value_name = "ROLE=N", value_parser = parse_role_number)]
     keys: Vec<(KeyRole, u8)>,
     /// Add a public key that somebody else holds
     #[arg(long, alias = "trust", value_name = "ROLE=KEY", value_parser = parse_role_key)]
     add: Vec<(KeyRole, PublicKey)>,
-    /// Also make the emergency role, for `release build --lane critical`
+    /// Also create the emergency role, for `release build --lane critical`
     #[arg(long)]
     emergency: bool,
     /// How long until the policy is due for rotation

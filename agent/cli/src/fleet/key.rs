@@ -12,10 +12,10 @@ use serde::Serialize;
 use super::questions::{NewKeyArgs, ask_for_missing_passphrase};
 use crate::context::Context;
 
-/// Makes a key file, or prints a public key
+/// Generates a key file, or prints a public key
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The public key goes to whoever holds the root key: for `fleet init --add`, `fleet rotate \
+    after_help = "Give the public key to whoever holds the root key, for use in `fleet init --add`, `fleet rotate \
 --add` and `--remove`, or an approval.
 
 EXAMPLES:

@@ -48,7 +48,7 @@ use self::recovery::{backup, replace, restore};
 use crate::context::Context;
 use crate::replicas::{drain, rebalance};
 
-/// Founds a fleet, admits machines, changes keys, backs up, restores
+/// Creates a fleet, and manages its machines, keys and backups
 #[derive(Subcommand, Debug)]
 pub enum FleetVerb {
     Init(init::InitArgs),

@@ -185,7 +185,7 @@ fn why_blocked(rollout: &RolloutStatus, policy: &Policy) -> Option<String> {
         .check(rollout.kind, &plan, rollout.members)
         .and_then(|()| limits.check_approvals(is_signed))
         .err()?;
-    Some(format!("{name} is held: {why}. Machines that run it go back with `swell rollout abort`"))
+    Some(format!("{name} is held: {why}. Roll back the machines that run it with `swell rollout abort`"))
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use crate::context::Context;
 /// Where new keys go, and how they are locked.
 #[derive(Args, Debug, Default)]
 pub(super) struct NewKeyArgs {
-    /// A separate folder for root keys, such as removable media [default: with the other keys]
+    /// A separate directory for root keys, such as removable media [default: with the other keys]
     #[arg(long, value_name = "DIR")]
     pub(super) root_keys: Option<PathBuf>,
 }
@@ -59,7 +59,8 @@ impl InitChoices {
 
         if self.storage.root_keys.is_none() {
             prompt::print_note(
-                "\nRoot keys decide who holds all others, and are rarely needed: they are safest on a medium that you lock away.",
+                "\nRoot keys decide who holds all others, and are rarely needed: they are safest on removable \
+                 media that you lock away.",
             );
             self.storage.root_keys = ask_root_key_folder(directory)?;
         }
@@ -104,7 +105,7 @@ fn ask_threshold(role: RoleName) -> Result<u8, CliError> {
 
 fn ask_root_key_folder(directory: &FleetDirectory) -> Result<Option<PathBuf>, CliError> {
     loop {
-        let answer = answer(&format!("  Folder for them [{}]: ", directory.keys_path().display()))?;
+        let answer = answer(&format!("  Directory for them [{}]: ", directory.keys_path().display()))?;
         if answer.is_empty() {
             return Ok(None);
         }
@@ -112,7 +113,7 @@ fn ask_root_key_folder(directory: &FleetDirectory) -> Result<Option<PathBuf>, Cl
         if path.is_dir() {
             return Ok(Some(path));
         }
-        prompt::print_note("  There is no such folder. Is the medium mounted?");
+        prompt::print_note("  There is no such directory. Is the medium mounted?");
     }
 }
 

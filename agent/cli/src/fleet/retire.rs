@@ -13,15 +13,15 @@ use super::min_agent::MinAgentArgs;
 use crate::context::Context;
 use crate::members::find_nodes;
 
-/// Retires nodes: links to them are refused from then on
+/// Removes machines from the member list. Members then refuse their connections
 #[derive(Args, Debug)]
-#[command(after_help = "A rollout in progress keeps the census that its release names.
+#[command(after_help = "A rollout in progress keeps the member list that its release was built with.
 
 EXAMPLES:
   swell fleet retire 3b1f...
   swell fleet retire 3b1f... 9c04...")]
 pub struct RetireArgs {
-    /// Nodes: names, ids or their first digits, or libp2p peer ids
+    /// The machines, by name, id, id prefix or libp2p peer id
     #[arg(required = true, value_name = "MACHINE")]
     nodes: Vec<String>,
     #[command(flatten)]

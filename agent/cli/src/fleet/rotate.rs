@@ -29,16 +29,16 @@ use crate::context::Context;
 use crate::options::parse_days;
 
 const RENEW_CENSUS: &str =
-    "no key here may enrol nodes: have the census signed again with `swell fleet enrol NODE`";
+    "no key here may enrol nodes: have the member list signed again with `swell fleet enrol NODE`";
 
-/// Makes the next policy, with new keys, thresholds or expiry
+/// Signs a new policy, with new keys, thresholds or expiry
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The new policy is signed by as many root keys as the policies before and after it ask for. Without \
-a change it is the same one with a later expiry. Releases name the policy that they were built under: \
-build and sign those again that are not published yet.
+    after_help = "The new policy must meet the root key thresholds of both the old and the new policy. Without \
+options, only the expiry changes. Releases refer to the policy that they were built under, so rebuild and sign any \
+that are not published yet.
 
-If a key was stolen, remove it while an agent answers: the policy then records how rollouts had ended, and \
+If a key was stolen, remove it while an agent answers: the policy then records the outcomes of past rollouts, and \
 all other signatures of that key are void. Add --force if some members are offline.
 
 LIMITS:
@@ -49,7 +49,7 @@ no machine starts a release outside them, even one signed earlier, unless an ope
   trial_s = 300                                  # the shortest trial
   bake_s = 600                                   # the shortest bake
   kinds = [\"service\", \"application\"]          # the kinds that may be released
-  users = [\"www-data\"]                         # whom programs may run as
+  users = [\"www-data\"]                         # users that programs may run as
   run = false                                    # no `swell run` or `forward`
 
   [[approvals]]                                  # who else must `release sign`
@@ -59,7 +59,7 @@ no machine starts a release outside them, even one signed earlier, unless an ope
   [emergency]                                    # for critical releases
   trial_s = 30                                   # instead of the above
   bake_s = 0
-  outside_windows = false                        # they keep to their windows
+  outside_windows = false                        # they wait for their windows
 
 EXAMPLES:
   swell fleet rotate                               # another year, same keys
@@ -69,7 +69,7 @@ EXAMPLES:
   swell fleet rotate --new root --remove root=9c04... --root-keys /media/usb"
 )]
 pub struct RotateArgs {
-    /// Make a new key for a role: root, release, operator, enrol or emergency
+    /// Generate a new key for a role: root, release, operator, enrol or emergency
     #[arg(long, value_name = "ROLE", value_parser = parse_role)]
     new: Vec<KeyRole>,
     /// Add a public key that somebody else holds
@@ -81,7 +81,7 @@ pub struct RotateArgs {
     /// How many keys of a role must sign from now on
     #[arg(long, value_name = "ROLE=N", value_parser = parse_role_number)]
     threshold: Vec<(KeyRole, u8)>,
-    /// Begin a new epoch, to get past a sequence that a stolen release key drove up
+    /// Begin a new epoch, to recover after a stolen release key has raised the sequence number
     #[arg(long)]
     raise_epoch: bool,
     /// How long until the policy is due for rotation
@@ -202,7 +202,10 @@ impl RotateArgs {
         if !self.new.contains(&RoleName::Root.into()) || self.places.root_keys.is_some() {
             return None;
         }
-        Some("the new root key is stored with the others: move it to a medium that you lock away".to_owned())
+        Some(
+            "the new root key is stored with the others: move it to removable media that you lock away"
+                .to_owned(),
+        )
     }
 
     fn old_agents(&self, needs_agent: AgentVersion) -> OldAgents {
@@ -262,7 +265,7 @@ fn render(report: &RotateReport) -> String {
         text.push_str(&format!("new key {}\n", path.display()));
     }
     if report.census_renewed {
-        text.push_str("the census was signed again\n");
+        text.push_str("the member list was signed again\n");
     }
     for line in &report.advice {
         text.push_str(&format!("note: {line}\n"));

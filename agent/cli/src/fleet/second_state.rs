@@ -14,7 +14,8 @@ use crate::daemon::Daemon;
 
 #[derive(Args, Debug)]
 pub(super) struct SecondStateArgs {
-    /// Go on although a component with state on one machine would also start on these, with data of its own
+    /// Continue even if a stateful component that runs on one machine would also start on these machines, with separate
+    /// data
     #[arg(long)]
     separate_state: bool,
 }

@@ -207,13 +207,13 @@ fn render_signers(report: &FleetReport) -> String {
 
 fn render_census(report: &FleetReport, names: &Admitted, screen: Screen) -> String {
     let Some(census) = report.census else {
-        return "census  none: enrol nodes with `swell fleet enrol`\n".to_owned();
+        return "members none: enrol machines with `swell fleet enrol`\n".to_owned();
     };
     let electors = report.nodes.iter().filter(|node| node.elector).count();
     let heading = format!(
-        "census  {census}: {}, {}\n",
+        "members version {census}: {}, {}\n",
         count(report.nodes.len() as u64, "node"),
-        count(electors as u64, "elector")
+        count(electors as u64, "voter")
     );
     let rows: Vec<_> = report.nodes.iter().map(|node| member_row(node, names)).collect();
     heading + &table(screen, ["NAME", "NODE", "ZONE", "RING", "CLASS", "ELECTOR", "OWN LABELS"], &rows)

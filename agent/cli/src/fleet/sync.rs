@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::{agent, handover, notes};
 use crate::context::Context;
 
-/// Fetches newer policies and the census from an agent, and submits those that it lacks
+/// Fetches newer policies and the member list from an agent, and submits those that it lacks
 #[derive(Args, Debug)]
 #[command(
     after_help = "Needs no key. Accepts only documents whose signatures chain back to the local bundle.
@@ -19,7 +19,7 @@ EXAMPLES:
   swell fleet sync --agent ssh://web-1 --trust-agent    # without a bundle yet"
 )]
 pub struct SyncArgs {
-    /// If there is no fleet bundle here yet, take the agent's on trust
+    /// If there is no fleet bundle here yet, trust the agent's bundle
     #[arg(long)]
     trust_agent: bool,
 }
@@ -52,13 +52,11 @@ pub(super) fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, C
     let census = bundle.census().map(|census| census.version);
     let mut advice = notes::foreign_census_changes(&own, &bundle);
     if is_first {
-        advice.push(format!(
-            "it is the agent's word that your fleet has the id {}: compare that",
-            bundle.fleet().0
-        ));
+        advice
+            .push(format!("the agent reports that your fleet has the id {}: verify that", bundle.fleet().0));
     }
     let mut text =
-        format!("this directory and the agent have policy {policy}, census {}\n", census.unwrap_or(0));
+        format!("this directory and the agent have policy {policy}, member list {}\n", census.unwrap_or(0));
     text.extend(advice.iter().map(|line| format!("note: {line}\n")));
     text += &agent::remember_first(context);
     Ok(CommandOutput::new(text, &SyncReport { policy, census, advice }))

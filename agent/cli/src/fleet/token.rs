@@ -21,11 +21,11 @@ use serde_json::json;
 use crate::context::Context;
 use crate::options::parse_time;
 
-/// Prints a line to paste on machines that are to join
+/// Prints the `swell join` command to run on new machines
 #[derive(Args, Debug)]
 #[command(
-    after_help = "A token only lets a machine ask: `swell fleet admit` decides. A guest token lets it read all \
-releases at once, so keep that secret. Replacing the enrol key ends all tokens.
+    after_help = "A token only lets a machine ask to join; you accept it with `swell fleet admit`. A guest token \
+gives immediate read access to all releases, so keep it secret. Replacing the enrol key invalidates all tokens.
 
 EXAMPLES:
   swell fleet token --peer web-1
@@ -36,13 +36,14 @@ EXAMPLES:
 pub struct TokenArgs {
     #[command(flatten)]
     terms: Terms,
-    /// How long it is valid
+    /// How long the token is valid
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = parse_time)]
     expires: Duration,
-    /// For short-lived machines: they take completed releases without being admitted, and have no vote
+    /// A token for guests: short-lived machines that install completed releases without being admitted, and have no
+    /// vote
     #[arg(long)]
     guest: bool,
-    /// For machines that are often off or on mobile data: they only check in
+    /// A token for devices: machines that are often off or on mobile data, and only check in
     #[arg(long, conflicts_with = "guest")]
     device: bool,
 }
@@ -50,7 +51,7 @@ pub struct TokenArgs {
 // The options that `fleet token` and `fleet init` share.
 #[derive(Args, Debug)]
 pub(super) struct Terms {
-    /// How many machines the token is good for; guests: at one time
+    /// How many machines can use the token; for guests, how many at a time
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = value_parser!(u32).range(1..))]
     pub(super) machines: u32,
     /// A machine that the others can reach, or its wss:// URL. Without one, they look only in their local network
@@ -160,7 +161,7 @@ pub(super) fn describe(Token { invitation, .. }: &Token) -> String {
     };
     let machines = count(invitation.machines, noun);
     format!(
-        "Paste this as root on each machine. It is good for {machines}, and expires {}.",
+        "Paste this as root on each machine. It is valid for {machines}, and expires {}.",
         when(invitation.expires, unix_seconds())
     )
 }

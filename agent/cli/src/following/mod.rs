@@ -118,9 +118,8 @@ pub(crate) fn follow(
                 Ok(_) => "the agent no longer knows it".to_owned(),
                 Err(error) => error.why,
             };
-            let todo =
-                "it goes on without this command: follow it with `swell rollout wait`, at any member's agent";
-            return Err(CliError::new(Code::Unreachable, "the rollout's end is not known", why, todo));
+            let todo = "it continues without this command: follow it with `swell rollout wait`, at any member's agent";
+            return Err(CliError::new(Code::Unreachable, "the rollout's outcome is not known", why, todo));
         }
         std::thread::sleep(POLL_INTERVAL);
     }

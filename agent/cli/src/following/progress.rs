@@ -203,7 +203,7 @@ impl Progress {
             let state = describe_waiting_after_name(held);
             let id = held.rollout.0.short();
             self.say(&format!(
-                "it {state}; `swell rollout explain {id}` says more, and Ctrl-C only ends this wait"
+                "it {state}; `swell rollout explain {id}` says more, and Ctrl-C only stops waiting"
             ));
             ongoing.is_reported = true;
         }

@@ -264,12 +264,11 @@ impl Followed {
             if self.seconds > 0 { format!(" after {}", span(self.seconds * 1000)) } else { String::new() };
         match self.outcome {
             Outcome::Done => format!("{} {name} on {machines}{time}\n", screen.good("done   ")),
-            Outcome::Stopped => format!(
-                "{} {name}{time}: {why}; machines keep the version of before\n",
-                screen.bad("stopped")
-            ),
+            Outcome::Stopped => {
+                format!("{} {name}{time}: {why}; machines keep the previous version\n", screen.bad("stopped"))
+            }
             Outcome::Superseded => {
-                format!("{} {name}: a later release has taken its place\n", screen.warn("ended  "))
+                format!("{} {name}: a later release has superseded it\n", screen.warn("ended  "))
             }
             Outcome::Failed if self.is_final => {
                 format!("{} {name} runs on no machine, and is stopped\n", screen.bad("failed "))

@@ -20,10 +20,10 @@ pub(super) struct Filter {
     /// Only entries of this kind, such as release, command, flag or secret
     #[arg(long, value_name = "KIND", value_parser = parse_kind)]
     kind: Option<Kind>,
-    /// From the start of this year, month, day or moment in UTC, or from so long ago, as in 30d
+    /// Only entries since this year, month, day or time in UTC, or newer than a duration such as 30d
     #[arg(long, value_name = "TIME", global = true, value_parser = parse_period)]
     since: Option<Period>,
-    /// To the end of this year, month, day or moment
+    /// Only entries up to the end of this year, month, day or time
     #[arg(long, value_name = "TIME", global = true, value_parser = parse_period)]
     until: Option<Period>,
 }

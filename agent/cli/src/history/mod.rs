@@ -35,7 +35,7 @@ use crate::new_file::NewFile;
 
 const SHOWN: usize = 50;
 
-/// Shows what an agent saw happen: releases, signers, commands, verdicts and switches
+/// Shows an agent's audit log: releases, signers, commands, verdicts and switches
 #[derive(Args, Debug)]
 #[command(after_help = "Times are UTC.
 
@@ -49,7 +49,7 @@ pub struct HistoryArgs {
     /// How many of the latest entries to show
     #[arg(short = 'n', long = "lines", alias = "entries", value_name = "N", default_value_t = SHOWN)]
     entries: usize,
-    /// Ask no agent, and read this: an export, an agent's audit.jsonl, or its data folder
+    /// Read this instead of asking an agent: an export, an agent's audit.jsonl, or its data directory
     #[arg(long, value_name = "FILE", global = true, conflicts_with = "socket")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -58,13 +58,16 @@ pub struct HistoryArgs {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Checks the chain of hashes and all signatures; needs only the fleet's bundle
-    #[command(after_help = "Exits with 1 if anything was changed. To find a lost end too, note the head.
+    /// Verifies the hash chain and all signatures. It needs only the fleet bundle
+    #[command(
+        after_help = "Exits with 1 if anything was changed. To also detect truncation, note the head hash and pass \
+            it to --head next time.
 
 EXAMPLES:
   swell history verify --agent ssh://web-1
   swell history verify web-1.jsonl --dir /etc/groundswell
-  swell history verify web-1.jsonl --head 3b1f...")]
+  swell history verify web-1.jsonl --head 3b1f..."
+    )]
     Verify {
         /// The same as --file
         #[arg(value_name = "FILE")]
@@ -77,7 +80,7 @@ EXAMPLES:
   swell history export --json --out web-1.jsonl
   swell history export --csv --since 2027-01 --until 2027-03 > q1.csv")]
     Export {
-        /// For spreadsheets
+        /// Write CSV, for spreadsheets
         #[arg(long)]
         csv: bool,
         #[command(flatten)]
@@ -96,11 +99,13 @@ EXAMPLES:
         out: OutArgs,
     },
     /// Shows the four DORA figures by component and month
-    #[command(after_help = "Lead time runs from publishing to done: the fleet knows of no commits.
+    #[command(
+        after_help = "Lead time is measured from publishing to completion, since the fleet does not know about commits.
 
 EXAMPLES:
   swell history dora
-  swell history dora --component web --since 2027-01 --json")]
+  swell history dora --component web --since 2027-01 --json"
+    )]
     Dora,
 }
 
@@ -184,7 +189,7 @@ impl HistoryArgs {
         }
         if self.path().is_some() {
             let why = "there is no fleet/fleet.bundle here";
-            let todo = "name the folder with the fleet's bundle with --dir";
+            let todo = "name the directory with the fleet's bundle with --dir";
             return Err(Problem::not_found("cannot verify the history", why, todo).into());
         }
         Ok(TrustedBundle { bundle: context.daemon()?.bundle()?, source: "the agent's own bundle".to_owned() })
@@ -279,7 +284,7 @@ fn export_json(args: &HistoryArgs, out: &OutArgs, context: &Context) -> Result<E
 fn dora(args: &HistoryArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let figures = args.dora_figures(&mut args.log(context)?)?;
     let text = if figures.is_empty() {
-        "no rollout has ended in this part of the history\n".to_owned()
+        "no rollout has finished in this part of the history\n".to_owned()
     } else {
         let headings = Figures::HEADINGS.map(str::to_uppercase);
         let rows: Vec<_> = figures.iter().map(Figures::cells).collect();
@@ -291,7 +296,12 @@ fn dora(args: &HistoryArgs, context: &Context) -> Result<CommandOutput, CliError
 fn verify(args: &HistoryArgs, trust: &TrustArgs, context: &Context) -> Result<CommandOutput, CliError> {
     if !args.filter.is_empty() {
         let todo = "leave out --component, --since and --until";
-        return Err(Problem::usage("cannot verify a part", "a chain holds only whole", todo).into());
+        return Err(Problem::usage(
+            "cannot verify a part",
+            "only a complete hash chain can be verified",
+            todo,
+        )
+        .into());
     }
 
     let mut log = args.log(context)?;

@@ -37,14 +37,16 @@ use crate::members::Machine;
 use crate::new_file::NewFile;
 use crate::rollout::find::{RolloutMatch, RolloutSelector};
 
-/// Writes one archive about a rollout: timeline, votes, numbers, logs and versions
+/// Writes an archive for investigating a rollout: timeline, votes, measurements, logs and versions
 #[derive(Args, Debug)]
-#[command(after_help = "Each machine removes secrets from its logs. Read them before you pass them on.
+#[command(
+    after_help = "Each machine removes secrets from its logs. Review them before you share the archive.
 
 EXAMPLES:
   swell incident web                               # its newest rollout
   swell incident 1.2.0 --machine web-7 --out web.tar.gz
-  swell incident web --agent ssh://web-1")]
+  swell incident web --agent ssh://web-1"
+)]
 pub struct IncidentArgs {
     #[command(flatten)]
     which: RolloutSelector,
@@ -54,13 +56,13 @@ pub struct IncidentArgs {
     /// Replace an existing archive
     #[arg(long)]
     force: bool,
-    /// Also take this machine's logs, by name or id
+    /// Also include this machine's logs, by name or id
     #[arg(long, alias = "on", value_name = "MACHINE")]
     machine: Vec<String>,
-    /// Take the logs of so many machines that tried the release, the failed ones first
+    /// Include the logs of this many machines that tried the release, the failed ones first
     #[arg(long, value_name = "N", default_value_t = 20)]
     machines: usize,
-    /// The last lines of each log
+    /// How many lines to include from the end of each log
     #[arg(short = 'n', long, value_name = "N", default_value_t = 2_000)]
     #[arg(value_parser = value_parser!(u32).range(..=i64::from(LINES_MAX)))]
     lines: u32,

@@ -33,7 +33,7 @@ pub(super) fn add(
         changes = match daemon.run(async |client| client.diff(&record.component, &request).await) {
             Ok(compared) => json!(compared.diff),
             Err(error) => {
-                let todo = "compare the two build folders, or ask an agent that has both";
+                let todo = "compare the two build directories, or ask an agent that has both";
                 archive.note_missing(format!(
                     "the files that differ: this agent no longer has both versions; {todo}"
                 ));

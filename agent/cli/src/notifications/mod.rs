@@ -15,9 +15,9 @@ use serde::Serialize;
 use crate::context::Context;
 use crate::daemon::Daemon;
 
-/// Shows this agent's receivers and what waits for them; tests and silences them
+/// Shows this agent's receivers and pending messages; tests and silences notifications
 #[derive(Args, Debug)]
-#[command(after_help = "Exits with 1 if a receiver cannot be told.
+#[command(after_help = "Exits with 1 if a receiver cannot be notified.
 
 EXAMPLES:
   swell notifications
@@ -29,7 +29,7 @@ pub struct NotificationsArgs {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Sends a test message from this agent, whatever the receiver's rules
+    /// Sends a test message from this agent, ignoring the receiver's filters
     #[command(after_help = "PagerDuty gets an incident of severity info, which is resolved at once.
 
 EXAMPLES:

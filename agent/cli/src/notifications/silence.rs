@@ -20,11 +20,11 @@ use crate::replicas::directive::DirectiveRequest;
 /// How long a silence may last. One that nobody remembers hides the next fault.
 const LONGEST: Duration = Duration::from_secs(30 * 86_400);
 
-/// Sends nothing about a component's or a machine's trouble for a time
+/// Silences notifications about a component or a machine for a while
 #[derive(Args, Debug)]
 #[command(
-    after_help = "It holds for the whole fleet, and needs the operator's key. `swell status` still shows the trouble. \
-Messages about rollouts are not silenced.
+    after_help = "A silence applies to the whole fleet, and needs the operator's key. `swell status` still shows \
+the problem. Messages about rollouts are not silenced.
 
 EXAMPLES:
   swell notifications silence web --for 2h --reason 'known, fix at 9'
@@ -41,7 +41,7 @@ pub(super) struct SilenceArgs {
     /// How long, at most 30 days
     #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = parse_length)]
     length: Duration,
-    /// End it now
+    /// Lift the silence now
     #[arg(long, conflicts_with = "length")]
     lift: bool,
     #[command(flatten)]

@@ -46,19 +46,21 @@ pub(super) fn from_status(
         Verb::Drain => effects::of_drain(agent, &machine()?, &wording),
         Verb::Undrain => {
             let name = wording.machine(&machine()?);
-            Effects::harmless(format!("{name} may get replicas again; none comes back by itself"))
+            Effects::harmless(format!("{name} may get replicas again; none moves back automatically"))
         }
         Verb::Task => effects::of_task(&component(&operation)?, value, &machine()?, &wording),
         Verb::Clean => Effects::harmless(format!(
-            "{} removes all old versions, except those to go back to and those that a rollout needs; nothing is interrupted",
+            "{} removes all old versions, except rollback targets and those that a rollout needs; nothing is interrupted",
             wording.machine(&machine()?)
         )),
         Verb::Silence => {
             let duration = parse_time(value).map_err(mistake)?;
             let until = wording.time(wording.now.saturating_add(duration.as_secs()));
-            Effects::harmless(format!("nobody is told of its troubles until {until}; they are still shown"))
+            Effects::harmless(format!(
+                "nobody is notified of its problems until {until}; they are still shown"
+            ))
         }
-        Verb::Unsilence => Effects::harmless("people are told of its troubles again".to_owned()),
+        Verb::Unsilence => Effects::harmless("its problems are notified again".to_owned()),
         Verb::Logs | Verb::Rollback => {
             return Err(mistake("this is no operation that is confirmed here".to_owned()));
         }

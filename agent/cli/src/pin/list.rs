@@ -18,13 +18,13 @@ use crate::context::Context;
 
 const RELEASES_SHOWN: usize = 3;
 
-/// Lists pins, the first to end first
+/// Lists pins, in the order in which they expire
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell pins
   swell pins --all --json")]
 pub struct PinsArgs {
-    /// Also those that have ended or were lifted, until their places are used again
+    /// Also list expired and lifted pins, until newer pins replace them
     #[arg(long)]
     all: bool,
 }
@@ -86,7 +86,7 @@ fn render(rows: &[[String; 7]], ending_soon: usize, screen: Screen) -> String {
         return text;
     }
     let pins = count(ending_soon as u64, "pin");
-    let warning = format!("warning: {pins} will end within a day; `swell pin` renews one");
+    let warning = format!("warning: {pins} will expire within a day; `swell pin` renews one");
     format!("{text}{}\n", screen.warn(&warning))
 }
 
@@ -95,7 +95,7 @@ fn row(entry: &PinStatus, blocked: &[&RolloutStatus], wording: &Wording) -> [Str
     let component = pin.component.as_ref().map_or_else(|| "(all)".to_owned(), ToString::to_string);
     let machines = match &pin.machines {
         Machines::One(node) => wording.machine(node),
-        Machines::Ring(ring) => format!("ring {ring}"),
+        Machines::Ring(ring) => format!("environment {ring}"),
         Machines::All => "everywhere".to_owned(),
     };
     let keeps = match &pin.keeps {

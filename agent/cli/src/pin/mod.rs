@@ -37,11 +37,11 @@ use submit::{PinSigner, of_same_scope};
 
 const PINS_SHOWN: usize = 4;
 
-/// Keeps releases from a machine, a ring or the whole fleet until a date
+/// Blocks releases on a machine, an environment or the whole fleet until a date
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Without --at or --skip, what runs stays. A pin never takes a machine back, and it also stops \
-critical releases. When it ends, machines catch up by themselves.
+    after_help = "Without --at or --skip, machines keep their current version. A pin never rolls a machine back, \
+and it also blocks critical releases. When it expires, machines catch up automatically.
 
 EXAMPLES:
   swell pin --machine db-1 --until 3d --reason 'the audit'
@@ -52,16 +52,16 @@ EXAMPLES:
 pub struct PinArgs {
     #[command(flatten)]
     scope: ScopeArgs,
-    /// Take releases up to this version, and none after it
+    /// Allow releases up to this version, and block later ones
     #[arg(long, value_name = "VERSION", requires = "component", conflicts_with = "skip")]
     at: Option<String>,
-    /// Take every release but this one
+    /// Block only this version
     #[arg(long, value_name = "VERSION", requires = "component")]
     skip: Option<String>,
     /// A duration (12h, 2w), a day (2027-01-15, which is included), or a day and time, local unless a zone follows
     #[arg(long, value_name = "WHEN")]
     until: String,
-    /// Why, for those who find the pin
+    /// The reason, shown with the pin
     #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
     reason: String,
     /// Replace a different pin for the same machines and component
@@ -71,9 +71,9 @@ pub struct PinArgs {
     own: LocalBundleArgs,
 }
 
-/// Lifts a pin before its end
+/// Lifts a pin before it expires
 #[derive(Args, Debug)]
-#[command(after_help = "Name the component and the machines as the pin does: `swell pins` lists them.
+#[command(after_help = "Give the same component and machines as in the pin. `swell pins` lists them.
 
 EXAMPLES:
   swell unpin --machine db-1
@@ -170,7 +170,7 @@ pub(crate) fn pin(args: &PinArgs, context: &Context) -> Result<CommandOutput, Cl
     let mut warnings = warnings::of(&pin, &agent.node, &releases, &wording);
     if agent.node.pins.iter().any(|entry| entry.pin == pin && !entry.in_force) {
         let agent_time = wording.date(agent.now_unix_ms / 1000);
-        warnings.push(format!("it has ended already: the agent's clock says {agent_time}"));
+        warnings.push(format!("it has expired already: the agent's clock says {agent_time}"));
     }
 
     let replaced = seen.into_iter().find(|old| old.register == pin.register);

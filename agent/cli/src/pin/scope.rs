@@ -28,7 +28,7 @@ pub(super) struct ScopeArgs {
     /// One machine: its name, or at least six digits of its id [default: everywhere]
     #[arg(long, value_name = "MACHINE", conflicts_with = "ring")]
     machine: Option<String>,
-    /// The machines of a ring
+    /// The machines of an environment
     #[arg(long, value_name = "RING")]
     ring: Option<String>,
 }
@@ -44,7 +44,7 @@ impl ScopeArgs {
         let machines = if let Some(machine) = &self.machine {
             Machines::One(find_machine(machine, &known_nodes(status), wording)?)
         } else if let Some(ring) = &self.ring {
-            Machines::Ring(find_name(ring, known_rings(status), "ring")?.to_owned())
+            Machines::Ring(find_name(ring, known_rings(status), "environment")?.to_owned())
         } else {
             Machines::All
         };
@@ -126,7 +126,7 @@ fn find_name<'a>(
     };
     let todo = match nearest(text, &names) {
         Some(near) => did_you_mean(near),
-        None => format!("name a {kind} that exists already"),
+        None => format!("name an existing {kind}"),
     };
     Err(Problem::not_found(format!("no {kind} is {text:?}"), why, todo))
 }

@@ -144,7 +144,7 @@ pub(super) fn place(
         Problem::refused(
             "cannot add a pin",
             why,
-            "lift some with `swell unpin`, or pin a ring instead of its machines",
+            "lift some with `swell unpin`, or pin an environment instead of its machines",
         )
     })
 }

@@ -95,7 +95,8 @@ fn already_running(
             _ => format!("swell rollback {component}"),
         };
         warnings.push(format!(
-            "{component} {version} already runs on {}, and a pin never goes back: run `{back}` first, and pin when that is done",
+            "{component} {version} already runs on {}, and a pin never rolls a machine back: run `{back}` first, \
+             and pin when that is done",
             wording.machines(nodes)
         ));
     }
@@ -125,7 +126,8 @@ fn blocked_rollouts(pin: &Pin, pinned: &[&MemberStatus], status: &Status, wordin
         let nodes: Vec<NodeId> = begun.iter().map(|vote| vote.node).collect();
         if rollout.ending.is_none() && !nodes.is_empty() {
             warnings.push(format!(
-                "the trial of {name} has begun on {}, and a pin does not undo it: `swell rollout abort {}` takes it back everywhere",
+                "the trial of {name} has begun on {}, and a pin does not undo it: `swell rollout abort {}` rolls \
+                 it back everywhere",
                 wording.machines(&nodes),
                 rollout.component
             ));

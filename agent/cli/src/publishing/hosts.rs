@@ -99,7 +99,7 @@ fn unservable(claim: &Claim, node: &Status) -> Option<Objection> {
     let asks_public = claim.site.https.has_source_of(&Https::default());
     if asks_public && is_private_name(name) {
         return Some(Objection {
-            why: format!("no public authority issues a certificate for {name}"),
+            why: format!("no public certificate authority issues a certificate for {name}"),
             todo: "write authority = \"own\" in [https], or for one environment in [https.environments.NAME]; \
                    in a Compose file, that key goes under x-swell",
         });

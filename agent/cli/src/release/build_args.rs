@@ -22,7 +22,7 @@ use crate::secrets_key::SecretsKeyArgs;
 
 const DELTA_SECONDS: u32 = 120;
 
-/// Makes a release of a directory of files: chunks, deltas from earlier versions, an unsigned manifest
+/// Builds a release from a directory: chunks, deltas from earlier versions, and an unsigned manifest
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell release build --component web --release-version 1.0.0 --tree ./build
@@ -46,17 +46,17 @@ pub struct BuildArgs {
     /// The release's version label
     #[arg(long, value_name = "VERSION", value_parser = parse_version)]
     pub(crate) release_version: String,
-    /// The directory with the new version's files, without what its .swellignore names. For a build for each platform,
-    /// repeat it like amd64=DIR
+    /// The directory with the new version's files, except those that its .swellignore lists. To build for several
+    /// platforms, repeat it as in amd64=DIR
     #[arg(long = "tree", required = true, value_name = "DIR", value_parser = parse_tree)]
     pub(crate) trees: Vec<PlatformTree>,
     /// How the component runs [default: component.toml in the tree, if it is there]
     #[arg(long, value_name = "FILE")]
     pub(crate) definition: Option<PathBuf>,
-    /// Treat the tree's component.toml as a file like any other
+    /// Treat the tree's component.toml as an ordinary file
     #[arg(long, conflicts_with = "definition")]
     pub(crate) no_definition: bool,
-    /// Let it end the service: it runs no program, though the release before does
+    /// Allow a release that runs no program, although the previous one does. This stops the service
     #[arg(long)]
     pub(crate) end_service: bool,
     /// An earlier version to make a delta from: a release, a bundle, or a directory of its files
@@ -76,20 +76,21 @@ pub struct BuildArgs {
     pub(crate) note: String,
     #[command(flatten)]
     pub(crate) audience: AudienceArgs,
-    /// Another component that must be done on the fleet first: 'schema >= 12' for a version, schema=7 for a sequence
+    /// Another component whose rollout must have completed first: 'schema >= 12' for a version, schema=7 for a sequence
     #[arg(long, value_name = "RELEASE", value_parser = parse_requirement)]
     pub(crate) requires: Vec<Required>,
-    /// critical, high, normal or low. Critical takes the emergency preset's pace, and needs the emergency role's
-    /// signature [default: the plan's]
+    /// The release's priority: critical, high, normal or low. A critical release uses the emergency preset's timing,
+    /// and needs the emergency role's signature [default: the plan's]
     #[arg(long, value_parser = parse_lane)]
     pub(crate) lane: Option<Lane>,
-    /// How long until jurors stop opening the release [default: 30d, or more if its plan needs that]
+    /// How long until the release expires, after which it opens on no more machines [default: 30d, or more if its plan
+    /// needs that]
     #[arg(long = "expires", alias = "expires-days", value_name = "TIME", value_parser = parse_days::<3_650>)]
     pub(crate) expires_days: Option<u32>,
-    /// Where to put it [default: COMPONENT-VERSION.release]
+    /// The output directory [default: COMPONENT-VERSION.release]
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
-    /// Only for agents of at least this version: members with older ones take no part, and keep what they run
+    /// Only for agents of at least this version: members with older agents are excluded, and keep their current version
     #[arg(long, value_name = "VERSION", value_parser = parse_agent)]
     pub(crate) needs_agent: Option<AgentVersion>,
     /// Timeout per delta. After it a quicker, larger delta is tried with the same timeout, then the delta is skipped
@@ -101,14 +102,14 @@ pub struct BuildArgs {
     /// With --needs-agent: exclude this member too
     #[arg(long, value_name = "MACHINE", requires = "needs_agent")]
     pub(crate) leave_out: Vec<String>,
-    /// Build even if a name looks like a typo, settings look unintended, a program seems unable to start, or only
-    /// the release before is encrypted
+    /// Build even if a name looks like a typo, settings look unintended, a program seems unable to start, or the
+    /// previous release is encrypted and this one is not
     #[arg(long)]
     pub(crate) force: bool,
-    /// Paths that used to succeed are meant to be refused or gone, so that does not stop the rollout
+    /// Do not stop the rollout if paths that used to succeed are now refused or not found
     #[arg(long)]
     pub(crate) allow_refusals: bool,
-    /// Let only the machines that it is for read its files; any member still carries them
+    /// Encrypt its files for the selected machines. Other members can still relay them
     #[arg(long)]
     pub(crate) encrypt: bool,
     #[command(flatten)]

@@ -30,11 +30,12 @@ const WHAT: &str = "cannot make the bundle";
 /// A default name lists the parts if it stays this short.
 const NAME_BYTES_MAX: usize = 80;
 
-/// Makes one release of several components, which go live in order and go back together
+/// Bundles releases of several components, which go live in order and roll back together
 #[derive(Args, Debug)]
 #[command(
-    after_help = "A part goes after those that it needs or requires, and otherwise as given. The parts must \
-have the same census, rings and lane. Show, sign and publish the bundle like a release, instead of its parts.
+    after_help = "Each part is rolled out after those that it needs or requires, and otherwise in the order given. \
+The parts must have the same member list, environments and lane. Show, sign and publish the bundle like a release, \
+instead of its parts.
 
 EXAMPLES:
   swell release bundle schema-12.release web-2.0.release --out shop.release
@@ -45,7 +46,7 @@ pub struct BundleArgs {
     /// Release directories, one of each component
     #[arg(value_name = "DIR", required = true)]
     releases: Vec<PathBuf>,
-    /// Where to put it [default: the parts' components and versions, joined by +]
+    /// The output directory [default: the parts' components and versions, joined by +]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Exclude this member

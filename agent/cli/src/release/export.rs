@@ -54,19 +54,21 @@ EXAMPLES:
   swell release export web-1.2.0.release --approve   # needs no agent"
 )]
 pub struct ExportArgs {
-    /// Components (their newest done releases), versions, rollout ids, or release directories
+    /// Components (their newest completed releases), versions, rollout ids, or release directories
     #[arg(required = true, value_name = "RELEASE")]
     releases: Vec<String>,
-    /// The file, or a folder for it [default: COMPONENT-VERSION.swell]
+    /// The file, or a directory for it [default: COMPONENT-VERSION.swell]
     #[arg(long, value_name = "PATH")]
     out: Option<PathBuf>,
-    /// Only the deltas: small, but only for machines that run a version which the release has a delta from
+    /// Export only the deltas. The file is small, but works only on machines that run a version that the release has a
+    /// delta from
     #[arg(long)]
     delta: bool,
     /// Only the builds for these platforms [default: all]
     #[arg(long, value_name = "PLATFORM", value_delimiter = ',', value_parser = platforms::parse)]
     platform: Vec<String>,
-    /// Sign as an operator that it is done. If this reaches the fleet, all its machines take it without waves
+    /// Approve the release as an operator, so that it counts as completed. If this reaches the fleet, all its machines
+    /// install it without waves
     #[arg(long)]
     approve: bool,
 }
@@ -144,8 +146,8 @@ fn check_folder_exists(file: &Path) -> Result<(), CliError> {
         return Ok(());
     }
     let what = format!("cannot write {}", file.display());
-    let why = format!("there is no folder {}", folder.display());
-    Err(CliError::new(Code::BadInput, what, why, "make the folder, or mount the stick"))
+    let why = format!("there is no directory {}", folder.display());
+    Err(CliError::new(Code::BadInput, what, why, "make the directory, or mount the stick"))
 }
 
 /// Writes all blobs, and returns the size of the file.
@@ -361,7 +363,7 @@ impl ExportArgs {
         let mut text =
             format!("wrote {} with {}: {}{suffix}\n", path.display(), titles.join(", "), bytes(size));
         if path.extension().is_none_or(|extension| !extension.eq_ignore_ascii_case(EXTENSION)) {
-            text += &format!("note: a watched folder finds only names that end in .{EXTENSION}\n");
+            text += &format!("note: a watched directory finds only names that end in .{EXTENSION}\n");
         }
         for choice in chosen.iter().filter(|choice| is_bound(&choice.release.manifest)) {
             let title = title_of(&choice.release.manifest);

@@ -39,11 +39,11 @@ use crate::members::may_answer;
 const BATCH_BYTES: u64 = 8 << 20;
 const BATCH_BLOBS: usize = 4_096;
 
-/// Installs an exported file on this machine, with the usual trial and way back
+/// Installs an exported file on this machine, with the usual trial and automatic rollback
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The file can be removed once this has ended. The site's other machines that are cut off then take \
-the release from this one. With `import_from` in agent.toml, the agent does this by itself.
+    after_help = "The file can be removed once the command has finished. Other offline machines at the same site \
+then fetch the release from this one. With `import_from` in agent.toml, the agent imports files automatically.
 
 EXAMPLES:
   swell release import /media/stick/web-1.2.0.swell"
@@ -170,7 +170,7 @@ fn fail_if_all_refused(entries: &[Entry], path: &Path) -> Result<(), CliError> {
         let Outcome::Refused(why) = &entry.outcome else { return Ok(()) };
         reasons.push(literal(&format!("{} {why}", entry.name)));
     }
-    Err(refused(path, reasons.join("; "), "export the newest release for this machine, whole"))
+    Err(refused(path, reasons.join("; "), "export the newest release for this machine, without --delta"))
 }
 
 /// Corrects the entries by what the agent has made of the import.
@@ -179,7 +179,7 @@ fn note_agent_refusals(entries: &mut [Entry], status: &Status, path: &Path) -> R
     for entry in entries.iter_mut().filter(|entry| entry.outcome == Outcome::Imported) {
         if !is_member {
             let todo = format!("run `swell fleet enrol {} --device`, and export again", status.node);
-            return Err(refused(path, "this machine is not in the census that it holds", &todo));
+            return Err(refused(path, "this machine is not in the member list that it holds", &todo));
         }
         if tracked_rollout(status, entry.rollout).is_some_and(|rollout| rollout.my_stage == Stage::NotMine) {
             let why = "is for other labels, or this machine does not take that component";
@@ -226,7 +226,7 @@ fn check_home(manifest: &Manifest, exported: &Exported, status: &Status) -> Resu
     if manifest.placement.is_none() {
         return Ok(());
     }
-    let census = pinned_census(manifest, exported).ok_or("comes without its list of members")?;
+    let census = pinned_census(manifest, exported).ok_or("comes without its member list")?;
     if !is_home(manifest, &census, status) {
         return Err(
             "stays with its data on another machine (for data on each, deploy it with replicas = \"all\", \
@@ -302,7 +302,7 @@ fn judge(
         }
         _ if has_base || in_file.contains(&build.tree) => Outcome::Imported,
         _ => Outcome::Refused(format!(
-            "is in the file neither whole for {platform}, nor as a delta from {}",
+            "is in the file neither in full for {platform}, nor as a delta from {}",
             active.map_or("nothing", |active| &active.version)
         )),
     }

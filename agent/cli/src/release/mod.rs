@@ -59,7 +59,8 @@ fn fleet_documents(directory: &FleetDirectory, daemon: Option<&Daemon>) -> Resul
         (Err(problem), _) if directory.bundle_path().exists() => Err(problem.into()),
         (Err(_), Some(daemon)) => daemon.bundle(),
         (Err(problem), None) => {
-            let todo = "name the fleet directory with --dir or an agent with --agent; `swell fleet init` founds a new fleet";
+            let todo = "name the fleet directory with --dir or an agent with --agent; `swell fleet init` creates a \
+                new fleet";
             Err(CliError { todo: todo.to_owned(), ..problem.into() })
         }
     }

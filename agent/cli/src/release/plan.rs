@@ -26,7 +26,7 @@ use self::report::PlanReport;
 use crate::context::Context;
 use crate::options::parse_days;
 
-/// Prints a plan with its fields explained, or checks one: its waves, its end, and what can hold it
+/// Prints a commented plan, or checks a plan and shows its waves, its duration and what can hold it
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell release plan > plan.toml
@@ -41,13 +41,13 @@ pub struct PlanArgs {
     /// Check this plan instead
     #[arg(long, value_name = "FILE")]
     check: Option<PathBuf>,
-    /// Check the plan, and play a good release under it in the simulator [default: the file of --check]
+    /// Check the plan, and simulate a good release with it [default: the file of --check]
     #[arg(long = "try", value_name = "FILE", num_args = 0..=1)]
     rehearse: Option<Option<PathBuf>>,
-    /// With --try: how many times to play it [default: 20, or as many as take about a minute]
+    /// With --try: how many simulations to run [default: 20, or as many as take about a minute]
     #[arg(long, value_name = "N", requires = "rehearse", value_parser = clap::value_parser!(u64).range(1..=10_000))]
     runs: Option<u64>,
-    /// Instead of the fleet: this many machines, without rings and zones
+    /// Instead of your fleet, assume this many machines, without environments and zones
     #[arg(long, alias = "members", value_name = "N", conflicts_with = "dir", value_parser = clap::value_parser!(u32).range(1..=MEMBERS_MAX as i64))]
     machines: Option<u32>,
     /// Check it for a release that expires after this time [default: 30d, or more if the plan needs that]

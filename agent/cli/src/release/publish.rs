@@ -22,9 +22,9 @@ use crate::context::Context;
 use crate::publishing::obstacles::blocking_pins;
 use crate::publishing::{Publisher, UNPUBLISHED, procedure};
 
-/// Uploads a signed release or bundle to an agent, which spreads it; this machine may then go offline
+/// Uploads a signed release or bundle to an agent, which distributes it; this machine may then go offline
 #[derive(Args, Debug)]
-#[command(after_help = "May be repeated: what has arrived is not sent again.
+#[command(after_help = "It is safe to repeat: data that has arrived is not sent again.
 
 EXAMPLES:
   swell release publish web-1.2.0.release

@@ -121,7 +121,7 @@ pub(crate) fn render_reviews(
     let mut sections = Vec::new();
     if set.bundle().is_some() {
         sections.push(format!(
-            "bundle    {}\n          if one part is stopped, all go back, the last one first\n",
+            "bundle    {}\n          if one part is stopped, all are rolled back, the last one first\n",
             screen.strong(&set.name())
         ));
     }
@@ -162,7 +162,7 @@ fn write_identity(text: &mut String, review: &Review, screen: Screen) {
 fn write_behaviour(text: &mut String, review: &Review, screen: Screen) {
     write_block(text, "plan", review.plan_words.iter().map(String::as_str));
     if review.manifest.rolls_back {
-        let _ = writeln!(text, "rollback  machines run the hooks for going back, and may restore state");
+        let _ = writeln!(text, "rollback  machines run the rollback hooks, and may restore state");
     }
 
     // In a string of several lines, one that begins with # is no comment.
@@ -188,7 +188,7 @@ fn write_scope(text: &mut String, review: &Review, screen: Screen, names: &Admit
     for Requirement { component, min_sequence } in &manifest.requires {
         let _ = writeln!(text, "requires  {component} with sequence {min_sequence} or later");
     }
-    let _ = writeln!(text, "census    {}", describe_census(&review.census));
+    let _ = writeln!(text, "members   {}", describe_census(&review.census));
     if let Some(changes) = &review.changes {
         write_changes(text, changes, screen);
     }
@@ -247,13 +247,13 @@ fn describe_census(census: &CensusReview) -> String {
         return "not known here".to_owned();
     };
     let change = match &census.change {
-        None => "no other census is known to compare it with".to_owned(),
+        None => "no other member list is known to compare it with".to_owned(),
         Some(change) => format!(
             "against version {}: +{} −{} nodes, {} with other labels",
             change.from_version, change.added, change.removed, change.changed
         ),
     };
-    format!("version {version}: {}, {}; {change}", count(nodes, "node"), count(electors, "elector"))
+    format!("version {version}: {}, {}; {change}", count(nodes, "node"), count(electors, "voter"))
 }
 
 fn describe_approval(approval: &ApprovalReview, screen: Screen) -> String {

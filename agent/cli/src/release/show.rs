@@ -10,7 +10,7 @@ use groundswell_terminal::screen::CommandOutput;
 use super::review::{Inspection, Signers, output, render_reviews};
 use crate::context::Context;
 
-/// Shows a release or a bundle: bytes, plan, census, what changed, who has signed
+/// Shows a release or a bundle: its size, plan, member list, changes and signatures
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell release show web-1.2.0.release

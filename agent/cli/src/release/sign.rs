@@ -19,9 +19,9 @@ use crate::context::{Context, path_word};
 /// Shows what a release or a bundle changes, and adds signatures to it
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Needs no network. Where several must sign, they do so one after the other on one copy of the directory.
-Look first without signing with `swell release show`. Needs are checked against the releases in the same folder, and against the \
-fleet's if an agent answers.
+    after_help = "Needs no network. If several people must sign, they sign the same copy of the directory in turn.
+To review a release without signing it, use `swell release show`. Dependencies are checked against the releases in \
+the same directory, and against the fleet's if an agent answers.
 
 EXAMPLES:
   swell release sign web-1.2.0.release

@@ -21,10 +21,10 @@ use crate::members::Machine;
 use crate::options::parse_note;
 use crate::orders::{confirm_downtime, find_member};
 
-/// Moves a machine's replicas elsewhere, and keeps new ones from it until that is lifted
+/// Moves a machine's replicas elsewhere, and places no new ones on it until the drain is lifted
 #[derive(Args, Debug)]
 #[command(after_help = "Each replica stops only once its replacement is ready. Needs the operator's key.
-Exits with 8 if a replica finds no place: it keeps running, and the drain stays in force.
+Exits with 8 if a replica cannot be placed elsewhere: it keeps running, and the drain stays in force.
 
 EXAMPLES:
   swell fleet drain web-3 --reason 'new disk'
@@ -32,16 +32,16 @@ EXAMPLES:
 pub struct DrainArgs {
     /// A member, by name or id
     machine: String,
-    /// Let it take replicas again. None comes back by itself
+    /// Allow replicas on the machine again. Replicas that have moved do not move back automatically
     #[arg(long)]
     lift: bool,
-    /// Why, for the history
+    /// The reason, recorded in the history
     #[arg(long, value_name = "TEXT", default_value = "", value_parser = parse_note)]
     reason: String,
     /// Do not wait for the replicas to move
     #[arg(long)]
     detach: bool,
-    /// Do not ask before an exclusive replica stops
+    /// Do not ask for confirmation before an exclusive replica stops
     #[arg(long)]
     yes: bool,
     #[command(flatten)]

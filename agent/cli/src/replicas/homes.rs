@@ -124,7 +124,7 @@ pub(crate) fn check_state_is_within(
 
     let machine = Wording::of(status).machine(&node);
     let what = format!("{component} would start again without its state");
-    let moving = format!("bring the state along with `swell component move {component} --to MACHINE`");
+    let moving = format!("move the state too with `swell component move {component} --to MACHINE`");
     if member(status, &node).is_some() {
         let why = format!("that is on {machine}, which is no longer in {}", audiences::describe(audience));
         return Err(CliError::new(Code::Refused, what, why, format!("give it its labels back, or {moving}")));

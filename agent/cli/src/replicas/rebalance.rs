@@ -32,7 +32,7 @@ const GAIN_MIN: i64 = 190;
 /// How many machines without replicas are asked in a large fleet, unless there are more holders than this.
 const OTHERS_ASKED: usize = 256;
 
-/// Moves replicas to machines that suit them better, as after adding machines
+/// Moves replicas to machines that suit them better, for example after adding machines
 #[derive(Args, Debug)]
 #[command(after_help = "One replica moves at a time, and stops only once its replacement is ready.
 Exclusive replicas and those with state stay. Needs the operator's key.

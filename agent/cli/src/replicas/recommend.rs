@@ -14,9 +14,9 @@ use crate::context::Context;
 const WHAT: &str = "nothing can be recommended";
 const DAY_S: u64 = 86_400;
 
-/// Says from the past what CPU, memory and replicas a component needs
+/// Recommends CPU, memory and replicas for a component, based on its past usage
 #[derive(Args, Debug)]
-#[command(after_help = "For components with `replicas`. The last days count most.
+#[command(after_help = "For components with `replicas`. Recent days have the most weight.
 
 EXAMPLES:
   swell component recommend web

@@ -42,22 +42,24 @@ const PROBLEM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Moves a replica that has state to another machine, with that state
 #[derive(Args, Debug)]
-#[command(after_help = "It is down while its state travels. Needs the operator's key and the recovery key.
+#[command(
+    after_help = "The component is down while its state is transferred. Needs the operator's key and the recovery key.
 If its machine is lost, the newest copy that others keep is used.
 
 EXAMPLES:
   swell component move db --to db-2
-  swell component move db --from db-1 --to db-4 --yes")]
+  swell component move db --from db-1 --to db-4 --yes"
+)]
 pub struct MoveArgs {
     #[command(flatten)]
     group: GroupArgs,
-    /// The machine that has it [default: the only one]
+    /// The machine to move it from [default: the only one]
     #[arg(long, value_name = "MACHINE")]
     from: Option<String>,
-    /// The machine that is to have it
+    /// The machine to move it to
     #[arg(long, value_name = "MACHINE")]
     to: String,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
@@ -118,7 +120,7 @@ fn movable_replicas<'a>(
     if let Some(rollout) = live.find(|rollout| rollout.component == group.component) {
         let why = format!("version {} is being rolled out", rollout.version);
         let todo =
-            format!("wait for that, or end it with `swell rollout abort {}`", rollout.rollout.0.short());
+            format!("wait for that, or stop it with `swell rollout abort {}`", rollout.rollout.0.short());
         return Err(CliError::new(Code::Refused, what, why, todo));
     }
     Ok(holders)
@@ -260,7 +262,7 @@ impl Relocation<'_> {
     /// Has the new machine fetch the copy, and then gives it the replica.
     fn move_copy(&self, found: &FoundCopy, trust: &LocalBundleArgs) -> Result<Moved, CliError> {
         let to = &self.to;
-        let _spinner = spinner("carrying its state", self.context.screen);
+        let _spinner = spinner("transferring its state", self.context.screen);
         let fetch = self.recovery.order(found, &to.node)?;
         self.order::<u64>(to, fetch)?;
         Ok(Moved { directive: self.hand_over(trust)?, state_unix_ms: found.copy.head.unix_ms })
@@ -384,7 +386,7 @@ impl Relocation<'_> {
             match problem {
                 None => last_without_problem = Instant::now(),
                 Some(why) if last_without_problem.elapsed() >= PROBLEM_TIMEOUT => {
-                    return Err(self.refusal(&format!("its state was not copied: {why}"), "mend that"));
+                    return Err(self.refusal(&format!("its state was not copied: {why}"), "fix that"));
                 }
                 Some(_) => {}
             }

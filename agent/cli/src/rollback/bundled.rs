@@ -88,16 +88,18 @@ impl<'a> LeftBundle<'a> {
         let order: Vec<String> = self.steps.iter().map(Step::to_string).collect();
         let rest = match order.len() {
             1 => self.staying.join("; "),
-            _ => format!("with --whole all parts go back, the last one first: to {}", order.join(", then ")),
+            _ => {
+                format!("with --whole all parts roll back, the last one first: to {}", order.join(", then "))
+            }
         };
         let abort = if self.part.completed {
             String::new()
         } else {
             format!(
-                "; the bundle is under way, so `swell rollout abort {}` takes all of it back",
+                "; the bundle is under way, so `swell rollout abort {}` rolls all of it back",
                 self.part.rollout.0.short()
             )
         };
-        format!("{name} {version} is a part of a bundle, and only {name} goes back; {rest}{abort}")
+        format!("{name} {version} is a part of a bundle, and only {name} rolls back; {rest}{abort}")
     }
 }

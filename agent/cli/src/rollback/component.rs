@@ -157,7 +157,7 @@ impl<'a> Component<'a> {
             present.pop();
         }
         match present[..] {
-            [] => Err(unclear("the agent has not archived the present release".to_owned(), NAME_VERSION)),
+            [] => Err(unclear("the agent has not archived the current release".to_owned(), NAME_VERSION)),
             // The command was repeated.
             [only] if is_unfinished_rollback(only) => Ok(self.step(only.clone(), scope)),
             [only] => self.step_before(only),
@@ -205,7 +205,7 @@ impl<'a> Component<'a> {
 }
 
 fn unclear(why: String, todo: &str) -> Problem {
-    Problem::usage("cannot tell which version to go back to", why, todo)
+    Problem::usage("cannot tell which version to roll back to", why, todo)
 }
 
 fn no_releases(component: &ComponentName, agent: &AgentStatus) -> Problem {
@@ -232,7 +232,7 @@ fn refuse_after_stop(node: &Status, component: &ComponentName, scope: &Select) -
     let Some(stopped) = newest.filter(|rollout| rollout.ending == Some(Ending::Stopped)) else {
         return Ok(());
     };
-    let why = format!("version {} was stopped, so machines leave it by themselves", stopped.version);
+    let why = format!("version {} was stopped, so machines roll back from it automatically", stopped.version);
     if stopped.select.covers(scope) {
         return Err(unclear(why, NAME_VERSION));
     }
@@ -259,9 +259,9 @@ mod tests {
 
     #[test]
     fn the_audience_of_a_stopped_release_is_named_only_if_more_machines_are_to_go_back() {
-        let stopped = "version 1.1.0 was stopped, so machines leave it by themselves";
+        let stopped = "version 1.1.0 was stopped, so machines roll back from it automatically";
         let problem = refusal(vec![ended(1, ring("staging"), Ending::Stopped)], &Select::default()).unwrap();
-        assert_eq!(problem.why, format!("{stopped}; it was only for ring staging"));
+        assert_eq!(problem.why, format!("{stopped}; it was only for environment staging"));
         assert_eq!(problem.todo, NAME_MACHINES);
 
         for (audience, scope) in [

@@ -54,17 +54,17 @@ use crate::secrets_key::SecretsKeyArgs;
 
 const UNSIGNED: &str = "nothing was signed";
 
-/// Releases an earlier version again, from the machines that have it
+/// Rolls a component back to an earlier version
 #[derive(Args, Debug)]
 #[command(
-    after_help = "A version that once completed goes back everywhere at once. No build folder is needed.
-If more people must sign, it is saved for `swell release sign` and `publish`.
+    after_help = "A rollback to a version that once completed reaches all machines at once. No build directory is needed.
+If more people must sign, the rollback is saved for `swell release sign` and `publish`.
 
 EXAMPLES:
   swell rollback web 1.4.0
-  swell rollback web                               # the version before
+  swell rollback web                               # the previous version
   swell rollback web --ring staging                # only there
-  swell rollback web 1.4.0 --waves                 # the careful way
+  swell rollback web 1.4.0 --waves                 # in waves, with trials
   swell rollback web --whole                       # with its bundle
   swell rollback web 1.4.0 --key alice.key --out back.release"
 )]
@@ -72,7 +72,7 @@ pub struct RollbackArgs {
     /// The component, or an application with all its processes
     #[arg(value_parser = ComponentName::new)]
     component: ComponentName,
-    /// The version, or its rollout's id [default: the last that completed before the present one]
+    /// The version, or its rollout's id [default: the last that completed before the current one]
     #[arg(value_name = "VERSION")]
     target: Option<String>,
     #[command(flatten)]
@@ -80,30 +80,30 @@ pub struct RollbackArgs {
     /// Use the waves and times that the version was first released with
     #[arg(long)]
     waves: bool,
-    /// Also take back the other parts of the bundle that it came with, the last one first
+    /// Also roll back the other parts of its bundle, in reverse order
     #[arg(long)]
     whole: bool,
     /// Save it as a release directory instead of publishing it
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Release it even if it is the present version, or no machine seems to have its files
+    /// Release it even if it is the current version, or no machine seems to have its files
     #[arg(long)]
     force: bool,
-    /// For settings: also put the secrets of that version back into use, instead of keeping the newest
+    /// For settings: also roll back the secrets to that version, instead of keeping the newest
     #[arg(long)]
     old_secrets: bool,
     #[command(flatten)]
     secrets_key: SecretsKeyArgs,
-    /// Accept a version whose keys were removed from the policy since
+    /// Accept a version signed by keys that have since been removed from the policy
     #[arg(long)]
     trust_removed_keys: bool,
-    /// Why, for the history
+    /// The reason, recorded in the history
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true, value_parser = parse_note)]
     reason: String,
-    /// Say what would happen, and sign nothing
+    /// Only show what would happen; sign nothing
     #[arg(long, conflicts_with = "out")]
     dry_run: bool,
-    /// Show all that is signed
+    /// Show the full details of what is signed
     #[arg(long)]
     all: bool,
     /// Do not ask for confirmation
@@ -226,7 +226,7 @@ pub(crate) fn run(args: &RollbackArgs, context: &Context) -> Result<CommandOutpu
         prompt::print_note(&preview.describe(args));
     }
     if choice.needs_confirmation() {
-        prompt::confirm(&format!("Go back to {}?", publication.set().name()), UNSIGNED)?;
+        prompt::confirm(&format!("Roll back to {}?", publication.set().name()), UNSIGNED)?;
     }
 
     publication.sign(&keys)?;
@@ -275,7 +275,7 @@ impl<'a> Choice<'a> {
                 && choice.named.already_there().is_none() =>
             {
                 let why = format!(
-                    "the present release of {} did not come with a bundle, or is a rollback",
+                    "the current release of {} did not come with a bundle, or is a rollback",
                     args.component
                 );
                 let todo = "omit --whole, or name a component that still runs its part";
@@ -435,7 +435,7 @@ impl<'a> Choice<'a> {
     /// Reports a signed rollback, and says how the rest of its bundle can follow.
     fn output(&self, set: &ReleaseSet, mut text: String, outcome: Outcome) -> CommandOutput {
         if !self.rest.is_empty() {
-            text += "the rest of its bundle goes back, in this order, with:\n";
+            text += "the rest of its bundle rolls back, in this order, with:\n";
             let options = audiences::options(&self.args.audience.select());
             for OtherPart { component, version } in &self.rest {
                 text += &format!("  swell rollback {component} {version}{options}\n");

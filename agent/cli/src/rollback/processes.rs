@@ -79,7 +79,7 @@ impl<'a> Processes<'a> {
         }
         if !self.ending.is_empty() {
             let names = truncated_list(&self.ending, NAMES_SHOWN);
-            effects.push_downtime(format!("it ends {names}, which that version does not have"));
+            effects.push_downtime(format!("it removes {names}, which that version does not have"));
         }
     }
 }

@@ -29,7 +29,8 @@ use crate::catalog::released_files::{Holders, ReleasedFiles, digest_of};
 use crate::catalog::{definition_of, title_of};
 use crate::context::Context;
 
-const OTHERWISE: &str = "publish the old values with `swell config publish`, or add --old-secrets to go back with the secrets of then";
+const OTHERWISE: &str =
+    "publish the old values with `swell config publish`, or add --old-secrets to roll back the secrets too";
 
 /// Returns the release to sign. That is `plain`, which repeats the step's target as it was, unless secrets have changed
 /// since. `scratch` is a private folder.
@@ -96,7 +97,7 @@ pub(super) fn keep_newest(
         tree = encrypt_tree(&tree, &plain, census, source, scratch)?;
         write_definition(&tree, target)?;
     }
-    warnings.push(format!("secrets keep their newest values ({rotated}); --old-secrets takes them back too"));
+    warnings.push(format!("secrets keep their newest values ({rotated}); --old-secrets rolls them back too"));
     refill(&plain, &tree, &scratch.join("release"))
 }
 

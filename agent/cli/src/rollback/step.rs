@@ -68,7 +68,7 @@ impl Step<'_> {
     /// Refuses a target that may be forged, or whose files seem to be gone.
     pub(super) fn check_target(&self) -> Result<(), Problem> {
         let Self { component, target, .. } = self;
-        let what = format!("cannot go back to {self}");
+        let what = format!("cannot roll back to {self}");
         if target.withdrawn && !component.args.trust_removed_keys {
             let why = "keys that signed it were removed since, and no policy lists it as completed";
             let todo =
@@ -182,15 +182,15 @@ impl Step<'_> {
 
         for rollout in self.component.under_way(&self.audience) {
             review.warnings.push(format!(
-                "it supersedes {}, whose rollout is under way; trials that have begun run to their end, \
-                 unless you run `swell rollout abort {}`",
+                "it supersedes {}, whose rollout is under way; trials that have begun still finish, unless you run \
+                 `swell rollout abort {}`",
                 rollout.version,
                 rollout.rollout.0.short()
             ));
         }
         if let Some(leaving) = self.restoring() {
             review.warnings.push(format!(
-                "{} restores state: each machine snapshots its present data and replaces it with what {} left; \
+                "{} restores state: each machine snapshots its current data and replaces it with what {} left; \
                  where that snapshot is gone, the rollback fails",
                 leaving.manifest.version, self.target.manifest.version
             ));
@@ -208,7 +208,7 @@ impl Step<'_> {
             cautions.push("the agent also offered releases that are not validly signed: check its machine");
         }
         if !target.completed {
-            cautions.push("it is not known to have completed, so it goes by its own plan");
+            cautions.push("it is not known to have completed, so it follows its own plan");
         }
         let wants_single_wave = target.completed && !component.args.waves && !target.manifest.reboots();
         if wants_single_wave && review.targets.len() > 1 {
@@ -217,7 +217,7 @@ impl Step<'_> {
         let selects_others =
             component.present(audience).iter().any(|release| !release.manifest.select.is_same_as(audience));
         if selects_others && component.args.audience.select().is_everybody() {
-            cautions.push("it selects other machines than the present release does");
+            cautions.push("it selects other machines than the current release does");
         }
         if !component.seems_available(target) {
             cautions.push("no machine seems to have its files: if none does, nothing switches");
@@ -231,7 +231,7 @@ impl Step<'_> {
         let version = &self.target.manifest.version;
         let machines = audiences::describe(&self.audience);
         let pace = if review.targets.len() > 1 { "in waves" } else { "all at once" };
-        effects.lines.push(format!("{name} goes back to {version} on {machines}, {pace}"));
+        effects.lines.push(format!("{name} rolls back to {version} on {machines}, {pace}"));
         add_downtime(&self.target.manifest, effects);
         if self.component.present(&self.audience).iter().any(|release| release.manifest.migrates) {
             effects.lines.push("no migration is undone".to_owned());

@@ -21,11 +21,11 @@ use crate::daemon::Daemon;
 use crate::operator;
 use crate::status::rollout_line;
 
-/// Lets a rollout into a ring that its plan names under `approve`
+/// Approves a rollout for an environment that its plan lists under `approve`
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The ring still opens only when those before it are complete, have soaked and have passed their \
-checks. An approval cannot be withdrawn, but the rollout can be paused or aborted.
+    after_help = "The environment still opens only when those before it are complete, have soaked and have passed \
+their checks. An approval cannot be withdrawn, but the rollout can be paused or aborted.
 
 EXAMPLES:
   swell rollout approve web --dry-run              # only show the evidence
@@ -35,7 +35,7 @@ EXAMPLES:
 pub struct ApproveArgs {
     #[command(flatten)]
     order: CommandArgs,
-    /// The ring [default: the next that needs an approval]
+    /// The environment [default: the next that needs an approval]
     #[arg(long, value_name = "RING")]
     ring: Option<String>,
     /// Show what would be approved, and sign nothing; needs no key
@@ -88,10 +88,10 @@ pub(super) fn run(args: &ApproveArgs, context: &Context) -> Result<CommandOutput
     let machines = count(ring.end - ring.first, "machine");
     let mut text = outcome.heading;
     text.extend(evidence.iter().map(|line| format!("evidence  {line}\n")));
-    let _ = writeln!(text, "ring {} ({machines}) {verdict}", context.screen.strong(&ring.plan.name));
+    let _ = writeln!(text, "environment {} ({machines}) {verdict}", context.screen.strong(&ring.plan.name));
     text.extend(remaining.iter().map(|line| format!("still     {line}\n")));
     if remaining.is_empty() && ring.first >= rollout.open {
-        text.push_str("nothing else stands before it\n");
+        text.push_str("nothing else blocks it\n");
     }
 
     let report = ApproveReport {

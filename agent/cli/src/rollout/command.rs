@@ -36,14 +36,14 @@ const LISTEN_TIME: Duration = Duration::from_secs(3);
 pub(super) struct CommandArgs {
     #[command(flatten)]
     pub(super) which: RolloutSelector,
-    /// Why, for the history
+    /// The reason, recorded in the history
     #[arg(long, alias = "note", value_name = "TEXT", default_value = "", value_parser = parse_note)]
     pub(super) reason: String,
     #[command(flatten)]
     pub(super) own: LocalBundleArgs,
 }
 
-/// Holds a rollout: nothing more is opened until it is resumed
+/// Pauses a rollout: no more machines are updated until it is resumed
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell rollout pause --reason 'waiting for the morning'
@@ -64,22 +64,23 @@ pub struct ResumeArgs {
     order: CommandArgs,
 }
 
-/// Opens more nodes without waiting for the jury
+/// Opens a rollout to more machines without waiting for the jury
 #[derive(Args, Debug)]
 #[command(
-    after_help = "It goes past soaks and checks, and with --to past approvals. Windows, pins and budgets still hold.
+    after_help = "Promoting skips soaks and checks, and with --to also approvals. Windows, pins and budgets still apply.
 
-While too few jurors are heard it also signs a waiver: the machines that are left then begin without those jurors, and past the budget. Stops, pins and trials still hold.
+If too few jurors are reachable, it also signs a waiver: the remaining machines then begin without those jurors, \
+and ignore the budget. Stops, pins and trials still apply.
 
 EXAMPLES:
   swell rollout promote                            # to the next wave
   swell rollout promote web --to 20 --yes
-  swell rollout promote web --to done              # ends the rollout as done"
+  swell rollout promote web --to done              # marks it as done"
 )]
 pub struct PromoteArgs {
     #[command(flatten)]
     order: CommandArgs,
-    /// How many nodes, or `all`, or `done` [default: the next wave]
+    /// How many machines, or `all`, or `done` [default: the next wave]
     #[arg(long, value_name = "N", value_parser = parse_target)]
     to: Option<PromoteTarget>,
     /// Do not ask for confirmation
@@ -87,7 +88,7 @@ pub struct PromoteArgs {
     yes: bool,
 }
 
-/// Stops a rollout permanently: every node on it reverts
+/// Stops a rollout permanently, and rolls back every machine that runs it
 #[derive(Args, Debug)]
 #[command(after_help = "An abort cannot be undone. A fixed release needs a higher sequence.
 
@@ -385,7 +386,11 @@ mod tests {
         assert_eq!(promotion(&rollout, Some(PromoteTarget::All)), Ok(12));
         assert_eq!(
             gates_before(&rollout, 12),
-            ["the soak of ring staging", "the check of ring staging", "the approval of ring production"]
+            [
+                "the soak of environment staging",
+                "the check of environment staging",
+                "the approval of environment production"
+            ]
         );
         rollout.gates.rings[1].approved = true;
         assert_eq!(promotion(&rollout, None), Ok(4));

@@ -18,7 +18,7 @@ use super::find::{RolloutMatch, RolloutSelector};
 use super::past;
 use crate::context::Context;
 
-/// Explains a rollout's state as this node sees it
+/// Explains a rollout's state as this machine sees it
 #[derive(Args, Debug)]
 #[command(after_help = "Exits with 1 if the rollout was stopped.
 

@@ -128,7 +128,7 @@ pub(super) fn ended_error(component: &ComponentName, version: &str) -> CliError 
     CliError::new(
         Code::Refused,
         format!("cannot change {component} {version}"),
-        "the rollout has ended",
+        "the rollout has finished",
         "see how with `swell rollout explain`; further changes need a new release",
     )
 }

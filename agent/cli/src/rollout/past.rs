@@ -75,7 +75,7 @@ pub(super) fn approvals(record: &RolloutRecord) -> String {
         let keys: Vec<String> = approval.keys.iter().map(PublicKey::short).collect();
         let note = if approval.note.is_empty() { String::new() } else { format!(": {}", approval.note) };
         let time = when(approval.unix_ms / 1000, unix_seconds());
-        format!("approved ring {} by {}, {time}{note}\n", approval.ring, keys.join(", "))
+        format!("approved environment {} by {}, {time}{note}\n", approval.ring, keys.join(", "))
     };
     record.approvals.iter().map(line).collect()
 }

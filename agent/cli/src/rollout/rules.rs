@@ -5,7 +5,7 @@ use groundswell_protocol::measure::panel::{RuleSummary, Summary};
 use groundswell_terminal::screen::{Screen, literal, table};
 
 pub(super) const NOT_COUNTED_HERE: &str =
-    "Measurements go to the voting machines alone: `swell rollout explain` names an agent to ask.";
+    "Measurements go to the voters alone: `swell rollout explain` names an agent to ask.";
 
 pub(super) fn table_of(summary: &Summary, screen: Screen) -> String {
     let row = |measured: &RuleSummary| {

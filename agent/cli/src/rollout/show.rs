@@ -28,7 +28,7 @@ use crate::status::rollouts::outlook;
 const PICTURE_MODE: u32 = 0o644;
 const NOT_DRAWN: &str = "cannot draw the rollout";
 
-/// Shows one rollout: waves, rings, pins, rules, and votes with their numbers
+/// Shows one rollout: waves, environments, pins, rules, and votes with their numbers
 #[derive(Args, Debug)]
 #[command(after_help = "Exits with 1 if the rollout was stopped.
 

@@ -10,7 +10,7 @@ use super::past;
 use crate::context::Context;
 use crate::following::{Followed, Until, follow};
 
-/// Follows a rollout until it ends, or waits for people or for its time
+/// Waits until a rollout finishes, or until it needs an operator or a later time window
 #[derive(Args, Debug)]
 #[command(
     after_help = "Exits with 0 when it is done, with 1 when it was stopped, and with 8 when it waits or may still go live.

@@ -26,7 +26,7 @@ use crate::context::Context;
 use crate::options::AudienceArgs;
 use crate::release::overlays::{name_machines, refuse_findings};
 
-/// Checks, compares, changes and publishes a folder of settings
+/// Checks, compares, changes and publishes a settings directory
 #[derive(Subcommand, Debug)]
 pub enum ConfigVerb {
     Check(CheckArgs),
@@ -48,13 +48,13 @@ pub struct CheckArgs {
     folder: FolderArgs,
 }
 
-/// Shows what publishing the folder would change
+/// Shows what publishing the directory would change
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell config diff                            # against what the agent runs
   swell config diff --from web-settings-4.release --tree web-settings-5.release")]
 pub struct DiffArgs {
-    /// Another folder or a release to compare with [default: the version that the agent runs]
+    /// Another settings directory, or a release, to compare with [default: the version that the agent runs]
     #[arg(long, value_name = "DIR")]
     from: Option<PathBuf>,
     #[command(flatten)]
@@ -83,10 +83,10 @@ pub struct ShowArgs {
   swell config set log.level debug --ring staging --publish
   swell config set hosts '[\"a\", \"b\"]' --file app.yaml --new")]
 pub struct SetArgs {
-    /// With dots between its parts
+    /// The key, with dots between its parts
     #[arg(id = "setting", value_name = "KEY")]
     key: String,
-    /// It is read as the type that the key has
+    /// The new value, parsed as the key's current type
     #[arg(allow_hyphen_values = true)]
     value: String,
     /// The file [default: the one that has the key]
@@ -103,10 +103,11 @@ pub struct SetArgs {
     save: SaveArgs,
 }
 
-/// Builds, signs and publishes the folder in one step
+/// Builds, signs and publishes the directory in one step
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Notes the release in the folder's file `.published`: keep that in version control. Without --zone, --ring and --class it is for the same machines as last time.
+    after_help = "Records the release in the directory's `.published` file; keep that file in version control. \
+        Without --zone, --ring and --class it is for the same machines as last time.
 
 EXAMPLES:
   swell config publish --wait
@@ -249,7 +250,7 @@ fn find_machine(settings: &Settings, text: &str) -> Result<Machine, CliError> {
         CliError::new(
             Code::NotFound,
             format!("cannot show the files of {}", node.short()),
-            "it is no member",
+            "it is not a member",
             "see `swell fleet show`",
         )
     })?;
@@ -370,7 +371,7 @@ fn file_to_change(args: &SetArgs, folder: &Folder, key: &str) -> Result<String, 
     let is_outside = name.starts_with('/') || name.split('/').any(|part| part == "..");
     let is_reserved = name.starts_with("overlays/") || name == DEFINITION_FILE;
     if is_outside || is_reserved {
-        let why = "--file is a file's name inside the folder; choose an overlay with --ring and the like";
+        let why = "--file is a file's name inside the directory; choose an overlay with --ring and the like";
         return Err(why.to_owned());
     }
     Ok(name)

@@ -31,17 +31,18 @@ pub enum FlagVerb {
     Kill(Box<KillArgs>),
 }
 
-/// Lists the flags that an agent answers for
+/// Lists the flags that an agent serves
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell flag list
   swell flag list --agent ssh://web-1 --json")]
 pub struct ListArgs;
 
-/// Gives a variant to everybody, or to a share of users
+/// Sets a flag's variant for all users, or for a percentage of them
 #[derive(Args, Debug)]
 #[command(
-    after_help = "A user stays in a share as it grows. The change goes out in waves; `swell flag kill` does not wait.
+    after_help = "Users who have the variant keep it as the percentage grows. The change goes out in waves; `swell \
+        flag kill` does not wait.
 
 EXAMPLES:
   swell flag set new-checkout off --new
@@ -51,7 +52,7 @@ EXAMPLES:
 pub struct SetArgs {
     flag: String,
     variant: String,
-    /// Only this share of users gets it, by their targeting key; the others get the default variant
+    /// Only this percentage of users gets the variant, by their targeting key; the others get the default variant
     #[arg(long, value_name = "N", value_parser = parse_percent)]
     percent: Option<u32>,
     /// Add the flag, with the variants on and off

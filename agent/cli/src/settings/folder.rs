@@ -27,10 +27,10 @@ use crate::release::overlays::name_machines;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct FolderArgs {
-    /// The folder of settings [default: this one, or the only one in it]
+    /// The settings directory [default: the current directory, or the only settings directory in it]
     #[arg(long, value_name = "DIR")]
     tree: Option<PathBuf>,
-    /// The component [default: as last published, else the folder's name]
+    /// The component [default: as last published, else the directory's name]
     #[arg(long, value_parser = parse_component)]
     component: Option<ComponentName>,
 }
@@ -38,7 +38,7 @@ pub(crate) struct FolderArgs {
 #[derive(Args, Clone, Debug)]
 #[group(multiple = false)]
 pub(crate) struct OverlayArgs {
-    /// Only for the machines of this ring: the overlay of that environment
+    /// Only for the machines of this environment: the overlay of that environment
     #[arg(long, alias = "environment", value_name = "RING", value_parser = parse_label)]
     ring: Option<String>,
     /// Only for the machines of this zone
@@ -54,7 +54,7 @@ pub(crate) struct OverlayArgs {
 
 fn parse_label(text: &str) -> Result<String, String> {
     if !is_label(text) || text.contains('/') || text.starts_with('.') {
-        return Err("this cannot be the name of an overlay's folder".to_owned());
+        return Err("this cannot be the name of an overlay's directory".to_owned());
     }
     Ok(text.to_owned())
 }
@@ -101,8 +101,8 @@ fn find_folder() -> Result<PathBuf, Problem> {
         [only] => Ok(only.into()),
         [] => Err(Problem::not_found(
             what,
-            "no folder here has a component.toml with kind = \"config\"",
-            "write one, or name its folder with --tree",
+            "no directory here has a component.toml with kind = \"config\"",
+            "write one, or name its directory with --tree",
         )),
         several => {
             Err(Problem::usage(what, format!("there are {}", several.join(", ")), "name one with --tree"))
@@ -120,7 +120,7 @@ pub(crate) fn read(path: &Path) -> Result<Folder, Problem> {
     let mut folder = Folder::default();
     let tree = release.read_tree()?;
     let unusable = |why: String| {
-        Problem::bad_input(format!("cannot read {}", path.display()), why, "name a folder of settings")
+        Problem::bad_input(format!("cannot read {}", path.display()), why, "name a settings directory")
     };
 
     for entry in tree.entries().iter().filter(|entry| entry.path.as_str() != DEFINITION_FILE) {
@@ -181,7 +181,7 @@ impl FolderArgs {
                 Code::Usage,
                 what,
                 "it is a built release",
-                "name the folder that it was built from",
+                "name the directory that it was built from",
             ));
         }
         let lock = lock(&path);
@@ -207,7 +207,7 @@ impl FolderArgs {
             Some(DefinitionSource::read(&definition_path, &path)?.definition)
         };
         let definition = definition.filter(Definition::is_settings).ok_or_else(|| {
-            let what = format!("{} is no folder of settings", path.display());
+            let what = format!("{} is not a settings directory", path.display());
             let why = "they have kind = \"config\" and no program";
             CliError::new(Code::BadInput, what, why, "write kind = \"config\" into its component.toml")
         })?;
@@ -240,7 +240,7 @@ impl Settings {
             return Ok(published.component);
         }
         self.name_of_folder().ok_or_else(|| {
-            let why = "the folder's name is no component's";
+            let why = "the directory's name is not a valid component name";
             CliError::new(Code::Usage, "cannot tell which component this is", why, "add --component")
         })
     }

@@ -29,7 +29,7 @@ const TRIES_MAX: u32 = 4;
 /// Turns a flag off on every machine at once, until the kill is lifted
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Needs the operator's key, and no release. No later release of the flag ends the kill.
+    after_help = "Needs the operator's key, but no release. Later releases of the flag do not lift the kill.
 
 EXAMPLES:
   swell flag kill new-checkout --reason 'charges twice'
@@ -39,13 +39,13 @@ EXAMPLES:
 pub struct KillArgs {
     #[arg(value_parser = parse_note)]
     flag: String,
-    /// What it answers [default: its variant that is false, else each caller's own default]
+    /// The variant to serve [default: the one whose value is false, else each caller's own default]
     #[arg(long, value_parser = parse_note, conflicts_with = "lift")]
     variant: Option<String>,
-    /// Why, for the history
+    /// The reason, recorded in the history
     #[arg(long, value_name = "TEXT", default_value = "", value_parser = parse_note)]
     reason: String,
-    /// End the kill, so that the flag's own rules apply again
+    /// Lift the kill, so that the flag's own rules apply again
     #[arg(long)]
     lift: bool,
     /// Kill it even if this agent has no such flag or variant

@@ -25,7 +25,7 @@ use crate::context::Context;
 use crate::options::parse_time;
 use crate::secrets_key::{self, SecretsKeyArgs};
 
-/// Sets, rotates and lists the secrets in a folder of settings
+/// Sets, rotates and lists the secrets in a settings directory
 #[derive(Subcommand, Debug)]
 pub enum SecretVerb {
     Set(Box<SetArgs>),
@@ -34,10 +34,11 @@ pub enum SecretVerb {
     Rekey(RekeyArgs),
 }
 
-/// Encrypts a value into the folder
+/// Encrypts a secret and stores it in the settings directory
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Without an option the value is asked for, or read from standard input. A value of one line loses its line end.
+    after_help = "Without an option, you are prompted for the value, or it is read from standard input. A trailing \
+        newline is removed from a single-line value.
 
 EXAMPLES:
   swell secret set db-password --generate --rotate-every 90d
@@ -51,7 +52,7 @@ pub struct SetArgs {
     misplaced: Option<String>,
     #[command(flatten)]
     value: ValueArgs,
-    /// Keep the bytes exactly, line end included
+    /// Keep the value exactly as given, including a trailing newline
     #[arg(long)]
     raw: bool,
     /// When it is due for rotation, such as 90d, or never [default: as before]
@@ -68,7 +69,8 @@ pub struct SetArgs {
 /// Gives secrets new values
 #[derive(Args, Debug)]
 #[command(
-    after_help = "A generated secret gets another random value. Without an overlay's option it is rotated in all overlays.
+    after_help = "A generated secret gets another random value. Unless an option selects an overlay, it is rotated \
+        in all overlays.
 
 EXAMPLES:
   swell secret rotate db-password --publish --wait
@@ -78,7 +80,7 @@ EXAMPLES:
 pub struct RotateArgs {
     #[arg(value_name = "NAME", required_unless_present = "due")]
     names: Vec<String>,
-    /// Only those whose time has come; does nothing if there are none
+    /// Only the secrets that are due for rotation; does nothing if there are none
     #[arg(long)]
     due: bool,
     #[command(flatten)]
@@ -101,13 +103,13 @@ pub struct ListArgs {
     folder: FolderArgs,
 }
 
-/// Encrypts all secrets for another key; their values stay, so nothing needs publishing
+/// Re-encrypts all secrets with another key. Their values do not change, so nothing needs publishing
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell secret rekey --to new-secrets.key
   swell secret rekey --to 'command:./aws-kms alias/groundswell'")]
 pub struct RekeyArgs {
-    /// The new key: a file, which is made if there is none, or `command:PROGRAM`
+    /// The new key: a file, which is created if it does not exist, or `command:PROGRAM`
     #[arg(long, value_name = "KEY")]
     to: String,
     #[command(flatten)]

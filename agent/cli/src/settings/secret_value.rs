@@ -17,13 +17,13 @@ const BYTE_ORDER_MARKS: [&[u8]; 3] = [&[0xEF, 0xBB, 0xBF], &[0xFF, 0xFE], &[0xFE
 #[derive(Args, Debug)]
 #[group(multiple = false)]
 pub(crate) struct ValueArgs {
-    /// Make a random value of 48 hexadecimal digits
+    /// Generate a random value of 48 hexadecimal digits
     #[arg(long)]
     pub(crate) generate: bool,
     /// Read the value from this file; `-` is standard input
     #[arg(long, value_name = "FILE")]
     pub(super) file: Option<PathBuf>,
-    /// Take what this shell command prints; it gets the secret's name in $SWELL_SECRET
+    /// Use the output of this shell command, which gets the secret's name in $SWELL_SECRET
     #[arg(long, value_name = "COMMAND")]
     from_command: Option<String>,
 }
@@ -43,7 +43,7 @@ impl ValueArgs {
         let bytes = self.read_source(name)?;
         if bytes.len() > VALUE_BYTES_MAX {
             let todo = "release large files with `swell release build --encrypt`";
-            return Err(bad_value(name, "a secret has at most 1 MiB", todo));
+            return Err(bad_value(name, "a secret is limited to 1 MiB", todo));
         }
         not_empty(name, bytes)
     }

@@ -22,9 +22,9 @@ use crate::copies::{FoundCopy, RecoveryArgs, Survey, named_owner, owner_of};
 use crate::daemon::Daemon;
 use crate::members::{find, members_of};
 
-/// Makes a snapshot here from a copy on other members
+/// Fetches a copy from other members, and stores it here as a snapshot
 #[derive(Args, Debug)]
-#[command(after_help = "It changes no state: `swell snapshot restore` does that.
+#[command(after_help = "It does not change the component's state; use `swell snapshot restore` for that.
 
 EXAMPLES:
   swell snapshot fetch db --agent ssh://db-1
@@ -32,10 +32,10 @@ EXAMPLES:
 pub struct FetchArgs {
     #[command(flatten)]
     target: Target,
-    /// Whose state, by name or id [default: this machine's]
+    /// The machine whose state to fetch, by name or id [default: this machine's]
     #[arg(long, alias = "of", value_name = "MACHINE")]
     machine: Option<String>,
-    /// Which one, from `swell snapshot copies` [default: the newest]
+    /// The copy to fetch, as listed by `swell snapshot copies` [default: the newest]
     #[arg(long, value_name = "NUMBER")]
     copy: Option<u64>,
     #[command(flatten)]

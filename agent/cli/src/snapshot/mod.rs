@@ -35,14 +35,14 @@ pub enum SnapshotVerb {
         #[arg(value_parser = ComponentName::new)]
         component: Option<ComponentName>,
     },
-    /// Makes a snapshot that stays until it is removed
+    /// Creates a snapshot that is kept until it is removed
     #[command(after_help = "The service is frozen for a moment. If it cannot be, and has no backup hook,
 it is stopped instead.
 
 EXAMPLES:
   swell snapshot create db")]
     Create(Target),
-    /// Reads snapshots and compares them with their digests
+    /// Verifies snapshots against their digests
     #[command(after_help = "Exits with 1 if one is damaged.
 
 EXAMPLES:
@@ -55,7 +55,7 @@ EXAMPLES:
         id: Option<u64>,
     },
     /// Replaces the component's state with a snapshot
-    #[command(after_help = "The service is stopped meanwhile, and its present state is snapshotted first.
+    #[command(after_help = "The service is stopped meanwhile, and its current state is snapshotted first.
 
 EXAMPLES:
   swell snapshot restore db 7
@@ -69,7 +69,7 @@ EXAMPLES:
         #[arg(long)]
         yes: bool,
     },
-    /// Removes a snapshot, and frees what no other shares
+    /// Removes a snapshot, and frees the data that no other snapshot uses
     #[command(after_help = "EXAMPLES:\n  swell snapshot remove db 7")]
     Remove {
         #[command(flatten)]

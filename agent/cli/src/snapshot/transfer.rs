@@ -37,10 +37,10 @@ use crate::members::{Machine, find, list};
 use crate::orders::call_error_with_name;
 use crate::replicas::homes::is_bound_elsewhere;
 
-/// Replaces a component's state with a folder or tar file from this computer
+/// Replaces a component's state with a directory or tar file from this computer
 #[derive(Args, Debug)]
-#[command(after_help = "Needs the enrol key. The service is stopped once all has arrived, and its
-present state is snapshotted first.
+#[command(after_help = "Needs the enrol key. The service is stopped after the upload, and its
+current state is snapshotted first.
 
 EXAMPLES:
   swell snapshot import web ./data
@@ -49,12 +49,12 @@ EXAMPLES:
 pub struct ImportArgs {
     #[command(flatten)]
     state: StateArgs,
-    /// A folder, a tar file (also with gzip, zstd, xz or bzip2), or - for standard input
+    /// A directory, a tar file (also with gzip, zstd, xz or bzip2), or - for standard input
     source: PathBuf,
-    /// Who gets the files: UID:GID, or "keep" for the source's numbers [default: what fits the service]
+    /// The owner of the files: UID:GID, or "keep" for the ids in the source [default: chosen to suit the service]
     #[arg(long, value_parser = parse_owners)]
     owner: Option<Owners>,
-    /// Keep symbolic links that lead outside; the agent does not follow them
+    /// Keep symbolic links that point outside the imported files; the agent does not follow them
     #[arg(long)]
     outside_links: bool,
     /// Do not ask for confirmation
@@ -62,10 +62,10 @@ pub struct ImportArgs {
     yes: bool,
 }
 
-/// Writes a component's state to a folder or tar file on this computer
+/// Writes a component's state to a directory or tar file on this computer
 #[derive(Args, Debug)]
 #[command(after_help = "Needs the recovery key. It makes a snapshot as `swell snapshot create` does.
-What it writes is not encrypted.
+The output is not encrypted.
 
 EXAMPLES:
   swell snapshot export web web.tar.zst
@@ -74,9 +74,9 @@ EXAMPLES:
 pub struct ExportArgs {
     #[command(flatten)]
     state: StateArgs,
-    /// A new folder, a new file that ends in .tar, .tar.gz or .tar.zst, or - for standard output
+    /// A new directory, a new file that ends in .tar, .tar.gz or .tar.zst, or - for standard output
     destination: PathBuf,
-    /// Write this snapshot instead of the present state
+    /// Write this snapshot instead of the current state
     #[arg(long, value_name = "ID")]
     snapshot: Option<u64>,
     #[command(flatten)]
@@ -94,7 +94,7 @@ struct StateArgs {
     /// Only this volume of a container
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     volume: Option<String>,
-    /// Only this folder of the state: below its state directory, or absolute
+    /// Only this directory of the state: below its state directory, or absolute
     #[arg(long, value_name = "PATH", conflicts_with = "volume")]
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     folder: Option<String>,
@@ -196,7 +196,7 @@ impl<'a> Transfer<'a> {
         let part = match state.scope() {
             Scope::Whole => "state".to_owned(),
             Scope::Volume(name) => format!("volume {name}"),
-            Scope::Folder(path) => format!("folder {path}"),
+            Scope::Folder(path) => format!("directory {path}"),
         };
         let subject = format!("the {part} of {} on {machine}", state.component);
         let what = format!("cannot {verb} {subject}");
@@ -212,7 +212,7 @@ impl<'a> Transfer<'a> {
             return Err(CliError::new(
                 Code::BadInput,
                 &self.what,
-                "its id is no valid key",
+                "its id is not a valid key",
                 "name another machine",
             ));
         };

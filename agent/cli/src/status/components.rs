@@ -156,8 +156,8 @@ pub(crate) fn describe_written_files(written: &WrittenView, node: &Status) -> St
         more => format!(" and {more} more"),
     };
     format!(
-        "{} {version} writes into its version's folder: {}{more}. The next version begins without that: the program must \
-         keep it in the folder that STATE_DIRECTORY names",
+        "{} {version} writes into its version's directory: {}{more}. The next version begins without that: the \
+         program must keep it in the directory that STATE_DIRECTORY names",
         written.component,
         written.paths.join(", ")
     )

@@ -22,7 +22,7 @@ pub(super) fn lines(agent: &AgentStatus, wording: &Wording, most: usize, screen:
     }
 
     if let Some(program) = &agent.membership.busy {
-        lines.push(format!("busy    {}: switches are put off", literal(program)));
+        lines.push(format!("busy    {}: switches are postponed", literal(program)));
     }
     for import in &agent.membership.imports {
         let outcome = match &import.outcome {

@@ -36,7 +36,7 @@ fn fleet_line(status: &Status, now: u64, verbosity: Verbosity, screen: Screen) -
     if verbosity == Verbosity::Brief {
         return format!("fleet   {name} {id}   policy {expiry}\n");
     }
-    format!("fleet   {name} {id}   policy {} {expiry}   census {}\n", status.policy, status.census)
+    format!("fleet   {name} {id}   policy {} {expiry}   member list {}\n", status.policy, status.census)
 }
 
 fn node_line(status: &Status, wording: &Wording, screen: Screen) -> String {
@@ -90,7 +90,7 @@ fn signing(signing: Signing, screen: Screen) -> String {
     match signing {
         Signing::Yes => "may sign".to_owned(),
         Signing::Recovering { heard, needed } => screen
-            .warn(&format!("may not sign yet: heard from {heard} of {needed} voting machines since it started")),
+            .warn(&format!("may not sign yet: heard from {heard} of {needed} voters since it started")),
         Signing::NotEnrolled => screen.warn("may not sign: it is not a member"),
         Signing::Cloned => {
             screen.bad("may not sign: another machine uses its key; give one of them a new one (`swell join TOKEN --new-key`)")
@@ -102,7 +102,7 @@ fn signing(signing: Signing, screen: Screen) -> String {
 pub(super) fn guarantee(quorum: &Quorum) -> String {
     let Quorum { jurors, faulty, quorum } = *quorum;
     match jurors {
-        0 | 1 => "1 juror: local revert only, nobody else judges".to_owned(),
+        0 | 1 => "1 juror: local rollback only, nobody else judges".to_owned(),
         2 => "2 jurors: both needed".to_owned(),
         3 => format!("3 jurors, {quorum} must agree: one crash is tolerated, no liar"),
         4 | 5 => format!("{jurors} jurors, {quorum} must agree: one liar or crash is tolerated"),

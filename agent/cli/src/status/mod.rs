@@ -46,7 +46,7 @@ use crate::context::Context;
 pub(crate) use self::components::describe_written_files;
 pub(crate) use self::rollouts::rollout_line;
 
-/// Shows what needs attention, what runs, and live rollouts
+/// Shows problems, running versions and rollouts in progress
 #[derive(Args, Debug)]
 #[command(after_help = "EXAMPLES:
   swell status
@@ -56,19 +56,19 @@ pub(crate) use self::rollouts::rollout_line;
   swell status --json
   swell status --html > status.html")]
 pub struct StatusArgs {
-    /// An application, a process or a machine, to show only that
+    /// Show only this application, process or machine
     #[arg(conflicts_with_all = ["links", "html"])]
     name: Option<String>,
     /// One machine, by name or id, even if a component has that name
     #[arg(long, value_name = "MACHINE", conflicts_with_all = ["name", "links", "html"])]
     machine: Option<String>,
-    /// Show everything, however long, with this machine's own versions and numbers
+    /// Show everything without truncating, including this machine's own versions and measurements
     #[arg(long)]
     all: bool,
-    /// Ask each member whom it reaches, and how
+    /// Show which members each member can reach, and how
     #[arg(long)]
     links: bool,
-    /// Print a web page that needs no server
+    /// Print a self-contained HTML page
     #[arg(long, conflicts_with = "links")]
     html: bool,
 }
@@ -178,7 +178,7 @@ fn differing_directory(agent: &Status, context: &Context) -> Option<String> {
     let bundle = context.directory.read_bundle().ok()?;
     let path = context.directory.path().display();
     if bundle.fleet() != agent.fleet {
-        return Some(format!("the directory {path} is of another fleet than this agent"));
+        return Some(format!("the directory {path} belongs to a different fleet than this agent"));
     }
     let policy = bundle.newest_policy().version;
     let census = bundle.census().map_or(0, |census| census.version);

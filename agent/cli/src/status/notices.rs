@@ -58,7 +58,7 @@ fn alarms(agent: &AgentStatus, wording: &Wording, screen: Screen) -> String {
         let _ = writeln!(text, "{}", screen.warn(&line));
     }
     if status.conflict {
-        let line = "alarm   two policies or lists of members of one version are signed: a key is misused";
+        let line = "alarm   two policies or member lists with the same version are signed: a key is misused";
         let _ = writeln!(text, "{}", screen.bad(line));
     }
     if let Some(clocks) = wrong_clocks(status, wording) {

@@ -24,7 +24,7 @@ pub(super) fn render(status: &Status, wording: &Wording, most: usize, screen: Sc
     for PinStatus { pin, .. } in shown {
         let mut line = wording.pin(pin);
         if pin_ends_soon(pin, wording.now) {
-            line = screen.warn(&format!("{line}; it ends within a day"));
+            line = screen.warn(&format!("{line}; it expires within a day"));
         }
         let _ = writeln!(text, "pin     {line}");
     }

@@ -84,7 +84,7 @@ pub(crate) fn outlook(status: &Status, rollout: &RolloutStatus, wording: &Wordin
     if let Some(ring) = next_unapproved(rollout)
         && rollout.hold == Hold::Approval
     {
-        return format!(" of ring {}", ring.plan.name);
+        return format!(" of environment {}", ring.plan.name);
     }
     let ends_at = Gates { status, rollout, wording }.reason().and_then(|reason| reason.ends_at);
     ends_at.map(|at| format!(" until {}", wording.time(at))).unwrap_or_default()

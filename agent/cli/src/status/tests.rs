@@ -85,7 +85,7 @@ fn background_limit_is_shown_when_enabled() {
 #[test]
 fn fault_tolerance_is_described_for_every_jury_size() {
     let describe = |jurors| guarantee(&Quorum::of(jurors));
-    assert_eq!(describe(1), "1 juror: local revert only, nobody else judges");
+    assert_eq!(describe(1), "1 juror: local rollback only, nobody else judges");
     assert_eq!(describe(2), "2 jurors: both needed");
     assert_eq!(describe(3), "3 jurors, 2 must agree: one crash is tolerated, no liar");
     assert_eq!(describe(5), "5 jurors, 4 must agree: one liar or crash is tolerated");
@@ -149,7 +149,7 @@ fn a_hundred_machines_with_nine_troubles_fit_one_screen() {
     let piped = draw(Verbosity::Brief, None);
     assert!(piped.lines().count() < 24, "{piped}");
     for words in
-        ["\n\n! db is unhealthy", "not found", "mend db first", "COMPONENT", "alarm ", "--all has more"]
+        ["\n\n! db is unhealthy", "not found", "first fix db", "COMPONENT", "alarm ", "--all has more"]
     {
         assert!(piped.contains(words), "{words}: {piped}");
     }

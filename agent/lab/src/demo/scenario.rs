@@ -235,7 +235,7 @@ impl DemoScenario<'_> {
             Milestone::Healthy(node) => {
                 format!("{} is healthy, {} of {members}", self.name(node), active.timeline.healthy())
             }
-            Milestone::Failed(node, why) => format!("{} has failed and goes back: {why}", self.name(node)),
+            Milestone::Failed(node, why) => format!("{} has failed and rolls back: {why}", self.name(node)),
             Milestone::Leader(node) => format!("{} is elected leader", self.name(node)),
             // Votes beyond the threshold add nothing.
             Milestone::StopVote(_, votes) if *votes > self.quorum().stoppers() as usize => return,
@@ -246,9 +246,12 @@ impl DemoScenario<'_> {
             }
             Milestone::Stopped(why) => format!("stopped: {why}"),
             Milestone::Reverted(index) => {
-                format!("{} is back on the version before", self.testbed.fleet.machines()[*index].name())
+                format!(
+                    "{} has rolled back to the previous version",
+                    self.testbed.fleet.machines()[*index].name()
+                )
             }
-            Milestone::Done => "done: it is the version to come back to from now on".to_owned(),
+            Milestone::Done => "done: it is the version to roll back to from now on".to_owned(),
         };
         self.narrator.line(&line);
     }

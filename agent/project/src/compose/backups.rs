@@ -63,7 +63,8 @@ impl Translation<'_> {
             }
             let path = path.display();
             let why = format!(
-                "{path} of the machine has no backup: for a folder of data, add `x-swell: {{state: {{folders: [{path}]}}}}`; if it is only read, add `:ro`"
+                "{path} of the machine has no backup: for a directory of data, add `x-swell: {{state: {{folders: \
+                 [{path}]}}}}`; if it is only read, add `:ro`"
             );
             keys.note("volumes", why);
         }

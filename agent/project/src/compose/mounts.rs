@@ -74,7 +74,7 @@ impl<'a> Mount<'a> {
         if bind.flag("create_host_path") == Some(false) {
             bind.note(
                 "create_host_path",
-                "it has no effect: a folder that a machine lacks is made, and starts empty",
+                "it has no effect: a directory that a machine lacks is made, and starts empty",
             );
         }
         if bind.text("propagation").is_some_and(|kind| kind != "rprivate") {
@@ -276,9 +276,13 @@ impl Translation<'_> {
 
         let driver = volume.text("driver");
         if volume.take("driver_opts").is_some() || driver.is_some_and(|driver| driver != "local") {
-            volume.refuse("", "a volume is a folder in its service's state; mount other storage on the machines, and name its path");
+            volume.refuse(
+                "",
+                "a volume is a directory in its service's state; mount other storage on the machines, and name its \
+                path",
+            );
         }
-        volume.note_unused(&["labels"], "a volume is a folder in its service's state");
+        volume.note_unused(&["labels"], "a volume is a directory in its service's state");
         self.claim_state(mount, name)
     }
 
@@ -349,7 +353,8 @@ impl Translation<'_> {
 
         if !mount.is_read_only {
             let why = format!(
-                "{shown} travels with the release, and cannot be written to; add `:ro`, or for data use a volume that is bound to no folder"
+                "{shown} travels with the release, and cannot be written to; add `:ro`, or for data use a volume \
+                 that is bound to no directory"
             );
             mount.keys.note("", why);
         }

@@ -431,14 +431,16 @@ impl<'a> Pull<'a> {
                 Code::Unreachable,
                 format!("there is no TLS connection with {registry}: {why}"),
                 format!(
-                    "put its authority into /etc/docker/certs.d/{registry}/ca.crt, or name it in `insecure-registries` of /etc/docker/daemon.json"
+                    "put its CA certificate into /etc/docker/certs.d/{registry}/ca.crt, or name it in \
+                     `insecure-registries` of /etc/docker/daemon.json"
                 ),
             ),
             RequestError::Unreachable { fault: NetworkFault::NoClientCertificate, .. } => (
                 Code::Refused,
                 format!("{registry} demands a client certificate"),
                 format!(
-                    "put client.cert and client.key into /etc/docker/certs.d/{registry}, and let your user list that folder"
+                    "put client.cert and client.key into /etc/docker/certs.d/{registry}, and let your user list \
+                     that directory"
                 ),
             ),
             RequestError::Unreachable { why, .. } => (

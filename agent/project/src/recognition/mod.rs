@@ -173,7 +173,7 @@ pub fn recognise(folder: &Path, choice: Option<&str>) -> Result<Option<Recognise
     let inner = inner_projects(folder).join(", ");
     let has_nothing_to_run = candidates.iter().all(|candidate| candidate.evidence == Evidence::Manifest);
     if has_nothing_to_run && !inner.is_empty() {
-        let why = format!("its applications are in folders of their own: {inner}");
+        let why = format!("its applications are in directories of their own: {inner}");
         return Err(refusal(why, "run `swell init FOLDER` and `swell deploy FOLDER` for each that you want"));
     }
     if candidates.is_empty() {
@@ -191,7 +191,9 @@ pub fn recognise(folder: &Path, choice: Option<&str>) -> Result<Option<Recognise
         found.note(format!("there are other candidates: remove component.toml, and choose {others}"));
     }
     if !inner.is_empty() {
-        found.note(format!("these folders are projects too, which `swell init FOLDER` describes: {inner}"));
+        found.note(format!(
+            "these directories are projects too, which `swell init FOLDER` describes: {inner}"
+        ));
     }
     found.choices = choices;
     Ok(Some(found))

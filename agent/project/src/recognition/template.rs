@@ -10,15 +10,16 @@ use super::{BuildKeys, Recognised};
 
 const USER_BYTES_MAX: usize = 32;
 const RETRY: &str = "
-# During a trial, a GET that the new version fails is also sent to the old one, and the client gets that answer.
-# Take this out if a GET may work only once, as a link that confirms a purchase does.
+# During a trial, a GET that fails on the new version is retried on the old one, and the client gets that answer.
+# Remove this if a GET must not be repeated, such as a link that confirms a purchase.
 retry_on_old_version = true
 ";
 const TRUSTED: &str =
     "trusted_proxies = [] # only these may set X-Forwarded-For, like [\"127.0.0.1\"] behind your own nginx\n";
-const EXCLUSIVE: &str = "exclusive = true # one in the fleet, since a second would repeat its jobs\n";
+const EXCLUSIVE: &str = "exclusive = true # only one in the fleet, since a second would run its jobs twice\n";
 const IN_TURN: &str = "
-# The old version runs on through a trial. If it keeps a file's data in memory, it may overwrite what the new one wrote.
+# The old version keeps running during a trial. If it keeps a file's data in memory, it may overwrite what the new \
+one wrote.
 # switch = \"in_turn\"
 ";
 
@@ -26,7 +27,7 @@ const IN_TURN: &str = "
 pub fn heading(name: &ComponentName) -> String {
     let mut user = format!("{OWN_USER_PREFIX}{name}").replace('.', "-");
     user.truncate(USER_BYTES_MAX);
-    format!("name = \"{name}\"\nuser = \"{user}\" # each machine makes it\n")
+    format!("name = \"{name}\"\nuser = \"{user}\" # each machine creates this user\n")
 }
 
 /// Where a component's clients come. It has hosts, a port, or both.
@@ -41,7 +42,7 @@ impl Clients<'_> {
     pub fn host_keys(&self) -> String {
         let value = match self.hosts {
             [] => {
-                return "# host = \"shop.example\" # serves it by HTTPS, with no need for a public port\n"
+                return "# host = \"shop.example\" # serves it over HTTPS, with no need for a public port\n"
                     .to_owned();
             }
             [only] => Value::from(only.to_string()),
@@ -49,7 +50,8 @@ impl Clients<'_> {
         };
         let mut text = format!("host = {value}\n");
         if self.hosts.iter().all(|host| is_private_name(&host.name)) {
-            text += "https.authority = \"own\" # a root of your own, since no public authority knows such names\n";
+            text += "https.authority = \"own\" # a private CA, since no public CA issues certificates for such \
+                host names\n";
         }
         text
     }
@@ -74,7 +76,7 @@ impl Recognised {
             let _ = writeln!(text, "run = {}", Value::from(self.run.clone()));
         }
         if self.has_no_port {
-            return text + &self.worker_keys() + "\n[ports] # none, whatever the image exposes\n";
+            return text + &self.worker_keys() + "\n[ports] # no ports, even if the image exposes some\n";
         }
         let _ = write!(text, "{}{TRUSTED}{RETRY}", clients.host_keys());
         let address = match (clients.port, self.inside) {
@@ -85,8 +87,8 @@ impl Recognised {
         };
         format!(
             "{text}\n\
-             [ports] # clients come to this address; the image's EXPOSE, or `inside`, says where it listens\n\
-             # If it speaks no HTTP, give the port another name.\nhttp = {address}\n"
+             [ports] # clients connect to this address; the image's EXPOSE, or `inside`, says where it listens\n\
+             # If it does not speak HTTP, give the port another name.\nhttp = {address}\n"
         )
     }
 
@@ -139,8 +141,10 @@ impl Recognised {
             let _ = writeln!(text, "\n[ports]\nhttp = {{ address = {port}, opened_by = \"program\" }}");
         }
         if has_proxy && let Some(port) = clients.port {
-            let _ =
-                writeln!(text, "\n[ports] # clients come to this address, and the program listens on $PORT");
+            let _ = writeln!(
+                text,
+                "\n[ports] # clients connect to this address, and the program listens on $PORT"
+            );
             let _ = writeln!(text, "http = {{ address = {port}, opened_by = \"proxy\" }}");
         }
         if has_proxy {
@@ -159,7 +163,7 @@ impl Recognised {
         if let Some(migrate) = &self.migrate {
             let _ = writeln!(
                 text,
-                "\n[hooks] # once, on one machine, before any switches\nmigrate = {}",
+                "\n[hooks] # runs once, on one machine, before any machine switches\nmigrate = {}",
                 Value::from(migrate.clone())
             );
         }

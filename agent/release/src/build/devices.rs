@@ -18,11 +18,11 @@ pub(super) fn check(manifest: &Manifest, census: &Census) -> Result<(), Problem>
 
     for (position, ring) in manifest.plan.rings.iter().enumerate() {
         if ring.check.is_some() && has_only_devices(manifest, census, position) {
-            let why = format!("ring {} has a check and only devices, on which none is run", ring.name);
+            let why = format!("environment {} has a check and only devices, on which none is run", ring.name);
             return Err(Problem::refused(
                 CANNOT_BUILD,
                 why,
-                "make it a probe, or give the ring an always-on member",
+                "make it a probe, or give the environment an always-on member",
             ));
         }
     }

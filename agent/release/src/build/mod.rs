@@ -397,7 +397,7 @@ fn check_selection_not_empty(
         return Err(Problem::refused(
             CANNOT_BUILD,
             format!(
-                "it needs agent {}, and would leave out all selected members or all electors",
+                "it needs agent {}, and would leave out all selected members or all voters",
                 request.needs_agent
             ),
             "update the agents of some members first",
@@ -431,7 +431,7 @@ fn choose_order(
             return Err(Problem::refused(
                 format!("cannot give the release the sequence {sequence}"),
                 format!(
-                    "{} has been released with the sequence {highest} already, and nodes never go back",
+                    "{} has been released with the sequence {highest} already, and sequences never decrease",
                     request.component
                 ),
                 format!("omit --sequence, or use at least {}", highest.saturating_add(1)),

@@ -187,7 +187,7 @@ impl Checker<'_> {
         if !first_line.ends_with(b"\r") {
             return None;
         }
-        Some(doubt(format!("{script} has Windows line ends, which a shell misreads"), FIX_LINE_ENDS))
+        Some(doubt(format!("{script} has Windows line endings, which a shell misreads"), FIX_LINE_ENDS))
     }
 
     /// Returns the finding that matters most for the program at `path`.
@@ -310,7 +310,7 @@ fn check_format(path: &str, program: &Program, usage: Usage) -> Option<Finding> 
             Some(fatal(why, "save it as UTF-8 without that mark"))
         }
         Program::Script(line) if line.ends_with('\r') => {
-            let why = format!("{path} has Windows line ends, so its interpreter would not be found");
+            let why = format!("{path} has Windows line endings, so its interpreter would not be found");
             Some(fatal(why, FIX_LINE_ENDS))
         }
         Program::Script(line) if gives_env_several_words(line) => {
@@ -319,7 +319,7 @@ fn check_format(path: &str, program: &Program, usage: Usage) -> Option<Finding> 
             Some(fatal(why, "write `env -S`"))
         }
         Program::Unknown if usage == Usage::Named => {
-            let why = format!("{path} is no Linux program, and has no #! line");
+            let why = format!("{path} is not a Linux program, and has no #! line");
             Some(doubt(why, "begin a script with a line like #!/bin/sh"))
         }
         Program::Script(_) | Program::Unknown | Program::Elf { .. } => None,

@@ -90,11 +90,11 @@ impl Survey {
 
         let todo = format!("name them in its own {IGNORE_FILE}");
         if !self.ignored_above.is_empty() {
-            let what = "it holds what a .swellignore above the folder names, which does not count";
+            let what = "it holds what a .swellignore above the directory names, which does not count";
             warnings.push(warning(what, &self.ignored_above, &todo));
         }
         if !self.links_out.is_empty() {
-            let what = "it holds the targets of links that lead out of the folder, or to what is left out";
+            let what = "it holds the targets of links that lead out of the directory, or to what is left out";
             warnings.push(warning(what, &self.links_out, &todo));
         }
         warnings

@@ -213,7 +213,7 @@ fn what_cannot_start_is_found() {
         (&elf(62, "/nix/store/x-glibc/lib/ld.so"), true, "/nix/store"),
         (in_tree.as_bytes(), true, "another path"),
         (b"#! /home/ci/.pyenv/bin/python3 -u\n", true, "machine that built it"),
-        (b"#!/bin/sh\r\n", true, "Windows line ends"),
+        (b"#!/bin/sh\r\n", true, "Windows line endings"),
         (b"\xef\xbb\xbf#!/bin/sh\n", true, "byte order mark"),
         (b"#!/usr/bin/env node --inspect\n", true, "one word"),
         (b"#!python3\n", true, "not in the tree"),

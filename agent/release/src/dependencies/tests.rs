@@ -129,5 +129,5 @@ fn a_need_that_is_met_only_for_another_audience_is_reported() {
         check(&known, true).iter().map(ToString::to_string).collect::<String>()
     };
     assert_eq!(findings(&staging), "");
-    assert!(findings(&Select::default()).contains("is for ring staging"));
+    assert!(findings(&Select::default()).contains("is for environment staging"));
 }

@@ -46,7 +46,7 @@ pub(super) fn images(path: &Path) -> io::Result<Vec<Image>> {
     found.retain(|image| image.config.os != "unknown");
     found.sort_by(|left, right| left.config.id.cmp(&right.config.id));
     found.dedup_by(|left, right| left.config.id == right.config.id);
-    if found.is_empty() { Err(io::Error::other("it holds no whole image")) } else { Ok(found) }
+    if found.is_empty() { Err(io::Error::other("it holds no complete image")) } else { Ok(found) }
 }
 
 fn docker_images(archive: &Archive) -> io::Result<Vec<Image>> {

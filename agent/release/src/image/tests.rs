@@ -83,7 +83,7 @@ fn a_bad_archive_says_what_is_wrong() {
     let folder = tempfile::tempdir().unwrap();
     for (name, text, expected) in [
         ("manifest.json", "[", "manifest.json is damaged"),
-        ("manifest.json", r#"[{"Config":"gone"}]"#, "no whole image"),
+        ("manifest.json", r#"[{"Config":"gone"}]"#, "no complete image"),
         ("index.json", r#"{"manifests":[{"digest":"sha256:../x"}]}"#, "SHA-256"),
     ] {
         let why = Image::open(&archive(folder.path(), &[(name, text.as_bytes())], &[]), "amd64").unwrap_err();

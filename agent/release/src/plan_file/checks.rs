@@ -110,19 +110,24 @@ impl Checker<'_> {
             if !fleet_rings.contains(&name) {
                 return self.refuse(
                     place,
-                    format!("the fleet has no ring {name:?}"),
+                    format!("the fleet has no environment {name:?}"),
                     suggest(name, &fleet_rings, "--ring"),
                 );
             }
             if !unlisted.remove(name) {
-                self.warn(place, format!("no machine of the ring {name:?} takes part in this release"));
+                self.warn(
+                    place,
+                    format!("no machine of the environment {name:?} takes part in this release"),
+                );
             }
         }
 
         if !unlisted.is_empty() {
             let names = truncated_list(&Vec::from_iter(unlisted), NAMED_MAX);
-            let why =
-                format!("`rings` does not list {names}, whose machines go with its last ring, {}", last.name);
+            let why = format!(
+                "`rings` does not list {names}, whose machines go with its last environment, {}",
+                last.name
+            );
             self.warn(Place::of("rings"), why);
         }
         Ok(())
@@ -190,7 +195,7 @@ impl Checker<'_> {
         let electors = fleet.electors + old;
         self.refuse(
             Place::of("unavailable"),
-            format!("budgets need agent 0.2 on every elector, and {old} of {electors} run an older one"),
+            format!("budgets need agent 0.2 on every voter, and {old} of {electors} run an older one"),
             "update those agents first, or take `unavailable` out",
         )
     }

@@ -90,7 +90,7 @@ pub(super) fn check(table: &Table) -> Result<(), Mistake<'_>> {
         let Some(ring) = ring.as_table() else { continue };
         let place = Place { key: Some(name), inner: unknown_field(ring, &RING_FIELDS), ..Place::of("ring") };
         check_not_misplaced(place, ring, &RING_FIELDS).map_err(|mistake| Mistake(place, mistake.1))?;
-        check_fields(ring, "a ring", &RING_FIELDS).map_err(|why| Mistake(place, why))?;
+        check_fields(ring, "an environment", &RING_FIELDS).map_err(|why| Mistake(place, why))?;
     }
     if let Some(budgets) = table.get("unavailable").and_then(Value::as_table) {
         check_not_misplaced(Place::of("unavailable"), budgets, &BUDGET_FIELDS)?;
@@ -123,7 +123,7 @@ fn is_plan_field(name: &str) -> bool {
 /// Says where an unknown field belongs, or which one was probably meant.
 fn field_hint(name: &str) -> String {
     if RING_FIELDS.contains(&name) {
-        return "it belongs under a ring's heading, like [ring.staging]".to_owned();
+        return "it belongs under an environment's heading, like [ring.staging]".to_owned();
     }
     if matches!(name, "scaling" | "metrics" | "instances") {
         return "it belongs at the top level of component.toml".to_owned();

@@ -93,7 +93,7 @@ fn what_could_never_finish_is_refused_with_its_line() {
         ("time_zone = 'UTC'\nblackout = '2027-01-01..2099-01-01'", ["line 2: ", "shorten the blackout"]),
         ("start = '2027-02-06 UTC'\nwindow = 'Tue UTC'", ["line 2: no window opens", "--expires"]),
         ("start = 2027-03-01T09:00:00+01:00", ["line 1: it starts at 2027-03-01 08:00 UTC", "--expires"]),
-        ("rings = [\n'staging',\n'prodution']", ["line 3: the fleet has no ring", "\"production\"?"]),
+        ("rings = [\n'staging',\n'prodution']", ["line 3: the fleet has no environment", "\"production\"?"]),
         (
             "window = 'Mon'\n[zone_times]\ntokio = 'Asia/Tokyo'",
             ["line 3: the fleet has no zone", "\"tokyo\"?"],
@@ -114,13 +114,13 @@ fn what_could_never_finish_is_refused_with_its_line() {
 fn selection_and_old_agents_are_taken_into_account() {
     let staging = Select { rings: vec!["staging".to_owned()], ..Select::default() };
     let chosen = Fleet::of(&census(12), &staging, &LeftOut::default(), None);
-    assert!(check(EXAMPLE, &chosen).unwrap()[0].contains("no machine of the ring \"production\""));
+    assert!(check(EXAMPLE, &chosen).unwrap()[0].contains("no machine of the environment \"production\""));
     assert_eq!(check("unavailable.fleet = '10%'", &chosen), Ok(Vec::new()), "budgets count the whole census");
     let old = Fleet::of(&census(12), &Select::default(), &vec![0, 5].into(), None);
     assert!(
         check(EXAMPLE, &old)
             .unwrap_err()
-            .contains("line 6: budgets need agent 0.2 on every elector, and 2 of 12")
+            .contains("line 6: budgets need agent 0.2 on every voter, and 2 of 12")
     );
 }
 
@@ -217,7 +217,7 @@ fn signers_see_every_gate() {
         [
             "lane: low",
             "window: trials begin only Mon-Fri 09:00-16:00 Europe/Paris",
-            "rings: staging, then production",
+            "environments: staging, then production",
             "check: a machine of staging runs [\"sh\", \"a\\nb\"], which must succeed within 10 min",
             "approval: production opens only after `swell rollout approve`",
             "budget: at most 1 of each zone and 10% of the fleet down or on trial, over all rollouts",

@@ -21,7 +21,7 @@ pub fn describe(plan: &Plan) -> Vec<String> {
     }
     lines.extend(describe_schedule(&plan.schedule));
     if !plan.rings.is_empty() {
-        lines.push(format!("rings: {}", joined(plan.rings.iter().map(|ring| &ring.name), ", then ")));
+        lines.push(format!("environments: {}", joined(plan.rings.iter().map(|ring| &ring.name), ", then ")));
     }
     lines.extend(describe_rings(plan));
     lines.extend(describe_budgets(plan, None));
@@ -45,7 +45,7 @@ pub fn holds(plan: &Plan, fleet: Option<&Fleet>) -> Vec<String> {
     if let Some(quorum) = fleet.map(Fleet::quorum) {
         lines.push(format!("jurors: {} of {} must reach each other", quorum.quorum, quorum.jurors));
     }
-    lines.push("operators: a pause, or a pin on a ring or on the component".to_owned());
+    lines.push("operators: a pause, or a pin on an environment or on the component".to_owned());
     lines.push(format!("a stall: {} without progress stops it", write_time(plan.hold_s)));
     lines
 }
@@ -93,7 +93,7 @@ fn describe_rings(plan: &Plan) -> Vec<String> {
         }
         if ring.soak_s > 0 {
             lines.push(format!(
-                "soak: {name} must stay healthy for {} before the next ring",
+                "soak: {name} must stay healthy for {} before the next environment",
                 write_time(ring.soak_s)
             ));
         }

@@ -164,7 +164,7 @@ pub fn warnings(plan: &Plan) -> Vec<String> {
     if !slow.is_empty() {
         warnings.push(format!(
             "trial and bake take {}, less than the `for` of {}: a wave waits longer only while a machine is beyond \
-             the limit, so later trouble does not hold it",
+             the limit, so a later problem does not hold it",
             write_time(wave_s),
             slow.join(", ")
         ));

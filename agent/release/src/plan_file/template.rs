@@ -31,7 +31,10 @@ fn template(head: &str, plan: &Plan, mark: &str) -> String {
     };
     let waves: Vec<String> = plan.ladder.iter().map(ToString::to_string).collect();
     let pace = [
-        (time("trial", plan.trial_s), "how long a machine's probes must pass before it calls itself healthy"),
+        (
+            time("trial", plan.trial_s),
+            "how long a machine's probes must pass before it reports itself healthy",
+        ),
         (time("bake", plan.bake_s), "how long a healthy machine must stay healthy before it counts"),
     ];
     let more = [
@@ -39,7 +42,7 @@ fn template(head: &str, plan: &Plan, mark: &str) -> String {
         (time("hold", plan.hold_s), "how long the rollout may stall; if left out, it grows to fit a wave"),
         (
             time("revert_spread", plan.revert_spread_s),
-            "after a stop, healthy machines spread their reverts over this time",
+            "after a stop, healthy machines spread their rollbacks over this time",
         ),
         (
             format!("lane = \"{}\"", plan.lane.as_str()),
@@ -74,12 +77,12 @@ const GATES: &str = r#"
 # start = "2030-01-07 09:00"
 # blackout = ["2030-05-01", "2030-12-20..2031-01-03"]
 # time_zone = "Europe/Paris"                    # for all of these, where they name none
-# zone_times = { tokyo = "Asia/Tokyo" }         # zones of the fleet that go by their own time
+# zone_times = { tokyo = "Asia/Tokyo" }         # zones of the fleet that use their own time zone
 
-# Where first. The waves apply to each ring.
+# The order of the environments. The waves apply to each.
 # rings = ["staging", "production"]
 # approve = ["production"]   # opens only after `swell rollout approve`
-# soak = "1 h"               # how long each ring must be done and healthy before the next opens
+# soak = "1 h"               # how long each environment must be done and healthy before the next opens
 
 # How many machines may be down or on trial at once, over all rollouts. Shares are rounded down.
 # unavailable = { zone = "1", fleet = "10%" }
@@ -92,7 +95,7 @@ const REST: &str = r#"# The usual rules of judge 2. Each applies on the machines
 # A limit of your own replaces the usual one of its metric. To leave some out:
 # without = ["cpu", "disk"]   # or ["all"]
 
-# How long a machine that says it is busy may put its switch off; 10 min in the critical lane.
+# How long a machine that is marked busy may postpone its switch; 10 min in the critical lane.
 # busy = "4 h"
 
 # Shares of new connections for the new version on each machine, over its trial. Without them it gets all at once.
@@ -100,13 +103,13 @@ const REST: &str = r#"# The usual rules of judge 2. Each applies on the machines
 # traffic_by = "random"    # or "client": by address
 # keep_old = "0 s"         # how long the old version runs on after the trial; 5 min with blue-green
 
-# What must happen after a ring, before the next one opens. This and all later blocks stand below the fields above.
+# What must happen after an environment, before the next one opens. Keep this and all later blocks below the fields above.
 #
 # [ring.staging]
 # soak = "2 h"
 # check = ["./bin/smoke", "--quick"]   # one of its machines runs it, in the release's tree
 # check_timeout = "10 min"
-# window = "always"                    # this ring ignores windows and blackout days
+# window = "always"                    # this environment ignores windows and blackout days
 
 # What healthy means. Without a probe a node is healthy as long as its process was not restarted.
 # One block per probe, with one of http, tcp, exec, process; port 0 or none is the component's own first

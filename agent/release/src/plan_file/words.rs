@@ -28,7 +28,7 @@ pub(crate) fn describe_plan(manifest: &Manifest, members: Option<u32>, targets: 
         lines.push("a wave may put all jurors on trial together".to_owned());
     }
     if manifest.migrates {
-        lines.push("one node of each ring runs its migration before any switches".to_owned());
+        lines.push("one node of each environment runs its migration before any switches".to_owned());
     }
     lines.extend(describe_limits(plan));
     if !plan.traffic.is_empty() {

@@ -102,7 +102,7 @@ fn drop_requirements_on(earlier_parts: &[Part], manifest: &mut Manifest) -> Vec<
     let mut notes = Vec::new();
     for dropped in manifest.requires.extract_if(.., is_on_earlier_part) {
         notes.push(format!(
-            "{name} no longer requires {} to be done: it follows that part ring by ring",
+            "{name} no longer requires {} to be done: it follows that part environment by environment",
             dropped.component
         ));
     }
@@ -154,7 +154,7 @@ fn check_parts(given: &[ReleaseDirectory]) -> Result<(), Problem> {
             return Err(Problem::refused(
                 CANNOT_COMBINE,
                 why,
-                "build them again with one fleet directory, and the same rings and lane",
+                "build them again with one fleet directory, and the same environments and lane",
             ));
         }
     }
@@ -178,6 +178,6 @@ fn all_left_out(given: &[ReleaseDirectory], more: &[NodeId]) -> Result<LeftOut, 
     if has_jury && given.iter().all(has_members) {
         return Ok(left_out);
     }
-    let why = "it would leave out all electors, or all members that a part selects";
+    let why = "it would leave out all voters, or all members that a part selects";
     Err(Problem::refused(CANNOT_COMBINE, why, "update the agents of some members first"))
 }

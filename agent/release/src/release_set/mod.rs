@@ -131,7 +131,7 @@ fn mismatch(release: &ReleaseDirectory, other: &ReleaseDirectory) -> Option<Stri
     } else if first.census != second.census {
         Some(format!("{a} and {b} are for different machines: the members changed between the two builds"))
     } else if rings(first) != rings(second) {
-        Some(format!("{a} has the rings {:?}, and {b} has {:?}", rings(first), rings(second)))
+        Some(format!("{a} has the environments {:?}, and {b} has {:?}", rings(first), rings(second)))
     } else if first.plan.lane != second.plan.lane {
         Some(format!(
             "{a} has the lane {}, and {b} has {}",

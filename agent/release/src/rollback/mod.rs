@@ -117,7 +117,7 @@ impl Rollback<'_> {
         let old = self.target.manifest.as_ref();
         let policy = self.bundle.newest_policy();
         let nobody = || {
-            let why = "no member that it selects, or no elector, is enrolled and has a recent enough agent";
+            let why = "no member that it selects, or no voter, is enrolled and has a recent enough agent";
             Problem::refused(WHAT, why, "see the members with `swell fleet show`")
         };
         let (census, pinned) = self.bundle.census().zip(self.bundle.census_fact()).ok_or_else(nobody)?;

@@ -153,7 +153,7 @@ impl Past {
 
     /// Finds the release for machines of `scope` whose version is `name`, or else whose rollout's id begins so.
     pub fn named(&self, name: &str, scope: &Select) -> Result<PastRelease, Problem> {
-        let what = format!("cannot go back to {} {name}", self.component);
+        let what = format!("cannot roll back to {} {name}", self.component);
         let mut found = self.with_version_or_id(name);
         let Some(newest) = found.first().copied() else {
             let todo = match nearest(name, &self.versions()) {

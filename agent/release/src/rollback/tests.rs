@@ -229,9 +229,9 @@ fn each_audience_goes_back_to_its_own_release() {
     let past = fleet.past();
     let before = past.before(&past.releases[0], &ring("production")).unwrap();
     assert_eq!((before.manifest.version.as_str(), &before.manifest.select), ("2", &ring("production")));
-    assert!(past.named("2", &Select::default()).unwrap_err().why.contains("for ring staging"));
+    assert!(past.named("2", &Select::default()).unwrap_err().why.contains("for environment staging"));
     assert_eq!(past.named("2", &ring("staging")).unwrap().manifest.select, ring("staging"));
-    assert!(past.named("3", &ring("production")).unwrap_err().why.contains("not for ring production"));
+    assert!(past.named("3", &ring("production")).unwrap_err().why.contains("not for environment production"));
     let narrowed = Manifest { select: ring("staging"), ..Manifest::clone(&past.releases[4].manifest) };
     assert!(past.releases[4].is_repeated_by(&narrowed));
     assert!(!past.releases[1].is_repeated_by(&Manifest {

@@ -36,17 +36,19 @@ use crate::options::{AudienceArgs, parse_time};
 /// The default of `--lines` with `--since`.
 const LINES_SINCE: u32 = 10_000;
 
-/// Shows what a component prints, on one machine or all
+/// Shows a component's logs, from one machine or all
 #[derive(Args, Debug)]
-#[command(after_help = "Another machine's `log_readers` must allow your key. \
-A machine that does not answer is named, and the exit code is then 1.
+#[command(
+    after_help = "Another machine's `log_readers` must allow your key. If a machine does not answer, the \
+command reports it and exits with 1.
 
 EXAMPLES:
   swell logs web
-  swell logs web -f -n 0                           # only what comes
-  swell logs web --machine web-7                   # of another machine
+  swell logs web -f -n 0                           # only new lines
+  swell logs web --machine web-7                   # from another machine
   swell logs web --machine all --since 10m --grep timeout -f
-  swell logs web --json                            # one object a line")]
+  swell logs web --json                            # one object per line"
+)]
 pub struct LogsArgs {
     /// The component, or an application with all its processes; NAME-main is its main process alone
     #[arg(value_parser = ComponentName::new)]
@@ -57,13 +59,14 @@ pub struct LogsArgs {
     /// How many past lines to show [default: 100, or 10000 with --since]
     #[arg(short = 'n', long, value_name = "N", value_parser = value_parser!(u32).range(..=i64::from(LINES_MAX)))]
     lines: Option<u32>,
-    /// Members by name or id, separated by commas; or `all` that have it [default: the agent's own; `all` if that is remembered]
+    /// Members by name or id, separated by commas; or `all` for every member that has the component [default: the
+    /// agent's machine, or `all` if the fleet's default agent is used]
     #[arg(long, visible_alias = "on", value_name = "MACHINE", value_delimiter = ',')]
     machine: Vec<String>,
-    /// Only lines of the last 90s, 10m or 2h
+    /// Only lines newer than this, such as 90s, 10m or 2h
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     since: Option<Duration>,
-    /// Only lines that match this regular expression. Case matters only if it has a capital letter
+    /// Only lines that match this regular expression. It is case-sensitive only if it contains a capital letter
     #[arg(long, value_name = "PATTERN", allow_hyphen_values = true, value_parser = |text: &str| pattern(text).map(|_| text.to_owned()))]
     grep: Option<String>,
     #[command(flatten)]

@@ -28,10 +28,10 @@ pub(super) struct InputArgs {
     /// Also set the variables of this .env file
     #[arg(long, value_name = "FILE")]
     env_file: Option<PathBuf>,
-    /// Make all of them secrets
+    /// Store all the variables as secrets
     #[arg(long)]
     secret: bool,
-    /// Make none of them a secret, so that the build gets them and every member can read them
+    /// Store none of the variables as a secret, so that the build gets them and every member can read them
     #[arg(long, conflicts_with = "secret")]
     plain: bool,
     #[command(flatten)]
@@ -70,7 +70,7 @@ impl InputArgs {
         }
         for name in &bare {
             let text = String::from_utf8(self.source.read_trimmed(name)?);
-            given.insert(name.clone(), text.map_err(|_| bad_input(format!("{name} is no text")))?);
+            given.insert(name.clone(), text.map_err(|_| bad_input(format!("{name} is not text")))?);
         }
 
         let mut change = Change::default();

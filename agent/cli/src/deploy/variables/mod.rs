@@ -47,16 +47,18 @@ pub enum EnvVerb {
 
 /// Sets variables, and restarts the application with them in waves
 #[derive(Args, Debug)]
-#[command(after_help = "A NAME alone is a secret, whose value is asked for, or read from standard input.
+#[command(
+    after_help = "A NAME without a value is a secret: you are prompted for the value, or it is read from standard input.
 A value that looks like a password becomes a secret too.
 
 EXAMPLES:
   swell env set web LOG_LEVEL=debug WORKERS=4
   swell env set web --env-file .env --ring staging
   swell env set web API_TOKEN
-  swell env set db,web PASSWORD --generate")]
+  swell env set db,web PASSWORD --generate"
+)]
 pub struct SetArgs {
-    /// The application, or several with commas
+    /// The application, or several separated by commas
     application: String,
     #[command(flatten)]
     input: InputArgs,
@@ -72,7 +74,7 @@ pub struct SetArgs {
   swell env unset web LOG_LEVEL
   swell env unset web API_TOKEN --ring staging")]
 pub struct UnsetArgs {
-    /// The application, or several with commas
+    /// The application, or several separated by commas
     application: String,
     /// The variables
     #[arg(value_name = "NAME", required = true)]
@@ -92,7 +94,7 @@ pub struct ListArgs {
     /// The application
     #[arg(value_parser = ComponentName::new)]
     application: ComponentName,
-    /// Only those of this environment; may be repeated
+    /// Only the variables of this environment; may be repeated
     #[arg(long, visible_alias = "environment", alias = "env", value_name = "RING")]
     ring: Vec<String>,
 }

@@ -43,7 +43,7 @@ pub(super) struct ReleaseArgs {
     /// Only show what would change
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Go on although nothing has changed, another change is under way, or a machine cannot take it
+    /// Continue even if nothing has changed, another change is in progress, or a machine cannot accept it
     #[arg(long)]
     pub(super) force: bool,
     #[command(flatten)]
@@ -129,7 +129,7 @@ impl<'a> Releaser<'a> {
             // Only later releases of the application require its variables, which keeps their trials apart.
             self.refuse_advancing(target.readers.iter().filter_map(|id| tracked_rollout(&node, *id)))?;
             // The fleet neither stops nor takes back a component's first release.
-            self.say("an empty set goes first, so that there is one to go back to\n".to_owned())?;
+            self.say("an empty set goes first, so that there is one to roll back to\n".to_owned())?;
             let empty = self.prepare(target, &Variables::new(), highest)?;
             let empty = BuildArgs { purpose: Purpose::UnreadSettings, ..empty };
             let progress = self.publish(&empty, report)?;

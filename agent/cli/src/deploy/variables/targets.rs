@@ -110,7 +110,7 @@ pub(super) fn choose(
     for name in applications.split(',') {
         let application = ComponentName::new(name).map_err(|_| {
             let todo = "name the application first, as in `swell env set web NAME=VALUE`";
-            CliError::new(Code::Usage, UNCHANGED, "the first word is no application's name", todo)
+            CliError::new(Code::Usage, UNCHANGED, "the first argument is not an application's name", todo)
         })?;
         let component = variables_component(&application, session)?;
         for environment in choose_environments(&application, &component, scope, session)? {

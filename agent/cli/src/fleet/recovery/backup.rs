@@ -40,12 +40,12 @@ use crate::copies::{FoundCopy, RecoveryArgs, Survey, named_owner, newest};
 use crate::daemon::Daemon;
 use crate::members::{Machine, members_of};
 
-/// Saves all that the fleet needs to come back, except keys
+/// Backs up everything that is needed to restore the fleet, except keys
 #[derive(Args, Debug)]
 #[command(
-    after_help = "A later run to the same place fetches only what is new. Exits with 1 if something could not be saved. \
-A folder needs no key. S3 needs recovery.key, $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY; with [backup] in its \
-agent.toml, a machine sends there by itself.
+    after_help = "Later backups to the same place fetch only what is new. Exits with 1 if something could not be \
+saved. A backup to a directory needs no key. S3 needs recovery.key, $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY; \
+with [backup] in its agent.toml, a machine sends backups to S3 automatically.
 
 EXAMPLES:
   swell fleet backup /backup/shop --agent ssh://web-1
@@ -53,27 +53,27 @@ EXAMPLES:
   swell fleet backup 's3://backups/shop?endpoint=https://s3.example' --prune"
 )]
 pub struct BackupArgs {
-    /// A new folder, an earlier backup, or an s3:// address
+    /// A new directory, an earlier backup, or an s3:// address
     #[arg(value_name = "FOLDER")]
     place: Place,
-    /// In S3, keep the last backup of so many days, besides the newest 24 [default: 30]
+    /// In S3, keep one backup a day for this many days, in addition to the newest 24 [default: 30]
     #[arg(long, value_name = "DAYS")]
     keep_days: Option<NonZeroU16>,
-    /// Send nothing, and remove old backups in S3 for machines whose key cannot delete
+    /// Only remove old backups from S3. Use this if the machines' access key cannot delete
     #[arg(long)]
     prune: bool,
     #[command(flatten)]
     recovery: RecoveryArgs,
-    /// The data folder of the agent that runs this command
+    /// The data directory of the agent that runs this command
     #[arg(long, hide = true, requires = "encrypt_for")]
     agent_data: Option<PathBuf>,
-    /// The public half of that agent's recovery key
+    /// That agent's public recovery key
     #[arg(long, hide = true, requires = "agent_data", value_parser = parse_key)]
     encrypt_for: Option<PublicKey>,
 }
 
 fn parse_key(text: &str) -> Result<PublicKey, &'static str> {
-    text.parse().map_err(|_| "it is no public key")
+    text.parse().map_err(|_| "it is not a public key")
 }
 
 #[derive(Default, Serialize)]
@@ -110,7 +110,7 @@ pub(crate) fn run(args: &BackupArgs, context: &Context) -> Result<CommandOutput,
     match &args.place {
         Place::Folder(_) if args.prune || args.keep_days.is_some() => Err(Problem::usage(
             "cannot use --prune or --keep-days",
-            "a folder holds only one backup",
+            "a directory holds only one backup",
             "leave it out",
         )
         .into()),
@@ -240,7 +240,7 @@ impl Backup<'_> {
         if let Some(before) = self.folder.contents()? {
             if let Ok(saved) = self.folder.bundle(&before) {
                 bundle = bundle.newer_of(&saved).map_err(|why| {
-                    Problem::refused("the agent and the backup disagree", why, "name a new folder")
+                    Problem::refused("the agent and the backup disagree", why, "name a new directory")
                 })?;
             }
             machines.merge(&before.machines);
@@ -319,7 +319,7 @@ impl Backup<'_> {
                     contents.releases.push(saved);
                 }
                 Some(_) => {}
-                None => report.notes.push(format!("{name} is saved once its rollout has ended")),
+                None => report.notes.push(format!("{name} is saved once its rollout has finished")),
             }
         }
 

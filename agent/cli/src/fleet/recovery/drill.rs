@@ -47,12 +47,12 @@ const MACHINES: u32 = 3;
 const RESTORE_MAX: Duration = Duration::from_secs(2 * 3_600);
 const LOSS_MAX: Duration = Duration::from_secs(30 * 60);
 
-/// Rehearses the loss of every machine, and times the way back
+/// Rehearses the loss of every machine, and measures how long a restore takes
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Three agents on this machine, which cannot reach the fleet, are restored with your keys. They build \
-the releases and fetch state, but start no program. Exits with 1 if that takes over 2 hours, if over 30 minutes would be \
-lost, or if the backup lacks something.
+    after_help = "The drill uses your keys to restore the backup into three isolated agents on this machine. They \
+build the releases and fetch state, but start no program. Exits with 1 if that takes over 2 hours, if over 30 \
+minutes of data would be lost, or if the backup lacks something.
 
 EXAMPLES:
   swell fleet drill /backup/shop                   # is this backup good?
@@ -60,12 +60,12 @@ EXAMPLES:
   swell fleet drill --agent ssh://web-1            # with a fresh one"
 )]
 pub struct DrillArgs {
-    /// A folder from `swell fleet backup`, or an s3:// address [default: a new one, from the agent]
+    /// A directory from `swell fleet backup`, or an s3:// address [default: a new one, from the agent]
     backup: Option<Place>,
     /// From S3, take the newest backup up to this time, such as 2027-01-31T12:00Z
     #[arg(long, value_name = "TIME", requires = "backup")]
     at: Option<jiff::Timestamp>,
-    /// Where its files go meanwhile: about seven times the backup's size
+    /// The directory for temporary files, which need about seven times the backup's size
     #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
     scratch: PathBuf,
     #[command(flatten)]

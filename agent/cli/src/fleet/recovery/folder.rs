@@ -133,7 +133,7 @@ impl BackupFolder {
             return Err(Problem::usage(
                 format!("cannot back up to {}", path.display()),
                 "it holds something else",
-                "name a new folder, or an earlier backup",
+                "name a new directory, or an earlier backup",
             ));
         }
         let mark = create_layout(path).map_err(|error| Problem::writing(path, &error))?;
@@ -146,13 +146,13 @@ impl BackupFolder {
             Problem::not_found(
                 format!("cannot use the backup {}", path.display()),
                 why,
-                "name a folder that `swell fleet backup` has completed",
+                "name a directory that `swell fleet backup` has completed",
             )
         };
         let mark = File::open(path.join(MARK)).map_err(|error| match error.kind() {
             std::io::ErrorKind::PermissionDenied => Problem::reading(path, &error),
-            _ if !path.exists() => unusable("there is no such folder"),
-            _ => unusable("it is no backup, or one of a newer program"),
+            _ if !path.exists() => unusable("there is no such directory"),
+            _ => unusable("it is not a backup, or was written by a newer version"),
         })?;
         let folder = Self::lock(path, mark, File::try_lock_shared)?;
         let contents = folder.contents()?.ok_or_else(|| unusable("it was never finished"))?;

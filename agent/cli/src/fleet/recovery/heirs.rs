@@ -80,7 +80,7 @@ pub(super) fn check_movable(
         let mut live = rollouts_of(status, component).filter(|rollout| rollout.ending.is_none());
         if let Some(rollout) = live.find(|rollout| rollout.select.overlaps(&group.audience)) {
             let why = format!("{component} {} is being rolled out", rollout.version);
-            let todo = format!("end that with `swell rollout abort {}`", rollout.rollout.0.short());
+            let todo = format!("stop that with `swell rollout abort {}`", rollout.rollout.0.short());
             return Err(Problem::refused(what, why, todo));
         }
 

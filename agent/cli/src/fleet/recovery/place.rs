@@ -38,7 +38,7 @@ impl FromStr for Place {
             return Ok(Self::Bucket(Box::new(text.parse()?)));
         }
         if text.is_empty() {
-            return Err("name a folder, or an s3:// address".to_owned());
+            return Err("name a directory, or an s3:// address".to_owned());
         }
         Ok(Self::Folder(text.into()))
     }
@@ -56,7 +56,7 @@ impl Place {
     ) -> Result<OpenBackup, CliError> {
         match self {
             Self::Folder(_) if at.is_some() => {
-                Err(Problem::usage("cannot use --at", "a folder holds only one backup", "leave it out")
+                Err(Problem::usage("cannot use --at", "a directory holds only one backup", "leave it out")
                     .into())
             }
             Self::Folder(path) => {

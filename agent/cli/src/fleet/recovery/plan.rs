@@ -192,9 +192,11 @@ impl Plan {
         }
         lines.extend(self.admitted.iter().map(|new| format!("admit   {}", new.describe())));
         lines.extend(self.retired.iter().map(|lost| format!("retire  {}", lost.named)));
-        lines.extend(self.kept.iter().map(|lost| {
-            format!("keep    {} without a seat on juries, until it is replaced or retired", lost.named)
-        }));
+        lines.extend(
+            self.kept.iter().map(|lost| {
+                format!("keep    {} without a vote, until it is replaced or retired", lost.named)
+            }),
+        );
         lines.into_iter().map(|line| line + "\n").collect()
     }
 

@@ -24,11 +24,11 @@ use crate::secrets_key::SecretsKeyArgs;
 /// How many members are asked for copies. A machine offers them to the first few, but the census may have grown since.
 const HOLDERS_ASKED: usize = 256;
 
-/// Puts another machine in the place of a dead one, with its labels and its state
+/// Replaces a dead machine with another, which gets its labels and state
 #[derive(Args, Debug)]
 #[command(
     after_help = "Run `swell join` on the new machine first, with the same components, and do not admit it.
-Or name a member, which then takes what was bound to the dead one.
+Or name an existing member, which then takes over the dead machine's stateful replicas.
 
 EXAMPLES:
   swell fleet replace db-1 --agent ssh://web-1
@@ -37,9 +37,10 @@ EXAMPLES:
 pub struct ReplaceArgs {
     /// The dead member, by name or id
     dead: String,
-    /// The new machine or a member, by name or fingerprint [default: the waiting one of the same name, else the only one]
+    /// The new machine or a member, by name or fingerprint [default: the waiting machine with the same name, else the
+    /// only waiting machine]
     new: Option<String>,
-    /// Take state from this backup, if no member has newer
+    /// Take state from this backup, if no member has a newer copy
     #[arg(long, value_name = "FOLDER")]
     backup: Option<std::path::PathBuf>,
     /// Let its services start with empty state
@@ -177,7 +178,7 @@ impl ReplaceArgs {
             1 => Ok(candidates.remove(0)),
             0 => Err(Problem::not_found(
                 what,
-                "no machine waits with a good token",
+                "no machine waits with a valid token",
                 "run `swell join` on a new one, or name a member after the dead one",
             )),
             _ => Err(Problem::usage(

@@ -29,11 +29,11 @@ use crate::fleet::editor::Editor;
 use crate::members::{find, list};
 use crate::secrets_key::SecretsKeyArgs;
 
-/// Brings the fleet back from a surviving machine or from a backup
+/// Restores the fleet from a surviving machine or from a backup
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Run `swell join` on the new machines first, and do not admit them. Each takes the place of the \
-silent member of its name. If the fleet directory is lost too, a first run makes it again; put your keys into it.
+    after_help = "Run `swell join` on the new machines first, and do not admit them. Each replaces the lost member \
+with the same name. If the fleet directory is lost too, the first run recreates it; then put your keys into it.
 
 EXAMPLES:
   swell fleet restore --agent ssh://survivor
@@ -42,18 +42,18 @@ EXAMPLES:
   swell fleet restore /backup/shop --pair db-1=db-7 --dry-run"
 )]
 pub struct RestoreArgs {
-    /// A folder from `swell fleet backup`, or an s3:// address [default: only what the members still have]
+    /// A directory from `swell fleet backup`, or an s3:// address [default: only what the members still have]
     backup: Option<Place>,
     /// From S3, take the newest backup up to this time, such as 2027-01-31T12:00Z
     #[arg(long, value_name = "TIME", requires = "backup")]
     at: Option<jiff::Timestamp>,
-    /// Where a backup from S3 is kept meanwhile
+    /// The directory for the temporary download of a backup from S3
     #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
     scratch: PathBuf,
     /// Which new machine replaces which lost one, if their names differ
     #[arg(long, alias = "replace", value_name = "OLD=NEW", value_delimiter = ',', value_parser = parse_pair)]
     pair: Vec<(String, String)>,
-    /// Go on even if some service would start empty
+    /// Continue even if some service would start empty
     #[arg(long)]
     without_state: bool,
     /// Only show what it would do to the fleet
@@ -219,7 +219,7 @@ pub(super) fn make_plan(
     if !editor.is_agent_a_member() && !agent_waits {
         return Err(Problem::refused(
             "cannot use this agent",
-            "it is no member, and has no good token",
+            "it is not a member, and has no valid token",
             "have it join with a new one from `swell fleet token`",
         )
         .into());

@@ -155,8 +155,8 @@ pub(crate) fn check_jury(
         Code::Refused,
         "cannot build the release",
         format!(
-            "{} of its voting machines must run agent {needs} or later, and the agent that was asked knows only {} that do; it does not know \
-             what runs on {}",
+            "{} of its voters must run agent {needs} or later, and the agent that was asked knows only {} that do; \
+             it does not know what runs on {}",
             quorum.quorum,
             able.len(),
             describe_members(&unknown, names)

@@ -153,7 +153,7 @@ impl Sealer<'_> {
             Ok(key) => key,
             Err(why) => {
                 if !args.from.is_empty() {
-                    self.warnings.push(format!("it has a new key, so it travels whole: {why}"));
+                    self.warnings.push(format!("it has a new key, so it is transferred in full: {why}"));
                 }
                 DataKey::generate()?
             }

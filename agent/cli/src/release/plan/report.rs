@@ -91,7 +91,7 @@ impl PlanReport {
         now: u64,
         screen: Screen,
     ) -> String {
-        let mut text = format!("{} is a sound plan", path.display());
+        let mut text = format!("{} is a valid plan", path.display());
         text.push_str(&describe_fleet(known, screen));
         if let Some(times) = &self.estimate {
             text.push_str(&self.describe_waves(&times.rings, screen));
@@ -199,6 +199,6 @@ fn describe_fleet(known: Option<&KnownFleet>, screen: Screen) -> String {
     if known.bundle.is_some() {
         format!(" for this fleet of {machines}\n")
     } else {
-        format!(" for {machines}, leaving rings and zones aside\n")
+        format!(" for {machines}, leaving environments and zones aside\n")
     }
 }

@@ -54,9 +54,7 @@ fn rules_without_data_are_listed() {
     summary.is_counted_here = false;
     let picture = drawn("empty", &summary);
     assert!(
-        picture.contains("voting machines alone")
-            && picture.contains("latency_p95")
-            && !picture.contains("<polyline")
+        picture.contains("voters alone") && picture.contains("latency_p95") && !picture.contains("<polyline")
     );
 }
 

@@ -50,7 +50,7 @@ impl Published {
             return Ok(Some(note));
         }
         let what = format!("cannot read {}", path.display());
-        let why = "it is damaged, or has the marks of a merge";
+        let why = "it is damaged, or has merge conflict markers";
         Err(Problem::bad_input(what, why, "keep the side with the higher sequence"))
     }
 
@@ -107,13 +107,13 @@ pub(crate) fn check_base(
         None => "was never published".to_owned(),
     };
     if manifest_of(agent, rollout).is_some_and(|manifest| manifest.rolls_back) {
-        let why = format!("the fleet was rolled back to {component} {name}, and this folder {state}");
+        let why = format!("the fleet was rolled back to {component} {name}, and this directory {state}");
         let todo =
             format!("take out what `swell config diff` shows and is not meant, and add {override_option}");
         return Err(CliError::new(Code::Refused, UNPUBLISHED, why, todo));
     }
     let why = format!(
-        "the fleet has {component} {name}, and this folder {state}: it would undo what others changed"
+        "the fleet has {component} {name}, and this directory {state}: it would undo what others changed"
     );
     let todo = format!(
         "get their change, with its `.published`; or look at `swell config diff`, and add {override_option}"

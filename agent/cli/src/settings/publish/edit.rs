@@ -24,7 +24,7 @@ use crate::settings::folder::Settings;
 /// For commands that change the folder.
 #[derive(Args, Clone, Debug)]
 pub(in crate::settings) struct SaveArgs {
-    /// Also build, sign and publish the folder
+    /// Also build, sign and publish the directory
     #[arg(long)]
     publish: bool,
     #[command(flatten)]
@@ -134,7 +134,7 @@ impl Edit {
     }
 
     fn state_after_failure(&self) -> &'static str {
-        if self.may_undo { "the folder is as it was" } else { "the folder keeps the new value" }
+        if self.may_undo { "the directory is as it was" } else { "the directory keeps the new value" }
     }
 
     /// Refuses a change to overlays that no machine of the folder's audience can have.
@@ -144,11 +144,11 @@ impl Edit {
             return Ok(());
         }
         let why = format!(
-            "the change is for {}, and this folder is published only for {}",
+            "the change is for {}, and this directory is published only for {}",
             first.overlay,
             audiences::describe(audience)
         );
-        let todo = "make it in the folder that is published for those machines, with --tree";
+        let todo = "make it in the directory that is published for those machines, with --tree";
         Err(CliError::new(Code::Refused, UNPUBLISHED, why, todo))
     }
 

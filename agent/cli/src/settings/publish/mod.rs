@@ -39,13 +39,13 @@ pub(super) struct PublishArgs {
     /// Set by `config publish` alone: elsewhere these options name an overlay.
     #[arg(skip)]
     pub(super) audience: Select,
-    /// Wait for the rollout's end, and exit with 1 if it is stopped, or with 8 if it may still go live
+    /// Wait for the rollout to finish, and exit with 1 if it is stopped, or with 8 if it may still go live
     #[arg(long)]
     wait: bool,
     /// The rollout plan [default: short waves, within the policy's limits]
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
-    /// critical, high, normal or low [default: the plan's]
+    /// The release's priority: critical, high, normal or low [default: the plan's]
     #[arg(long, value_parser = parse_lane)]
     lane: Option<Lane>,
     /// A short description of the release [default: what the command changed]
@@ -54,10 +54,10 @@ pub(super) struct PublishArgs {
     /// The release's version label [default: its sequence number]
     #[arg(long, value_name = "VERSION", value_parser = parse_version)]
     release_version: Option<String>,
-    /// Publish even if the fleet has a release that this folder is not based on
+    /// Publish even if the fleet has a release that this directory is not based on
     #[arg(long)]
     replace: bool,
-    /// Go on even if something looks unintended, such as a rule that matches nobody
+    /// Continue even if something looks unintended, such as a rule that matches nobody
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -190,7 +190,8 @@ impl BuildPlanner<'_> {
             .collect();
         let why = format!("{} has releases for several audiences: {}", self.component, releases.join("; "));
         let todo = format!(
-            "give this folder one, as in `swell config publish --tree FOLDER --ring RING --replace` (`--force --replace` for {}), and repeat any other command after that",
+            "give this directory one, as in `swell config publish --tree FOLDER --ring RING --replace` (`--force \
+             --replace` for {}), and repeat any other command after that",
             describe(noted)
         );
         CliError::new(Code::Refused, UNPUBLISHED, why, todo)

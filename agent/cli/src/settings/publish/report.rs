@@ -62,7 +62,7 @@ impl PublishReport {
         let followed = match followed {
             Ok(followed) => followed,
             Err(error) => {
-                self.warnings.push(format!("its end is not known: {}", error.why));
+                self.warnings.push(format!("its outcome is not known: {}", error.why));
                 return;
             }
         };
@@ -128,7 +128,7 @@ impl PublishReport {
                 format!("{title} {}\n{explain}", screen.bad(&format!("was stopped: {why}")))
             }
             State::Done => format!("{title} {}\n", screen.good("is done")),
-            State::Superseded => format!("{title} was overtaken by a later release\n"),
+            State::Superseded => format!("{title} was superseded by a later release\n"),
         };
         render_warnings(&self.warnings, screen) + &render_unwatched(&self.unwatched, screen) + &state
     }

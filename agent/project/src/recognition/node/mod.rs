@@ -311,7 +311,10 @@ fn note_managers(found: &mut Recognised) {
     let commands = [found.run.clone(), found.migrate.clone().unwrap_or_default()].concat().join(" ");
     for manager in MANAGERS {
         if commands.split([' ', '(', ';']).any(|word| word == manager) {
-            found.note(format!("it calls {manager}, which no release brings along: install that on the machines, or edit the command"));
+            found.note(format!(
+                "it calls {manager}, which releases do not include: install that on the machines, or edit the \
+                command"
+            ));
         }
     }
 }
@@ -365,12 +368,12 @@ fn site(
         None => guess_output(package),
     };
     if is_outside(output) {
-        let why = format!("it builds into {output}, which is outside its folder");
+        let why = format!("it builds into {output}, which is outside its directory");
         return Err(refusal(why, "deploy the project that serves those files, or build into `dist`"));
     }
     if framework.is_none() {
         found.note(format!(
-            "`{output}` is a guess: see that `serve` and `files` name the folder with the built pages"
+            "`{output}` is a guess: see that `serve` and `files` name the directory with the built pages"
         ));
     }
     found.fallback = fallback_page(package);

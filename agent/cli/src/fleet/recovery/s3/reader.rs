@@ -42,7 +42,7 @@ pub(crate) fn download(
         return Err(bucket.error(
             Code::NotFound,
             "it has no finished backup",
-            "check the folder in the address, and any --at",
+            "check the directory in the address, and any --at",
         ));
     };
     let way_out = WayOut { bucket, recovery, earlier: &names, screen };
@@ -248,7 +248,7 @@ impl Download<'_> {
     fn damaged(&self, pack: &str) -> CliError {
         let why = format!("{} is missing or damaged", self.series.pack_object(pack));
         let todo = format!(
-            "{}; if the fleet still runs, delete that object, and its next backup is whole",
+            "{}; if the fleet still runs, delete that object, and its next backup will be complete",
             self.way_out.advice(Some(self.series.pack_object(pack)))
         );
         self.series.bucket.error(Code::BadInput, why, todo)

@@ -99,7 +99,7 @@ impl<'a> Writer<'a> {
             return Ok(());
         }
         let (item, _) = fill_batch(&[name], |_| Ok(bytes.to_vec())).map_err(|error| {
-            self.series.bucket.error(Code::Local, error.to_string(), "back up to a folder")
+            self.series.bucket.error(Code::Local, error.to_string(), "back up to a directory")
         })?;
         self.open_items.extend_from_slice(&item);
         self.open_names.push(name);
