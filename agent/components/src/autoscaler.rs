@@ -118,7 +118,7 @@ impl Autoscaler {
         if component.installed().record().instances.is_some() {
             let name = component.installed().name();
             return Some(format!(
-                "an operator has set the number: `swell component scale {name} auto` ends that"
+                "an operator has set the number: `swell component scale {name} auto` undoes that"
             ));
         }
         if self.demand.borrow().is_on_trial || component.processes().supervisor().previous().is_some() {

@@ -204,5 +204,5 @@ fn check_cycle(
     );
     let Some(cycle) = cycle else { return Ok(()) };
     let names: Vec<&str> = cycle.iter().map(ComponentName::as_str).collect();
-    Err(format!("its needs form a cycle ({}): take one out", names.join(" needs ")))
+    Err(format!("its needs form a cycle ({}): remove one of them", names.join(" needs ")))
 }

@@ -106,7 +106,7 @@ impl Healer {
         }
         let exit = status.last_exit.as_deref().unwrap_or("its program is missing");
         if has_exited && state != ServiceState::GaveUp {
-            let what = format!("it ended ({exit}) and is started again");
+            let what = format!("it exited ({exit}) and is started again");
             component.installed_mut().note(ServiceStep::HealRestart, what).await;
         }
 

@@ -396,7 +396,7 @@ impl Installation {
     ) -> Result<(), WorkError> {
         match outcome {
             Err(error) if purpose == Purpose::Revert => {
-                self.warn(format!("it went back, although {error}")).await;
+                self.warn(format!("it was rolled back, although {error}")).await;
                 Ok(())
             }
             outcome => outcome,

@@ -169,7 +169,7 @@ pub(crate) async fn run_backup_hook(
     version.check_snapshot_permitted()?;
     version.prepare_folders().await?;
     let ran = runner.run_until(Hook::Backup.name(), hook, version.definition.hooks.timeout, stop).await;
-    ran.map_err(|failure| WorkError::Failed(format!("`backup` ended with {}", failure.exit)))
+    ran.map_err(|failure| WorkError::Failed(format!("`backup` exited with {}", failure.exit)))
 }
 
 fn capture_frozen(

@@ -313,7 +313,7 @@ impl Probes {
         if let Some(exits) = crashes {
             worsen(report, Health::Unhealthy, &format!("it keeps ending ({exit}), {exits} times in a row"));
         } else if matches!(service.state, ServiceState::Waiting | ServiceState::GaveUp) {
-            worsen(report, Health::Unknown, &format!("it ended ({exit})"));
+            worsen(report, Health::Unknown, &format!("it exited ({exit})"));
         }
     }
 
@@ -409,7 +409,7 @@ fn report_without_probing(site: &Site<'_>, drivers: &Drivers, tree: Digest) -> O
         Some(StoppedBy::Healing { why }) => (Health::Unhealthy, why.clone()),
         // Its failed probes would count against the next takeover, which may have the same files.
         None if site.installed().outbox().status().is_with_compose => {
-            (Health::Unknown, "it went back to Compose".to_owned())
+            (Health::Unknown, "it was rolled back to Compose".to_owned())
         }
         None => (Health::Unhealthy, known_failure(site, drivers, tree)?),
     };

@@ -255,7 +255,7 @@ async fn watch(site: &Site<'_>, version: &Version) -> Result<(), WorkError> {
             },
             Ok(exit) = ended => {
                 let exit = exit.as_deref().unwrap_or("it was stopped");
-                return Err(WorkError::Failed(format!("it ended ({exit})")));
+                return Err(WorkError::Failed(format!("it exited ({exit})")));
             }
             () = sleep_until(deadline) => {
                 return verdict.unwrap_or_else(|| Err(WorkError::Failed("its probe gave no answer".to_owned())));

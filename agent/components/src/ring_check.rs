@@ -54,7 +54,7 @@ impl RingChecks {
             Ok(prepared) => prepared,
             Err(error) => {
                 let result = failure(&format!("it cannot run: {}", error.redacted_message()));
-                let what = format!("its ring's check cannot run: {error}");
+                let what = format!("its environment's check cannot run: {error}");
                 return Some(Checked { rollout, result, what });
             }
         };
@@ -149,12 +149,12 @@ async fn run(
         Ok(()) => Checked {
             rollout: request.rollout,
             result: CheckResult { passed: true, note: format!("it took {took}") },
-            what: format!("the ring's check of {version} passed in {took}"),
+            what: format!("the environment's check of {version} passed in {took}"),
         },
         Err(ended) => Checked {
             rollout: request.rollout,
             result: failure(&ended.exit),
-            what: format!("the ring's check of {version} failed: {}", ended.describe()),
+            what: format!("the environment's check of {version} failed: {}", ended.describe()),
         },
     }
 }

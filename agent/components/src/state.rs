@@ -335,7 +335,7 @@ impl<'a> State<'a> {
         let what = format!("saved the state of {} as snapshot {}", snapshot.version, snapshot.id);
         self.installed.note(ServiceStep::Snapshot, what).await;
         if let Some(what) = snapshot.left_out {
-            self.installed.warn(format!("snapshot {} is not whole: it lacks {what}", snapshot.id)).await;
+            self.installed.warn(format!("snapshot {} is incomplete: it lacks {what}", snapshot.id)).await;
         }
         snapshot.id
     }

@@ -195,7 +195,7 @@ impl ComponentStatus {
         if service.state != ServiceState::Running
             && let Some(exit) = &service.last_exit
         {
-            let why = format!("it ended ({exit}) and is started again");
+            let why = format!("it exited ({exit}) and is started again");
             return Some(WithOutput::new(why, &service.last_lines, 1).to_string());
         }
         None

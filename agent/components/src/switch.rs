@@ -173,7 +173,7 @@ impl<'a> Switch<'a> {
         {
             let name = self.installed.record().version_name(tree);
             self.installed
-                .warn(format!("version {name} failed here, and there is no version to go back to"))
+                .warn(format!("version {name} failed here, and there is no version to roll back to"))
                 .await;
         }
         self.deactivate().await
@@ -411,7 +411,7 @@ impl<'a> Switch<'a> {
             None => format!("to version {}", version.name),
         };
         if is_back {
-            self.installed.note(ServiceStep::Rollback, format!("went back {versions}")).await;
+            self.installed.note(ServiceStep::Rollback, format!("rolled back {versions}")).await;
         } else {
             self.installed.note(ServiceStep::Switch, format!("switched {versions}")).await;
         }

@@ -77,7 +77,7 @@ mod tests {
         for (warning, stored) in [
             (Warning::about(Condition::StillDrained, ": exit 1"), "the machine is still drained: exit 1"),
             (Warning::about(Condition::Drifted, " by 0.40"), "its answers have drifted by 0.40"),
-            (Warning::from("it went back".to_owned()), "it went back"),
+            (Warning::from("it was rolled back".to_owned()), "it was rolled back"),
         ] {
             assert_eq!(serde_json::to_value(&warning).unwrap(), stored);
             assert_eq!(serde_json::from_value::<Warning>(stored.into()).unwrap(), warning);

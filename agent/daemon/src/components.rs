@@ -299,7 +299,7 @@ impl Components {
         let manifest = match find_manifest(node, component, rollout) {
             Some(manifest) if node.is_under_way(rollout) => manifest,
             _ => {
-                respond(answer, Err(OneOffError::NotStarted("the rollout has ended".to_owned())));
+                respond(answer, Err(OneOffError::NotStarted("the rollout has finished".to_owned())));
                 return;
             }
         };

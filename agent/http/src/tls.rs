@@ -118,11 +118,11 @@ impl ServerCertVerifier for AnyCertificate {
 pub fn describe_failure(error: &str) -> String {
     // This is rustls's name for the fault.
     if error.contains("CaUsedAsEndEntity") {
-        return "TLS failed: the server shows an authority's certificate as its own; a self-signed one needs \
+        return "TLS failed: the server shows a CA certificate as its own; a self-signed one needs \
                 basicConstraints=CA:FALSE"
             .to_owned();
     }
     format!(
-        "TLS failed: {error}; it needs a certificate for this name, from an authority of the system or in SSL_CERT_FILE"
+        "TLS failed: {error}; it needs a certificate for this name, from a CA that the system trusts or in SSL_CERT_FILE"
     )
 }

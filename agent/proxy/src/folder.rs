@@ -88,7 +88,7 @@ impl Site {
             Some(page) if folder.join(page).is_file() => Some(folder.join(page)),
             Some(page) => {
                 return Err(io::Error::other(format!(
-                    "`fallback` names {}, which the folder of `serve` lacks",
+                    "`fallback` names {}, which the directory of `serve` lacks",
                     page.display()
                 )));
             }

@@ -78,7 +78,7 @@ impl Keyring {
             return Ok(key);
         }
 
-        let members = self.members_to_ask(envelope).ok_or("is only for other members of the census")?;
+        let members = self.members_to_ask(envelope).ok_or("is only for other members")?;
         let (key, sealed) = self.first_answer(envelope, members).await.ok_or(
             "was sealed before this machine joined its audience, and no member that can open it answers: release it again",
         )?;

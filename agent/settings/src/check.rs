@@ -152,7 +152,7 @@ fn misnamed_overlay(name: &str) -> Option<String> {
     let (top, rest) = name.split_once('/')?;
     let is_similar = top.eq_ignore_ascii_case("overlay") || top.eq_ignore_ascii_case(overlay::FOLDER);
     if is_similar && rest.contains('/') {
-        return Some("every machine gets it: overlays are in the folder `overlays`".to_owned());
+        return Some("every machine gets it: overlays are in the directory `overlays`".to_owned());
     }
     None
 }
@@ -237,7 +237,7 @@ fn check_machine(
 fn check_flag_file(file: Option<&RenderedFile>) -> FlagFindings {
     let refuse = |why: &str| FlagFindings { mistakes: vec![why.to_owned()], doubts: Vec::new() };
     let Some(RenderedFile { value: Some(value), secrets, .. }) = file else {
-        return refuse("`flags` names it, and it is no JSON or YAML file in this folder");
+        return refuse("`flags` names it, and it is no JSON or YAML file in this directory");
     };
     if !secrets.is_empty() {
         return refuse("any program on a machine can ask for flags: keep secrets out of them");

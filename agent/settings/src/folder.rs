@@ -222,7 +222,7 @@ fn check_depth(path: &Path, origin: &str) -> Result<(), Problem> {
     if origin.matches('/').count() > DEPTH_MAX {
         return Err(unusable(
             path,
-            "its folders are nested too deeply",
+            "its directories are nested too deeply",
             "look for a link that leads in a circle",
         ));
     }

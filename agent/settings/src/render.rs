@@ -206,6 +206,6 @@ impl Filler<'_> {
         let Some(secrets) = self.secrets else { return Ok(format!("${{secret:{name}}}")) };
         let bytes = secrets.get(name).ok_or_else(|| format!("the secret {name} is not for this machine"))?;
         String::from_utf8(bytes.clone())
-            .map_err(|_| format!("the secret {name} is no text, so it can only be a file of its own"))
+            .map_err(|_| format!("the secret {name} is not text, so it can only be a file of its own"))
     }
 }

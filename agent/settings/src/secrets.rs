@@ -74,7 +74,7 @@ pub fn about(file: &File) -> Result<About, Mistake> {
 fn damaged(file: &File) -> Mistake {
     Mistake::new(
         &file.origin,
-        "it is damaged, or has the marks of a merge: take one version whole, or set the secret again",
+        "it is damaged, or has merge conflict markers: keep one version unchanged, or set the secret again",
     )
 }
 

@@ -71,7 +71,7 @@ fn write_protect_agent_files(data: &Path) {
     }
     if tightened > 0 {
         tracing::warn!(
-            "Others could write to {tightened} files and folders in {}: they no longer can.",
+            "Others could write to {tightened} files and directories in {}: they no longer can.",
             data.display()
         );
     }

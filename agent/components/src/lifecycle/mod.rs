@@ -349,7 +349,9 @@ impl Lifecycle {
     /// Runs an older version than the one that the core has installed.
     pub(crate) async fn run_instead(&mut self, replacement: Replacement, why: &str) {
         let name = self.installed.record().version_name(replacement.instead);
-        self.installed.note(ServiceStep::HealPrevious, format!("{why}: going back to version {name}")).await;
+        self.installed
+            .note(ServiceStep::HealPrevious, format!("{why}: rolling back to version {name}"))
+            .await;
         self.installed.set_healed(Some(replacement));
         // A failure shows in the status, and leads to the next step of healing.
         let _ = self.switch().go_back(Some(replacement.instead)).await;

@@ -208,7 +208,7 @@ async fn a_switch_takes_its_steps_in_order_and_a_revert_only_those_that_cannot_r
     );
     assert_eq!(
         component.installed().record().warning.as_ref().map(Warning::text),
-        Some("it went back, although install v1")
+        Some("it was rolled back, although install v1")
     );
 }
 

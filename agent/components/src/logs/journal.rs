@@ -133,7 +133,7 @@ impl Reader {
         let mut why = [0; 1024];
         let length = self.errors.read_at(&mut why, 0)?;
         let why = String::from_utf8_lossy(&why[..length]);
-        Err(io::Error::other(format!("journalctl ended ({status}): {}", why.trim())))
+        Err(io::Error::other(format!("journalctl exited ({status}): {}", why.trim())))
     }
 }
 
@@ -197,7 +197,7 @@ mod tests {
     async fn a_failure_is_reported_in_the_words_of_the_program() {
         let mut lines = lines_of(Command::new("sh").args(["-c", "echo no access >&2; exit 1"]));
         let error = lines.next().await.unwrap().unwrap_err();
-        assert_eq!(error.to_string(), "journalctl ended (exit status: 1): no access");
+        assert_eq!(error.to_string(), "journalctl exited (exit status: 1): no access");
     }
 
     #[tokio::test]

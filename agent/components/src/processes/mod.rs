@@ -363,7 +363,9 @@ impl Processes {
         if let Some(Program { version, grace, .. }) = old
             && began.elapsed() >= grace
         {
-            let what = format!("version {version} did not end within its grace of {grace:?}, and was killed");
+            let what = format!(
+                "version {version} did not exit within its grace period of {grace:?}, and was killed"
+            );
             installed.warn(what).await;
         }
     }
@@ -418,7 +420,7 @@ async fn warn_of_lost_state(installed: &mut Installation, version: &Version) {
         && version.definition.state.is_some()
         && !Folders::of(installed.data(), installed.name()).state.exists()
     {
-        let what = "its state folder was gone, so it starts with an empty one: see `swell snapshot list`";
+        let what = "its state directory was gone, so it starts with an empty one: see `swell snapshot list`";
         installed.warn(what.to_owned()).await;
     }
 }

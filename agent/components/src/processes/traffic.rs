@@ -62,7 +62,7 @@ impl Processes {
             shares.extend(Instant::now());
             let Some(why) = self.why_no_spare() else { return };
             let what =
-                format!("the old version is stopped, since {why}: going back would have to start it again");
+                format!("the old version is stopped, since {why}: rolling back would have to start it again");
             installed.note(ServiceStep::Traffic, what).await;
         }
 

@@ -315,7 +315,7 @@ fn why_not_copied(data: &Path, original: &Original, inventory: &Inventory) -> Op
     }
     let real = match Path::new(path).read_dir().and_then(|_| Path::new(path).canonicalize()) {
         Ok(real) => real,
-        Err(error) => return Some(format!("the agent cannot read the folder {path}: {error}")),
+        Err(error) => return Some(format!("the agent cannot read the directory {path}: {error}")),
     };
     let data = data.canonicalize().unwrap_or_else(|_| data.to_owned());
     if real.starts_with(&data) || data.starts_with(&real) {

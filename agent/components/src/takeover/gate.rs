@@ -25,7 +25,7 @@ fn project_of(installed: &Installation, tree: Digest) -> Option<Project> {
 }
 
 fn given_back(record: &Record) -> String {
-    format!("{ADVICE}: it went back to Compose, since {}", record.why_held())
+    format!("{ADVICE}: it was rolled back to Compose, since {}", record.why_held())
 }
 
 /// Whether [`before_trial`] would stop Compose's containers.

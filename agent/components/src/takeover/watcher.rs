@@ -52,7 +52,7 @@ pub async fn watch(data: PathBuf, statuses: Statuses) {
             if let Some(why) = &error
                 && error != seen.error
             {
-                tracing::warn!("The takeover of {project} cannot end yet: {why}.");
+                tracing::warn!("The takeover of {project} cannot finish yet: {why}.");
             }
             seen.error = error;
         }
@@ -85,7 +85,7 @@ async fn look(data: &Path, statuses: &Statuses, project: &str, seen: &mut Seen) 
     record.failure.get_or_insert_with(|| "the takeover was interrupted".to_owned());
     go_back(data, statuses, &record, &attempt).await?;
     tracing::warn!(
-        "{project} went back to Compose, since {}.",
+        "{project} was rolled back to Compose, since {}.",
         record.failure.as_deref().unwrap_or_default()
     );
     record.attempt = None;

@@ -141,7 +141,7 @@ impl Access {
         let Ok(_place) = WIRES.try_acquire() else {
             return Failure::refused(
                 format!("{WIRES_MAX} commands and ports are open there"),
-                "end one of them",
+                "close one of them",
             );
         };
         let permit = &visit.permit;

@@ -54,7 +54,7 @@ impl Progress {
         if age <= self.patience.as_secs() {
             return None;
         }
-        Some(format!("no whole backup was sent for {}: {why}", roughly(self.patience.as_secs())))
+        Some(format!("no complete backup was sent for {}: {why}", roughly(self.patience.as_secs())))
     }
 }
 
@@ -155,7 +155,7 @@ fn error_of(output: &Output) -> String {
         Some(format!("{}: {}; {}", error["what"].as_str()?, error["why"].as_str()?, error["todo"].as_str()?))
     };
     let found = String::from_utf8_lossy(&output.stderr).lines().rev().find_map(message);
-    found.unwrap_or_else(|| format!("`swell fleet backup` ended with {}", output.status))
+    found.unwrap_or_else(|| format!("`swell fleet backup` exited with {}", output.status))
 }
 
 #[cfg(test)]

@@ -46,8 +46,8 @@ impl Setback {
     }
 
     fn unreachable(why: &str) -> Self {
-        let advice = "check `authority`, `authority_ca`, and this machine's clock and way out";
-        Self::new(Cause::Unreachable, format!("the authority cannot be reached ({}); {advice}", quote(why)))
+        let advice = "check `authority`, `authority_ca`, and this machine's clock and outbound connectivity";
+        Self::new(Cause::Unreachable, format!("the CA cannot be reached ({}); {advice}", quote(why)))
     }
 }
 
@@ -62,15 +62,15 @@ impl From<Problem> for Setback {
         let is_limit = problem.r#type.as_deref() == Some(RATE_LIMITED);
         let said = quote(&problem.detail.or(problem.r#type).unwrap_or_default());
         if is_limit {
-            return Self::new(Cause::Limited, format!("the authority limits orders: {said}"));
+            return Self::new(Cause::Limited, format!("the CA is rate-limiting orders: {said}"));
         }
-        Self::new(Cause::Refused, format!("the authority refuses: {said}"))
+        Self::new(Cause::Refused, format!("the CA refuses: {said}"))
     }
 }
 
 impl From<Error> for Setback {
     fn from(error: Error) -> Self {
-        let why = format!("the authority's answer is not ACME: {}", quote(&error.to_string()));
+        let why = format!("the CA's answer is not ACME: {}", quote(&error.to_string()));
         let not_acme = Self::new(Cause::Refused, why);
         match error {
             Error::Api(problem) => problem.into(),
@@ -139,7 +139,7 @@ impl Authority {
         let detail =
             serde_json::from_slice::<Problem>(response.body()).ok().and_then(|problem| problem.detail);
         let said = quote(&detail.unwrap_or_else(|| status.to_string()));
-        Err(Setback { wait, ..Setback::new(cause, format!("the authority {verb}: {said}")) })
+        Err(Setback { wait, ..Setback::new(cause, format!("the CA {verb}: {said}")) })
     }
 
     async fn fetch(&self, method: Method, url: &str, body: Vec<u8>) -> Result<Response<Bytes>, String> {

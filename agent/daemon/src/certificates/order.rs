@@ -28,7 +28,7 @@ pub(super) async fn place(
     let authority = Authority::new(wanted, &name.machine.folder)?;
     let attempt = attempt(name, wanted, &authority, account_key);
     let outcome = timeout(Duration::from_secs(ORDER_SECONDS_MAX), attempt).await.unwrap_or_else(|_| {
-        let why = format!("the authority has not finished the order within {ORDER_SECONDS_MAX} s");
+        let why = format!("the CA has not finished the order within {ORDER_SECONDS_MAX} s");
         Err(Setback::new(Cause::Unreachable, why))
     });
     outcome.map_err(|setback| Setback { wait: authority.asked_wait(), ..setback })
@@ -174,5 +174,5 @@ async fn why_invalid(order: &mut Order) -> Setback {
 }
 
 pub(super) fn useless(why: &str) -> Setback {
-    Setback::new(Cause::Refused, format!("the authority's answer is of no use: {why}"))
+    Setback::new(Cause::Refused, format!("the CA's answer is unusable: {why}"))
 }

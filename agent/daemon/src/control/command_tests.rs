@@ -26,7 +26,7 @@ async fn agent_without_signed_documents_is_trusted_only_on_request_or_when_old()
     let mut renamed = claimed.clone();
     renamed.gates.rings = vec![groundswell_release::sample::ring("staging", 0, 3)];
     let refused = CommandTarget::look_up(&server.client, &renamed, Some(&bundle)).await.expect_err("a lie");
-    assert!(refused.why.contains("other rings"), "{refused:?}");
+    assert!(refused.why.contains("other environments"), "{refused:?}");
     let other = FleetBundle::from_first_policy(first_policy(&Keys::new(5))).expect("founds");
     let refused = look_up(Some(&other)).await.expect_err("another fleet");
     assert!(refused.todo.contains("--dir"), "{refused:?}");

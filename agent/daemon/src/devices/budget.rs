@@ -61,7 +61,8 @@ pub(super) fn describe_line(config: DeviceConfig, transfer: &TransferConfig, use
 
 fn beyond_budget(needs: u64, left: u64) -> DriverError {
     DriverError::Refused(format!(
-        "it needs {}, and {} of the month's budget are left: raise `monthly_budget`, or wait for another line or month",
+        "it needs {}, and {} of the month's budget are left: raise `monthly_budget`, or wait for an unmetered \
+         connection or the next month",
         bytes(needs),
         bytes(left)
     ))

@@ -200,7 +200,7 @@ impl Agent {
         let todo = if self.process.is_supervised() {
             "wait a moment: its agent restarts by itself"
         } else {
-            "end its agent with SIGHUP, and start it again"
+            "stop its agent with SIGHUP, and start it again"
         };
         Notice {
             kind: NoticeKind::Device,

@@ -147,7 +147,7 @@ impl FrontProcess {
     pub(super) async fn stop(mut self) {
         self.supervisor.stop().await;
         memory::remove(&self.data);
-        tracing::info!("The front has ended, and its ports are closed.");
+        tracing::info!("The front has exited, and its ports are closed.");
     }
 
     /// Sees to it that a front runs with this table.
@@ -261,7 +261,7 @@ impl FrontProcess {
             return;
         }
         self.supervisor.retire_previous();
-        tracing::info!("The previous front is ending.");
+        tracing::info!("The previous front is shutting down.");
     }
 
     async fn service(&self, setup: &Setup) -> Result<Service, ServiceError> {
@@ -325,7 +325,7 @@ impl FrontProcess {
             if status.pid.is_none() {
                 self.silent_since = None;
                 let exit = status.last_exit.unwrap_or_else(|| "it was stopped".to_owned());
-                return Err(format!("the front has ended ({exit}), and is started again"));
+                return Err(format!("the front has exited ({exit}), and is restarted"));
             }
             if self.silent_since.get_or_insert_with(Instant::now).elapsed() >= ANSWER_WITHIN {
                 self.silent_since = None;
@@ -341,7 +341,7 @@ impl FrontProcess {
         }
         if report.serial != self.table.serial {
             let why = report.error.unwrap_or_else(|| "it has not read it yet".to_owned());
-            return Err(format!("the front goes by an earlier table: {why}"));
+            return Err(format!("the front still uses an earlier table: {why}"));
         }
         Ok(report)
     }
@@ -364,7 +364,7 @@ pub(super) fn describe(error: &ServiceError) -> String {
         }
         ServiceError::Bind { .. } => format!("{error}: {elsewhere}"),
         ServiceError::EndedEarly { exit, .. } => {
-            format!("the front ends at its start ({exit}): the agent's log there has its output")
+            format!("the front exits at startup ({exit}): the agent's log there has its output")
         }
         _ => format!("the front cannot be started: {}", error.redacted_message()),
     }

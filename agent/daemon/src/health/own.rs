@@ -320,7 +320,7 @@ mod tests {
         db.is_with_compose = true;
         db.status.health.as_mut().unwrap().health = Health::Unhealthy;
         db.view.state = ComponentState::Waiting;
-        db.view.note = Some("it went back to Compose".to_owned());
+        db.view.note = Some("it was rolled back to Compose".to_owned());
         let mut own = OwnHealth::default();
         own.review(&look(vec![db]));
         let trouble = &own.troubles()[0];

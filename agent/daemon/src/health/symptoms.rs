@@ -192,7 +192,7 @@ fn describe_disk(warning: &Warning, maintenance: &MaintenanceView) -> String {
     let disk = maintenance.disks.iter().find(|disk| Some(&disk.path) == warning.path.as_ref());
     let Some(folder) = disk.and_then(|disk| disk.largest.as_ref()) else { return warning.what.clone() };
     format!(
-        "{}; the largest of the agent's folders there is {}, with {}",
+        "{}; the largest of the agent's directories there is {}, with {}",
         warning.what,
         folder.path,
         bytes(folder.bytes)

@@ -121,7 +121,8 @@ impl FolderWatcher {
         let folders: Vec<String> = self.folders.iter().map(|folder| folder.display().to_string()).collect();
         let file = folders.join(", ");
         let why = format!(
-            "only the first {ENTRIES_MAX} files and folders are looked at: put the release nearer to the top, or use an emptier stick"
+            "only the first {ENTRIES_MAX} files and directories are looked at: put the release nearer to the top, \
+             or use an emptier stick"
         );
         tracing::warn!(file, "Perhaps not imported: {why}.");
         self.imports.show(ImportView { file, outcome: Some(Err(why)) });

@@ -45,7 +45,7 @@ impl JobRecord {
         match read_json(&folder.join(FILE)) {
             Ok(record) => record.unwrap_or_default(),
             Err(problem) => {
-                tracing::warn!("{}: {}; the job begins anew.", problem.what, problem.why);
+                tracing::warn!("{}: {}; the job starts afresh.", problem.what, problem.why);
                 Self::default()
             }
         }

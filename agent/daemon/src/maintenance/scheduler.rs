@@ -151,7 +151,7 @@ impl Scheduler {
         self.timer.remove().await;
         if let Some((began, started_by)) = self.record.running {
             work::stop_orphans(&self.job.name, &self.context.data).await;
-            let what = "the agent ended during the run".to_owned();
+            let what = "the agent exited during the run".to_owned();
             self.report(Run { began, took_ms: 0, started_by, outcome: Outcome::Failed, what }).await;
         }
     }
@@ -286,7 +286,7 @@ impl Scheduler {
                     progress.done_round = Some(slot.round);
                 }
             }
-            None => self.waits = Some("an operator's run went on".to_owned()),
+            None => self.waits = Some("an operator's run was in progress".to_owned()),
         }
 
         let took_ms = u64::try_from(clock.elapsed().as_millis()).unwrap_or(u64::MAX);

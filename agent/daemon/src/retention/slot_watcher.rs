@@ -65,7 +65,8 @@ impl SlotWatcher {
                 tracing::warn!(
                     %component,
                     version = tree.short(),
-                    "A program writes into the folder of its version, and the next version will not have these changes: {}.",
+                    "A program writes into the directory of its version, and the next version will not have these \
+                     changes: {}.",
                     changes.describe()
                 );
             }

@@ -28,7 +28,7 @@ impl RunGrantor {
         let ledger = match read_json::<Stored>(&folder.join(FILE)) {
             Ok(stored) => Ledger::restore(now(), stored.unwrap_or_default()),
             Err(problem) => {
-                tracing::warn!("The ledger of scheduled runs begins anew, since {}.", problem.why);
+                tracing::warn!("The ledger of scheduled runs is recreated, since {}.", problem.why);
                 Ledger::after_loss(now(), unix_seconds())
             }
         };

@@ -42,8 +42,8 @@ pub(super) fn explain(view: &JoinView) -> Notice {
         return notice(NoticeKind::TurnedAway, &format!("a member refuses it ({why})"), todo);
     }
     if let Some(node) = view.heard_by {
-        let todo = "run `swell status` there: that agent needs a census with this machine, and room for a link \
-                    (`links_max`)";
+        let todo = "run `swell status` there: that agent needs a member list with this machine, and room for a \
+                    link (`links_max`)";
         return notice(
             NoticeKind::TurnedAway,
             &format!("node {} answers, but keeps none", node.short()),

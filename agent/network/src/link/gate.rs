@@ -112,7 +112,9 @@ pub(super) struct NotAdmitted {
 impl fmt::Display for NotAdmitted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.node {
-            Some(node) => write!(f, "node {} is not in the census and not a bootstrap peer", node.short()),
+            Some(node) => {
+                write!(f, "node {} is not in the member list and not a bootstrap peer", node.short())
+            }
             None => f.write_str("the peer's key is not an ed25519 key"),
         }
     }

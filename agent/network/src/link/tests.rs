@@ -226,7 +226,7 @@ async fn non_member_is_refused_in_both_directions() {
         })
         .await;
     assert_eq!(refused.0, Some(node(66)));
-    assert!(refused.1.contains("not in the census"), "{}", refused.1);
+    assert!(refused.1.contains("not in the member list"), "{}", refused.1);
     // It is not dialled either, although its address is known.
     introduce(&one, &stranger);
     one.link.send(node(66), b"to a stranger".to_vec());

@@ -163,7 +163,7 @@ async fn serve(
             status = server.wait() => {
                 // An exit code is passed on, and the server's own last line says more.
                 if let Ok(status) = &status && status.code().is_none() {
-                    print_error(&format_args!("the server has ended: {status}"));
+                    print_error(&format_args!("the server has exited: {status}"));
                 }
                 proxy.finish(LAST_ANSWERS_TIME).await;
                 return status;
@@ -176,7 +176,7 @@ async fn serve(
     proxy.finish(LAST_ANSWERS_TIME).await;
     if has_closed_port {
         return Err(io::Error::other(format!(
-            "the program was ended, since it has not listened for {CLOSED_MAX:?}"
+            "the program was killed, since it has not listened for {CLOSED_MAX:?}"
         )));
     }
     status

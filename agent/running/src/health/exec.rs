@@ -92,8 +92,8 @@ pub async fn read_output(
     let why = match (&outcome, status) {
         (ExecOutcome::Ended, Some(status)) if status.success() => return Ok(tail),
         (ExecOutcome::Ended, Some(status)) => format!("`{title}` failed, {status}"),
-        (ExecOutcome::Ended, None) => format!("`{title}` could not be ended"),
-        (ExecOutcome::TimedOut, _) => format!("`{title}` did not end within {timeout:?}"),
+        (ExecOutcome::Ended, None) => format!("`{title}` could not be killed"),
+        (ExecOutcome::TimedOut, _) => format!("`{title}` did not finish within {timeout:?}"),
         (ExecOutcome::Stopped, _) => return Err(format!("`{title}` was stopped").into()),
     };
     let last_lines = [error_tail, tail].iter().map(|tail| shown_lines(tail)).find(|lines| !lines.is_empty());

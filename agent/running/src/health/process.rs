@@ -32,7 +32,7 @@ impl ProcessWatch {
             ServiceState::Starting if status.last_exit.is_none() => Ok(()),
             ServiceState::Stopped => Err("the process is stopped".to_owned()),
             // What it printed is in its output files.
-            _ => Err(format!("the process ended ({exit}), restart {}", status.restarts)),
+            _ => Err(format!("the process exited ({exit}), restart {}", status.restarts)),
         }
     }
 }

@@ -267,7 +267,7 @@ async fn a_service_without_probes_is_judged_by_its_process() {
         status.last_lines = vec!["about to crash".to_owned()];
     });
     let report = watched.until(Health::Unhealthy).await;
-    assert_eq!(report.note, "the process ended (signal: 11 (SIGSEGV)), restart 1");
+    assert_eq!(report.note, "the process exited (signal: 11 (SIGSEGV)), restart 1");
     assert_eq!(report.numbers.restarts, 1);
     watched.until(Health::Healthy).await;
     status.send_modify(|status| status.state = ServiceState::Stopped);

@@ -41,7 +41,7 @@ pub enum ServiceError {
     #[error("no process could be started for {name}: {source}")]
     Spawn { name: String, source: io::Error },
     /// The new process ended before it was ready: the release's fault.
-    #[error("{name} ended before it was ready {}", describe_exit(exit, last_lines))]
+    #[error("{name} exited before it was ready {}", describe_exit(exit, last_lines))]
     EndedEarly {
         name: String,
         /// How it ended, such as "exit status: 1".
@@ -88,7 +88,7 @@ impl ServiceError {
     pub fn redacted_message(&self) -> String {
         match self {
             Self::EndedEarly { name, exit, .. } => {
-                format!("{name} ended before it was ready ({exit}){OUTPUT_ELSEWHERE}")
+                format!("{name} exited before it was ready ({exit}){OUTPUT_ELSEWHERE}")
             }
             Self::Command { name, exit, .. } => {
                 format!("{name} failed ({exit}){OUTPUT_ELSEWHERE}")

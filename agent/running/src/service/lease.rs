@@ -24,7 +24,7 @@ use super::watcher::Deadline;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const READ_ATTEMPTS: u32 = 3;
-const ENDED: &str = "its lease has ended, and it is exclusive";
+const ENDED: &str = "its lease has expired, and it is exclusive";
 
 fn path(data: &Path, component: &str) -> PathBuf {
     data.join("services").join(component).join("lease")

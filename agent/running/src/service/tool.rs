@@ -48,7 +48,7 @@ async fn finish(command: &mut Command, limit: Duration) -> Result<String, String
     command.stderr(Stdio::piped()).kill_on_drop(true);
     let output = tokio::time::timeout(limit, async { command.spawn()?.wait_with_output().await })
         .await
-        .map_err(|_| format!("{name} did not end within {limit:?}"))?
+        .map_err(|_| format!("{name} did not finish within {limit:?}"))?
         .map_err(|error| format!("cannot run {name}: {error}"))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());

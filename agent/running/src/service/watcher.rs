@@ -135,7 +135,7 @@ pub(super) async fn run(words: &[OsString]) -> io::Result<u8> {
     let deadline = follow_deadlines(agent.try_clone()?)?;
     let is_late = || Deadline(deadline.load(Ordering::Relaxed)).has_passed();
     if is_late() {
-        return Err(io::Error::other("its lease has ended"));
+        return Err(io::Error::other("its lease has expired"));
     }
 
     let (output, input) = io::pipe()?;

@@ -130,7 +130,7 @@ impl Component {
             tracing::warn!(
                 component = %self.0.name,
                 version = tree.short(),
-                "This version runs again in the folder that its program has changed: {}.",
+                "This version runs again in the directory that its program has changed: {}.",
                 changes.describe()
             );
         }

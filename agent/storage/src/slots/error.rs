@@ -22,7 +22,7 @@ pub enum SlotError {
     TooMany,
     #[error("no complete slot of {component} holds the version {}: stage it first", tree.short())]
     NotHere { component: String, tree: Digest },
-    #[error("{component} has neither a previous slot nor an anchor to go back to")]
+    #[error("{component} has neither a previous slot nor an anchor to roll back to")]
     NothingToRevertTo { component: String },
     /// The files no longer match the version: disk damage, or a program changed them.
     #[error("the slot of {component} with the version {} was changed on this disk: {error}; stage it again", tree.short())]

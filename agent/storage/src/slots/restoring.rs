@@ -181,7 +181,7 @@ impl Component {
                 component = %self.0.name,
                 version = inventory.tree.short(),
                 kept = %folder.display(),
-                "An old version is removed; what its program wrote into its folder is kept for a while: {}.",
+                "An old version is removed; what its program wrote into its directory is kept for a while: {}.",
                 changes.describe()
             );
         }

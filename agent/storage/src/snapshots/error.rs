@@ -21,7 +21,7 @@ pub enum SnapshotError {
     #[error("it was interrupted")]
     Interrupted,
     #[error(
-        "another program wrote {path:?} while the service was frozen; end it, or list that in `state.exclude`"
+        "another program wrote {path:?} while the service was frozen; stop it, or list that in `state.exclude`"
     )]
     Written { path: PathBuf },
     #[error("cannot use {path:?}: {error}")]

@@ -58,7 +58,7 @@ impl Handle {
                 found if found.is_dir() => next,
                 found if found.is_symlink() => self.follow(&next, links_left)?,
                 _ => {
-                    let why = format!("{name:?} is not a folder; [state] names folders");
+                    let why = format!("{name:?} is not a directory; [state] names directories");
                     return Err(io::Error::new(io::ErrorKind::NotADirectory, why));
                 }
             };
@@ -202,11 +202,13 @@ impl Handle {
         let real = self.real_path()?;
         let store = store.canonicalize()?;
         if store.starts_with(&real) || real.starts_with(&store) {
-            return Err(io::Error::other("it holds the snapshots themselves; name other folders in [state]"));
+            return Err(io::Error::other(
+                "it holds the snapshots themselves; name other directories in [state]",
+            ));
         }
         match mount_below(&fs::read("/proc/self/mountinfo")?, &real, excluded) {
             Some(mount) => Err(io::Error::other(format!(
-                "{mount:?} in it is a mount point; name that and the folders beside it in [state] instead"
+                "{mount:?} in it is a mount point; name that and the directories beside it in [state] instead"
             ))),
             None => Ok(()),
         }

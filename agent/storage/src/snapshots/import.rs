@@ -85,7 +85,7 @@ fn check(record: &Record, allowed: &[PathBuf], folders: &mut HashSet<PathBuf>) -
             let path = to_path(path);
             let links_outside = matches!(kind, Kind::HardLink { first } if !is_inside(to_path(first)));
             if !is_inside(path) || links_outside {
-                return Err(io::Error::other("the copy has an entry outside its state folder")).at(path);
+                return Err(io::Error::other("the copy has an entry outside its state directory")).at(path);
             }
             if matches!(kind, Kind::Folder) {
                 folders.insert(path.to_owned());

@@ -90,7 +90,7 @@ impl Mirror {
 
     fn copy_folder(&mut self, from: &Path, to: &Path, depth: usize) -> io::Result<()> {
         if depth > DEPTH_MAX {
-            return Err(io::Error::other(format!("its folders are more than {DEPTH_MAX} deep")));
+            return Err(io::Error::other(format!("its directories are more than {DEPTH_MAX} deep")));
         }
         fs::create_dir_all(to)?;
         fs::set_permissions(to, Permissions::from_mode(0o700))?;

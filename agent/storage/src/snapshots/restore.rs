@@ -258,7 +258,7 @@ impl Stage {
             Some(staged) if staged.is_dir() => Some(Attributes::read(&new, &staged)?),
             Some(_) => {
                 let why = format!(
-                    "{path:?} holds an excluded path, and is no folder in the snapshot; move it away"
+                    "{path:?} holds an excluded path, and is no directory in the snapshot; move it away"
                 );
                 return Err(io::Error::other(why));
             }
@@ -325,7 +325,7 @@ fn create_private(folder: &Handle) -> io::Result<Handle> {
     let found = private.metadata()?;
     if !found.is_dir() || found.uid() != geteuid().as_raw() || found.mode() & 0o077 != 0 {
         return Err(io::Error::other(
-            "the agent cannot keep a folder in it to itself; stop what else uses it",
+            "the agent cannot keep a directory in it to itself; stop what else uses it",
         ));
     }
     // Restored files would inherit a default ACL.

@@ -200,7 +200,7 @@ fn nothing_that_a_service_leaves_fails_a_switch_or_is_lost_in_a_restore() {
     for path in [&locked, parent(&locked)] {
         fs::set_permissions(path, Permissions::from_mode(0o000)).unwrap();
     }
-    assert!(machine.create(&["not-a-folder"]).unwrap().left_out.unwrap().contains("not a folder"));
+    assert!(machine.create(&["not-a-folder"]).unwrap().left_out.unwrap().contains("not a directory"));
     let snapshot = machine.snapshot();
     assert!(snapshot.left_out.unwrap().contains("128 levels"));
     assert_eq!(machine.snapshots.bytes_to_restore(snapshot.id).unwrap(), 4);

@@ -89,7 +89,7 @@ impl Driver for Agent {
 
     async fn go_back(&mut self, site: &mut Site<'_>, to: Option<&Release>, why: Option<&str>) -> Flow {
         let Some(launched) = &self.launched else { return Flow::Continue };
-        let why = Some(why.unwrap_or("the new agent was reverted"));
+        let why = Some(why.unwrap_or("the new agent was rolled back"));
         let step = run_proven(launched, site.installed(), to.map(|release| release.tree), why).await;
         carry_out(site, to, step).await
     }

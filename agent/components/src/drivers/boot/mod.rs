@@ -122,7 +122,7 @@ impl Boot {
 
         if self.failed_revert.is_some() || site.installed().record().warning.is_none() {
             let why = why.map(|why| format!(": {why}")).unwrap_or_default();
-            site.set_warning(Some(format!("version {name} was taken back{why}").into()));
+            site.set_warning(Some(format!("version {name} was rolled back{why}").into()));
         }
         site.records_mut().boot = None;
         self.not_booted = None;
@@ -213,7 +213,7 @@ impl Driver for Boot {
         let name = &version.name;
         if let Some(BootStep::Leaving { why }) = pending.as_ref().map(|boot| &boot.step) {
             return Err(WorkError::Failed(
-                why.clone().unwrap_or_else(|| format!("version {name} was taken back")),
+                why.clone().unwrap_or_else(|| format!("version {name} was rolled back")),
             ));
         }
 
@@ -268,7 +268,7 @@ impl Driver for Boot {
             let pause = earlier.map_or(RETRY_FIRST, |failed| RETRY_MAX.min(failed.retry_after * 2));
             let why = error.to_driver_error().words().to_owned();
             self.failed_revert = Some(FailedRevert { at: Instant::now(), retry_after: pause, why });
-            site.warn(format!("going back failed, and is tried again in {pause:?}: {error}")).await;
+            site.warn(format!("rolling back failed, and is tried again in {pause:?}: {error}")).await;
         }
         Flow::Done(Err(error))
     }

@@ -257,7 +257,7 @@ fn trouble_of(reader: &Reader, restarts_before: u32) -> Option<String> {
     let has_restarted = service.restarts > restarts_before;
     let has_exited = service.state != ServiceState::Running && service.last_exit.is_some();
     if has_restarted || has_exited {
-        return Some(format!("{name} ended ({})", service.last_exit.unwrap_or_default()));
+        return Some(format!("{name} exited ({})", service.last_exit.unwrap_or_default()));
     }
     status.failing.as_ref().map(|why| format!("{name}: {why}"))
 }

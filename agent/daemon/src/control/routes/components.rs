@@ -132,7 +132,7 @@ pub(super) async fn output(
     let component = find(&*shared.backend, &name).await?.component;
     let permit = READERS.try_acquire().map_err(|_| {
         let why = format!("{READERS_MAX} others are reading output");
-        ApiError::new(StatusCode::CONFLICT, "cannot read the output", why, "end a `swell logs -f`")
+        ApiError::new(StatusCode::CONFLICT, "cannot read the output", why, "stop a `swell logs -f`")
     })?;
 
     let sources = shared.backend.log_sources(component).await.ok_or_else(shutting_down)?;

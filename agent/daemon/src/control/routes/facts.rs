@@ -33,7 +33,7 @@ pub(super) async fn submit(
             StatusCode::CONFLICT,
             "the fleet's rules refuse it",
             why.words(),
-            "nothing has changed; `swell status` shows the policy and census that this node uses",
+            "nothing has changed; `swell status` shows the policy and member list that this node uses",
         )),
     }
 }

@@ -90,7 +90,7 @@ pub(super) async fn test_receiver(
     State(shared): State<RouterState>,
     Path(name): Path<String>,
 ) -> Result<Json<()>, ApiError> {
-    let what = format!("cannot tell the receiver {name}");
+    let what = format!("cannot notify the receiver {name}");
     match shared.backend.test_receiver(name).await {
         Some(Ok(())) => Ok(Json(())),
         Some(Err(why)) => {

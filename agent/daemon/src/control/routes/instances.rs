@@ -62,8 +62,8 @@ fn unknown_component(component: &str, options: &Options) -> ApiError {
     match &options.ring {
         Some(ring) => ApiError::new(
             StatusCode::NOT_FOUND,
-            "no such component or ring",
-            format!("the fleet has no release of {component}, or no machine in the ring {ring}"),
+            "no such component or environment",
+            format!("the fleet has no release of {component}, or no machine in the environment {ring}"),
             "see `swell status` and `swell fleet show`",
         ),
         None => ApiError::new(

@@ -24,7 +24,7 @@ pub(super) async fn run(
             Err(ApiError::new(StatusCode::NOT_FOUND, &what, why, todo))
         }
         Some(Err(error)) => {
-            let todo = "try again when that has ended";
+            let todo = "try again when that has finished";
             Err(ApiError::new(StatusCode::CONFLICT, &what, error.to_string(), todo))
         }
         None => {

@@ -158,14 +158,14 @@ impl SwarmTask {
         let what = format!("node {} ends every link with this one at once", node.short());
         let mut todo = if is_member {
             format!(
-                "compare `swell status` on both machines: the fleet (here {fleet}) and the census must be the same; if \
-                 that one has an older census, it will have this one soon"
+                "compare `swell status` on both machines: the fleet (here {fleet}) and the member list must be the \
+                 same; if that one has an older member list, it will have this one soon"
             )
         } else {
             format!(
-                "this node is not in the census of fleet {fleet}: if that is the right fleet, enrol it where the fleet's \
-                 keys are, with `swell fleet enrol {own}` and a member's agent; if not, give it \
-                 the bundle of the right one"
+                "this node is not in the member list of fleet {fleet}: if that is the right fleet, enrol it where \
+                 the fleet's keys are, with `swell fleet enrol {own}` and a member's agent; if not, give it the \
+                 bundle of the right one"
             )
         };
         if self.is_sparse() {

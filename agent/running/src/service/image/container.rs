@@ -268,7 +268,7 @@ impl Container {
 
         let state = self.engine.inspect(self.id()).await;
         if state.is_err() || self.engine.started_at() != engine_started_at {
-            print_error(&"the container has ended with its engine");
+            print_error(&"the container has stopped with its engine");
             // Whatever it answered to the signal, it has not completed.
             return Ok(code.max(1));
         }

@@ -175,7 +175,7 @@ pub(super) async fn remove_after_kill(command: &[String]) {
 /// The first process of the container that the service's process `main` stands for.
 pub async fn container_pid(program: &Program, main: u32) -> Result<u32, String> {
     let (_, engine) = parse_wrapper_command(&program.command).ok_or("it is no container")?;
-    let owner = Pid::from_raw(main.cast_signed()).and_then(identity).ok_or("its process has ended")?;
+    let owner = Pid::from_raw(main.cast_signed()).and_then(identity).ok_or("its process has exited")?;
     let state = engine.inspect(&engine.find(&owner).await?).await?;
     state
         .pid()

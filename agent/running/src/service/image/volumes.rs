@@ -105,7 +105,10 @@ fn resolve_within(root: &Path, path: &Path) -> io::Result<PathBuf> {
     let real =
         path.canonicalize().map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
     if !real.starts_with(root.canonicalize()?) {
-        return Err(io::Error::other(format!("{} is a link that leads out of its folder", path.display())));
+        return Err(io::Error::other(format!(
+            "{} is a link that leads out of its directory",
+            path.display()
+        )));
     }
     Ok(real)
 }

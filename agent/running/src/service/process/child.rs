@@ -193,7 +193,7 @@ impl Process {
         let exit = match (killed, ended, keeper_status) {
             (Some(reason), _, _) => reason.to_string(),
             (_, Some((0, left)), _) if left > 0 => format!(
-                "{}, and {left} of its processes went on in the background, where they were ended: a service must \
+                "{}, and {left} of its processes went on in the background, where they were killed: a service must \
                  stay in the foreground",
                 ExitStatus::from_raw(0)
             ),

@@ -217,7 +217,7 @@ impl Runner for ProcessRunner {
                 biased;
                 () = process.exited() => None,
                 () = stop.cancelled() => Some(CommandFailure::STOPPED.to_owned()),
-                () = sleep(timeout) => Some(format!("it did not end within {timeout:?}")),
+                () = sleep(timeout) => Some(format!("it did not finish within {timeout:?}")),
             };
             if let Some(exit) = cut_short {
                 let last_lines = process.terminate(program.grace).await.last_lines;

@@ -42,7 +42,7 @@ impl PrivateFolder {
         builder.prefix(&prefix).permissions(Permissions::from_mode(0o700));
         let made = parents().iter().find_map(|parent| builder.tempdir_in(parent).ok());
         made.map(Self).ok_or_else(|| {
-            io::Error::other("no private folder can be made in /run, /dev/shm or /tmp: make one writable")
+            io::Error::other("no private directory can be made in /run, /dev/shm or /tmp: make one writable")
         })
     }
 
@@ -105,7 +105,7 @@ fn read_as_text(name: &str, secrets: &BTreeMap<String, PathBuf>) -> io::Result<S
     let path = secrets.get(name).map_or(Path::new(""), PathBuf::as_path);
     match io::read_to_string(open(name, path)?) {
         Ok(text) if !text.contains('\0') => Ok(text),
-        _ => Err(io::Error::other(format!("the secret {name} is no text, so it cannot be a variable"))),
+        _ => Err(io::Error::other(format!("the secret {name} is not text, so it cannot be a variable"))),
     }
 }
 

@@ -24,9 +24,9 @@ pub(super) fn describe(state: &UnitState, program: &Program) -> String {
             None => "it was killed for lack of memory".to_owned(),
         },
         ("watchdog", Program { watchdog: Some(time), .. }) => {
-            format!("the watchdog ended it: no WATCHDOG=1 within {time:?}")
+            format!("the watchdog killed it: no WATCHDOG=1 within {time:?}")
         }
-        ("watchdog", _) => "the watchdog ended it".to_owned(),
+        ("watchdog", _) => "the watchdog killed it".to_owned(),
         ("timeout", Program { notify_within: Some(time), .. }) => format!("it was not ready within {time:?}"),
         ("timeout", _) => "it did not start in time".to_owned(),
         ("resources", _) => "systemd could not start a process for it".to_owned(),

@@ -58,7 +58,7 @@ async fn run_unit(
 
     Ok(match end.result.as_str() {
         "success" if has_run || watch.may_have_missed_states => None,
-        "timeout" => Some(CommandFailure::without_code(format!("it did not end within {timeout:?}"))),
+        "timeout" => Some(CommandFailure::without_code(format!("it did not finish within {timeout:?}"))),
         _ => Some(CommandFailure {
             exit: exit::describe(&end, program),
             code: exit::code(&end),

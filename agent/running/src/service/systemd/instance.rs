@@ -173,7 +173,7 @@ impl Task {
         });
         let why = self.failure.take().unwrap_or_else(|| match exit {
             Exit::Seen => exit::describe(&self.watched.runs.last, &self.program),
-            Exit::Missed => "it ended while systemd could not be reached".to_owned(),
+            Exit::Missed => "it exited while systemd could not be reached".to_owned(),
         });
 
         let mut stopped = Ok(());

@@ -85,7 +85,7 @@ impl Place {
         let has_volume = |name: &String| tree.paths.contains_key(&self.state.join(VOLUMES).join(name));
         if self.top == self.state && !volumes.is_empty() && !volumes.iter().any(has_volume) {
             return Err(io::Error::other(format!(
-                "it has no folder {VOLUMES}/NAME for any of {volumes:?}; name one with --volume"
+                "it has no directory {VOLUMES}/NAME for any of {volumes:?}; name one with --volume"
             )));
         }
 
@@ -105,7 +105,7 @@ impl Place {
                 if leads_to_root { is_folder } else { self.roots.iter().any(|root| path.starts_with(root)) };
             if !fits {
                 return Err(io::Error::other(format!(
-                    "{path:?} would be in none of the state folders {:?}; name one with --folder",
+                    "{path:?} would be in none of the state directories {:?}; name one with --folder",
                     self.roots
                 )));
             }

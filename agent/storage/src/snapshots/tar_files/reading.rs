@@ -170,7 +170,7 @@ fn check_not_incremental(entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
     }
     if is_incremental {
         return Err(io::Error::other(
-            "it is incremental (tar -g); unpack all its levels, and import the folder",
+            "it is incremental (tar -g); unpack all its levels, and import the directory",
         ));
     }
     Ok(())
@@ -180,7 +180,9 @@ fn check_not_incremental(entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
 fn check_not_pax_sparse(entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
     let Some(extensions) = entry.pax_extensions()? else { return Ok(()) };
     if extensions.flatten().any(|extension| extension.key_bytes().starts_with(b"GNU.sparse.")) {
-        return Err(io::Error::other("it has sparse files in pax format; unpack it, and import the folder"));
+        return Err(io::Error::other(
+            "it has sparse files in pax format; unpack it, and import the directory",
+        ));
     }
     Ok(())
 }
@@ -230,7 +232,7 @@ impl Tree {
                     ))),
                 };
             }
-            _ => return Err(io::Error::other(format!("{name:?} is no file, folder, link or pipe"))),
+            _ => return Err(io::Error::other(format!("{name:?} is no file, directory, link or pipe"))),
         };
         self.nodes.push(Node::read(entry.header(), body)?);
         self.insert(path, self.nodes.len() - 1)
@@ -269,11 +271,13 @@ impl Tree {
 
         if self.paths.get(&path).is_some_and(|earlier| self.is_folder(*earlier) != self.is_folder(node)) {
             let name = self.name_of(&path);
-            return Err(io::Error::other(format!("{name:?} is both a folder and something else")));
+            return Err(io::Error::other(format!("{name:?} is both a directory and something else")));
         }
         self.bytes += ENTRY_BYTES + path.as_os_str().len();
         if self.bytes > TREE_BYTES_MAX {
-            return Err(io::Error::other("it has too many files; import its folders singly, with --folder"));
+            return Err(io::Error::other(
+                "it has too many files; import its directories singly, with --folder",
+            ));
         }
         self.paths.insert(path, node);
         Ok(())

@@ -95,7 +95,7 @@ fn a_bad_stream_is_refused_and_leaves_nothing() {
         (stream(0, &[(Symlink, "a/x", "../../y")]), "leads outside"),
         (stream(0, &[(Symlink, "a", "."), (Symlink, "x", "a/..")]), "leads outside"),
         (stream(0, &[(Symlink, "a", "b"), (Regular, "a/x", "")]), "below a link"),
-        (stream(0, &[(Regular, "a/x", ""), (Symlink, "a", "b")]), "both a folder"),
+        (stream(0, &[(Regular, "a/x", ""), (Symlink, "a", "b")]), "both a directory"),
         (stream(0, &[(Char, "x", "")]), "is no file"),
         (stream(0, &[(Directory, ".", "")]), "empty"),
         (stream(0, &[(EntryType::new(b'D'), ".", "")]), "incremental"),

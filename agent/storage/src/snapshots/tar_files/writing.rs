@@ -47,7 +47,7 @@ impl Snapshots {
             }
         }
         if !is_found {
-            return Err(io::Error::other("the snapshot has no such folder")).at(&place.top);
+            return Err(io::Error::other("the snapshot has no such directory")).at(&place.top);
         }
         Ok(contents)
     }
@@ -125,7 +125,7 @@ impl<W: Write> TarWriter<'_, W> {
             Kind::HardLink { first } => {
                 let Some(first) = self.name_of(first) else {
                     let why =
-                        format!("{name:?} is a hard link to a file outside it; export the folder above");
+                        format!("{name:?} is a hard link to a file outside it; export the directory above");
                     return Err(io::Error::other(why));
                 };
                 header.set_entry_type(EntryType::Link);

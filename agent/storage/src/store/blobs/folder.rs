@@ -42,7 +42,7 @@ impl Folder {
     pub(super) fn open(root: &Path) -> Result<Self, StoreError> {
         let folder = Self { root: root.to_owned() };
         for dir in [folder.complete(), folder.partial(), folder.piece_hashes(), folder.incoming()] {
-            fs::create_dir_all(&dir).during("create the folder", &dir)?;
+            fs::create_dir_all(&dir).during("create the directory", &dir)?;
         }
         for leftover in entries(&folder.incoming())?.iter().filter(|path| !path.is_dir()) {
             fs::remove_file(leftover).during("remove the leftover", leftover)?;
@@ -224,7 +224,7 @@ impl Folder {
     fn ensure_parent(&self, path: &Path) -> Result<PathBuf, StoreError> {
         let dir = path.parent().map_or_else(|| self.complete(), Path::to_owned);
         if !dir.is_dir() {
-            fs::create_dir_all(&dir).during("create the folder", &dir)?;
+            fs::create_dir_all(&dir).during("create the directory", &dir)?;
         }
         // Sync even if it existed: an unsynced write may have created it.
         sync_folder(&self.complete())?;
@@ -262,5 +262,5 @@ fn entries(folder: &Path) -> Result<Vec<PathBuf>, StoreError> {
 }
 
 fn sync_folder(folder: &Path) -> Result<(), StoreError> {
-    File::open(folder).and_then(|handle| handle.sync_all()).during("sync the folder", folder)
+    File::open(folder).and_then(|handle| handle.sync_all()).during("sync the directory", folder)
 }
