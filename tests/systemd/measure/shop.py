@@ -78,7 +78,7 @@ def bad_versions():
         plan = f"trial_s = 20\n{traffic}\nprobes = [{{ http = {{ path = '/health' }}, period_ms = 100 }}]"
         with load() as answers:
             publish_web("web", version, 80, WEB, "fail_after_ms = 3000", plan=plan)
-            until(lambda: f"went back from {version}" in run("swell component history web"), pause=1)
+            until(lambda: f"rolled back from {version}" in run("swell component history web"), pause=1)
             time.sleep(3)
         failed = [at for answer, at in answers if answer is None]
         print(f"a bad version, {traffic or 'all at once'}: {max(failed) - min(failed):.2f} s from its first error to its last")

@@ -54,7 +54,7 @@ fn component_waits_for_a_busy_port_without_blocking_others() {
     assert!(
         fleet
             .ok("release build --release-version 2 --component web --tree web-1")
-            .contains("warning: web 1 writes into its version's folder: colour. ")
+            .contains("warning: web 1 writes into its version's directory: colour. ")
     );
     publish_first(&fleet, "shop");
     fleet.until_service("shop", "it still waits", lacks);

@@ -59,7 +59,7 @@ fn mistakes_are_named_and_the_old_version_serves_on() {
     fleet.says("deploy web --yes", 1, &["FileNotFoundError"]);
     fleet.write("web/text", "1");
     fleet.says(DEPLOY, 0, &["its version is the time"]);
-    fleet.says("deploy web --yes --environment prod", 4, &["no machine is in ring prod"]);
+    fleet.says("deploy web --yes --environment prod", 4, &["no machine is in environment prod"]);
     fleet.says("deploy web --yes --socket nowhere.sock", 5, &["nowhere.sock"]);
     fleet.write("web/component.toml", format!("{SERVER}build.command = 'echo no such crate; exit 3'"));
     fleet.says(DEPLOY, 3, &["| no such crate"]);
@@ -114,7 +114,7 @@ fn production_gets_the_bytes_of_staging_with_settings_and_secrets_that_go_along_
     );
     fleet.exits(&format!("{DEPLOY} --environment staging"), 0);
     assert_eq!((fleet.get(0, "/").is_err(), fleet.get(1, "/").as_deref()), (true, Ok("1 a hushed")));
-    fleet.says(DEPLOY, 0, &["nothing has changed: web (for ring staging)"]);
+    fleet.says(DEPLOY, 0, &["nothing has changed: web (for environment staging)"]);
 
     fleet.write("web/text", "2");
     // As in CI: no fleet directory.

@@ -83,7 +83,9 @@ fn a_drain_a_crash_of_an_agent_and_its_update_lose_no_request() {
         fleet.stop(updated, Signal::HUP);
         fleet.start(updated);
         until("a new front", || front_starts(fleet, updated) == 2);
-        until("the old one's end", || fleet.machine(updated).log().contains("The previous front is ending."));
+        until("the old one's end", || {
+            fleet.machine(updated).log().contains("The previous front is shutting down.")
+        });
         fleet.until_all("a ready instance", |status| status.hosts.iter().any(|host| host.instances == 1));
     });
 }

@@ -51,7 +51,7 @@ fn a_trial_waits_for_the_end_of_an_outage_and_passes_then() {
     fleet.until_prints("rollout explain web", "the cause is probably elsewhere");
     std::fs::remove_file(fleet.path("outage")).unwrap();
     fleet.exits("rollout wait web", 0);
-    assert!(!fleet.machine(0).log().contains("going back"));
+    assert!(!fleet.machine(0).log().contains("rolling back"));
 }
 
 /// Returns once the release has been taken back in an outage that came with its start, and the outage is over.

@@ -34,7 +34,7 @@ fn a_release_goes_to_own_labels_and_to_a_machine_that_gets_them_while_it_is_off(
     fleet.says(
         &format!("fleet enrol {first} --name till --labels Team=shop,gpu=a"),
         0,
-        &["till has the own labels gpu=a,team=shop"],
+        &["till has the custom labels gpu=a,team=shop"],
     );
     fleet.says(&format!("fleet enrol {second} --name Till"), 2, &["several machines"]);
     fleet.exits(&format!("fleet enrol {second} --labels team=mail"), 0);
@@ -57,7 +57,7 @@ fn a_release_goes_to_own_labels_and_to_a_machine_that_gets_them_while_it_is_off(
     // Another operator has only the bundle, and changes a label without losing the others.
     std::fs::remove_file(fleet.directory().path().join("fleet.inventory")).unwrap();
     fleet.says("status", 0, &["till ("]);
-    fleet.says("fleet enrol till --labels gpu=", 0, &["till has the own labels team=shop\n"]);
+    fleet.says("fleet enrol till --labels gpu=", 0, &["till has the custom labels team=shop\n"]);
     let shown: Value = serde_json::from_str(&fleet.exits("fleet show --json", 0)).unwrap();
     assert_eq!(
         shown["nodes"].as_array().unwrap().iter().filter(|one| one["labels"]["team"].is_string()).count(),

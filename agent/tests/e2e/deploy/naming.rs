@@ -41,7 +41,7 @@ fn two_applications_share_a_machine_but_not_a_host() {
     };
     for (keys, why) in [
         ("host = 'SHOP.test.'\nhttps.authority = 'own'", "site and api both claim shop.test"),
-        ("host = 'api.test'", "no public authority"),
+        ("host = 'api.test'", "no public certificate authority"),
         ("host = 'shop.test/api'\nhttps.authority = 'https://127.0.0.1:1'", "different certificates"),
         (
             "host = 'api.test'\nhttps = { authority = 'https://127.0.0.1:1', fronts = 'role=edge' }",

@@ -45,7 +45,7 @@ fn a_rollback_brings_a_dropped_process_back_and_ends_an_added_one() {
         fleet.command("run shop-mail").output().unwrap().status.code() == Some(4)
     });
 
-    let preview = fleet.says("rollback shop --dry-run", 0, &["follow: shop-mail", "it ends shop-sms"]);
+    let preview = fleet.says("rollback shop --dry-run", 0, &["follow: shop-mail", "it removes shop-sms"]);
     assert!(preview.lines().count() <= 5, "{preview}");
     fleet.exits("rollback shop --yes", 0);
     until("the processes of version 1", || all() == ["1", "1", "ended"]);
@@ -99,7 +99,7 @@ fn a_lone_worker_goes_to_its_label_and_ends_with_its_application() {
     fleet.write("db/component.toml", "name = 'shop-db'\nrun = ['sleep', '600']");
     fleet.exits("deploy db --yes --plan quick.toml --detach", 0);
     write_shop(&fleet, &format!("processes.db.{RUN}"));
-    fleet.says(DEPLOY, 6, &["shop-db that is no process of shop"]);
+    fleet.says(DEPLOY, 6, &["shop-db that is not a process of shop"]);
 
     write_shop(&fleet, &format!("[processes.mail]\n{RUN}\nreplicas = 1\nplacement.require.role = 'jobs'"));
     fleet.exits(&format!("{DEPLOY} --release-version 1"), 0);

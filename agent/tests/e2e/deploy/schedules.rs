@@ -47,7 +47,7 @@ fn a_missed_run_is_made_up_once_and_its_failure_needs_attention_until_an_operato
     until("the run", || !fleet.read("log").is_empty());
     for machine in fleet.machines() {
         let refusal = fleet.run(&format!("component task jobs mail --machine {}", machine.node()));
-        assert!(String::from_utf8_lossy(&refusal.stderr).contains("has not ended"), "{refusal:?}");
+        assert!(String::from_utf8_lossy(&refusal.stderr).contains("has not finished"), "{refusal:?}");
     }
     std::fs::remove_file(fleet.path("log.hold")).unwrap();
     fleet.until_prints("status", "a scheduled task of jobs");
@@ -81,7 +81,7 @@ fn a_run_that_hangs_is_ended_at_its_timeout_and_a_receiver_hears_of_it_without_i
     fleet.until_prints("status jobs", "none yet");
 
     assert!(!fleet.run("component task jobs mail").status.success());
-    until("the message", || fleet.read("said").contains("did not end within 3s"));
+    until("the message", || fleet.read("said").contains("did not finish within 3s"));
     assert!(!fleet.read("said").contains("dialling"));
     fleet.until_prints("status", "| dialling");
 }

@@ -18,7 +18,7 @@ fn a_release_reaches_the_machine_that_is_left_through_its_restarts() {
     fleet.plan = "trial_s = 5".to_owned();
     fleet.publish("web", "1.0", SLEEPS, "");
     fleet.until_prints("rollout explain web @a", "`swell rollout promote web --to all`");
-    assert!(fleet.ok("rollout promote web --to all --yes @a").contains("1 of 2 voting machines are silent"));
+    assert!(fleet.ok("rollout promote web --to all --yes @a").contains("1 of 2 voters are silent"));
     for signal in [Signal::HUP, Signal::TERM, Signal::HUP, Signal::HUP] {
         until_stage(&fleet, "1.0", Stage::Trial);
         fleet.stop("a", signal);

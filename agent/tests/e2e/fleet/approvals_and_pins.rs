@@ -27,7 +27,8 @@ fn a_ring_waits_for_its_approval_and_a_machine_for_its_pin() {
         "1.1",
         &[("server", "#!/bin/sh\nexec sleep 600\n"), ("component.toml", "run = ['./server']")],
     );
-    fleet.until_prints("rollout explain web @b", "It waits until an operator approves ring production");
+    fleet
+        .until_prints("rollout explain web @b", "It waits until an operator approves environment production");
     fleet.says("rollout promote web --yes @b", 6, &["not approved"]);
     assert!(fleet.ok("rollout approve web --dry-run @b").contains("1 of 1 machine healthy"));
     assert_eq!(fleet.json("rollout approve web --note change-7 @b")["news"], true);

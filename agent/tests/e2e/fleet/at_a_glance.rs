@@ -24,7 +24,7 @@ ready = { exec = ["sh", "-c", "! test -e \"$STATE_DIRECTORY/ill\""], period = "5
     fleet.until_prints("status @a", "try   swell component restart web");
     fleet.write("b/data/state/db/gone", "");
     let status = fleet.until_output("status @a", |status| {
-        ["no-such-database", "mend db first", "keeps starting it"].iter().all(|words| status.contains(words))
+        ["no-such-database", "first fix db", "keeps starting it"].iter().all(|words| status.contains(words))
     });
     assert!(status.lines().count() < 24 && !status.contains("component restart"), "{status}");
     assert_eq!(status.lines().find(|line| line.starts_with('!')), Some("! db is unhealthy on b"));

@@ -151,7 +151,7 @@ fn a_retired_device_says_why_nobody_answers() {
     fleet.join("k", "");
     fleet.admit(&["k"]);
     fleet.until_prints("status @a", "devices 1 of 1 on");
-    fleet.says("fleet enrol a --device @a", REFUSED, &["all electors"]);
+    fleet.says("fleet enrol a --device @a", REFUSED, &["all voters"]);
     fleet.stop("k", Signal::TERM);
     fleet.ok("fleet retire k @a");
     fleet.start("k");

@@ -60,7 +60,7 @@ fn an_approved_file_for_others_reaches_nobody_and_its_sequence_is_not_used_again
     let build = "release build --component web --tree web --class kiosk";
     fleet.ok(&format!("{build} --release-version 1 --out 1.release @a"));
     fleet.ok("release sign 1.release --key fleet/keys/release.key");
-    fleet.says("release export 1.release --approve --out stick/", 3, &["there is no folder"]);
+    fleet.says("release export 1.release --approve --out stick/", 3, &["there is no directory"]);
     fleet.ok("release export 1.release --approve --out 1.swell");
     fleet.says("release import 1.swell @a", 6, &["is for other labels"]);
     assert_eq!(fleet.status("a").node.rollouts.len(), 0);

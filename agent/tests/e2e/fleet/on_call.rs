@@ -179,7 +179,7 @@ fn the_doctor_remembers_a_backup_of_the_keys_until_there_is_a_new_one() {
         fleet.write(&format!("usb/{role}.key"), fleet.read(&format!("fleet/keys/{role}.key")));
     }
     fleet.ok("doctor --keys-backup usb");
-    assert!(fleet.ok("doctor").contains("a copy of each key was seen"));
+    assert!(fleet.ok("doctor").contains("a backup of each key was verified"));
     fleet.ok("fleet rotate --new operator");
     fleet.says("doctor", 1, &["the backup has no copy of fleet/keys/operator-2.key"]);
 }

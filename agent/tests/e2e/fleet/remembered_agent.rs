@@ -9,7 +9,9 @@ fn commands_find_the_agent_the_keys_and_the_names_in_the_fleet_directory() {
     let fleet = Fleet::joined(&["a", "b"]);
     assert!(fleet.ok("fleet agent").ends_with("/a/data/agent.sock\n"), "admitting remembers it");
     assert!(fleet.ok("status").contains("node    a ("));
-    assert!(fleet.ok("fleet enrol b --labels zone=rack-7").ends_with("the agent has it and spreads it\n"));
+    assert!(
+        fleet.ok("fleet enrol b --labels zone=rack-7").ends_with("the agent has it and distributes it\n")
+    );
     fleet.until_prints("status @b", "rack-7");
 
     fleet.write("tree/file", "1");
@@ -24,7 +26,7 @@ fn commands_find_the_agent_the_keys_and_the_names_in_the_fleet_directory() {
     for line in ["component stop web", "snapshot create web", "reload"] {
         // This machine may have an agent of its own.
         if !std::path::Path::new("/var/lib/groundswell/agent.sock").exists() {
-            fleet.says(line, 5, &["about one machine"]);
+            fleet.says(line, 5, &["applies to one machine"]);
         }
     }
     fleet.ok("fleet agent b/data/agent.sock");

@@ -124,7 +124,7 @@ fn new_fleet_can_build_and_sign_a_release() {
     let human = workspace.run("release show web-1.1.0.release");
     let human = String::from_utf8(human.stdout).expect("text");
     for command_line in
-        ["web 1.1.0, sequence 2", "note      fix", "1 of 1 release keys", "version 1: 1 node, 1 elector;"]
+        ["web 1.1.0, sequence 2", "note      fix", "1 of 1 release keys", "version 1: 1 node, 1 voter;"]
     {
         assert!(human.contains(command_line), "{command_line:?} is missing in:\n{human}");
     }
@@ -406,7 +406,7 @@ fn releases_of_another_fleet_are_refused() {
     assert!(workspace.fails_clearly(sign, BAD_INPUT).contains("belongs to fleet"));
     let lower =
         "release build --component web --release-version 2 --tree two --from web-1.0.0.release --sequence 1";
-    assert!(workspace.fails_clearly(lower, REFUSED).contains("never go back"));
+    assert!(workspace.fails_clearly(lower, REFUSED).contains("never decrease"));
 }
 
 #[test]

@@ -59,7 +59,7 @@ fn a_service_ends_only_on_request() {
     fleet.says("release publish web-blind.release --force", REFUSED, &["web 1 runs a program"]);
 
     fs::remove_file(fleet.path("web/component.toml")).unwrap();
-    fleet.says(&format!("{} --ring staging --end-service", build("2")), 0, &["ENDS the service"]);
+    fleet.says(&format!("{} --ring staging --end-service", build("2")), 0, &["STOPS the service"]);
     fleet.sign_and_publish("web-2.release", "");
     fleet.says(&format!("{} --ring staging", build("3")), 0, &[]);
     // The others still run it. The agent is all that the build needs to know that.
@@ -68,8 +68,8 @@ fn a_service_ends_only_on_request() {
     let show = "release show web-2.release --dir nowhere";
     let advice = fleet.says(show, NOT_FOUND, &["`swell fleet sync --trust-agent --dir nowhere`"]);
     assert!(!advice.contains("fleet init"));
-    fleet.says("fleet sync --trust-agent --dir nowhere", 0, &["the agent's word"]);
-    fleet.says(show, 0, &["ENDS the service"]);
+    fleet.says("fleet sync --trust-agent --dir nowhere", 0, &["the agent reports that your fleet"]);
+    fleet.says(show, 0, &["STOPS the service"]);
 }
 
 #[test]

@@ -100,14 +100,14 @@ fn an_operator_steers_a_whole_rollout_by_keyboard_and_an_agents_page_only_shows(
     browser.until_text("#entries", &format!("pause: from the web page: {HOSTILE}"));
     browser.inspect("paused");
     sign(&mut browser, "resume", "");
-    assert!(sign(&mut browser, "approve", "").contains("Approve ring production"));
+    assert!(sign(&mut browser, "approve", "").contains("Approve environment production"));
     browser.until_text("#waves", "approved");
     sign(&mut browser, "pause", "");
-    assert!(sign(&mut browser, "promote", "").contains("the soak of ring staging"));
+    assert!(sign(&mut browser, "promote", "").contains("the soak of environment staging"));
     browser.until_text("#entries", "promote to");
     sign(&mut browser, "abort", "wrong build");
     browser.until_text("h1", "stopped");
-    browser.until_text("#entries", "Reverted web");
+    browser.until_text("#entries", "Rolled back web");
     browser.inspect("stopped");
     for page in ["machines", "history"] {
         browser.follow(&format!("nav a[href={page}]"));
@@ -118,7 +118,7 @@ fn an_operator_steers_a_whole_rollout_by_keyboard_and_an_agents_page_only_shows(
     publish(&fleet, "3", SLEEPS, "third");
     browser.open(&own);
     browser.follow("#rollouts .card a");
-    browser.until_text("#actions", "only shows");
+    browser.until_text("#actions", "is read-only");
     let status = browser
         .value("fetch('sign?order=abort&' + location.search.slice(1)).then((answer) => answer.status)");
     assert_eq!(status, 403);
@@ -181,7 +181,7 @@ fn trouble_is_read_and_mended_by_keyboard_and_an_operators_token_gains_nothing()
     browser.inspect("machine");
 
     browser.follow("#attention a[href*=rollback]");
-    browser.until_text("main", "web goes back to 1 on all machines");
+    browser.until_text("main", "web rolls back to 1 on all machines");
     browser.until_text("main", "Downtime");
     browser.inspect("rollback");
     browser.tab_to("#note");

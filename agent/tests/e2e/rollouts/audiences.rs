@@ -56,7 +56,7 @@ fn each_ring_gets_and_leaves_its_own_releases() {
     fleet.until_installed("2s", STAGING);
 
     let rollback = format!("rollback {COMPONENT} --key fleet/keys/release.key --yes");
-    assert!(fleet.exits(&rollback, 2).contains("2s for ring staging"));
+    assert!(fleet.exits(&rollback, 2).contains("2s for environment staging"));
     fleet.kill(3);
     fleet.exits(&format!("{rollback} --ring production"), 0);
     until("production is back", || {

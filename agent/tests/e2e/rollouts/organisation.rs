@@ -96,7 +96,7 @@ fn staging_approval_windows_an_emergency_and_a_pin() {
     let short = windows((0..15).map(|number| (number * 28, number * 28 + 14)).chain([(420, 3_600)]));
     release(&fleet, COMPONENT, 2, &format!("{ORGANISED}\n{short}\n{PROBES}"), false);
     fleet.until_rollout("2.0", |rollout| begun(rollout) >= 2);
-    explained(&fleet, Hold::Approval, "It waits until an operator approves ring production");
+    explained(&fleet, Hold::Approval, "It waits until an operator approves environment production");
     let waiting = fleet.until_rollout("2.0", |_| true);
     assert!(
         begun(&waiting) == STAGING && waiting.gates.rings[0].check.as_ref().is_some_and(|check| check.passed)

@@ -53,6 +53,6 @@ async fn nothing_outlives_a_command_or_its_time() {
 
     let hangs = fixture.script("sleep 300 & echo $! >child; wait");
     let failure = fixture.runner.run_once("backup", hangs, Duration::from_secs(2)).await.expect_err("hangs");
-    assert_eq!(failure.exit, "it did not end within 2s");
+    assert_eq!(failure.exit, "it did not finish within 2s");
     assert!(!is_alive(fixture.read("child").await));
 }

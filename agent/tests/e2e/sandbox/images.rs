@@ -116,7 +116,7 @@ async fn bad_archives_and_a_missing_engine_are_explained() {
     for (archive, expected) in [
         (SWELL.into(), "no tar file"),
         (with_manifest("1", "["), "manifest.json is damaged"),
-        (with_manifest("2", r#"[{"Config":"--all"}]"#), "no whole image"),
+        (with_manifest("2", r#"[{"Config":"--all"}]"#), "no complete image"),
         (docker_archive(&root, "a"), "needs podman or docker"),
     ] {
         assert_contains(&load(&archive, "web", &root).await.expect_err(expected).to_string(), expected);

@@ -114,7 +114,7 @@ async fn a_hanging_command_is_killed_with_its_grandchildren() {
     let probe = Probe { timeout_ms: 2_000, failure_threshold: 1, period_ms: 60_000, ..shell(hang) };
     let mut watched = RunningProbe::start(probe, in_slot(slot.path()));
     let report = watched.until(Health::Unhealthy).await;
-    assert!(report.note.contains("did not end within 2s"), "{}", report.note);
+    assert!(report.note.contains("did not finish within 2s"), "{}", report.note);
     until_gone(read_pid(&slot.path().join("pid")).await).await;
 }
 

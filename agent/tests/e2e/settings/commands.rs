@@ -28,11 +28,11 @@ fn bad_input_and_a_second_operator_change_nothing_unseen() {
     );
     fleet.ok("config set name b --tree site --wait");
     let said = fleet.exits("config set name c --tree copy --publish", 6);
-    assert!(said.contains("the fleet has site 2, and this folder was last published as 1"), "{said}");
+    assert!(said.contains("the fleet has site 2, and this directory was last published as 1"), "{said}");
     assert!(fleet.ok("config diff --tree copy").contains("name: \"b\" → \"a\""));
 
     fleet.write("large", "x".repeat(10_000_000));
-    assert!(fleet.exits("secret set db --file large --tree site", 3).contains("at most 1 MiB"));
+    assert!(fleet.exits("secret set db --file large --tree site", 3).contains("limited to 1 MiB"));
     fleet.ok("secret rekey --to next.key --tree site");
     assert!(fleet.exits("config publish --tree site", 6).contains("rotated away"));
     fleet.write("site/more.yaml", "a:\n\tb: 1\n");
@@ -61,9 +61,9 @@ fn each_folder_keeps_its_audience_and_none_is_guessed() {
     let served = |machine| read(fleet.current(machine, "site").join("app.yaml"));
     assert!(served(0).contains("next") && served(1).contains("site"));
     let said = fleet.exits(&format!("config set name lost --ring default {of_staging}"), 6);
-    assert!(said.contains("published only for ring staging"), "{said}");
+    assert!(said.contains("published only for environment staging"), "{said}");
     let said = fleet.exits("config set name other --tree site --publish --replace", 6);
-    assert!(said.contains("3 for ring staging; 1 for all machines"), "{said}");
+    assert!(said.contains("3 for environment staging; 1 for all machines"), "{said}");
 }
 
 #[test]

@@ -74,7 +74,7 @@ fn a_good_change_is_reloaded_and_bad_ones_are_refused_or_taken_back() {
     assert!(all_say("welcome"));
     assert!(fleet.exits("config set status 700 --publish", 3).contains("maximum of 599"));
     let said = fleet.exits("config set greeting a\"b --wait", 1);
-    assert!(said.contains("web did not take it") && said.contains("the folder is as it was"), "{said}");
+    assert!(said.contains("web did not take it") && said.contains("the directory is as it was"), "{said}");
     assert!(all_say("welcome"));
     // nginx closes a connection that it has accepted and not read yet.
     let requests = load.requests();

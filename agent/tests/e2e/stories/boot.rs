@@ -165,7 +165,7 @@ fn hooks_are_checked_first_and_a_first_system_goes_back_to_the_machines_own() {
     computer.fleet.until_history("2 is confirmed");
     write(computer.path("log.revert"), "");
     computer.fleet.ok("rollout abort web --yes --key fleet/keys/operator.key");
-    computer.fleet.until_prints("status", "going back failed, and is tried again in");
+    computer.fleet.until_prints("status", "rolling back failed, and is tried again in");
     fs::remove_file(computer.path("log.revert")).expect("removed");
     computer.fleet.until_history("rebooting to leave 2");
     fs::remove_file(booted).expect("removed");

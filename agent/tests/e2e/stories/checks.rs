@@ -31,7 +31,7 @@ fn a_check_has_the_folder_variables_and_port_of_its_version() {
     // Nobody opens it, so the two machines can share it.
     let port = format!("ports.http = {{ address = '{address}', opened_by = 'program' }}");
     fleet.release("web", "1", SLEEPS, &format!("{port}\nenvironment.COLOUR = 'green'"));
-    fleet.until_history("the ring's check of 1 passed");
+    fleet.until_history("the environment's check of 1 passed");
     let line = format!("checked 1 green {}", address.port());
     fleet.until_prints("logs web", &line);
 }
@@ -42,7 +42,7 @@ fn a_check_is_killed_at_its_limit_and_the_fleet_learns_why() {
     fleet.publish("web", "1", SLEEPS, "");
     until_gone(fleet.until_check_runs());
 
-    let note = "it did not end within 2s";
+    let note = "it did not finish within 2s";
     until(note, || fleet.machine(1).log().contains(note));
     assert!(!fleet.machine(1).log().contains("its last output: loading"), "output stays on its machine");
 }

@@ -65,7 +65,7 @@ fn blue_green_shows_clients_no_bad_version_and_goes_back_to_the_same_process() {
     fleet.plan = "trial_s = 4\ntraffic = 'blue-green'\nprobes = [{ http = { path = '/health' }, period_ms = 100, timeout_ms = 5000 }]".to_owned();
     let bad = format!("printf '\\nfail_after_ms = 0' >> service.toml; {server}");
     fleet.publish("web", "2", &bad, &definition.replace("http = '/health'", "notify = true"));
-    fleet.until_history("went back from 2 to version 1");
+    fleet.until_history("rolled back from 2 to version 1");
     fleet.release("web", "3", &server, &definition);
     assert_eq!(block_on(answers_of("3", address, 20)), 20);
     fleet.ok("rollback web 1 --key fleet/keys/release.key --yes");

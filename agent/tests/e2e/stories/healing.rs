@@ -35,7 +35,7 @@ fn healing_restarts_then_repairs_then_goes_back_then_stops() {
     }
     for (file, text, running, step) in [
         ("components/web/active/server", "#!/bin/sh\nexit 1", "2", "as released again"),
-        ("state/web/2", "", "2", "2 keeps failing (exit status: 7): going back to version 1"),
+        ("state/web/2", "", "2", "2 keeps failing (exit status: 7): rolling back to version 1"),
         ("state/web/1", "", "1", "1 keeps failing (exit status: 7) and is left stopped"),
     ] {
         let pid = fleet.until_web_runs(running);

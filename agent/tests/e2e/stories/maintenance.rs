@@ -165,7 +165,7 @@ fn a_command_ends_at_its_limit_or_with_its_agent_and_results_last() {
         &script("long", &hangs, RARELY),
     ]);
     let short = fleet.run_job("short");
-    assert_eq!(short.what, "it did not end within 2s; its last output: busy with short");
+    assert_eq!(short.what, "it did not finish within 2s; its last output: busy with short");
     until_gone(read(&file).trim().parse().expect("a pid"));
 
     std::fs::remove_file(&file).expect("removed");
@@ -175,7 +175,7 @@ fn a_command_ends_at_its_limit_or_with_its_agent_and_results_last() {
     let second = block_on(fleet.client(0).run_job("long", RunRequest::default())).expect_err("it runs");
     assert!(second.why.contains("has been running"), "{second:?}");
     fleet.crash_and_restart(0);
-    fleet.until_prints("status", "the agent ended during the run");
+    fleet.until_prints("status", "the agent exited during the run");
     until_gone(child);
     assert_eq!(fleet.until_job("short", |job| job.next.is_some()).runs, [short]);
 }

@@ -107,7 +107,7 @@ fn commands_and_queries_give_numbers_or_reasons_and_one_that_hangs_delays_nothin
     fleet.until_missing("decimal point");
     write(fleet.data("state/web/jobs"), " 2.5e0\r\n");
     fleet.until_value("jobs", ONE * 5 / 2..=ONE * 5 / 2);
-    fleet.until_missing("stuck cannot be measured: `sleep 600` did not end within");
+    fleet.until_missing("stuck cannot be measured: `sleep 600` did not finish within");
     fleet.until_missing("set prometheus");
 
     let listener = block_on(TcpListener::bind("127.0.0.1:0")).expect("a port");

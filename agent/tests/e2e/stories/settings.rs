@@ -31,7 +31,7 @@ fn a_service_is_signalled_for_a_value_restarted_for_a_secret_and_saved_from_a_fa
     std::fs::remove_file(&seen).expect("removed");
     change(&fleet, "db/app.txt", "fatal", "config publish");
     // On a busy machine the service ends only after it has taken the value, and fails the trial instead.
-    until("the way back", || fleet.machine(0).log().contains("This node: going back"));
+    until("the way back", || fleet.machine(0).log().contains("This node: rolling back"));
     fleet.crash_and_restart(0);
     until("the old settings serve", || read(&seen) == "two next next\n");
 }

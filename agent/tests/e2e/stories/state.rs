@@ -30,12 +30,12 @@ fn state_comes_back_only_where_the_definition_says_so() {
     fleet.release("web", "1", SLEEPS, &migrating(true, ""));
     for (version, restores, ending, why, left) in [
         ("2", true, "exit 3", "exit status: 3", "1 "),
-        ("3", true, "sleep 600", "did not end within 8s", "1 "),
+        ("3", true, "sleep 600", "did not finish within 8s", "1 "),
         ("4", false, "exit 4", "exit status: 4", "1 4 "),
     ] {
         fleet.publish("web", version, SLEEPS, &migrating(restores, ending));
         fleet.until_history(why);
-        fleet.until_history(&format!("went back from {version} to version 1"));
+        fleet.until_history(&format!("rolled back from {version} to version 1"));
         fleet.until_web_runs("1");
         assert_eq!(rows(&fleet), left);
     }
@@ -67,7 +67,7 @@ fn an_agent_killed_in_a_migration_keeps_the_snapshot_of_before() {
     fleet.publish("web", "2", SLEEPS, &migrating(true, "mkdir $CACHE_DIRECTORY/once && sleep 600"));
     until("the migration", || fleet.data("cache/web/once").exists());
     fleet.crash_and_restart(0);
-    fleet.until_history("went back from 2 to version 1");
+    fleet.until_history("rolled back from 2 to version 1");
     assert_eq!(rows(&fleet), "1 ");
 }
 
@@ -75,7 +75,7 @@ fn an_agent_killed_in_a_migration_keeps_the_snapshot_of_before() {
 fn a_snapshot_that_cannot_be_made_stops_the_switch_and_not_the_service() {
     let fleet = begin(1, "");
     fleet.release("web", "1", SLEEPS, &migrating(true, ""));
-    write(fleet.data("snapshots"), "not a folder");
+    write(fleet.data("snapshots"), "not a directory");
     fleet.publish("web", "2", SLEEPS, &migrating(true, ""));
     fleet.until_history("no snapshot could be made");
     fleet.until_web_runs("1");
@@ -91,7 +91,7 @@ fn a_version_that_is_aborted_in_its_migration_never_starts() {
     fleet.until_prints("status", "`before_switch` of version 2 runs");
     fleet.ok("rollout abort web --key fleet/keys/operator.key --yes");
     write(fleet.data("cache/web/go"), "");
-    fleet.until_history("went back from 2 to version 1");
+    fleet.until_history("rolled back from 2 to version 1");
     assert!(!fleet.data("cache/web/started").exists());
     assert_eq!(rows(&fleet), "1 ");
 }
