@@ -11,6 +11,7 @@ mod processes;
 mod publishing;
 pub(crate) mod recordings;
 mod runtime;
+pub(crate) mod s3;
 mod waiting;
 mod workspace;
 

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use groundswell_protocol::version::AgentVersion;
-use groundswell_terminal::failure::Code;
 use rustix::process::Signal;
 
 use super::get;
@@ -55,7 +54,7 @@ fn mixed_fleet() -> Fleet {
     fleet.plan = "whole_waves = true\nstage_s = 20".to_owned();
     fleet.write_plan();
     fleet.write("web/component.toml", DEFINITION);
-    // New agents ask for this compressed, which released ones know nothing of.
+    // A file that compresses well travels in packs.
     let numbers: Vec<String> = (0..300_000).map(|number| number.to_string()).collect();
     fleet.write("web/numbers", numbers.join("\n"));
     fleet
@@ -154,27 +153,33 @@ fn a_migration_runs_once_and_replicas_move_between_agents_of_both_versions() {
 
 #[test]
 #[ignore = "needs a released program"]
-fn a_name_is_refused_for_released_agents_and_served_beside_them() {
+fn an_application_that_uses_nothing_new_is_served_by_agents_of_both_versions() {
     let mut fleet = mixed_fleet();
-    for name in ["a", "c"] {
-        fleet.ok(&format!("fleet enrol {name} --labels class=new @a"));
+    for name in MEMBERS {
         fleet.stop(name, Signal::TERM);
-        let config = fleet.machine(name).config() + &component("shop.test.certificate") + &front_section();
-        fleet.write(&format!("{name}/agent.toml"), config);
+        let parts = ["web-worker", "web.variables", "shop.test.certificate"].map(component).concat();
+        fleet.machine(name).append(&(parts + &front_section()));
         fleet.start(name);
     }
     fleet.write(
         "web/component.toml",
-        "name = 'web'\nserve = '.'\nhost = 'shop.test'\nhttps.authority = 'own'",
+        "name = 'web'
+        host = 'shop.test'
+        https.authority = 'own'
+        run = ['sh', '-c', 'cd $STATE_DIRECTORY; echo $COLOUR > index.html; exec python3 -m http.server $PORT --bind 127.0.0.1']
+        replicas = 'all'
+        processes.worker.run = ['sleep', '600']
+        tasks.tick = { run = ['echo', 'tick'], schedule = '0 3 * * *' }
+        [state]",
     );
-    fleet.write("web/index.html", "the site");
-    fleet.says(&format!("{DEPLOY} --class default @a"), Code::Refused as i32, &["0.4.0"]);
-    fleet.says(&format!("{DEPLOY} --class new @a"), 0, &["serves https://shop.test"]);
-    for name in ["a", "c"] {
-        let front = fleet.machine(name).front("https");
-        assert_eq!(fetch(front, "https://shop.test", None), (200, "the site".to_owned()));
-    }
+    fleet.says(&format!("{DEPLOY} --class default @a"), 0, &["serves https://shop.test"]);
+    fleet.ok("env set web COLOUR=green --plan plan.toml @b");
     for name in MEMBERS {
+        let front = fleet.machine(name).front("https");
+        until(&format!("the variable on {name}"), || {
+            fetch(front, "https://shop.test", None) == (200, "green\n".to_owned())
+        });
         released_ok(&fleet, &format!("status @{name}"));
+        released_ok(&fleet, &format!("history verify @{name}"));
     }
 }

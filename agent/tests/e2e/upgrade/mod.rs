@@ -2,9 +2,26 @@
 
 mod mixed;
 mod stored;
+mod stored_applications;
 
+use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+
+use liblzma::read::XzDecoder;
+
+use crate::support::Fleet;
+
+fn unpack(commit: &str, machines: &[&str]) -> Fleet {
+    let mut fleet = Fleet::empty(machines.len());
+    let path = format!("{}/tests/e2e/upgrade/data/fleet-{commit}.tar.xz", env!("CARGO_MANIFEST_DIR"));
+    let packed = File::open(path).expect("the archive");
+    tar::Archive::new(XzDecoder::new(packed)).unpack(fleet.path("")).expect("unpacked");
+    for name in machines {
+        fleet.add(name);
+    }
+    fleet
+}
 
 /// The body of the answer, if it is a good one.
 fn get(address: SocketAddr, path: &str) -> Option<String> {

@@ -7,8 +7,7 @@
 //! | 80d997b | four releases of `web` |
 //! | f5ae978 | a service with state and snapshots, its settings with a secret, a killed flag, the history |
 //! | 4af88e73 | three members and a device that have joined, names and an own label, `web` behind the proxy with a migration, a task and state, `pool` with two replicas, a drain, a silence, an export |
-
-use std::fs::File;
+//! | b2c77f6d | see `stored_applications.rs` |
 
 use groundswell_lab::demo::publisher::{Draft, build_and_sign, publish_to_agent};
 use groundswell_protocol::node::record::Ending;
@@ -16,26 +15,14 @@ use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::plan::Plan;
 use groundswell_protocol::version::AgentVersion;
-use liblzma::read::XzDecoder;
 use rustix::process::Signal;
 
-use super::get;
+use super::{get, unpack};
 use crate::rollouts::trees;
 use crate::support::{Fleet, block_on, component, read, runner_line, until};
 
 /// The always-on machines in the archive 4af88e73. Its device is `m4`.
 const MEMBERS: [&str; 3] = ["m1", "m2", "m3"];
-
-fn unpack(commit: &str, machines: &[&str]) -> Fleet {
-    let mut fleet = Fleet::empty(machines.len());
-    let path = format!("{}/tests/e2e/upgrade/data/fleet-{commit}.tar.xz", env!("CARGO_MANIFEST_DIR"));
-    let packed = File::open(path).expect("the archive");
-    tar::Archive::new(XzDecoder::new(packed)).unpack(fleet.path("")).expect("unpacked");
-    for name in machines {
-        fleet.add(name);
-    }
-    fleet
-}
 
 /// The stored `agent.toml` has the paths and ports of the computer that wrote it.
 fn start_with_components(fleet: &mut Fleet, components: &[&str]) {

@@ -6,29 +6,55 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::support::{Fleet, free_address, until};
+use super::{Fleet, free_address, until};
 
 /// Short pages make every test follow a list's continuation.
 const PAGE: usize = 10;
 
-#[derive(Default)]
-pub(super) struct Stored {
-    pub(super) objects: BTreeMap<String, Vec<u8>>,
-    /// Requests that begin like this are refused.
-    pub(super) refused: Option<&'static str>,
-    /// The next upload of a pack is stored, but never answered.
-    pub(super) stalls: bool,
-    /// The connections that wait for such an answer.
-    pub(super) stalled: Vec<TcpStream>,
+pub(crate) fn address(storage: SocketAddr) -> String {
+    format!("s3://shop/fleet?endpoint=http://{storage}")
 }
 
-pub(super) struct Mock {
-    pub(super) address: SocketAddr,
+/// Prepares `swell fleet` with the storage's key.
+pub(crate) fn command(fleet: &Fleet, line: &str) -> Command {
+    let mut command = fleet.command(&format!("fleet {line}"));
+    command
+        .env("AWS_ACCESS_KEY_ID", "good")
+        .env("AWS_SECRET_ACCESS_KEY", "secret")
+        .env_remove("AWS_SESSION_TOKEN");
+    command
+}
+
+/// Runs `swell fleet`, and returns its exit code and all output.
+pub(crate) fn run(fleet: &Fleet, line: &str) -> (Option<i32>, String) {
+    let output = command(fleet, line).output().unwrap();
+    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+#[track_caller]
+pub(crate) fn says(fleet: &Fleet, line: &str, code: i32, part: &str) {
+    let (exit, text) = run(fleet, line);
+    assert!(exit == Some(code) && text.contains(part), "swell fleet {line}: {exit:?}\n{text}");
+}
+
+#[derive(Default)]
+pub(crate) struct Stored {
+    pub(crate) objects: BTreeMap<String, Vec<u8>>,
+    /// Requests that begin like this are refused.
+    pub(crate) refused: Option<&'static str>,
+    /// The next upload of a pack is stored, but never answered.
+    pub(crate) stalls: bool,
+    /// The connections that wait for such an answer.
+    pub(crate) stalled: Vec<TcpStream>,
+}
+
+pub(crate) struct Mock {
+    pub(crate) address: SocketAddr,
     stored: Arc<Mutex<Stored>>,
 }
 
 impl Mock {
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mock = Self { address: listener.local_addr().unwrap(), stored: Arc::default() };
         let stored = Arc::clone(&mock.stored);
@@ -41,11 +67,11 @@ impl Mock {
         mock
     }
 
-    pub(super) fn stored(&self) -> MutexGuard<'_, Stored> {
+    pub(crate) fn stored(&self) -> MutexGuard<'_, Stored> {
         self.stored.lock().unwrap()
     }
 
-    pub(super) fn names_with(&self, part: &str) -> Vec<String> {
+    pub(crate) fn names_with(&self, part: &str) -> Vec<String> {
         self.stored().objects.keys().filter(|name| name.contains(part)).cloned().collect()
     }
 }
@@ -105,8 +131,8 @@ impl Stored {
     }
 }
 
-pub(super) struct Seaweed {
-    pub(super) address: SocketAddr,
+pub(crate) struct Seaweed {
+    pub(crate) address: SocketAddr,
     server: Child,
 }
 
@@ -122,7 +148,7 @@ const OPTIONS: &str = "-logtostderr server -dir=. -ip=127.0.0.1 -master.telemetr
 
 impl Seaweed {
     /// Starts a server that lets nobody delete.
-    pub(super) fn start(fleet: &Fleet) -> Self {
+    pub(crate) fn start(fleet: &Fleet) -> Self {
         fleet.write("weed/s3.json", IDENTITIES);
         let address = free_address();
         let mut command = Command::new("weed");

@@ -1,14 +1,10 @@
 //! Backups to S3-compatible storage, and the way back from there.
 
-mod storage;
-
 use std::fs;
 use std::io::Read;
-use std::net::SocketAddr;
-use std::process::Command;
 
-use self::storage::{Mock, Seaweed};
 use super::release_web;
+use crate::support::s3::{Mock, Seaweed, address, command, run, says};
 use crate::support::{Fleet, free_address, until};
 
 /// Prints its state, and the length of its secret.
@@ -16,32 +12,6 @@ const SERVER: &str = "echo \"found [$(cat $STATE_DIRECTORY/orders)] ${#API_TOKEN
 const STATE: &str = "[state]\nevery = '2s'\n[hooks]\nbackup = ['true']";
 const JOIN: &str = "--component web.variables";
 const OVERDUE: &str = "backup is overdue";
-
-fn address(storage: SocketAddr) -> String {
-    format!("s3://shop/fleet?endpoint=http://{storage}")
-}
-
-/// Prepares `swell fleet` with the storage's key.
-fn command(fleet: &Fleet, line: &str) -> Command {
-    let mut command = fleet.command(&format!("fleet {line}"));
-    command
-        .env("AWS_ACCESS_KEY_ID", "good")
-        .env("AWS_SECRET_ACCESS_KEY", "secret")
-        .env_remove("AWS_SESSION_TOKEN");
-    command
-}
-
-/// Runs `swell fleet`, and returns its exit code and all output.
-fn run(fleet: &Fleet, line: &str) -> (Option<i32>, String) {
-    let output = command(fleet, line).output().unwrap();
-    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
-}
-
-#[track_caller]
-fn says(fleet: &Fleet, line: &str, code: i32, part: &str) {
-    let (exit, text) = run(fleet, line);
-    assert!(exit == Some(code) && text.contains(part), "swell fleet {line}: {exit:?}\n{text}");
-}
 
 fn send_from(fleet: &Fleet, machine: &str, to: &str, key: &str) {
     fleet.write(&format!("{machine}/s3.id"), key);
