@@ -9,7 +9,7 @@ use crate::rings::gates_before;
 
 pub const PAUSE: &str =
     "nothing more is opened; running trials finish normally; resume continues the rollout";
-pub const RESUME: &str = "voters open the next nodes as soon as the evidence allows";
+pub const RESUME: &str = "voters open the next machines as soon as the evidence allows";
 
 /// Says what happens if the rollout is promoted to `open` ranks.
 pub fn promote(status: &Status, rollout: &RolloutStatus, open: u32) -> String {
@@ -22,11 +22,11 @@ pub fn promote(status: &Status, rollout: &RolloutStatus, open: u32) -> String {
     let mut text = if open > rollout.members {
         "the rollout is done whatever its votes say, and can no longer be stopped".to_owned()
     } else if open == rollout.open {
-        format!("the open {} may run it at once; the rollout can still be stopped", count(open, "node"))
+        format!("the open {} may run it at once; the rollout can still be stopped", count(open, "machine"))
     } else {
         format!(
             "{} may run it at once instead of {}, whatever their votes say; the rollout can still be stopped",
-            count(open, "node"),
+            count(open, "machine"),
             rollout.open
         )
     };
@@ -101,7 +101,7 @@ fn without_quorum(status: &Status, rollout: &RolloutStatus, open: u32) -> String
 
 pub fn abort(rollout: &RolloutStatus) -> String {
     let mut text =
-        "every node on it rolls back, the failing ones at once; a fix needs a higher sequence".to_owned();
+        "every machine on it rolls back, the failing ones at once; a fix needs a higher sequence".to_owned();
     let others = rollout.gates.bundle.iter().filter(|part| part.component != rollout.component);
     let others: Vec<&str> = others.map(|part| part.component.as_str()).collect();
     if !others.is_empty() {

@@ -401,7 +401,7 @@ impl Gates<'_> {
         let groups = groups.iter().filter(|(number, _)| *number > 0);
         let groups: Vec<String> = groups.map(|(number, why)| format!("{number} {why}")).collect();
         (!groups.is_empty())
-            .then(|| format!("Open nodes that wait and count as no failure: {}.", groups.join("; ")))
+            .then(|| format!("Open machines that wait and count as no failure: {}.", groups.join("; ")))
     }
 
     /// What else applies to the rollout.
@@ -421,7 +421,7 @@ impl Gates<'_> {
         if let Some(waiver) = gates.waiver {
             lines.push(format!(
                 "An operator has let the first {} go on without {}.",
-                count(waiver.open.min(self.rollout.members), "node"),
+                count(waiver.open.min(self.rollout.members), "machine"),
                 count(waiver.absent.count_ones(), "voter")
             ));
         }

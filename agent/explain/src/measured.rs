@@ -53,7 +53,7 @@ pub(super) fn held_by_rule(rollout: &RolloutStatus) -> String {
     let is_undecided = |vote: &&VoteStatus| vote.state == Some(VoteState::Trying) && !vote.note.is_empty();
     if let Some(vote) = rollout.votes.iter().find(is_undecided) {
         return format!(
-            "It is held by its rules, and continues automatically when they are met. A node says that {}.",
+            "It is held by its rules, and continues automatically when they are met. A machine says that {}.",
             vote.note
         );
     }
@@ -64,8 +64,8 @@ pub(super) fn held_by_rule(rollout: &RolloutStatus) -> String {
         nodes => format!(" and {nodes} without a value"),
     };
     format!(
-        "It is held by its rules: {} of {} open nodes are beyond a limit{}{unknown}, and {} hold it. It continues \
-         when they are back within it; a node that stays beyond a limit with `then = \"stop\"` fails.",
+        "It is held by its rules: {} of {} open machines are beyond a limit{}{unknown}, and {} hold it. It continues \
+         when they are back within it; a machine that stays beyond a limit with `then = \"stop\"` fails.",
         tally.by_rules.saturating_sub(tally.not_known),
         open_count(rollout),
         which.map(|names| format!(" ({names})")).unwrap_or_default(),
@@ -96,7 +96,7 @@ pub(super) fn held_by_missing_values(rollout: &RolloutStatus) -> String {
     }
     let on = match rollout.tally.not_known {
         0 => "on enough machines to compare".to_owned(),
-        nodes => format!("on {nodes} of {} open nodes", open_count(rollout)),
+        nodes => format!("on {nodes} of {} open machines", open_count(rollout)),
     };
     format!(
         "It is held because the value of {} is not known {on}, and what is not known does not pass. It continues \
@@ -230,7 +230,7 @@ fn whom_to_ask(rollout: &RolloutStatus, wording: &Wording) -> String {
         names.push(wording.machine(&rollout.leader));
     }
     format!(
-        "Measurements go to its voters alone, and this node is not one: for the numbers, ask the agent on {} with \
+        "Measurements go to its voters alone, and this machine is not one: for the numbers, ask the agent on {} with \
          --agent.",
         names.join(" or ")
     )
@@ -258,7 +258,7 @@ fn doubtful_by_rules(rollout: &RolloutStatus) -> Option<String> {
     }
     Some(format!(
         "Doubtful by a rule, without having failed: {}. That ends when the value is known and within its limit.",
-        count(nodes, "node")
+        count(nodes, "machine")
     ))
 }
 

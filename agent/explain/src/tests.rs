@@ -40,11 +40,11 @@ fn waiting_for_health_is_explained_in_full() {
     assert_eq!(
         explanation(&rollout),
         "web 1.2.0 (sequence 2) is in wave 2 of 3: 3 of 12 members open.
-This node has rank 2 in wave 2 (3 nodes open by then): open, on trial, 90 s left.
+This machine has rank 2 in wave 2 (3 machines open by then): open, on trial, 90 s left.
 It waits for health: 3 open, 2 good (healthy for the bake of 10 min and heard from), 3 needed to go on. 8 of 12 voters must agree to open more.
-Votes of the open nodes: 2 healthy: 00000000, 01010101; 1 trying: 02020202.
+Votes of the open machines: 2 healthy: 00000000, 01010101; 1 trying: 02020202.
 Not watched so far: errors, latency and memory (its plan has no rules).
-It would be stopped by 2 bad nodes (0 now), by no progress for 50 min more, by 4 voters saying so, or by an operator.
+It would be stopped by 2 bad machines (0 now), by no progress for 50 min more, by 4 voters saying so, or by an operator.
 An operator can wait, pause it, abort it, or promote it without a vote."
     );
 }
@@ -68,12 +68,12 @@ fn failures_are_listed_with_their_notes() {
     rollout.ballots[0].stop = Some(StopReason::Evidence);
     assert_eq!(
         hold_line(&rollout),
-        "It is held by failures: 1 bad and 1 doubtful of 3 open nodes, and 2 hold it (2 bad ones stop it). 8 of 12 voters must agree to open more. 1 of the 4 needed say stop: 00000000 (enough nodes failed)."
+        "It is held by failures: 1 bad and 1 doubtful of 3 open machines, and 2 hold it (2 bad ones stop it). 8 of 12 voters must agree to open more. 1 of the 4 needed say stop: 00000000 (enough nodes failed)."
     );
     assert_eq!(
         explanation(&rollout).lines().nth(3),
         Some(
-            "Votes of the open nodes: 1 failed, and the old version is healthy: 01010101 (GET /health answered 500 three times); 1 failed, and no old version proved healthy: 02020202; 1 healthy: 00000000."
+            "Votes of the open machines: 1 failed, and the old version is healthy: 01010101 (GET /health answered 500 three times); 1 failed, and no old version proved healthy: 02020202; 1 healthy: 00000000."
         )
     );
 }
@@ -92,7 +92,7 @@ fn outage_is_distinguished_from_failures() {
     };
     assert_eq!(
         hold_line(&rollout),
-        "It is held by failures: 0 bad and 2 doubtful of 3 open nodes, and 2 hold it (2 bad ones stop it). 2 of the doubtful fell silent together with most of their zone, which looks like an outage and stops nothing: it continues when they are back. 8 of 12 voters must agree to open more."
+        "It is held by failures: 0 bad and 2 doubtful of 3 open machines, and 2 hold it (2 bad ones stop it). 2 of the doubtful fell silent together with most of their zone, which looks like an outage and stops nothing: it continues when they are back. 8 of 12 voters must agree to open more."
     );
 }
 
@@ -105,11 +105,11 @@ fn awaited_leader_is_named_with_its_last_contact() {
     }
     assert_eq!(
         hold_line(&rollout),
-        "It waits for its leader: this machine allows 12 nodes open, and 07070707, who leads term 2, was heard 400 ms ago and has proposed nothing; a leader that stays silent is replaced. 5 of the 8 voters needed have opened 12."
+        "It waits for its leader: this machine allows 12 machines open, and 07070707, who leads term 2, was heard 400 ms ago and has proposed nothing; a leader that stays silent is replaced. 5 of the 8 voters needed have opened 12."
     );
     rollout.leader = node(5);
     rollout.proposed = Some(13);
-    assert!(hold_line(&rollout).contains("is this node and has proposed 13"), "{}", hold_line(&rollout));
+    assert!(hold_line(&rollout).contains("is this machine and has proposed 13"), "{}", hold_line(&rollout));
     assert!(hold_line(&rollout).ends_with("0 of the 8 voters needed say that it is done."));
 }
 
@@ -131,7 +131,7 @@ fn silent_jurors_are_named() {
 #[test]
 fn every_other_reason_has_its_sentence_and_its_advice() {
     for (hold, sentence, advice) in [
-        (Hold::None, "Nothing holds it: this machine allows 0 nodes open.", "wait, pause it"),
+        (Hold::None, "Nothing holds it: this machine allows 0 machines open.", "wait, pause it"),
         (Hold::Paused, "An operator paused it: running trials continue", "resume it"),
         (Hold::Superseded, "It is held because a later release is here", "wait for the later release"),
         (Hold::Bound, "This machine opened another release of web with sequence 2 before", "higher sequence"),
@@ -173,7 +173,9 @@ fn before_the_first_wave_nobody_has_voted() {
         text.starts_with("web 1.1.0 (sequence 1) has not begun: none of its 12 members is open"),
         "{text}"
     );
-    assert!(text.contains("This node has rank 5 in wave 3 (12 nodes open by then): not open yet, staged"));
+    assert!(
+        text.contains("This machine has rank 5 in wave 3 (12 machines open by then): not open yet, staged")
+    );
     assert!(!text.contains("Votes"), "{text}");
 }
 
@@ -181,21 +183,21 @@ fn before_the_first_wave_nobody_has_voted() {
 fn node_without_a_rank_is_reported_as_non_member() {
     let mut rollout = held(Hold::WaitingForHealth);
     rollout.my_rank = None;
-    assert!(explanation(&rollout).contains("This node is not among its members."));
+    assert!(explanation(&rollout).contains("This machine is not among its members."));
 }
 
 #[test]
 fn ending_is_reported_with_its_reason() {
     let mut stopped = held(Hold::Ended);
     stopped.ending = Some(Ending::Stopped);
-    stopped.stopped_why = Some("4 voting machines saw enough nodes fail".to_owned());
+    stopped.stopped_why = Some("4 voting machines saw enough machines fail".to_owned());
     stopped.votes[0].state = Some(BAD);
     assert_eq!(
         explanation(&stopped),
-        "web 1.2.0 (sequence 2) was stopped with 3 of 12 members open: 4 voting machines saw enough nodes fail.
-This node has rank 5 in wave 3 (12 nodes open by then): never opened, staged.
-Votes of the open nodes: 1 failed, and the old version is healthy: 00000000; 1 healthy: 01010101; 1 trying: 02020202.
-Nodes on it roll back to the previous version, the failing ones at once; a fixed release with a higher sequence may follow."
+        "web 1.2.0 (sequence 2) was stopped with 3 of 12 members open: 4 voting machines saw enough machines fail.
+This machine has rank 5 in wave 3 (12 machines open by then): never opened, staged.
+Votes of the open machines: 1 failed, and the old version is healthy: 00000000; 1 healthy: 01010101; 1 trying: 02020202.
+Machines on it roll back to the previous version, the failing ones at once; a fixed release with a higher sequence may follow."
     );
     let mut done = opened(rollout("web", 2), 13, &[HEALTHY; 12]);
     done.ending = Some(Ending::Done);
@@ -203,7 +205,7 @@ Nodes on it roll back to the previous version, the failing ones at once; a fixed
     assert!(
         explanation(&done).starts_with("web 1.2.0 (sequence 2) is done: all of its 12 members were opened")
     );
-    assert!(explanation(&done).contains("rank 5 in wave 3 (12 nodes open by then): open, confirmed."));
+    assert!(explanation(&done).contains("rank 5 in wave 3 (12 machines open by then): open, confirmed."));
     let mut superseded = held(Hold::Ended);
     superseded.ending = Some(Ending::Superseded);
     assert!(explanation(&superseded).contains("was superseded by a later release with 3 of 12 members open"));
@@ -254,7 +256,7 @@ fn unmet_requirement_is_shown_with_its_state() {
     web.requires[0].done = true;
     assert!(!explain(&status, &web).contains("requires db"));
     status.components.push(component("db", "0.9"));
-    assert!(explain(&status, &web).contains("not confirmed on this node"));
+    assert!(explain(&status, &web).contains("not confirmed on this machine"));
 }
 
 #[test]
@@ -283,17 +285,17 @@ fn holds_by_measurements_say_what_ends_them_and_what_to_do() {
     rollout.tally = Tally { doubt: 2, by_rules: 2, ..rollout.tally };
     assert_says(
         &rollout,
-        &["2 of 3 open nodes are beyond a limit (error_ratio)", "Within their limits: 1 rule;"],
+        &["2 of 3 open machines are beyond a limit (error_ratio)", "Within their limits: 1 rule;"],
     );
     rollout.hold = Hold::NotKnown;
     rollout.tally.not_known = 3;
-    assert_says(&rollout, &["queue is not known on 3 of 3 open nodes", "can check the metric's name"]);
+    assert_says(&rollout, &["queue is not known on 3 of 3 open machines", "can check the metric's name"]);
     rollout.hold = Hold::BudgetUsedUp;
     assert_says(&rollout, &["600 of 1000000 requests failed within 30 days, and 99.9 %", "wait = false"]);
     rollout.hold = Hold::Comparison;
     assert_says(&rollout, &["latency_p95 is worse than", "240:1", "Up to 1 machine with", "by a comparison"]);
     rollout.hold = Hold::Failures;
-    assert_says(&rollout, &["Doubtful by a rule, without having failed: 2 nodes."]);
+    assert_says(&rollout, &["Doubtful by a rule, without having failed: 2 machines."]);
 }
 
 #[test]
@@ -389,7 +391,7 @@ fn without_a_quorum_every_advice_says_what_else_it_takes() {
         rollout.gates.waiver = Some(Waiver { open: 12, absent: 0xfc0 });
         assert_says(
             &rollout,
-            &["first 12 nodes go on without 6 voters", "`swell rollout promote web --to done`"],
+            &["first 12 machines go on without 6 voters", "`swell rollout promote web --to done`"],
         );
     }
 }

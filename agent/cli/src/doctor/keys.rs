@@ -188,7 +188,7 @@ fn check_backup(
         return Ok(());
     };
     let remedy = format!(
-        "copy {} to a safe place that is not this machine, then run `swell doctor --keys-backup THAT_FOLDER{}`",
+        "copy {} to a safe place that is not this machine, then run `swell doctor --keys-backup THAT_DIRECTORY{}`",
         path_word(&folder),
         context.directory_option()
     );

@@ -82,7 +82,7 @@ impl Findings {
             };
             let _ = writeln!(text, "{label}  {check:13}  {}", literal(what));
             if let Some(remedy) = remedy {
-                let _ = writeln!(text, "{:22}  {} {}", "", screen.faint("remedy:"), literal(remedy));
+                let _ = writeln!(text, "{:22}  {} {}", "", screen.faint("suggested fix:"), literal(remedy));
             }
         }
         format!(

@@ -171,7 +171,7 @@ fn render_table(chosen: &[Applicant], left: &[Applicant], screen: Screen) -> Str
     let mut rows = Vec::new();
     rows.extend(chosen.iter().map(|applicant| row(applicant, "admitted")));
     rows.extend(left.iter().map(|applicant| row(applicant, "waits")));
-    table(screen, ["NAME", "FINGERPRINT", "FROM", "ZONE", "RING", "CLASS", "ELECTOR", "STATE"], &rows)
+    table(screen, ["NAME", "FINGERPRINT", "FROM", "ZONE", "ENVIRONMENT", "CLASS", "VOTER", "STATE"], &rows)
 }
 
 fn row(applicant: &Applicant, state: &str) -> [String; 8] {
@@ -197,8 +197,11 @@ fn render(chosen: &[Applicant], left: &[Applicant], editor: &Editor, screen: Scr
     if !chosen.is_empty()
         && let Some(census) = editor.bundle.census()
     {
-        text +=
-            &format!("member list {} has {}\n", census.version, count(census.members.len() as u64, "node"));
+        text += &format!(
+            "member list {} has {}\n",
+            census.version,
+            count(census.members.len() as u64, "machine")
+        );
         if !editor.agent_has_documents() && census.members.len() > chosen.len() {
             text += "note: this agent has not reached the other members; run `swell fleet sync` with one of them\n";
         }

@@ -50,7 +50,7 @@ pub(super) fn save_and_report(
 }
 
 fn render(report: &CensusReport, change: CensusChange) -> String {
-    let nodes = count(report.nodes as u64, "node");
+    let nodes = count(report.nodes as u64, "machine");
     let mut text = if change.is_empty() {
         format!("member list {} of {nodes} already matches: nothing was changed in it", report.census)
     } else {

@@ -29,7 +29,7 @@ use crate::context::Context;
 use crate::options::parse_days;
 
 const RENEW_CENSUS: &str =
-    "no key here may enrol nodes: have the member list signed again with `swell fleet enrol NODE`";
+    "no key here may enrol machines: have the member list signed again with `swell fleet enrol NODE`";
 
 /// Signs a new policy, with new keys, thresholds or expiry
 #[derive(Args, Debug)]

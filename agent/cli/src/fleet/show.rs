@@ -212,11 +212,12 @@ fn render_census(report: &FleetReport, names: &Admitted, screen: Screen) -> Stri
     let electors = report.nodes.iter().filter(|node| node.elector).count();
     let heading = format!(
         "members version {census}: {}, {}\n",
-        count(report.nodes.len() as u64, "node"),
+        count(report.nodes.len() as u64, "machine"),
         count(electors as u64, "voter")
     );
     let rows: Vec<_> = report.nodes.iter().map(|node| member_row(node, names)).collect();
-    heading + &table(screen, ["NAME", "NODE", "ZONE", "RING", "CLASS", "ELECTOR", "OWN LABELS"], &rows)
+    heading
+        + &table(screen, ["NAME", "NODE", "ZONE", "ENVIRONMENT", "CLASS", "VOTER", "CUSTOM LABELS"], &rows)
 }
 
 fn member_row(node: &Enrolment, names: &Admitted) -> [String; 7] {

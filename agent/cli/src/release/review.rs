@@ -249,11 +249,11 @@ fn describe_census(census: &CensusReview) -> String {
     let change = match &census.change {
         None => "no other member list is known to compare it with".to_owned(),
         Some(change) => format!(
-            "against version {}: +{} −{} nodes, {} with other labels",
+            "against version {}: +{} −{} machines, {} with other labels",
             change.from_version, change.added, change.removed, change.changed
         ),
     };
-    format!("version {version}: {}, {}; {change}", count(nodes, "node"), count(electors, "voter"))
+    format!("version {version}: {}, {}; {change}", count(nodes, "machine"), count(electors, "voter"))
 }
 
 fn describe_approval(approval: &ApprovalReview, screen: Screen) -> String {

@@ -116,7 +116,7 @@ fn parse_target(text: &str) -> Result<PromoteTarget, String> {
         "done" => Ok(PromoteTarget::Done),
         number => match number.parse() {
             Ok(number) if number > 0 => Ok(PromoteTarget::Nodes(number)),
-            _ => Err("expected a number of nodes, `all` or `done`".to_owned()),
+            _ => Err("expected a number of machines, `all` or `done`".to_owned()),
         },
     }
 }
@@ -192,7 +192,7 @@ fn ranks_to_open(
         Some(PromoteTarget::All) => rollout.members,
         Some(PromoteTarget::Done) => done,
         Some(PromoteTarget::Nodes(number)) if number > rollout.members => {
-            return Err(refuse(format!("{number} nodes are asked for, and it has {}", rollout.members)));
+            return Err(refuse(format!("{number} machines are asked for, and it has {}", rollout.members)));
         }
         Some(PromoteTarget::Nodes(number)) => number,
     };
@@ -200,7 +200,10 @@ fn ranks_to_open(
     let is_open =
         open < rollout.open || (open == rollout.open && promotion::waiver(status, rollout, open).is_none());
     if is_open && promotion::promoted_devices(rollout, open).is_none() {
-        return Err(refuse(format!("{} are open already", count(rollout.open.min(rollout.members), "node"))));
+        return Err(refuse(format!(
+            "{} are open already",
+            count(rollout.open.min(rollout.members), "machine")
+        )));
     }
     Ok(open)
 }

@@ -65,7 +65,7 @@ pub(super) fn table_of(rollout: &RolloutStatus, wording: &Wording, screen: Scree
         return String::new();
     }
     let rows: Vec<_> = rollout.gates.rings.iter().map(|ring| ring_row(ring, rollout, wording)).collect();
-    format!("\n{}", table(screen, ["RING", "RANKS", "STATE", "APPROVAL", "VOTES", "THEN"], &rows))
+    format!("\n{}", table(screen, ["ENVIRONMENT", "RANKS", "STATE", "APPROVAL", "VOTES", "THEN"], &rows))
 }
 
 fn ring_row(ring: &RingStatus, rollout: &RolloutStatus, wording: &Wording) -> [String; 6] {

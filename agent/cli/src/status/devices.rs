@@ -10,7 +10,7 @@ pub(super) fn lines(agent: &AgentStatus, wording: &Wording, most: usize, screen:
     if let Some(check_in) = &agent.node.check_in {
         let own = describe_check_ins(check_in, wording);
         lines.push(format!("device  {}", own.schedule));
-        lines.push(format!("line    {}", own.line));
+        lines.push(format!("link    {}", own.line));
     }
     for (index, line) in summary(&agent.node, wording).iter().enumerate() {
         let text = literal(&line.text);

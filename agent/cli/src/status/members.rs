@@ -54,7 +54,7 @@ pub(super) fn render(fleet: &FleetModel<'_>, verbosity: Verbosity, screen: Scree
     let (shown, hidden) = split_shown(&sorted, most);
 
     let rows: Vec<_> = shown.iter().map(|member| cells(members.row(member), fleet, verbosity)).collect();
-    let mut text = table(screen, ["MEMBER", "ZONE", "RING", "HEARD", "LINK", "AGENT", "RUNS"], &rows);
+    let mut text = table(screen, ["MEMBER", "ZONE", "ENVIRONMENT", "HEARD", "LINK", "AGENT", "RUNS"], &rows);
     text += &more_line("", hidden, screen);
     paragraph(&text)
 }

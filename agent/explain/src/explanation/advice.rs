@@ -85,13 +85,13 @@ impl Gates<'_> {
             && promotion::ready(rollout).all(|vote| vote.rank < rollout.open);
         if is_shipped {
             return format!(
-                "bring silent nodes back, which then take it too; abort it; or, once it is healthy on the machines \
+                "bring silent machines back, which then take it too; abort it; or, once it is healthy on the machines \
                  that are left, finish it with `{promote} --to done`"
             );
         }
         let is_too_old = promotion::too_old(self.status).any(|node| node == self.status.node);
         format!(
-            "bring silent nodes back; or remove those that are gone with `swell fleet retire` and release again; or promote it to the machines that are left with `{promote} --to all`{}",
+            "bring silent machines back; or remove those that are gone with `swell fleet retire` and release again; or promote it to the machines that are left with `{promote} --to all`{}",
             if is_too_old { ", on agents of 0.3.0 or later" } else { "" }
         )
     }
@@ -123,14 +123,14 @@ pub(super) fn after_ending(status: &Status, rollout: &RolloutStatus, ending: End
     let advice = match ending {
         Ending::Done => return after_done(status, rollout),
         Ending::Stopped if rollout.my_stage == Stage::Stuck => {
-            "This node has no version to roll back to, so it keeps running it, unless it is an application's \
+            "This machine has no version to roll back to, so it keeps running it, unless it is an application's \
              further process: release a fix with a higher sequence."
         }
         Ending::Stopped => {
-            "Nodes on it roll back to the previous version, the failing ones at once; a fixed release with a \
+            "Machines on it roll back to the previous version, the failing ones at once; a fixed release with a \
              higher sequence may follow."
         }
-        Ending::Superseded => "Nodes go on to the later release.",
+        Ending::Superseded => "Machines go on to the later release.",
     };
     advice.to_owned()
 }
@@ -141,15 +141,15 @@ fn after_done(status: &Status, rollout: &RolloutStatus) -> String {
     let advice = if promotion::are_devices_held(rollout) {
         "Devices that have it keep it."
     } else if rollout.gates.my_wait.is_some() {
-        "It is done in the fleet, and this node takes it when its wait ends."
+        "It is done in the fleet, and this machine takes it when its wait ends."
     } else if rollout.gates.lacks_news {
-        "This node takes it once silent nodes are back, or those that are gone are removed with `swell fleet retire`."
+        "This machine takes it once silent machines are back, or those that are gone are removed with `swell fleet retire`."
     } else if !pins_of(status, rollout).is_empty() {
         "Pinned machines take it when their pins expire."
     } else if rollout.local_error.is_some() {
-        "This node does not run it yet: remove the cause of the error, and the next try installs it."
+        "This machine does not run it yet: remove the cause of the error, and the next try installs it."
     } else if !is_settled_here {
-        "It is done in the fleet, but has not passed a trial on this node: `swell status` shows what runs here."
+        "It is done in the fleet, but has not passed a trial on this machine: `swell status` shows what runs here."
     } else {
         return format!(
             "Nothing is left to do; `swell rollback {}{}` rolls back to an older version.",

@@ -25,7 +25,9 @@ pub(super) fn requirements(status: &Status, rollout: &RolloutStatus) -> Vec<Stri
         let state = if !done {
             state_in_fleet(status, required)
         } else if waits_here && is_unconfirmed_here(status, required) {
-            format!("that is done, but not confirmed on this node; see `swell rollout explain {component}`")
+            format!(
+                "that is done, but not confirmed on this machine; see `swell rollout explain {component}`"
+            )
         } else {
             return None;
         };
@@ -109,14 +111,14 @@ pub(super) fn not_begun(status: &Status, rollout: &RolloutStatus, wording: &Word
             format!("`swell rollout promote {id} --to done` finishes it now, whatever the others' trials say")
         };
         lines.push(format!(
-            "Open, and silent as if off: {}. It continues without such a node at most {} after opening it; {shortcut}.",
+            "Open, and silent as if off: {}. It continues without such a machine at most {} after opening it; {shortcut}.",
             names(&off),
             seconds(rollout.plan.stage_s)
         ));
     }
     if !others.is_empty() {
         lines.push(format!(
-            "No trial is known to have begun on {}: a node may be off, still be fetching, measuring its old version, or \
+            "No trial is known to have begun on {}: a machine may be off, still be fetching, measuring its old version, or \
              queued behind other trials (`trials_at_once`). Run `swell rollout explain {id}` on that machine.",
             names(&others)
         ));
@@ -135,7 +137,7 @@ pub(super) fn describe_shutdowns(rollout: &RolloutStatus) -> Option<String> {
     } else {
         "It continues without them."
     };
-    let nodes = count(tally.left, "node");
+    let nodes = count(tally.left, "machine");
     Some(format!(
         "Shut down cleanly during the trial or bake, which does not count as a failure: {nodes}. {consequence}"
     ))
@@ -148,7 +150,7 @@ pub(super) fn doubt(rollout: &RolloutStatus) -> Option<String> {
     }
     Some(format!(
         "A failure is doubtful where there is no old version, as with a first release, or that fails too: \
-         the machine may be the cause. Such a node tries up to {ATTEMPTS_MAX} times and does not count as bad. \
+         the machine may be the cause. Such a machine tries up to {ATTEMPTS_MAX} times and does not count as bad. \
          Where data may have changed, each try waits for `swell component start {} --machine NAME`. \
          If the release is at fault, run `swell rollout abort {}` and release a fix.",
         rollout.component,

@@ -38,7 +38,7 @@ pub(super) fn explain_hold(status: &Status, rollout: &RolloutStatus, wording: &W
             silent_jurors(rollout, wording)
         ),
         Hold::Failures => format!(
-            "It is held by failures: {} bad and {} doubtful of {} open nodes, and {} hold it ({} bad ones stop it).{}",
+            "It is held by failures: {} bad and {} doubtful of {} open machines, and {} hold it ({} bad ones stop it).{}",
             tally.bad,
             tally.doubt,
             open_count(rollout),
@@ -73,7 +73,7 @@ pub(super) fn explain_hold(status: &Status, rollout: &RolloutStatus, wording: &W
             status.census,
             seconds(rollout.plan.hold_s)
         ),
-        Hold::Expired => "It has expired on this machine's clock, so this machine opens no more nodes.".to_owned(),
+        Hold::Expired => "It has expired on this machine's clock, so this machine opens no more machines.".to_owned(),
         Hold::SequenceTooFar => format!(
             "Its sequence {} is too far above the newest one that was done: a mistake, or a stolen release key.",
             rollout.order.sequence
@@ -125,7 +125,7 @@ fn describe_allowed(rollout: &RolloutStatus) -> String {
     if rollout.allowed > rollout.members {
         "it to be done".to_owned()
     } else {
-        format!("{} open", count(rollout.allowed, "node"))
+        format!("{} open", count(rollout.allowed, "machine"))
     }
 }
 
@@ -136,7 +136,7 @@ fn describe_leader_wait(status: &Status, rollout: &RolloutStatus, wording: &Word
         .find(|member| member.enrolment.node == rollout.leader)
         .and_then(|member| member.silent_ms);
     let heard = match silent {
-        _ if rollout.leader == status.node => "is this node".to_owned(),
+        _ if rollout.leader == status.node => "is this machine".to_owned(),
         Some(ms) => format!("was heard {} ago", span(ms)),
         None => "has not been heard".to_owned(),
     };

@@ -90,7 +90,7 @@ pub fn headline(status: &Status, rollout: &RolloutStatus) -> String {
 fn describe_missing_votes(rollout: &RolloutStatus, wording: &Wording) -> String {
     let jurors: Vec<_> = rollout.ballots.iter().map(|ballot| ballot.juror).collect();
     format!(
-        "Only its voters know its votes and what it waits for, and none has told this node. Try again, or ask one \
+        "Only its voters know its votes and what it waits for, and none has told this machine. Try again, or ask one \
          with --agent: {}.",
         wording.machines(&jurors)
     )
@@ -166,7 +166,7 @@ fn describe_ending(rollout: &RolloutStatus) -> String {
         Some(Ending::Stopped) => format!(
             "{name} was stopped with {} of {members} open: {}.",
             open_count(rollout),
-            rollout.stopped_why.as_deref().unwrap_or("the reason is not known on this node")
+            rollout.stopped_why.as_deref().unwrap_or("the reason is not known on this machine")
         ),
         Some(Ending::Superseded) => {
             format!(
@@ -184,7 +184,7 @@ fn describe_ending(rollout: &RolloutStatus) -> String {
                 ),
             };
             format!(
-                "{name} is done: all of its {members} were opened, and nodes keep it as the version to roll back \
+                "{name} is done: all of its {members} were opened, and machines keep it as the version to roll back \
                  to.{left_out}"
             )
         }
@@ -231,14 +231,14 @@ fn describe_this_node(status: &Status, rollout: &RolloutStatus) -> String {
 fn describe_own_rank(status: &Status, rollout: &RolloutStatus) -> String {
     let Some(rank) = rollout.my_rank else {
         if rollout.left_out.contains(&status.node) {
-            return "It leaves this node out, whose agent was too old when it was built: the node takes it once it is done."
+            return "It leaves this machine out, whose agent was too old when it was built: the machine takes it once it is done."
                 .to_owned();
         }
         if rollout.ending == Some(Ending::Done) && rollout.my_stage != Stage::NotMine {
             let stage = describe_stage(rollout.my_stage);
-            return format!("This node was enrolled later, and takes it outside the waves: {stage}.");
+            return format!("This machine was enrolled later, and takes it outside the waves: {stage}.");
         }
-        return "This node is not among its members.".to_owned();
+        return "This machine is not among its members.".to_owned();
     };
     if status.check_in.is_some() {
         let waits = matches!(rollout.my_stage, Stage::Known | Stage::Staged)
@@ -259,8 +259,8 @@ fn describe_own_rank(status: &Status, rollout: &RolloutStatus) -> String {
         None => "not open yet",
         Some(_) => "never opened",
     };
-    let reach = count(target, "node");
-    format!("This node has rank {rank} in wave {wave} ({reach} open by then): {turn}, {stage}{left}.")
+    let reach = count(target, "machine");
+    format!("This machine has rank {rank} in wave {wave} ({reach} open by then): {turn}, {stage}{left}.")
 }
 
 fn describe_stop_conditions(rollout: &RolloutStatus) -> String {
@@ -273,7 +273,7 @@ fn describe_stop_conditions(rollout: &RolloutStatus) -> String {
     };
     format!(
         "It would be stopped by {} ({} now), {}by {hold_text}, by {} saying so, or by an operator.",
-        count(tally.stop_at, "bad node"),
+        count(tally.stop_at, "bad machine"),
         tally.bad,
         measured::stop_condition(rollout),
         count(rollout.quorum.faulty + 1, "voter")

@@ -57,7 +57,7 @@ pub(super) fn describe_votes(rollout: &RolloutStatus, wording: &Wording) -> Opti
         .into_iter()
         .map(|((_, text), nodes)| format!("{} {text}: {}", nodes.len(), truncated_list(&nodes, NODES_SHOWN)))
         .collect();
-    Some(format!("Votes of the open nodes: {}.", groups.join("; ")))
+    Some(format!("Votes of the open machines: {}.", groups.join("; ")))
 }
 
 /// Sorts the most important votes first.

@@ -34,7 +34,7 @@ fn a_ring_waits_for_its_approval_and_a_machine_for_its_pin() {
     assert_eq!(fleet.json("rollout approve web --note change-7 @b")["news"], true);
     fleet.until_prints(
         "rollout explain web @canary",
-        "done in the fleet, and this node takes it when its wait ends",
+        "done in the fleet, and this machine takes it when its wait ends",
     );
     assert!(fleet.ok("rollout show web @b").contains("change-7"));
     assert!(fleet.ok("status @a").contains("web is kept at 1.0 on canary"));

@@ -124,7 +124,7 @@ fn new_fleet_can_build_and_sign_a_release() {
     let human = workspace.run("release show web-1.1.0.release");
     let human = String::from_utf8(human.stdout).expect("text");
     for command_line in
-        ["web 1.1.0, sequence 2", "note      fix", "1 of 1 release keys", "version 1: 1 node, 1 voter;"]
+        ["web 1.1.0, sequence 2", "note      fix", "1 of 1 release keys", "version 1: 1 machine, 1 voter;"]
     {
         assert!(human.contains(command_line), "{command_line:?} is missing in:\n{human}");
     }

@@ -123,7 +123,7 @@ impl PlanReport {
         if self.steps != self.targets {
             note.push_str("; waves are split so that a quorum of jurors stays off trial");
         }
-        let heading = ["RING", "MACHINES", "OPEN AFTER EACH WAVE", "AFTER EACH STEP"];
+        let heading = ["ENVIRONMENT", "MACHINES", "OPEN AFTER EACH WAVE", "AFTER EACH STEP"];
         format!("\n{}{}\n", table(screen, heading, &rows), screen.faint(&note))
     }
 
