@@ -42,7 +42,7 @@ This machine has rank 5 in wave 3 (12 machines open by then): not open yet, stag
 It waits until an operator approves environment production (9 machines). Environment staging has 3 of 3 machines healthy.
 Environments: staging (complete), production (needs approval).
 The release expires on Sun 2027-02-14 09:00 CET (in 30 days); nothing opens after that.
-Votes of the open nodes: 3 healthy: 00000000, 01010101, 02020202.
+Votes of the open machines: 3 healthy: 00000000, 01010101, 02020202.
 Not watched so far: errors, latency and memory (its plan has no rules).
 It would be stopped by 2 bad machines (0 now), by no progress for 60 min (this timer is paused), by 4 voters saying so, or by an operator.
 An operator can approve it with `swell rollout approve web`, or abort it."
