@@ -120,7 +120,7 @@ impl Installation {
     }
 
     pub(crate) fn snapshots(&self) -> Snapshots {
-        Snapshots::new(self.data(), self.name())
+        crate::bounds::snapshots_of(&self.config, Some(&self.record), self.data())
     }
 
     /// Returns the component in its role as a reader of settings.

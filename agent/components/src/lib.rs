@@ -143,6 +143,7 @@ pub mod admission;
 mod autoscaler;
 mod backup;
 mod bare_system;
+pub mod bounds;
 pub mod completion;
 pub mod decryption;
 mod delivered_settings;

@@ -17,7 +17,9 @@ const AGENT_FOLDER_LEVELS: usize = 3;
 /// Folders that programs must traverse to reach their versions and their own data.
 const COMPONENT_FOLDERS: [&str; 5] = ["components", "services", "state", "cache", "logs"];
 /// Each has a folder for each component, which its programs write to.
-const PROGRAMS_FOLDERS: [&str; 3] = ["state", "cache", "logs"];
+pub(crate) const PROGRAMS_FOLDERS: [&str; 3] = ["state", "cache", "logs"];
+/// The directory of a container's named volumes, in its state.
+pub const VOLUMES: &str = "volumes";
 /// The copy of `swell` that programs of any user start with.
 pub const OWN_COPY: &str = "swell-for-units";
 /// All permissions of the group and of others, and the right of others to enter a folder.

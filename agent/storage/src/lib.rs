@@ -27,6 +27,7 @@
 
 pub mod access;
 pub mod archive;
+pub mod beneath;
 pub mod copies;
 pub mod join_record;
 pub mod leaving;

@@ -1,6 +1,8 @@
-//! Lists folders for callers to whom an unreadable folder or entry is the same as none.
+//! Lists directories.
 
+use std::ffi::OsString;
 use std::fs::{self, DirEntry};
+use std::io;
 use std::path::{Path, PathBuf};
 
 /// Returns the entries of a folder, as far as it can be read.
@@ -11,4 +13,13 @@ pub(crate) fn entries_in(folder: &Path) -> impl Iterator<Item = DirEntry> + use<
 /// Returns the paths of those entries, in no particular order.
 pub(crate) fn paths_in(folder: &Path) -> Vec<PathBuf> {
     entries_in(folder).map(|entry| entry.path()).collect()
+}
+
+/// Lists all names in a directory, sorted, and each once even if the directory is changing.
+pub(crate) fn sorted_names(folder: &Path) -> io::Result<Vec<OsString>> {
+    let mut names =
+        fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    names.sort_unstable();
+    names.dedup();
+    Ok(names)
 }

@@ -7,7 +7,7 @@ use std::{fs, io};
 use groundswell_api::takeover::Original;
 use groundswell_release::disk::{parent, sync_file_system};
 use groundswell_running::service::Folders;
-use groundswell_running::service::image::volume_folder;
+use groundswell_running::service::image::{open_volumes, volume_folder};
 use groundswell_storage::access::create_private;
 use groundswell_storage::snapshots::mirror::{Pass, mirror};
 use groundswell_units::clock::unix_ms;
@@ -16,8 +16,9 @@ const COPY: &str = "copy";
 
 struct Places {
     original: PathBuf,
-    state: PathBuf,
-    volume: PathBuf,
+    data: PathBuf,
+    owner: String,
+    volume: String,
     work: PathBuf,
 }
 
@@ -35,8 +36,9 @@ async fn for_each(
     for original in originals {
         let places = Places {
             original: PathBuf::from(&original.path),
-            state: Folders::of(data, original.owner.as_str()).state,
-            volume: volume_folder(data, original.owner.as_str(), &original.volume),
+            data: data.to_owned(),
+            owner: original.owner.to_string(),
+            volume: original.volume.clone(),
             work: work_folder(data, original),
         };
         let outcome = tokio::task::spawn_blocking(move || step(&places)).await?;
@@ -58,9 +60,8 @@ pub(super) async fn copy(data: &Path, originals: &[Original], pass: Pass) -> io:
 pub(super) async fn place(data: &Path, originals: &[Original]) -> io::Result<()> {
     set_aside(data, originals).await?;
     for_each(data, originals, |places| {
-        create_private(&places.state)?;
-        fs::create_dir_all(parent(&places.volume))?;
-        fs::rename(places.work.join(COPY), &places.volume)?;
+        let volumes = open_volumes(&places.data, &places.owner)?;
+        fs::rename(places.work.join(COPY), volumes.at(&places.volume))?;
         sync_file_system(fs::File::open(&places.work)?)
     })
     .await
@@ -69,13 +70,19 @@ pub(super) async fn place(data: &Path, originals: &[Original]) -> io::Result<()>
 /// Takes the volumes out of the components' state, so that nothing starts on stale data.
 pub(super) async fn set_aside(data: &Path, originals: &[Original]) -> io::Result<()> {
     for_each(data, originals, |places| {
-        if !places.volume.try_exists()? {
+        if !volume_folder(&places.data, &places.owner, &places.volume).try_exists()? {
             return Ok(());
         }
+        let volumes = open_volumes(&places.data, &places.owner)?;
         let aside = places.work.join(format!("set-aside-{}", unix_ms()));
         create_private(&places.work)?;
-        fs::rename(&places.volume, &aside)?;
-        tracing::warn!("The volume {} was set aside as {}.", places.volume.display(), aside.display());
+        fs::rename(volumes.at(&places.volume), &aside)?;
+        tracing::warn!(
+            "The volume {} of {} was set aside as {}.",
+            places.volume,
+            places.owner,
+            aside.display()
+        );
         sync_file_system(fs::File::open(&places.work)?)
     })
     .await

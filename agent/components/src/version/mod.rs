@@ -21,12 +21,14 @@ use groundswell_release::definition::{Definition, Hook, OpenedBy, Port, Ready, S
 use groundswell_running::service::image::{Role, Setup};
 use groundswell_running::service::runner::{Program, RunnerKind};
 use groundswell_running::service::{
-    Folders, LISTEN_MAX, RunAs, Service, ServiceError, check_access, expand, port_variables,
+    Folders, LISTEN_MAX, RunAs, Service, ServiceError, check_access, create_writable, expand, port_variables,
 };
 use groundswell_storage::access;
+use groundswell_storage::beneath::Bounds;
 use groundswell_storage::slots::Slot;
 
 pub(crate) use self::runner::{choose_runner, old_systemd_remark};
+use crate::bounds::bounds_of;
 use crate::error::{WorkError, blocking};
 use crate::links::Links;
 use crate::offer::OfferedVariables;
@@ -54,6 +56,8 @@ pub(crate) struct Version {
     /// What `${NAME}` may stand for.
     variables: BTreeMap<String, String>,
     folders: Folders,
+    /// Decides which links are followed on the way to its writable and mounted paths.
+    pub(crate) bounds: Bounds,
 }
 
 /// Whether other members can hold copies of snapshots, which takes a recovery key.
@@ -113,6 +117,7 @@ impl Version {
         let mut version = Self {
             tree: slot.tree,
             name,
+            bounds: bounds_of(config, Some(&definition), data),
             definition,
             is_released: released.is_some(),
             runner,
@@ -316,14 +321,18 @@ impl Version {
     pub(crate) async fn prepare_folders(&self) -> Result<(), WorkError> {
         let folders = self.folders.clone();
         let base = self.base.clone();
-        let mut new_state = self.state_folders();
-        new_state.retain(|folder| !folder.starts_with(&folders.state) && !folder.exists());
+        let bounds = self.bounds.clone();
+        let state_folders = self.state_folders();
+        let mounts_paths = base.sandbox.read_only_root || self.definition.image().is_some();
 
         blocking(move || {
-            folders.prepare(base.account.as_ref(), &base.slot, &base.sandbox.writable)?;
-            for path in new_state {
-                access::create_private(&path)
-                    .map_err(|source| ServiceError::StateDirectory { path, source })?;
+            folders.prepare(base.account.as_ref(), &base.slot)?;
+            // The agent does nothing with a path that exists and is not mounted, so no link there keeps a version away.
+            for path in base.sandbox.writable.iter().filter(|path| mounts_paths || !path.exists()) {
+                let mode = if state_folders.contains(path) { 0o700 } else { 0o777 };
+                create_writable(path, mode, base.account.as_ref(), &bounds).map_err(|error| {
+                    WorkError::Blocked(format!("{} cannot be made writable: {error}", path.display()))
+                })?;
             }
             Ok(())
         })

@@ -254,6 +254,11 @@ impl ComponentConfig {
         &self.allow.paths
     }
 
+    /// Returns all paths outside the agent's data that this section lets the component write to.
+    pub fn writable_paths(&self) -> Vec<PathBuf> {
+        self.allow.paths.iter().chain(self.writable.iter().flatten()).cloned().collect()
+    }
+
     /// Checks the section by itself, without a release.
     pub(super) fn check(&self) -> Result<(), String> {
         if self.agent && (self.has_process() || !self.listen.is_empty() || self.user.is_some()) {

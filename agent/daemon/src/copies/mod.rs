@@ -202,8 +202,7 @@ impl Copies {
             let restore = |answer| Request::Act(name.clone(), Action::Restore { snapshot }, answer);
             self.mailbox.ask(restore).await?.map_err(io::Error::other)?;
         } else {
-            let snapshots = Snapshots::new(&self.data, name.as_str());
-            blocking(move || snapshots.restore(snapshot).map_err(io::Error::other)).await?;
+            self.with_state(name, move |snapshots| snapshots.restore(snapshot)).await?;
         }
         Ok(snapshot)
     }

@@ -6,6 +6,7 @@ use std::sync::mpsc;
 use groundswell_api::calls::message::{self, refusal};
 use groundswell_api::calls::tar::{Contents, ImportRules, Imported, Scope, TarOrder, TarStep};
 use groundswell_api::components::{Action, ActionOutcome};
+use groundswell_components::bounds::snapshots_of;
 use groundswell_components::completion::has_completed;
 use groundswell_components::record::ComponentRecord;
 use groundswell_components::sharers::StoppedSharers;
@@ -124,9 +125,8 @@ impl Copies {
     ) -> io::Result<Imported> {
         let is_excluded = place.is_excluded();
         let mut stream = BufReader::new(self.transfers.take_upload(cipher)?);
-        let imported = self
-            .with_snapshots(name, move |snapshots| snapshots.import_tar(&mut stream, &place, rules))
-            .await?;
+        let imported =
+            self.with_state(name, move |snapshots| snapshots.import_tar(&mut stream, &place, rules)).await?;
 
         let id = imported.id;
         let replaced = if self.statuses.get(name).is_some() && !is_excluded {
@@ -162,7 +162,7 @@ impl Copies {
             let before = snapshots.create(&folders, "none", Reason::BeforeRestore)?;
             snapshots.restore(id).map(|()| Some(before.id))
         };
-        let replaced = self.with_snapshots(name, restore).await;
+        let replaced = self.with_state(name, restore).await;
         drop(sharers);
         if must_stop
             && let Err(error) = self.act(name, Action::Start).await
@@ -214,8 +214,12 @@ impl Copies {
         if place.is_excluded() {
             // Its reason keeps it from being copied as if it were all of the state.
             let folders = [place.top.clone()];
-            let create = move |snapshots: &Snapshots| snapshots.create(&folders, "exported", Reason::Fetched);
-            return Ok(self.with_snapshots(name, create).await?.id);
+            let place = place.clone();
+            let create = move |snapshots: &Snapshots| {
+                snapshots.check_is_state(&place)?;
+                snapshots.create(&folders, "exported", Reason::Fetched)
+            };
+            return Ok(self.with_state(name, create).await?.id);
         }
         let outcome = self.act(name, Action::Snapshot).await?;
         outcome.snapshot.ok_or_else(|| io::Error::other("BUG: a snapshot has an id"))
@@ -224,6 +228,19 @@ impl Copies {
     async fn act(&self, name: &ComponentName, action: Action) -> io::Result<ActionOutcome> {
         let outcome = self.mailbox.ask(|answer| Request::Act(name.clone(), action, answer)).await?;
         outcome.map_err(|error| without_output(&error))
+    }
+
+    /// Does work that reads or replaces the state itself, within the bounds that the component has now.
+    pub(super) async fn with_state<T: Send + 'static>(
+        &self,
+        name: &ComponentName,
+        work: impl FnOnce(&Snapshots) -> Result<T, SnapshotError> + Send + 'static,
+    ) -> io::Result<T> {
+        let config = self.mailbox.ask(Request::Config).await?;
+        let component = config.component(name).ok_or_else(|| not_configured(name))?;
+        let record = ComponentRecord::read(&self.data, name.as_str()).ok();
+        let snapshots = snapshots_of(&component, record.as_ref(), &self.data);
+        blocking(move || work(&snapshots).map_err(io::Error::other)).await
     }
 
     async fn with_snapshots<T: Send + 'static>(

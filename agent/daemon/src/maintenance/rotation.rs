@@ -4,17 +4,16 @@
 //! folder belongs to the program's user, so nothing in it is reached through a link.
 
 use std::ffi::{OsStr, OsString};
-use std::fs::{File, Metadata};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Write};
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, fchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use groundswell_running::service::{Folders, rotate_output};
-use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, renameat, statat, unlinkat};
-use rustix::io::Errno;
+use groundswell_storage::beneath::Handle;
+use rustix::fs::Mode;
 
 /// How many levels of folders below the logs folder are searched.
 const DEPTH_MAX: u8 = 4;
@@ -48,8 +47,8 @@ impl Rotated {
 pub(super) fn rotate(data: &Path, component: &str, keep: u16) -> Rotated {
     let mut rotated = Rotated::default();
     let logs = Folders::of(data, component).logs;
-    let listed =
-        File::open(&logs).and_then(|folder| rotate_folder(&folder, &logs, keep, DEPTH_MAX, &mut rotated));
+    let listed = Handle::open_trusted(&logs)
+        .and_then(|folder| rotate_folder(&folder, &logs, keep, DEPTH_MAX, &mut rotated));
     if let Err(error) = listed {
         rotated.add(&logs, Err(error));
     }
@@ -59,14 +58,9 @@ pub(super) fn rotate(data: &Path, component: &str, keep: u16) -> Rotated {
     rotated
 }
 
-fn names(folder: &File) -> io::Result<Vec<OsString>> {
-    let mut names = Vec::new();
-    for entry in Dir::read_from(folder)?.take(ENTRIES_MAX) {
-        let name = OsStr::from_bytes(entry?.file_name().to_bytes()).to_owned();
-        if name != "." && name != ".." {
-            names.push(name);
-        }
-    }
+fn names(folder: &Handle) -> io::Result<Vec<OsString>> {
+    let entries = fs::read_dir(folder.path())?.take(ENTRIES_MAX);
+    let mut names = entries.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
     names.sort();
     Ok(names)
 }
@@ -75,37 +69,42 @@ fn is_log(name: &OsStr) -> bool {
     Path::new(name).extension().is_some_and(|extension| extension.eq_ignore_ascii_case("log"))
 }
 
-/// Opens `name` in `folder`, unless it is a link.
-fn open(folder: &File, name: &OsStr, flags: OFlags) -> io::Result<File> {
-    let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    Ok(openat(folder, name, flags, Mode::RUSR | Mode::WUSR)?.into())
+/// Opens `name` in `folder`, if it is a regular file.
+fn open_log(folder: &Handle, name: &OsStr) -> io::Result<Option<File>> {
+    let entry = folder.child(name)?;
+    if !entry.metadata()?.is_file() {
+        return Ok(None);
+    }
+    File::options().read(true).write(true).open(entry.path()).map(Some)
 }
 
-fn rotate_folder(folder: &File, path: &Path, keep: u16, depth: u8, rotated: &mut Rotated) -> io::Result<()> {
+fn rotate_folder(
+    folder: &Handle,
+    path: &Path,
+    keep: u16,
+    depth: u8,
+    rotated: &mut Rotated,
+) -> io::Result<()> {
     for name in names(folder)? {
-        let Ok(stat) = statat(folder, &name, AtFlags::SYMLINK_NOFOLLOW) else { continue };
+        let Ok(entry) = folder.child(&name) else { continue };
         let path = path.join(&name);
-        match FileType::from_raw_mode(stat.st_mode) {
-            FileType::Directory if depth > 0 => {
-                let listed = open(folder, &name, OFlags::DIRECTORY)
-                    .and_then(|inner| rotate_folder(&inner, &path, keep, depth - 1, rotated));
-                if let Err(error) = listed {
-                    rotated.add(&path, Err(error));
-                }
+        if entry.metadata()?.is_dir() && depth > 0 {
+            if let Err(error) = rotate_folder(&entry, &path, keep, depth - 1, rotated) {
+                rotated.add(&path, Err(error));
             }
-            FileType::RegularFile if is_log(&name) => rotated.add(&path, rotate_log(folder, &name, keep)),
-            _ => {}
+        } else if is_log(&name) {
+            rotated.add(&path, rotate_log(folder, &name, keep));
         }
     }
     Ok(())
 }
 
 /// Archives and empties one log. Returns how many bytes it had.
-fn rotate_log(folder: &File, name: &OsStr, keep: u16) -> io::Result<u64> {
-    let log = open(folder, name, OFlags::RDWR)?;
+fn rotate_log(folder: &Handle, name: &OsStr, keep: u16) -> io::Result<u64> {
+    let Some(log) = open_log(folder, name)? else { return Ok(0) };
     let metadata = log.metadata()?;
     // A second name may be that of somebody else's file.
-    if !metadata.is_file() || metadata.nlink() != 1 || metadata.len() == 0 {
+    if metadata.nlink() != 1 || metadata.len() == 0 {
         return Ok(0);
     }
 
@@ -137,10 +136,10 @@ struct OutputFile {
 
 /// Puts all processes' output into one archive. `swell logs` still shows the end of each.
 fn archive_output(path: &Path, keep: u16) -> io::Result<u64> {
-    let folder = File::open(path)?;
+    let folder = Handle::open_trusted(path)?;
     let mut outputs = Vec::new();
     for name in names(&folder)?.iter().filter(|name| is_log(name)) {
-        let file = open(&folder, name, OFlags::RDWR)?;
+        let Some(file) = open_log(&folder, name)? else { continue };
         let metadata = file.metadata()?;
         if metadata.len() > 0 {
             outputs.push(OutputFile { path: path.join(name), file, metadata });
@@ -164,7 +163,7 @@ fn copy_outputs(outputs: &[OutputFile], archive: &mut GzEncoder<File>) -> io::Re
 
 /// The archives of one log, from the newest, `NAME.1.gz`, to `NAME.KEEP.gz`.
 struct Archives<'a> {
-    folder: &'a File,
+    folder: &'a Handle,
     name: &'a Path,
     keep: u16,
 }
@@ -181,7 +180,8 @@ impl Archives<'_> {
         let unfinished = self.name.with_added_extension("gz.unfinished");
         // A crash may have left one.
         let _ = self.remove(&unfinished);
-        let file = open(self.folder, unfinished.as_os_str(), OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
+        let file =
+            File::options().write(true).create_new(true).mode(0o600).open(self.folder.at(&unfinished))?;
         let (file, bytes) = match compress_into(file, like, copy) {
             Ok(written) => written,
             Err(error) => {
@@ -192,7 +192,7 @@ impl Archives<'_> {
 
         // Lines that are written from here until `empty` are lost, so deleting and syncing come afterwards.
         self.shift()?;
-        renameat(self.folder, &unfinished, self.folder, self.numbered(1))?;
+        self.rename(&unfinished, &self.numbered(1))?;
         let emptied = empty();
         self.remove_surplus();
         let synced = file.sync_all();
@@ -205,9 +205,9 @@ impl Archives<'_> {
     /// Raises each archive's number by one. The oldest becomes surplus.
     fn shift(&self) -> io::Result<()> {
         for number in (1..=u32::from(self.keep)).rev() {
-            match renameat(self.folder, self.numbered(number), self.folder, self.numbered(number + 1)) {
-                Ok(()) | Err(Errno::NOENT) => {}
-                Err(error) => return Err(error.into()),
+            match self.rename(&self.numbered(number), &self.numbered(number + 1)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                outcome => outcome?,
             }
         }
         Ok(())
@@ -227,8 +227,12 @@ impl Archives<'_> {
         self.name.with_added_extension(format!("{number}.gz"))
     }
 
-    fn remove(&self, name: &Path) -> Result<(), Errno> {
-        unlinkat(self.folder, name, AtFlags::empty())
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::rename(self.folder.at(from), self.folder.at(to))
+    }
+
+    fn remove(&self, name: &Path) -> io::Result<()> {
+        fs::remove_file(self.folder.at(name))
     }
 }
 
@@ -249,8 +253,6 @@ fn compress_into(
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     fn unpack(path: &Path) -> String {

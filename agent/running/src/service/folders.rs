@@ -1,10 +1,12 @@
 //! A component's state, cache and log folders, passed to its processes as systemd does. Unlike a slot, they persist
 //! across versions.
 
-use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
+use groundswell_release::disk::parent;
 use groundswell_storage::access::create_private;
+use groundswell_storage::beneath::{Bounds, Owner};
 
 use super::account::Account;
 use super::error::ServiceError;
@@ -30,20 +32,10 @@ impl Folders {
         Self { state: folder("state"), cache: folder("cache"), logs: folder("logs") }
     }
 
-    /// Creates missing folders, gives them to the account alone, and lets it read the version in `slot`. Of the `extra`
-    /// paths, those that exist keep their owner, and none is closed to others.
-    pub fn prepare(
-        &self,
-        account: Option<&Account>,
-        slot: &Path,
-        extra: &[PathBuf],
-    ) -> Result<(), ServiceError> {
-        let own = [&self.state, &self.cache, &self.logs];
-        let missing = extra.iter().filter(|path| !path.exists());
-        for folder in own.into_iter().chain(missing) {
-            let created =
-                if own.contains(&folder) { create_private(folder) } else { fs::create_dir_all(folder) };
-            created
+    /// Creates missing directories, gives them to the account alone, and lets it read the version in `slot`.
+    pub fn prepare(&self, account: Option<&Account>, slot: &Path) -> Result<(), ServiceError> {
+        for folder in [&self.state, &self.cache, &self.logs] {
+            create_private(folder)
                 .and_then(|()| account.map_or(Ok(()), |account| chown_folder(folder, account)))
                 .map_err(|source| ServiceError::StateDirectory { path: folder.clone(), source })?;
         }
@@ -58,6 +50,21 @@ impl Folders {
     }
 }
 
+/// Creates a writable directory outside the agent's data for the account. One that exists keeps its owner and mode.
+pub fn create_writable(path: &Path, mode: u32, account: Option<&Account>, bounds: &Bounds) -> io::Result<()> {
+    if bounds.find(path)?.is_some() {
+        return Ok(());
+    }
+    let name = path.file_name().ok_or(io::ErrorKind::NotFound)?;
+    let other_user = account.filter(|account| account.uid() != rustix::process::geteuid().as_raw());
+    let owner = other_user.map(|account| Owner { user: account.uid(), group: account.gid() });
+    match bounds.create_all(parent(path))?.create_for(name, mode, owner) {
+        // Another component may share it.
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => bounds.find(path).map(drop),
+        created => created.map(drop),
+    }
+}
+
 /// Checks that the account can reach the version in `slot`.
 pub fn check_access(account: &Account, slot: &Path) -> Result<(), ServiceError> {
     let Some(folder) = account.inaccessible_ancestor(slot) else { return Ok(()) };
@@ -65,4 +72,40 @@ pub fn check_access(account: &Account, slot: &Path) -> Result<(), ServiceError> 
     let folder = folder.display();
     let what = format!("{name} may not enter {folder}, which contains its version: run `chmod o+x {folder}`");
     Err(ServiceError::Account { what })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::{MetadataExt, lchown, symlink};
+
+    use super::*;
+    use crate::service::RunAs;
+    use crate::service::sandbox::open_writable;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_services_link_is_neither_created_through_nor_mounted() {
+        let machine = tempfile::tempdir().unwrap();
+        let top = machine.path().canonicalize().unwrap();
+        let [web, media, private] = ["srv/web", "srv/web/media", "private"].map(|path| top.join(path));
+        let account = RunAs { user: Some("nobody".to_owned()), ..RunAs::AGENT }.look_up_blocking().unwrap();
+        let bounds = Bounds::default().allowing(&[top.join("srv")]);
+        let writable = [web.clone(), media.clone()];
+        for path in &writable {
+            create_writable(path, 0o777, Some(&account), &bounds).expect("this test needs root");
+            assert_eq!(path.metadata().unwrap().uid(), account.uid());
+        }
+        let mounted: Vec<PathBuf> =
+            open_writable(&writable).unwrap().into_iter().map(|(path, _)| path).collect();
+        assert_eq!(mounted, [web]);
+
+        fs::create_dir(&private).unwrap();
+        fs::remove_dir(&media).unwrap();
+        symlink(&private, &media).unwrap();
+        lchown(&media, Some(account.uid()), None).unwrap();
+        assert!(create_writable(&media.join("thumbnails"), 0o777, Some(&account), &bounds).is_err());
+        assert_eq!(fs::read_dir(&private).unwrap().count(), 0);
+        assert!(open_writable(&writable).is_err());
+    }
 }

@@ -62,7 +62,7 @@ pub use account::{Account, RunAs};
 pub use deployment::Service;
 pub use environment::base_environment;
 pub use error::ServiceError;
-pub use folders::{Folders, check_access};
+pub use folders::{Folders, check_access, create_writable};
 pub use group::Descendants;
 pub use keeper::KILL_NOW;
 pub(crate) use one_shot::OneShotCommand;

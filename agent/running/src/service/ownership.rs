@@ -2,35 +2,35 @@
 //!
 //! Folders are walked by descriptor without following symbolic links, since a program may have planted one.
 
-use std::ffi::CString;
+use std::fs::{self, Metadata, Permissions};
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 
 use groundswell_release::acl;
-use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, Stat, chmod, chownat, fchmod, fstat, openat};
+use groundswell_storage::beneath::Handle;
 use rustix::io::Errno;
-use rustix::process::{Gid, Uid, getegid, geteuid};
+use rustix::process::{getegid, geteuid};
 
 use super::account::Account;
 
 /// How deep a walk goes. What lies deeper keeps its owner: no program's folders may keep the next version from
 /// starting.
 const DEPTH_MAX: u32 = 256;
-const FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 const OTHERS_READ: u32 = 0o004;
 
-type Visit<'a> = &'a mut dyn FnMut(&OwnedFd, &Stat) -> io::Result<()>;
+type Visit<'a> = &'a mut dyn FnMut(&Handle, &Metadata) -> io::Result<()>;
 
-/// Chowns a folder and everything in it that its previous owner owned. Does nothing if the account owns the folder.
+/// Chowns one of a component's own directories, and everything in it that its previous owner owned. Does nothing if
+/// the account owns the directory.
 pub(super) fn chown_folder(folder: &Path, account: &Account) -> io::Result<()> {
-    let folder = openat(CWD, folder, FOLDER, Mode::empty())?;
-    let previous_owner = fstat(&folder)?.st_uid;
+    let folder = Handle::open_trusted(folder)?;
+    let previous_owner = folder.metadata()?.uid();
     if previous_owner == account.uid() {
         return Ok(());
     }
-    let mut hand_over = |file: &OwnedFd, found: &Stat| {
-        if found.st_uid == previous_owner { give_to(file, account) } else { Ok(()) }
+    let mut hand_over = |file: &Handle, found: &Metadata| {
+        if found.uid() == previous_owner { give_to(file, account) } else { Ok(()) }
     };
     // The folder itself comes last, so that an interrupted run is repeated.
     walk(&folder, &mut hand_over, DEPTH_MAX)?;
@@ -40,17 +40,17 @@ pub(super) fn chown_folder(folder: &Path, account: &Account) -> io::Result<()> {
 /// Lets the account read all of a version, and change none of it: an owner could. Takes back what earlier agents gave
 /// away.
 pub fn share_version(slot: &Path, account: &Account) -> io::Result<()> {
-    let folder = openat(CWD, slot, FOLDER, Mode::empty())?;
+    let folder = Handle::open_trusted(slot)?;
     // The version's own folder was made under the agent's umask.
-    if fstat(&folder)?.st_mode & OTHERS_READ == 0 {
-        fchmod(&folder, Mode::from_raw_mode(0o755))?;
+    if folder.metadata()?.mode() & OTHERS_READ == 0 {
+        fs::set_permissions(folder.path(), Permissions::from_mode(0o755))?;
     }
     if account.uid() == geteuid().as_raw() {
         return Ok(());
     }
 
     let mut lacks_acls = false;
-    let mut share = |file: &OwnedFd, found: &Stat| match share_entry(file, found, account) {
+    let mut share = |file: &Handle, found: &Metadata| match share_entry(file, found, account) {
         Err(error) if Errno::from_io_error(&error) == Some(Errno::NOTSUP) => {
             lacks_acls = true;
             give_to(file, account)
@@ -69,55 +69,44 @@ pub fn share_version(slot: &Path, account: &Account) -> io::Result<()> {
 }
 
 /// Makes the agent the owner of one file or folder. If others cannot read it, an ACL lets the account do so.
-fn share_entry(file: &OwnedFd, found: &Stat, account: &Account) -> io::Result<()> {
-    let is_folder = FileType::from_raw_mode(found.st_mode) == FileType::Directory;
+fn share_entry(file: &Handle, found: &Metadata, account: &Account) -> io::Result<()> {
     // A file with several hard links may be someone else's.
-    if found.st_nlink > 1 && !is_folder && found.st_uid != account.uid() {
+    if found.nlink() > 1 && !found.is_dir() && found.uid() != account.uid() {
         return Ok(());
     }
 
-    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    let path = file.path();
     let is_private = |mode: u32| mode & OTHERS_READ == 0;
-    let mut mode = found.st_mode;
-    if found.st_uid != geteuid().as_raw() {
-        chownat(file, "", Some(geteuid()), Some(getegid()), AtFlags::EMPTY_PATH)?;
+    let mut mode = found.mode();
+    if found.uid() != geteuid().as_raw() {
+        chown(&path, Some(geteuid().as_raw()), Some(getegid().as_raw()))?;
         // Its owner may have changed this up to now.
-        mode = fstat(file)?.st_mode;
+        mode = file.metadata()?.mode();
         mode &= if is_private(mode) { 0o777 } else { 0o755 };
-        chmod(&path, Mode::from_raw_mode(mode))?;
+        fs::set_permissions(&path, Permissions::from_mode(mode))?;
     }
-    if is_private(mode) { acl::let_read(path.as_ref(), mode, account.uid()) } else { Ok(()) }
+    if is_private(mode) { acl::let_read(&path, mode, account.uid()) } else { Ok(()) }
 }
 
 /// Visits everything but links, a folder after its contents.
-fn walk(folder: &OwnedFd, visit: Visit<'_>, depth: u32) -> io::Result<()> {
-    // Listed first, so that each level holds one descriptor.
-    let entries = Dir::new(openat(folder, ".", FOLDER, Mode::empty())?)?;
-    let names: Vec<CString> =
-        entries.map(|entry| Ok(entry?.file_name().to_owned())).collect::<io::Result<_>>()?;
-    for name in names.iter().filter(|name| !matches!(name.to_bytes(), b"." | b"..")) {
-        let Ok(file) = openat(folder, name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())
-        else {
-            continue;
-        };
-        let found = fstat(&file)?;
-        let kind = FileType::from_raw_mode(found.st_mode);
-        if kind == FileType::Directory && depth > 1 {
+fn walk(folder: &Handle, visit: Visit<'_>, depth: u32) -> io::Result<()> {
+    for name in folder.names()? {
+        let Ok(file) = folder.child(&name) else { continue };
+        let found = file.metadata()?;
+        if found.is_dir() && depth > 1 {
             match walk(&file, visit, depth - 1) {
                 // A version that still runs has removed it.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 outcome => outcome?,
             }
         }
-        if kind != FileType::Symlink {
+        if !found.is_symlink() {
             visit(&file, &found)?;
         }
     }
     Ok(())
 }
 
-fn give_to(file: &OwnedFd, account: &Account) -> io::Result<()> {
-    let user = Uid::from_raw(account.uid());
-    let group = Gid::from_raw(account.gid());
-    Ok(chownat(file, "", Some(user), Some(group), AtFlags::EMPTY_PATH)?)
+fn give_to(file: &Handle, account: &Account) -> io::Result<()> {
+    chown(file.path(), Some(account.uid()), Some(account.gid()))
 }

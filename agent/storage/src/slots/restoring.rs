@@ -23,6 +23,7 @@ use super::layout::short_name;
 use super::new_files::NewFiles;
 use super::salvage::{self, SalvageFolder};
 use super::staging::check_space;
+use crate::beneath::Handle;
 use groundswell_release::tree_files::Directory;
 
 impl Component {
@@ -137,6 +138,7 @@ impl Component {
         let short = short_name(&inventory.tree);
         let mut exchange = Exchange {
             slot,
+            opened: Handle::open_trusted(slot).map_err(SlotError::disk("open", slot))?,
             prepared: &self.0.layout.staging(&short),
             salvaged: SalvageFolder::of(&self.0.layout.kept(), &short),
         };
@@ -206,6 +208,8 @@ fn subtree(tree: &Tree, paths: &[TreePath]) -> Result<Tree, StageError> {
 /// Moves rebuilt files into a slot and salvages those they replace.
 struct Exchange<'a> {
     slot: &'a Path,
+    /// The slot, in which a running program may put a link in the place of any directory.
+    opened: Handle,
     prepared: &'a Path,
     salvaged: SalvageFolder,
 }
@@ -222,13 +226,16 @@ impl Exchange<'_> {
 
     /// Deletes added caches and salvages other additions.
     fn remove_additions(&mut self, changes: &Changes) -> io::Result<()> {
-        changes.caches.iter().try_for_each(|path| disk::remove(&self.slot.join(path)))?;
+        for path in &changes.caches {
+            let (_above, cache) = self.opened.locate(path)?;
+            disk::remove(&cache)?;
+        }
         changes.added.iter().try_for_each(|path| self.salvaged.salvage(self.slot, path))
     }
 
     /// Restores one entry and salvages what was there.
     fn restore_entry(&mut self, entry: &Entry) -> io::Result<()> {
-        let destination = self.slot.join(&entry.path);
+        let (_above, destination) = self.opened.locate(entry.path.as_ref())?;
         let found = disk::existing(&destination)?;
         match &entry.kind {
             EntryKind::File { .. } => {
@@ -250,7 +257,8 @@ impl Exchange<'_> {
                 }
                 disk::ensure_directory(&destination)?;
                 let mode = entry.private.map_or(0o755, Private::mode);
-                fs::set_permissions(&destination, Permissions::from_mode(mode))
+                let folder = self.opened.beneath(entry.path.as_ref())?;
+                fs::set_permissions(folder.path(), Permissions::from_mode(mode))
             }
             EntryKind::Symlink { target } => {
                 if found.is_some() {
@@ -265,6 +273,8 @@ impl Exchange<'_> {
     fn sync(&self, changes: &Changes) -> io::Result<()> {
         let parents: BTreeSet<&str> =
             changes.altered.iter().map(|path| path.parent().unwrap_or_default()).collect();
-        parents.into_iter().try_for_each(|parent| disk::sync_directory(&self.slot.join(parent)))
+        parents
+            .into_iter()
+            .try_for_each(|parent| disk::sync_directory(&self.opened.beneath(parent.as_ref())?.path()))
     }
 }

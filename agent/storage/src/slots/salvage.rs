@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use groundswell_units::clock::unix_seconds;
 
 use super::disk;
+use crate::beneath::Handle;
 use crate::listing::entries_in;
 
 /// How many bytes are kept for a component. Only the newest folder may exceed it.
@@ -41,11 +42,12 @@ impl SalvageFolder {
 
     /// Moves `path` out of the slot into this folder.
     pub(super) fn salvage(&mut self, slot: &Path, path: &Path) -> io::Result<()> {
+        let (_above, source) = Handle::open_trusted(slot)?.locate(path)?;
         let location = self.folder.join(path);
         let parent = location.parent().unwrap_or(&self.folder);
         // It may hold secrets, in directories that were closed to others.
         fs::DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
-        disk::rename(&slot.join(path), &location)?;
+        disk::rename(&source, &location)?;
         self.kept += 1;
         Ok(())
     }
@@ -118,4 +120,21 @@ fn disk_usage(folder: &Path) -> u64 {
         }
     }
     bytes
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_is_salvaged_through_a_link_that_has_replaced_a_directory() {
+        let machine = tempfile::tempdir().unwrap();
+        let [slot, private, kept] = ["slot", "private", "kept"].map(|name| machine.path().join(name));
+        fs::create_dir(&slot).unwrap();
+        fs::create_dir(&private).unwrap();
+        fs::write(private.join("key"), "secret").unwrap();
+        std::os::unix::fs::symlink(&private, slot.join("config")).unwrap();
+        assert!(SalvageFolder::of(&kept, "slot").salvage(&slot, Path::new("config/key")).is_err());
+        assert!(private.join("key").exists());
+    }
 }

@@ -6,8 +6,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::path::Path;
 
 use rustix::fs::{
-    AtFlags, CWD, FileType, Timespec, Timestamps, XattrFlags, lgetxattr, llistxattr, lremovexattr, lsetxattr,
-    utimensat,
+    AtFlags, CWD, Timespec, Timestamps, XattrFlags, lgetxattr, llistxattr, lremovexattr, lsetxattr, utimensat,
 };
 use rustix::io::Errno;
 use wincode::{SchemaRead, SchemaWrite};
@@ -63,7 +62,8 @@ impl Attributes {
                 outcome => outcome?,
             }
         }
-        if FileType::from_raw_mode(self.mode) != FileType::Symlink {
+        // The disk is asked, since the mode may come from another machine, and chmod would follow a link.
+        if !path.symlink_metadata()?.is_symlink() {
             fs::set_permissions(path, Permissions::from_mode(self.mode))?;
         }
         let time = Timespec { tv_sec: self.mtime[0], tv_nsec: self.mtime[1] };

@@ -11,10 +11,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use super::attributes::Attributes;
 use super::error::{At, SnapshotError, optional};
 use super::files::{Files, Stored};
-use super::folder::{Handle, IfMissing, check_length, names};
+use super::folder::check_length;
 use super::index::{Kind, Record, Stamp, to_bytes};
 use super::limits::Limits;
 use super::{Reason, Snapshot, Snapshots};
+use crate::beneath::{Bounds, Handle};
 
 /// How many characters of a path a message shows.
 const SHOWN_MAX: usize = 120;
@@ -53,7 +54,7 @@ impl Walk<'_> {
             has_reliable_ctime: false,
             links: HashMap::new(),
         };
-        for root in distinct_roots(folders, capture.walk.snapshot)? {
+        for root in distinct_roots(&capture.walk.snapshots.bounds, folders, capture.walk.snapshot)? {
             capture.add_root(root)?;
         }
         Ok(())
@@ -83,11 +84,15 @@ fn leave_out(snapshot: &mut Snapshot, path: &Path, why: String) -> Result<(), Sn
 }
 
 /// Opens the state folders. Leaves out folders that are part of another.
-fn distinct_roots(folders: &[PathBuf], snapshot: &mut Snapshot) -> Result<Vec<Root>, SnapshotError> {
+fn distinct_roots(
+    bounds: &Bounds,
+    folders: &[PathBuf],
+    snapshot: &mut Snapshot,
+) -> Result<Vec<Root>, SnapshotError> {
     let mut roots = Vec::new();
     for folder in folders {
         let named = std::path::absolute(folder).at(folder)?;
-        let handle = match Handle::resolve(&named, IfMissing::Stop) {
+        let handle = match bounds.folder(&named) {
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
                 leave_out(snapshot, folder, error.to_string())?;
                 continue;
@@ -190,7 +195,7 @@ impl Capture<'_> {
         if has_content {
             self.add_content(&entry, &found, &shown)?;
         } else if found.is_dir() {
-            for name in optional(names(&entry.path())).at(&shown)?.unwrap_or_default() {
+            for name in optional(entry.names()).at(&shown)?.unwrap_or_default() {
                 self.add(&entry, &path, &name)?;
             }
         }

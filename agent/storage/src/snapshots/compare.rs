@@ -10,23 +10,30 @@ use super::Snapshots;
 use super::attributes::Attributes;
 use super::error::{At, SnapshotError, optional};
 use super::index::{self, Kind, Record, Stamp};
+use crate::beneath::Handle;
 
 /// Compares each entry of a snapshot with the disk. Returns false at the first difference, or at the `deadline`.
 pub(super) fn is_unchanged(snapshots: &Snapshots, id: u64, deadline: Instant) -> Result<bool, SnapshotError> {
     let mut root = PathBuf::new();
+    let mut folder: Option<Handle> = None;
     for record in index::read(snapshots, id)? {
         let is_same = match record? {
             Record::Root { path, attributes } => {
-                // The dot leads through an administrator's link to another disk.
-                root = snapshots.data.join(index::to_path(&path)).join(".");
-                match attributes {
-                    Some(attributes) => is_as_recorded(&root, &attributes, &Kind::Folder).at(&root)?,
-                    None => is_missing_or_empty(&root).at(&root)?,
-                }
+                root = snapshots.data.join(index::to_path(&path));
+                folder = match snapshots.bounds.folder(&root) {
+                    Err(error) if error.kind() == io::ErrorKind::NotADirectory => return Ok(false),
+                    folder => folder.at(&root)?,
+                };
+                is_root_as_recorded(folder.as_ref(), attributes.as_ref()).at(&root)?
             }
             Record::Entry { path, attributes, kind } => {
-                let path = root.join(index::to_path(&path));
-                is_as_recorded(&path, &attributes, &kind).at(&path)?
+                let path = index::to_path(&path);
+                match folder.as_ref().map(|folder| folder.locate(path)) {
+                    Some(Ok((_above, entry))) => {
+                        is_as_recorded(&entry, &attributes, &kind).at(&root.join(path))?
+                    }
+                    _ => false,
+                }
             }
             Record::Part(_) => true,
             // Nothing tells what was written there.
@@ -51,7 +58,11 @@ fn is_as_recorded(path: &Path, attributes: &Attributes, kind: &Kind) -> io::Resu
     })
 }
 
-fn is_missing_or_empty(folder: &Path) -> io::Result<bool> {
-    let entries = optional(folder.read_dir())?;
-    Ok(entries.is_none_or(|mut entries| entries.next().is_none()))
+/// Compares a state directory itself. Without `attributes` it was missing, which is the same as empty.
+fn is_root_as_recorded(folder: Option<&Handle>, attributes: Option<&Attributes>) -> io::Result<bool> {
+    match (folder, attributes) {
+        (Some(folder), Some(attributes)) => is_as_recorded(&folder.at("."), attributes, &Kind::Folder),
+        (Some(folder), None) => Ok(folder.names()?.is_empty()),
+        (None, attributes) => Ok(attributes.is_none()),
+    }
 }

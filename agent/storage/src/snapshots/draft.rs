@@ -14,7 +14,6 @@ use groundswell_units::clock::unix_ms;
 use super::capture::{Found, Walk};
 use super::error::{At, SnapshotError};
 use super::files::Files;
-use super::folder::{Handle, IfMissing};
 use super::index::{self, Record};
 use super::limits::Limits;
 use super::{Reason, Snapshot, Snapshots};
@@ -91,7 +90,7 @@ impl Draft {
     fn settle(&mut self) -> io::Result<()> {
         let settled = unix_seconds_before(COARSEST_TIME);
         for folder in &self.folders {
-            if let Some(folder) = Handle::resolve(&std::path::absolute(folder)?, IfMissing::Stop)? {
+            if let Some(folder) = self.snapshots.bounds.folder(folder)? {
                 rustix::fs::syncfs(folder.open()?)?;
             }
         }

@@ -16,11 +16,11 @@ use groundswell_protocol::digest::Digest;
 use super::content::{Content, next_data};
 use super::error::{At, SnapshotError};
 use super::flush::Flush;
-use super::folder::Handle;
 use super::index::{self, Kind, Part, Record, Stamp};
 use super::limits::Limits;
 use super::spans::{Span, Spill};
 use super::{Snapshot, Snapshots};
+use crate::beneath::Handle;
 
 /// Chunks are larger than a release's, since each is a file to create while the service is down.
 const CHUNK_MIN: usize = 64 * 1024;

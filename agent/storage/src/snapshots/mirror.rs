@@ -1,6 +1,7 @@
 //! Copies a folder in passes, so that its program must stop only for the last. The original is only read.
 
 use std::collections::{HashMap, HashSet};
+use std::ffi::OsStr;
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, PermissionsExt, symlink};
@@ -9,9 +10,10 @@ use std::time::Duration;
 
 use groundswell_release::disk::{parent, sync_file_system, write_atomic};
 use groundswell_units::clock::unix_ms;
-use rustix::fs::{CWD, FileType, Mode, OFlags, fstatvfs, mknodat};
+use rustix::fs::{CWD, FileType, Mode, fstatvfs, mknodat};
 
 use super::attributes::{Attributes, clear_extended};
+use crate::beneath::{Bounds, Handle};
 
 const BLOCK_BYTES: u64 = 256 << 10;
 /// A copy stops short of filling the disk, to which the original's program may still be writing.
@@ -59,14 +61,37 @@ fn mirror_at(original: &Path, copy: &Path, pass: Pass, at_rest_before: i64) -> i
     folder.sync_all()?;
 
     let mut mirror = Mirror { pass, at_rest_before, known, stamps: Vec::new(), linked: HashMap::new() };
-    mirror.copy_entry(&original.canonicalize()?, copy, 0)?;
+    let top = Bounds::default().folder(original)?.ok_or(io::ErrorKind::NotFound)?;
+    mirror.copy_entry(&Original::open(&top, ".".as_ref(), top.real_path()?)?, copy, 0)?;
     sync_file_system(&folder)?;
     write_atomic(&notes, mirror.stamps.as_flattened(), 0o600).map_err(io::Error::other)
 }
 
+/// An entry of the original, which a running program may replace at any time.
+struct Original {
+    entry: Handle,
+    found: Metadata,
+    /// Its name in the open directory above it.
+    named: PathBuf,
+    /// Its whole path, which is never opened.
+    path: PathBuf,
+}
+
+impl Original {
+    fn open(folder: &Handle, name: &OsStr, path: PathBuf) -> io::Result<Self> {
+        let entry = folder.child(name)?;
+        Ok(Self { found: entry.metadata()?, entry, named: folder.at(name), path })
+    }
+
+    fn copy_attributes(&self, to: &Path) -> io::Result<()> {
+        clear_extended(to)?;
+        Attributes::read(&self.named, &self.found)?.apply(to)
+    }
+}
+
 impl Mirror {
-    fn copy_entry(&mut self, from: &Path, to: &Path, depth: usize) -> io::Result<()> {
-        let found = from.symlink_metadata()?;
+    fn copy_entry(&mut self, from: &Original, to: &Path, depth: usize) -> io::Result<()> {
+        let found = &from.found;
         let can_reuse = found.is_dir() || found.is_file();
         if !can_reuse || to.symlink_metadata().is_ok_and(|old| old.file_type() != found.file_type()) {
             remove(to)?;
@@ -81,32 +106,30 @@ impl Mirror {
         if found.is_dir() {
             self.copy_folder(from, to, depth)?;
         } else if found.is_symlink() {
-            symlink(fs::read_link(from)?, to)?;
+            symlink(from.entry.target()?, to)?;
         } else {
             mknodat(CWD, to, FileType::from_raw_mode(found.mode()), Mode::RUSR, found.rdev())?;
         }
-        copy_attributes(from, &found, to)
+        from.copy_attributes(to)
     }
 
-    fn copy_folder(&mut self, from: &Path, to: &Path, depth: usize) -> io::Result<()> {
+    fn copy_folder(&mut self, from: &Original, to: &Path, depth: usize) -> io::Result<()> {
         if depth > DEPTH_MAX {
             return Err(io::Error::other(format!("its directories are more than {DEPTH_MAX} deep")));
         }
         fs::create_dir_all(to)?;
         fs::set_permissions(to, Permissions::from_mode(0o700))?;
 
-        let mut names = HashSet::new();
-        for entry in fs::read_dir(from)? {
-            names.insert(entry?.file_name());
-        }
+        let names = from.entry.names()?;
         for entry in fs::read_dir(to)? {
             let entry = entry?;
-            if !names.contains(&entry.file_name()) {
+            if names.binary_search(&entry.file_name()).is_err() {
                 remove(&entry.path())?;
             }
         }
         for name in names {
-            match self.copy_entry(&from.join(&name), &to.join(&name), depth + 1) {
+            let inner = Original::open(&from.entry, &name, from.path.join(&name));
+            match inner.and_then(|inner| self.copy_entry(&inner, &to.join(&name), depth + 1)) {
                 Err(error) if self.pass == Pass::Ahead && error.kind() == io::ErrorKind::NotFound => {}
                 outcome => outcome?,
             }
@@ -114,24 +137,16 @@ impl Mirror {
         Ok(())
     }
 
-    fn copy_file(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        // A running program may have put a link or a pipe in its place. The stamp is of what was opened, so the last
-        // pass replaces whatever was read through a link further up.
-        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let file = File::from(rustix::fs::open(from, flags, Mode::empty())?);
-        let found = file.metadata()?;
-        if !found.is_file() {
-            return Err(io::ErrorKind::NotFound.into());
-        }
-
+    fn copy_file(&mut self, from: &Original, to: &Path) -> io::Result<()> {
+        let found = &from.found;
         let inode = [found.dev(), found.ino()];
-        let stamp = stamp_of(from, &found);
+        let stamp = stamp_of(&from.path, found);
         if let Some(first) = self.linked.get(&inode) {
             remove(to)?;
             fs::hard_link(first, to)?;
         } else if !self.known.contains(&stamp) || !to.exists() {
-            write_differences(&file, found.len(), to)?;
-            copy_attributes(from, &found, to)?;
+            write_differences(&from.entry.open()?, found.len(), to)?;
+            from.copy_attributes(to)?;
         }
         if found.nlink() > 1 {
             self.linked.insert(inode, to.to_owned());
@@ -149,11 +164,6 @@ fn stamp_of(path: &Path, found: &Metadata) -> Stamp {
     hasher.update([found.ctime(), found.ctime_nsec()].map(i64::to_le_bytes).as_flattened());
     hasher.update(path.as_os_str().as_encoded_bytes());
     hasher.finalize().into()
-}
-
-fn copy_attributes(from: &Path, found: &Metadata, to: &Path) -> io::Result<()> {
-    clear_extended(to)?;
-    Attributes::read(from, found)?.apply(to)
 }
 
 /// Writes only the blocks that differ, which also keeps a sparse file sparse.

@@ -53,6 +53,9 @@ use index::{Part, Record};
 pub use limits::Limits;
 pub use tar_files::Place;
 
+use crate::beneath::Bounds;
+use crate::listing::sorted_names;
+
 const SUMMARY: &str = "summary.json";
 const KEPT: &str = "kept";
 const LAST_ID: &str = "last-id";
@@ -67,6 +70,7 @@ pub struct Snapshots {
     root: PathBuf,
     settle_time: Duration,
     excluded: Vec<PathBuf>,
+    bounds: Bounds,
 }
 
 impl Snapshots {
@@ -75,6 +79,7 @@ impl Snapshots {
         let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
         Self {
             root: data.join("snapshots").join(component),
+            bounds: Bounds::of_component(&data, component).without_users_links(),
             data,
             settle_time: SETTLE_TIME,
             excluded: Vec::new(),
@@ -86,6 +91,13 @@ impl Snapshots {
     #[must_use]
     pub fn excluding(self, excluded: Vec<PathBuf>) -> Self {
         Self { excluded, ..self }
+    }
+
+    /// Reaches the state directories within `bounds`. No link of a service is followed in any case, since the service
+    /// would choose with it what a restore replaces.
+    #[must_use]
+    pub fn within(self, bounds: Bounds) -> Self {
+        Self { bounds: bounds.without_users_links(), ..self }
     }
 
     fn is_excluded(&self, folder: &Path) -> bool {
@@ -187,7 +199,7 @@ impl Snapshots {
         if is_import {
             self.mark_replaced_by(id)?;
         }
-        restore::restore(self, id)
+        restore::restore(self, &snapshot)
     }
 
     /// Of the snapshots made for switches, keeps the newest `keep` and pinned ones. Returns the ids of those removed.
@@ -268,7 +280,7 @@ impl Snapshots {
 
     /// Lists all ids in rising order, with those that are unfinished or half removed.
     fn ids(&self) -> Result<Vec<u64>, SnapshotError> {
-        let names = optional(folder::names(&self.root)).at(&self.root)?.unwrap_or_default();
+        let names = optional(sorted_names(&self.root)).at(&self.root)?.unwrap_or_default();
         let mut ids: Vec<u64> = names.iter().filter_map(|name| name.to_str()?.parse().ok()).collect();
         ids.sort_unstable();
         Ok(ids)

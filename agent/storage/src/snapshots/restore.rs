@@ -8,19 +8,21 @@ use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use groundswell_release::disk::{parent, sync_directory};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::process::geteuid;
 
-use super::Snapshots;
 use super::attributes::{Attributes, clear_extended};
 use super::content::Content;
 use super::error::{At, SnapshotError, optional};
 use super::flush::Flush;
-use super::folder::{self, Handle, IfMissing, STAGE};
+use super::folder::{self, FOREIGN_LINK_OWNER, STAGE};
 use super::index::{self, Kind, Record, to_path};
+use super::{Reason, Snapshot, Snapshots};
+use crate::beneath::Handle;
+use crate::listing::sorted_names;
 
 /// The folder in a stage into which the snapshot is unpacked.
 const NEW: &str = "new";
@@ -28,10 +30,10 @@ const NEW: &str = "new";
 const OLD: &str = "old";
 
 /// Restores all state folders of a snapshot. If one cannot be swapped, the renames so far are undone.
-pub(super) fn restore(snapshots: &Snapshots, id: u64) -> Result<(), SnapshotError> {
+pub(super) fn restore(snapshots: &Snapshots, snapshot: &Snapshot) -> Result<(), SnapshotError> {
     let mut stages = Vec::new();
     let mut moves = Vec::new();
-    let swapped = unpack(snapshots, id, &mut stages)
+    let swapped = unpack(snapshots, snapshot, &mut stages)
         .and_then(|()| stages.iter_mut().try_for_each(|stage| stage.swap(&mut moves).at(&stage.shown)));
     if let Err(error) = swapped {
         return Err(abandon(&stages, &moves, error));
@@ -62,7 +64,8 @@ fn undo(moves: &[(PathBuf, PathBuf)]) -> io::Result<()> {
 }
 
 /// Fills a stage for each state folder. After a failure, `stages` has those that were begun.
-fn unpack(snapshots: &Snapshots, id: u64, stages: &mut Vec<Stage>) -> Result<(), SnapshotError> {
+fn unpack(snapshots: &Snapshots, snapshot: &Snapshot, stages: &mut Vec<Stage>) -> Result<(), SnapshotError> {
+    let id = snapshot.id;
     let content = Content::of(snapshots, id);
     let mut records = index::read(snapshots, id)?.peekable();
     while let Some(record) = records.next() {
@@ -77,14 +80,20 @@ fn unpack(snapshots: &Snapshots, id: u64, stages: &mut Vec<Stage>) -> Result<(),
                     excluded.push(to_path(path).to_owned());
                     records.next();
                 }
-                let if_missing = if attributes.is_some() { IfMissing::Create } else { IfMissing::Stop };
-                if let Some(folder) = Handle::resolve(&path, if_missing).at(&path)? {
+                let opened = match attributes {
+                    Some(_) => folder::open_or_create(&snapshots.bounds, &path).map(Some),
+                    None => snapshots.bounds.folder(&path),
+                };
+                if let Some(folder) = opened.at(&path)? {
                     folder.check_replaceable(&snapshots.root, &excluded).at(&path)?;
                     check_apart(&folder, stages).at(&path)?;
                     stages.push(Stage::begin(folder, &path, attributes, excluded).at(&path)?);
                 }
             }
-            (Record::Entry { path, attributes, kind }, Some(stage)) => {
+            (Record::Entry { path, mut attributes, kind }, Some(stage)) => {
+                if snapshot.reason == Reason::Fetched && would_pass_for_roots_link(&attributes, &kind) {
+                    attributes.user = FOREIGN_LINK_OWNER;
+                }
                 stage.add(to_path(&path), attributes, &kind)?;
             }
             (Record::Part(part), Some(Stage { file: Some(file), shown, .. })) => {
@@ -94,6 +103,15 @@ fn unpack(snapshots: &Snapshots, id: u64, stages: &mut Vec<Stage>) -> Result<(),
         }
     }
     stages.iter_mut().try_for_each(Stage::seal)
+}
+
+/// Whether an entry is a link that can lead out of its directory, and that the agent would follow for its owner's sake.
+fn would_pass_for_roots_link(attributes: &Attributes, kind: &Kind) -> bool {
+    let Kind::Symlink { target } = kind else { return false };
+    let mut parts = to_path(target).components();
+    let can_leave = parts.any(|part| matches!(part, Component::RootDir | Component::ParentDir));
+    // An id of -1 leaves the owner as it is, which is root.
+    can_leave && geteuid().is_root() && matches!(attributes.user, 0 | u32::MAX)
 }
 
 /// Checks that `folder` overlaps with none that has a stage already. Links may have changed since the snapshot.
@@ -217,10 +235,9 @@ impl Stage {
     ) -> io::Result<()> {
         let old = self.private.at(OLD).join(path);
         let new = self.staged(path);
-        let names =
-            if path == Path::new("") { present.state_names()? } else { folder::names(&present.path())? };
+        let names = if path == Path::new("") { present.state_names()? } else { present.names()? };
         let mut leaving = Vec::new();
-        let mut arriving = folder::names(&new)?;
+        let mut arriving = sorted_names(&new)?;
         for name in names {
             let inner = path.join(&name);
             let leads_to_excluded = self.excluded.iter().any(|excluded| excluded.starts_with(&inner));

@@ -103,11 +103,7 @@ fn every_kind_of_entry_comes_back_as_it_was() {
     assert_eq!(machine.snapshots.root.metadata().unwrap().mode() & 0o077, 0);
     // Its read-only folders would outlast a user who is not root.
     fs::rename(&machine.state, machine.data.path().join(folder::STAGE)).unwrap();
-    folder::Handle::resolve(machine.data.path(), folder::IfMissing::Stop)
-        .unwrap()
-        .unwrap()
-        .remove_stage()
-        .unwrap();
+    crate::beneath::Handle::open_trusted(machine.data.path()).unwrap().remove_stage().unwrap();
 }
 
 #[test]
@@ -263,6 +259,30 @@ fn a_services_link_is_not_followed() {
     lchown(&machine.state, Some(1234), None).unwrap();
     machine.snapshots.restore(id).unwrap();
     assert!(!link.is_symlink() && link.join("file").exists() && machine.state.join("unsaved-1").is_symlink());
+}
+
+#[test]
+fn a_link_in_a_volume_leads_no_snapshot_outside() {
+    let machine = Machine::new();
+    machine.write("web/volumes/data/rows", "");
+    let private = machine.write("../private/key", "secret");
+    symlink(parent(&private), machine.state.join("web/volumes/data/dump")).unwrap();
+    let snapshot = machine.create(&["web/volumes/data/dump"]).unwrap();
+    assert!(snapshot.files == 0 && snapshot.left_out.unwrap().contains("symbolic link"));
+}
+
+#[test]
+fn a_link_that_claims_to_be_a_file_changes_no_mode_outside() {
+    let machine = Machine::new();
+    let private = machine.write("../private/key", "secret");
+    let before = private.metadata().unwrap();
+    let link = machine.state.join("link");
+    symlink(&private, &link).unwrap();
+    let mut forged = attributes::Attributes::read(&private, &before).unwrap();
+    forged.mode |= 0o777;
+    forged.extended.clear();
+    forged.apply(&link).unwrap();
+    assert_eq!(private.metadata().unwrap().mode(), before.mode());
 }
 
 #[test]

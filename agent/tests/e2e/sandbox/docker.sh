@@ -31,6 +31,7 @@ create)
 start)
     echo "[{ \"State\": { \"Running\": true, \"Pid\": $$ } }]" >"containers/$last"
     while grep -q true "containers/$last"; do sleep 0.05; done ;;
+cp) tar -cC in-image "${3##*/}" ;;
 container) cat "containers/$last" ;;
 stop) echo '[{}]' >"containers/$last" ;;
 rm) rm "containers/$last" ;;

@@ -1,13 +1,15 @@
 //! Images and containers, with `docker.sh` as the only program in `PATH`.
 
+use std::os::unix::fs::symlink;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use groundswell_release::definition::Definition;
 use groundswell_release::image::sha256;
 use groundswell_running::service::KILL_NOW;
-use groundswell_running::service::image::{Engine, LoadError, load, prune, wrap};
+use groundswell_running::service::image::{Engine, LoadError, Setup, load, on_machine, prune, wrap};
 use groundswell_running::service::runner::Program;
 use rustix::process::Signal;
 use serde_json::json;
@@ -173,4 +175,29 @@ async fn a_definition_applies_to_the_container_and_not_to_the_engine() {
     let (_, socket) = before.rsplit_once("--volume=").expect("its source");
     UnixDatagram::unbound().and_then(|sender| sender.send_to(b"READY=1", socket)).expect("sent");
     assert_eq!(keeper.report(), "ready");
+}
+
+#[test]
+fn a_link_that_a_container_has_left_is_not_mounted_at_its_next_start() {
+    let Some(root) = machine() else { return };
+    docker_archive(&root, "a.tar");
+    write(&root.join("in-image/data/seed"), "from the image");
+    write(&root.join("private/key"), "secret");
+    let uploads = root.join("uploads");
+    let volumes = format!("['data:/data', '{0}:/uploads', '{0}/media:/media']", uploads.display());
+    let definition =
+        Definition::parse(&format!("image = 'a.tar'\n[container]\nvolumes = {volumes}")).expect("valid");
+    let container = Setup::of(&definition, "web", &root).map(Box::new);
+    let mut program = on_machine(Program { container, ..shell(&root, "serve") });
+    program.command[0] = SWELL.to_owned();
+
+    let keeper = Keeper::start(&program);
+    until("the engine's call", || read(root.join("calls")).contains("start --attach"));
+    assert_eq!(read(root.join("state/web/volumes/data/seed")), "from the image");
+    keeper.signal(Signal::TERM);
+    let _ = keeper.finish();
+
+    std::fs::remove_dir(uploads.join("media")).expect("the start has created it");
+    symlink(root.join("private"), uploads.join("media")).expect("linked");
+    assert_contains(&Keeper::start(&program).finish().expect_err("refused"), "is a symbolic link");
 }

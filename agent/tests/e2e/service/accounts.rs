@@ -58,7 +58,7 @@ async fn a_service_runs_as_its_user_with_its_own_folders_and_private_files() {
     assert!(error.to_string().contains("nobody may not enter"), "{error}");
 
     set_mode(fixture.directory.path(), 0o711);
-    folders.prepare(Some(&account), &slot, &[]).expect("folders");
+    folders.prepare(Some(&account), &slot).expect("folders");
     switch(&mut supervisor, &service).await.expect("start");
     let message = read_when_there(&state.join("said")).await;
     assert_eq!(message, "nobody\nnobody\nNoNewPrivs:\t1\n");
@@ -101,10 +101,10 @@ async fn a_user_reads_only_its_own_state_and_changes_nothing_of_its_version() {
     std::os::unix::fs::chown(slot.join("keys"), Some(65_534), None).expect("an owner");
     let own = Folders::of(data, "web");
     let other = Folders::of(data, "db");
-    other.prepare(None, &slot, &[]).expect("folders");
+    other.prepare(None, &slot).expect("folders");
     fs::write(other.state.join("orders"), "").expect("written");
     fs::create_dir_all(own.cache.join("d/".repeat(300))).expect("deep folders");
-    own.prepare(Some(&account), &slot, &[]).expect("folders");
+    own.prepare(Some(&account), &slot).expect("folders");
     assert_eq!(scan(), released);
 
     let script = format!(

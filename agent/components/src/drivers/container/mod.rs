@@ -80,34 +80,24 @@ impl Container {
     }
 }
 
-/// Checks that the mounted paths are still allowed once links are followed. A container that may write to an allowed
-/// folder can leave a link there, for the next one to mount.
-fn check_machine_paths(site: &Site<'_>, version: &Version) -> Result<(), WorkError> {
+/// Checks the links on the way to the mounted paths. A container that may write to an allowed directory can leave a
+/// link there, for the next one to mount.
+fn check_machine_paths(version: &Version) -> Result<(), WorkError> {
     let Some(container) = version.definition.container() else { return Ok(()) };
     if version.base.forbidden.is_some() {
         return Ok(());
     }
 
-    let allowed: Vec<PathBuf> =
-        site.installed().config().allowed_paths().iter().filter_map(|path| resolve_links(path)).collect();
+    // Each start checks these again. A refusal there would count against the release.
+    let at_start = image::mount_bounds(&version.base);
     for path in container.machine_paths() {
-        let is_allowed =
-            resolve_links(path).is_some_and(|real| allowed.iter().any(|folder| real.starts_with(folder)));
-        if !is_allowed {
-            let why = format!("{} is a link that leads out of `allow.paths`", path.display());
-            return Err(WorkError::Blocked(why));
+        for bounds in [&version.bounds, &at_start] {
+            if let Err(error) = bounds.find(path) {
+                return Err(WorkError::Blocked(format!("{} cannot be mounted: {error}", path.display())));
+            }
         }
     }
     Ok(())
-}
-
-/// Canonicalizes as much of `path` as exists, and appends the rest.
-fn resolve_links(path: &Path) -> Option<PathBuf> {
-    path.ancestors().find_map(|ancestor| {
-        let real = ancestor.canonicalize().ok()?;
-        let rest = path.strip_prefix(ancestor).ok()?;
-        Some(real.join(rest))
-    })
 }
 
 /// Returns where the image of a slot lies.
@@ -129,22 +119,17 @@ impl Driver for Container {
 
     async fn check(
         &mut self,
-        site: &mut Site<'_>,
+        _: &mut Site<'_>,
         version: &Version,
         _: Permitted<'_>,
     ) -> Result<(), WorkError> {
-        check_machine_paths(site, version)?;
+        check_machine_paths(version)?;
         self.load(version).await?;
         Ok(())
     }
 
-    async fn start(
-        &mut self,
-        site: &mut Site<'_>,
-        version: &Version,
-        _: SwitchRecord,
-    ) -> Result<(), WorkError> {
-        check_machine_paths(site, version)?;
+    async fn start(&mut self, _: &mut Site<'_>, version: &Version, _: SwitchRecord) -> Result<(), WorkError> {
+        check_machine_paths(version)?;
         self.load(version).await?;
         self.watched_since = SystemTime::now();
         Ok(())

@@ -59,7 +59,7 @@ pub use note::take_note;
 pub use proxy_channel::News;
 pub use serving::ServingContainer;
 pub use setup::{Role, Serving, Setup};
-pub use volumes::volume_folder;
+pub use volumes::{mount_bounds, open_volumes, volume_folder};
 
 /// Passes the container's [`Program`] as data, so that its variables do not act on the engine, which runs as root.
 const PROGRAM_VARIABLE: &str = "SWELL_CONTAINER";

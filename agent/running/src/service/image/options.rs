@@ -46,7 +46,7 @@ pub(super) fn add_all(
 ) -> io::Result<()> {
     let mut environment = program.environment.clone();
 
-    let mut mounts = folders(program);
+    let mut mounts = folders(program)?;
     mount_volumes_and_secrets(program, private, &mut mounts, &mut environment)?;
     if program.notify_within.is_some() || program.watchdog.is_some() {
         mounts.push(Mount::relabelled(notify.to_owned(), NOTIFY_INSIDE, Access::Writable));
@@ -102,7 +102,7 @@ fn mount_volumes_and_secrets(
     };
 
     if let Some(setup) = &program.container {
-        mounts.extend(volumes::mounts(setup, &program.slot, &copies.unwrap_or_default())?);
+        mounts.extend(volumes::mounts(setup, program, &copies.unwrap_or_default())?);
         if !setup.secret_files.is_empty() {
             environment.insert(secrets::VARIABLE.to_owned(), volumes::SECRETS.to_owned());
         }
@@ -226,7 +226,7 @@ fn add_variables(
 
 /// Returns the mounts of the program's version, settings and writable folders. Each has the same path inside as outside,
 /// so the variables that name them hold.
-fn folders(program: &Program) -> Vec<Mount> {
+fn folders(program: &Program) -> io::Result<Vec<Mount>> {
     let mut readable: Vec<PathBuf> = config_folders(&program.environment).collect();
     if program.container.is_none() {
         readable.push(program.slot.clone());
@@ -237,13 +237,15 @@ fn folders(program: &Program) -> Vec<Mount> {
 
     // The version lies in components/NAME/slots of the agent's data.
     let data = program.slot.ancestors().nth(4).unwrap_or(&program.slot);
-    let mounts = folders.into_iter().map(|(path, access)| Mount {
-        relabels: path.starts_with(data),
-        target: path.to_string_lossy().into_owned(),
-        source: path,
-        access,
-    });
-    mounts.collect()
+    let bounds = volumes::mount_bounds(program);
+    let mut mounts = Vec::new();
+    for (path, access) in folders {
+        let found = if access == Access::Writable { bounds.find(&path)? } else { None };
+        let source = found.map_or_else(|| Ok(path.clone()), |found| found.real_path())?;
+        let target = path.to_string_lossy().into_owned();
+        mounts.push(Mount { source, target, access, relabels: path.starts_with(data) });
+    }
+    Ok(mounts)
 }
 
 /// Returns the options for `read_only_root`. Temporary folders get a tmpfs, unless something else is mounted there.

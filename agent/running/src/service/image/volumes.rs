@@ -11,17 +11,18 @@ use std::process::Stdio;
 
 use groundswell_release::definition::{Source, Volume};
 use groundswell_release::unfinished;
-use groundswell_storage::access::create_private;
+use groundswell_storage::access::{VOLUMES, create_private};
+use groundswell_storage::beneath::{Bounds, Handle};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::engine::Engine;
 use super::loading;
 use super::setup::Setup;
 use crate::service::Folders;
+use crate::service::runner::Program;
 
 /// The folder of secrets inside a container, as with Compose.
 pub(super) const SECRETS: &str = "/run/secrets";
-const VOLUMES: &str = "volumes";
 const PASSWD_BYTES_MAX: u64 = 1 << 20;
 
 /// What the engines' `cp` prints, in lower case, for a path that a container lacks.
@@ -80,8 +81,17 @@ pub fn volume_folder(data: &Path, owner: &str, name: &str) -> PathBuf {
     Folders::of(data, owner).state.join(VOLUMES).join(name)
 }
 
-/// Returns the folder of a named volume, or `None` for any other kind.
-fn named_volume_folder(setup: &Setup, volume: &Volume) -> io::Result<Option<PathBuf>> {
+/// Opens the directory of a component's volumes, and creates it if it is missing.
+pub fn open_volumes(data: &Path, owner: &str) -> io::Result<Handle> {
+    let state = Folders::of(data, owner).state;
+    if !state.exists() {
+        create_private(&state)?;
+    }
+    Bounds::of_component(data, owner).without_users_links().create_all(&state.join(VOLUMES))
+}
+
+/// Returns the owning component and the name of a named volume, or `None` for any other kind.
+fn named_volume<'a>(setup: &'a Setup, volume: &'a Volume) -> io::Result<Option<(&'a str, &'a str)>> {
     let (owner, name) = match &volume.source {
         Source::Own(name) => (setup.component.as_str(), name),
         Source::Shared(owner, name)
@@ -96,29 +106,36 @@ fn named_volume_folder(setup: &Setup, volume: &Volume) -> io::Result<Option<Path
         }
         _ => return Ok(None),
     };
-    Ok(Some(volume_folder(&setup.data, owner, name)))
+    Ok(Some((owner, name.as_str())))
 }
 
-/// Resolves the links in `path`, and fails if it then lies outside `root`. The engine follows links with the rights of
-/// root, and a release or a container may have put one there.
-fn resolve_within(root: &Path, path: &Path) -> io::Result<PathBuf> {
-    let real =
-        path.canonicalize().map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
-    if !real.starts_with(root.canonicalize()?) {
-        return Err(io::Error::other(format!(
-            "{} is a link that leads out of its directory",
-            path.display()
-        )));
+/// Returns the bounds for the machine's paths that a container mounts. The container may have left a link in any
+/// directory that it can write to, for the engine to follow as root at its next start.
+pub fn mount_bounds(program: &Program) -> Bounds {
+    let mut writable = program.sandbox.writable.clone();
+    for volume in program.container.iter().flat_map(|setup| &setup.container.volumes) {
+        if let Source::Machine(path) = &volume.source
+            && !volume.is_read_only
+        {
+            writable.push(path.clone());
+        }
     }
-    Ok(real)
+    Bounds::default().allowing(&writable).written_by_root(&writable)
+}
+
+/// Returns the real path of something in `folder`, and fails if a link leads out of that.
+fn resolve_within(folder: &Path, name: &Path) -> io::Result<PathBuf> {
+    let path = folder.join(name);
+    let missing = || io::Error::new(io::ErrorKind::NotFound, format!("{} does not exist", path.display()));
+    Bounds::inside(folder).find(&path)?.ok_or_else(missing)?.real_path()
 }
 
 /// Returns the mounts of the container's volumes and secrets. `secrets` is the folder with a copy of each secret.
-pub(super) fn mounts(setup: &Setup, slot: &Path, secrets: &Path) -> io::Result<Vec<Mount>> {
+pub(super) fn mounts(setup: &Setup, program: &Program, secrets: &Path) -> io::Result<Vec<Mount>> {
     let volumes = &setup.container.volumes;
     let mut mounts = Vec::new();
     for volume in volumes {
-        let Some(source) = prepare_source(setup, volume, slot, secrets)? else { continue };
+        let Some(source) = prepare_source(setup, volume, program, secrets)? else { continue };
         let access = if volume.is_read_only { Access::ReadOnly } else { Access::Writable };
         let relabels = volume.relabels || !matches!(volume.source, Source::Machine(_));
         mounts.push(Mount { source, target: volume.target.clone(), access, relabels });
@@ -142,25 +159,30 @@ pub(super) fn mounts(setup: &Setup, slot: &Path, secrets: &Path) -> io::Result<V
 fn prepare_source(
     setup: &Setup,
     volume: &Volume,
-    slot: &Path,
+    program: &Program,
     secrets: &Path,
 ) -> io::Result<Option<PathBuf>> {
     let source = match &volume.source {
         Source::Own(_) | Source::Shared(..) => {
-            let Some(folder) = named_volume_folder(setup, volume)? else { return Ok(None) };
-            resolve_within(folder.parent().unwrap_or(&folder), &folder)?
+            let Some((owner, name)) = named_volume(setup, volume)? else { return Ok(None) };
+            resolve_within(&open_volumes(&setup.data, owner)?.real_path()?, Path::new(name))?
         }
-        Source::Files(path) => resolve_within(slot, &slot.join(path))?,
+        Source::Files(path) => resolve_within(&program.slot, Path::new(path))?,
         Source::Secret(name) => secrets.join(name),
-        Source::Machine(path) if path.exists() => path.clone(),
         // Not every machine has files like /etc/timezone.
-        Source::Machine(path) if path.starts_with("/etc") && volume.is_read_only => return Ok(None),
-        Source::Machine(path) => {
-            // A missing folder is made, as by `docker run --volume`.
-            if !volume.is_engine_socket() {
-                fs::create_dir_all(path)?;
-            }
+        Source::Machine(path) if path.starts_with("/etc") && volume.is_read_only && !path.exists() => {
+            return Ok(None);
+        }
+        Source::Machine(path) if !setup.container.machine_paths().any(|guarded| guarded == path) => {
             path.clone()
+        }
+        Source::Machine(path) => {
+            let bounds = mount_bounds(program);
+            match bounds.find(path)? {
+                Some(found) => found.real_path()?,
+                // A missing directory is created, as by `docker run --volume`.
+                None => bounds.create_all(path)?.real_path()?,
+            }
         }
     };
     Ok(Some(source))
@@ -178,10 +200,10 @@ pub(super) async fn make_missing(
 ) -> io::Result<()> {
     let mut missing = Vec::new();
     for volume in &setup.container.volumes {
-        if let Some(folder) = named_volume_folder(setup, volume)?
-            && folder.symlink_metadata().is_err()
-        {
-            missing.push((folder, volume.target.clone()));
+        let Some((owner, name)) = named_volume(setup, volume)? else { continue };
+        let volumes = open_volumes(&setup.data, owner)?;
+        if volumes.child(name.as_ref()).is_err() {
+            missing.push((volumes, name.to_owned(), volume.target.clone()));
         }
     }
     if missing.is_empty() {
@@ -205,10 +227,9 @@ pub(super) async fn make_missing(
     let name = container.to_owned();
     let made = tokio::task::spawn_blocking(move || {
         let owner = look_up_owner(&thread_engine, &name, &user);
-        missing.iter().try_for_each(|(folder, target)| {
-            make_volume(&thread_engine, &format!("{name}:{target}"), folder, owner).map_err(|error| {
-                io::Error::other(format!("the volume {} cannot be made: {error}", folder.display()))
-            })
+        missing.iter().try_for_each(|(volumes, volume, target)| {
+            make_volume(&thread_engine, &format!("{name}:{target}"), volumes, volume, owner)
+                .map_err(|error| io::Error::other(format!("the volume {volume} cannot be made: {error}")))
         })
     });
     let made = made.await?;
@@ -262,19 +283,18 @@ fn look_up_owner(engine: &Engine, container: &str, user: &str) -> Option<Owner> 
     Some(Owner { user: uid.parse().ok()?, group: gid.parse().ok() })
 }
 
-/// Creates `folder` with the contents of `from`. It appears whole, or not at all. Unlike with Docker, a volume that
+/// Creates the volume `name` with the contents of `from`. It appears whole, or not at all. Unlike with Docker, a volume that
 /// would be root's goes to the container's user.
-fn make_volume(engine: &Engine, from: &str, folder: &Path, owner: Option<Owner>) -> io::Result<()> {
-    let volumes = folder.parent().unwrap_or(folder);
+fn make_volume(
+    engine: &Engine,
+    from: &str,
+    volumes: &Handle,
+    name: &str,
+    owner: Option<Owner>,
+) -> io::Result<()> {
     let is_root = rustix::process::geteuid().is_root();
-    if let Some(state) = volumes.parent()
-        && !state.exists()
-    {
-        create_private(state)?;
-    }
-    fs::create_dir_all(volumes)?;
-
-    let (scratch, _in_use) = unfinished::folder(volumes)?;
+    let (temporary, _in_use) = unfinished::folder(&volumes.path())?;
+    let scratch = volumes.beneath(Path::new(temporary.path().file_name().unwrap_or_default()))?;
     copy_out(engine, from, |archive| {
         archive.set_preserve_permissions(true);
         archive.set_preserve_ownerships(is_root);
@@ -283,8 +303,8 @@ fn make_volume(engine: &Engine, from: &str, folder: &Path, owner: Option<Owner>)
     let copied = fs::read_dir(scratch.path())?
         .flatten()
         .find(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    let new = copied.map_or_else(|| scratch.path().join(".empty"), |entry| entry.path());
-    if !new.exists() {
+    let new = copied.as_ref().map_or_else(|| scratch.at(".empty"), fs::DirEntry::path);
+    if copied.is_none() {
         fs::create_dir(&new)?;
         // A rootless engine maps its users to ones that the agent cannot give files to.
         fs::set_permissions(&new, fs::Permissions::from_mode(if is_root { 0o755 } else { 0o777 }))?;
@@ -297,7 +317,8 @@ fn make_volume(engine: &Engine, from: &str, folder: &Path, owner: Option<Owner>)
     }
 
     groundswell_release::disk::sync_file_system(fs::File::open(&new)?)?;
-    let is_renamed = renameat_with(CWD, &new, CWD, folder, RenameFlags::NOREPLACE).is_ok();
+    let folder = volumes.at(name);
+    let is_renamed = renameat_with(CWD, &new, CWD, &folder, RenameFlags::NOREPLACE).is_ok();
     // Another container may have made it meanwhile.
     if is_renamed || folder.is_dir() {
         return Ok(());

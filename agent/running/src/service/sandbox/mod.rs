@@ -18,6 +18,7 @@ use std::time::Duration;
 use groundswell_release::definition::Sandbox;
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::mounts::open_writable;
 use super::account::Rights;
 use super::runner::Program;
 use super::shim::{self, NOTIFY_VARIABLE};

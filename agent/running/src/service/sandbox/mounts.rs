@@ -3,14 +3,14 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
+use groundswell_storage::beneath::{Bounds, Handle};
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::Mode;
 use rustix::process::umask;
 use rustix::thread::{CapabilitySet, capabilities};
 
@@ -31,18 +31,22 @@ pub(super) fn check(writable: &[PathBuf]) -> io::Result<()> {
     if !capabilities(None)?.effective.contains(CapabilitySet::SYS_ADMIN) {
         return Err(no_namespace(Errno::EPERM));
     }
-    resolve(writable).map(drop)
+    open_writable(writable).map(drop)
 }
 
 /// Moves this process into a namespace in which only `writable` and new temporary folders can be written to. `readable`
 /// and the working directory stay visible even if they lie in a temporary folder.
 pub(super) fn make_root_read_only(writable: &[PathBuf], mut readable: Vec<PathBuf>) -> io::Result<()> {
     let directory = std::env::current_dir()?;
-    let resolved = resolve(writable)?;
     unshare(CloneFlags::CLONE_NEWNS).map_err(no_namespace)?;
     // Private in both directions: what the machine mounts later would arrive writable.
     mount(NONE, "/", NONE, MsFlags::MS_REC | MsFlags::MS_PRIVATE, NONE).map_err(no_namespace)?;
-    resolved.iter().try_for_each(|path| bind(path, path))?;
+    // Only what was opened in the new namespace can be mounted there.
+    let opened = open_writable(writable)?;
+    for (path, entry) in &opened {
+        bind(&entry.path(), &entry.path()).map_err(|error| not_mounted(path, error))?;
+    }
+    let resolved: Vec<PathBuf> = opened.into_iter().map(|(path, _)| path).collect();
     remount_all_except(&resolved)?;
 
     readable.extend(writable.iter().chain(&resolved).chain([&directory]).cloned());
@@ -60,16 +64,22 @@ pub(super) fn make_root_read_only(writable: &[PathBuf], mut readable: Vec<PathBu
     std::env::set_current_dir(directory)
 }
 
-fn resolve(writable: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
-    let resolve_one = |path: &PathBuf| {
-        path.canonicalize().map_err(|error| {
-            let path = path.display();
-            io::Error::other(format!(
-                "{path} cannot be kept writable: {error}; create it, or change `writable`"
-            ))
-        })
-    };
-    writable.iter().map(resolve_one).collect()
+/// Opens the `writable` paths, and returns each with its real path. Those inside another are left out: they need no mount,
+/// and the program could replace them with a link before its next start.
+pub(crate) fn open_writable(writable: &[PathBuf]) -> io::Result<Vec<(PathBuf, Handle)>> {
+    let bounds = Bounds::default().allowing(writable);
+    let mut opened = Vec::new();
+    for path in writable {
+        let failed =
+            |why: String| io::Error::other(format!("{} cannot be kept writable: {why}", path.display()));
+        let found = bounds.find(path).map_err(|error| failed(error.to_string()))?;
+        let entry =
+            found.ok_or_else(|| failed("it does not exist; create it, or change `writable`".to_owned()))?;
+        opened.push((entry.real_path()?, entry));
+    }
+    opened.sort_by(|(left, _), (right, _)| left.cmp(right));
+    opened.dedup_by(|(inner, _), (outer, _)| inner.starts_with(outer));
+    Ok(opened)
 }
 
 fn is_below(path: &Path, folders: &[impl AsRef<Path>]) -> bool {
@@ -110,9 +120,8 @@ fn parse_mount(line: &[u8]) -> Option<(PathBuf, MsFlags)> {
 
 /// Mounts a tmpfs on `folder`, and brings back what it hides of `visible`.
 fn replace_with_empty(folder: &Path, visible: &[PathBuf]) -> io::Result<()> {
-    let open = |path| rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).map(File::from);
     let hidden = visible.iter().filter(|path| path.starts_with(folder));
-    let hidden: Vec<_> = hidden.filter_map(|path| Some((path, open(path).ok()?))).collect();
+    let hidden: Vec<_> = hidden.filter_map(|path| Some((path, Handle::open_trusted(path).ok()?))).collect();
     mount(Some("tmpfs"), folder, Some("tmpfs"), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, Some("mode=1777"))
         .map_err(|error| not_mounted(folder, error))?;
     for (path, source) in hidden.iter().filter(|(path, _)| !path.exists()) {
@@ -122,14 +131,13 @@ fn replace_with_empty(folder: &Path, visible: &[PathBuf]) -> io::Result<()> {
             fs::create_dir_all(path.parent().unwrap_or(folder))?;
             File::create_new(path)?;
         }
-        bind(Path::new(&format!("/proc/self/fd/{}", source.as_raw_fd())), path)?;
+        bind(&source.path(), path).map_err(|error| not_mounted(path, error))?;
     }
     Ok(())
 }
 
-fn bind(source: &Path, target: &Path) -> io::Result<()> {
+fn bind(source: &Path, target: &Path) -> Result<(), Errno> {
     mount(Some(source), target, NONE, MsFlags::MS_BIND | MsFlags::MS_REC, NONE)
-        .map_err(|error| not_mounted(target, error))
 }
 
 fn no_namespace(error: Errno) -> io::Error {

@@ -14,7 +14,7 @@ use super::slices::WEIGHT_MAX;
 use super::syntax::{UnitText, environment_file, path_text, quote};
 use super::units::{private_folder, write_error, write_file};
 use crate::service::runner::{Program, Socket};
-use crate::service::sandbox::secrets;
+use crate::service::sandbox::{open_writable, secrets};
 use crate::service::{Account, ServiceError, base_environment, image};
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -165,8 +165,10 @@ fn add_sandbox(text: &mut UnitText, program: &Program) -> Result<(), ServiceErro
         } else {
             text.set("PrivateTmp", true);
         }
-        for path in &sandbox.writable {
-            text.set("ReadWritePaths", quote(existing_path(path, "writable")?));
+        // systemd would follow any link, so it gets the real paths.
+        let writable = open_writable(&sandbox.writable);
+        for (path, _) in writable.map_err(|error| ServiceError::Machine { what: error.to_string() })? {
+            text.set("ReadWritePaths", quote(path_text(&path)?));
         }
     }
     Ok(())

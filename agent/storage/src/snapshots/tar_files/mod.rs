@@ -10,7 +10,7 @@ mod tests;
 mod writing;
 
 use std::collections::HashMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 
@@ -18,20 +18,22 @@ use groundswell_api::calls::tar::{ImportRules, Scope};
 
 use self::reading::{Body, Tree};
 use super::content::Content;
-use super::error::{At, SnapshotError};
+use super::error::{At, SnapshotError, optional};
 use super::flush::Flush;
 use super::index::{self, Kind, Record, to_bytes};
 use super::{Reason, Snapshot, Snapshots};
-
-/// The folder of a container's named volumes, in its state.
-const VOLUMES: &str = "volumes";
+use crate::access::VOLUMES;
+use crate::beneath::Bounds;
 
 /// Where on this machine a tar stream belongs. All paths are absolute.
+#[derive(Clone)]
 pub struct Place {
     /// The component's `$STATE_DIRECTORY`.
     state: PathBuf,
     /// The folder that the top of the stream stands for.
     pub top: PathBuf,
+    /// The state directories of the definition.
+    declared: Vec<PathBuf>,
     /// The folders that an import replaces: `top`, or the state folders below it.
     roots: Vec<PathBuf>,
     /// What the component's snapshots leave out, and its restores leave alone.
@@ -51,6 +53,7 @@ impl Place {
         if roots.is_empty() {
             roots.push(state.to_owned());
         }
+        let declared = roots.clone();
         let outside = io::Error::other(format!("{top:?} is not part of its state, which is in {roots:?}"));
 
         if roots.iter().any(|root| top.starts_with(root)) {
@@ -62,7 +65,7 @@ impl Place {
         if roots.is_empty() || below.components().any(|part| part == Component::ParentDir) {
             return Err(outside);
         }
-        Ok(Self { state: state.to_owned(), top, roots, excluded: Vec::new() })
+        Ok(Self { state: state.to_owned(), top, declared, roots, excluded: Vec::new() })
     }
 
     pub fn is_excluded(&self) -> bool {
@@ -71,11 +74,11 @@ impl Place {
 
     /// Lists the named volumes that exist.
     pub fn volumes(&self) -> Vec<String> {
-        let entries = fs::read_dir(self.state.join(VOLUMES)).into_iter().flatten().flatten();
-        let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
-        let mut names: Vec<String> = names.filter(|name| !name.starts_with('.')).collect();
-        names.sort();
-        names
+        let bounds = Bounds::default().without_users_links();
+        let Ok(Some(volumes)) = bounds.folder(&self.state.join(VOLUMES)) else { return Vec::new() };
+        let names = volumes.names().unwrap_or_default();
+        let names = names.iter().map(|name| name.to_string_lossy().into_owned());
+        names.filter(|name| !name.starts_with('.')).collect()
     }
 
     /// Refuses a tree that was evidently made for another folder, since the service would start on empty data.
@@ -115,6 +118,18 @@ impl Place {
 }
 
 impl Snapshots {
+    /// Checks that no link lies between `place` and the directory of the definition that it is in. A snapshot holds
+    /// such a link as a link, so what it leads to is not part of the state, whoever made it.
+    pub fn check_is_state(&self, place: &Place) -> Result<(), SnapshotError> {
+        // Containers follow the administrator's link to their volumes. Only root can tell that from an imported one.
+        let volumes = rustix::process::geteuid().is_root().then(|| place.state.join(VOLUMES));
+        let named = place.declared.iter().chain(&place.excluded).chain(&volumes);
+        let Some(nearest) = named.filter(|folder| place.top.starts_with(folder)).max() else { return Ok(()) };
+        let Ok(below) = place.top.strip_prefix(nearest) else { return Ok(()) };
+        let Some(folder) = self.bounds.folder(nearest).at(nearest)? else { return Ok(()) };
+        optional(folder.beneath(below)).map(drop).at(&place.top)
+    }
+
     /// Makes a snapshot whose restore fills `place` from a tar stream. A failure leaves nothing behind.
     pub fn import_tar(
         &self,
@@ -122,6 +137,7 @@ impl Snapshots {
         place: &Place,
         rules: ImportRules,
     ) -> Result<Snapshot, SnapshotError> {
+        self.check_is_state(place)?;
         self.add("imported", Reason::Fetched, |_, snapshot| {
             let content = Content::of(self, snapshot.id);
             let mut flush = Flush::default();
@@ -130,7 +146,7 @@ impl Snapshots {
                 tree.check_links().map_err(SnapshotError::Import)?;
             }
             place.check_fit(&tree).map_err(SnapshotError::Import)?;
-            owners::settle(&mut tree, place, rules.owners).at(&place.top)?;
+            owners::settle(&mut tree, place, rules.owners, &self.bounds).at(&place.top)?;
 
             let mut writer = index::Writer::create(self, snapshot.id)?;
             for root in &place.roots {

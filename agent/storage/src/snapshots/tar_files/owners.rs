@@ -11,16 +11,16 @@ use std::path::{Path, PathBuf};
 use groundswell_api::calls::tar::Owners;
 use rustix::process::{getegid, geteuid};
 
+use super::Place;
 use super::reading::{Body, Tree};
-use super::{Place, VOLUMES};
-use crate::access::create_private;
-use crate::snapshots::folder::{Handle, IfMissing};
+use crate::access::{VOLUMES, create_private};
+use crate::beneath::{Bounds, Handle};
 
-pub(super) fn settle(tree: &mut Tree, place: &Place, owners: Owners) -> io::Result<()> {
+pub(super) fn settle(tree: &mut Tree, place: &Place, owners: Owners, bounds: &Bounds) -> io::Result<()> {
     create_private(&place.state)?;
     let state = place.state.metadata()?;
     match owners {
-        Owners::Fitting if geteuid().is_root() => fit(tree, place, &state)?,
+        Owners::Fitting if geteuid().is_root() => fit(tree, place, &state, bounds)?,
         Owners::Fitting => give(tree, &place.top, geteuid().as_raw(), getegid().as_raw()),
         _ if !geteuid().is_root() => {
             return Err(io::Error::other("--owner needs an agent that runs as root"));
@@ -30,7 +30,7 @@ pub(super) fn settle(tree: &mut Tree, place: &Place, owners: Owners) -> io::Resu
     }
 
     // The mode of a folder on a laptop says nothing about who may enter here.
-    if let Some(found) = present(&place.top)?
+    if let Some(found) = present(&place.top, bounds)?
         && let Some(top) = tree.paths.get(&place.top)
     {
         let top = &mut tree.nodes[*top];
@@ -43,7 +43,7 @@ pub(super) fn settle(tree: &mut Tree, place: &Place, owners: Owners) -> io::Resu
     Ok(())
 }
 
-fn fit(tree: &mut Tree, place: &Place, state: &Metadata) -> io::Result<()> {
+fn fit(tree: &mut Tree, place: &Place, state: &Metadata, bounds: &Bounds) -> io::Result<()> {
     let volumes = place.state.join(VOLUMES);
     let has_own_user = state.uid() != 0;
     let mut mounted: Vec<PathBuf> = Vec::new();
@@ -59,12 +59,12 @@ fn fit(tree: &mut Tree, place: &Place, state: &Metadata) -> io::Result<()> {
             mounted.push(path.clone());
         }
     }
-    mounted.iter().try_for_each(|folder| fit_volume(tree, folder))
+    mounted.iter().try_for_each(|folder| fit_volume(tree, folder, bounds))
 }
 
 /// Keeps the numbers in a volume or a folder of the machine, unless its present user would own nothing in it.
-fn fit_volume(tree: &mut Tree, folder: &Path) -> io::Result<()> {
-    let nearest = folder.ancestors().find_map(|above| present(above).transpose());
+fn fit_volume(tree: &mut Tree, folder: &Path, bounds: &Bounds) -> io::Result<()> {
+    let nearest = folder.ancestors().find_map(|above| present(above, bounds).transpose());
     let Some(found) = nearest.transpose()? else { return Ok(()) };
     if found.uid() == 0 {
         return Ok(());
@@ -88,6 +88,6 @@ fn give(tree: &mut Tree, folder: &Path, user: u32, group: u32) {
     }
 }
 
-fn present(folder: &Path) -> io::Result<Option<Metadata>> {
-    Handle::resolve(folder, IfMissing::Stop)?.as_ref().map(Handle::metadata).transpose()
+fn present(folder: &Path, bounds: &Bounds) -> io::Result<Option<Metadata>> {
+    bounds.folder(folder)?.as_ref().map(Handle::metadata).transpose()
 }

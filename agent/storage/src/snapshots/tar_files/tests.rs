@@ -1,6 +1,7 @@
 //! Imports tar streams into a data folder, and exports them from it.
 
-use std::os::unix::fs::{FileExt, MetadataExt, chown};
+use std::fs;
+use std::os::unix::fs::{FileExt, MetadataExt, chown, symlink};
 
 use groundswell_api::calls::tar::Owners;
 use tar::EntryType::{self, Char, Directory, Link, Regular, Symlink};
@@ -152,4 +153,43 @@ fn a_containers_numbers_stay_and_a_laptops_do_not() {
     chown(&service.state, Some(1_234), None).unwrap();
     service.import(&Scope::Whole, &stream(501, &[(Regular, "rows", "")])).unwrap();
     assert_eq!(service.entry("rows").uid(), 1_234);
+}
+
+#[test]
+fn no_import_goes_through_a_link_inside_the_state() {
+    let machine = Machine::new();
+    let private = tempfile::tempdir().unwrap();
+    fs::create_dir_all(&machine.state).unwrap();
+    symlink(private.path(), machine.state.join("uploads")).unwrap();
+    for folder in ["uploads", "uploads/new"] {
+        let imported = machine.import(&Scope::Folder(folder.to_owned()), &stream(0, &[(Regular, "cat", "")]));
+        assert!(imported.unwrap_err().to_string().contains("symbolic link"));
+    }
+    assert_eq!(fs::read_dir(private.path()).unwrap().count(), 0);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn an_imported_link_never_passes_for_the_administrators() {
+    let private = tempfile::tempdir().unwrap();
+    fs::write(private.path().join("key"), "secret").unwrap();
+    let unchanged = Owners::Given { user: u32::MAX, group: 0 };
+    for owners in [Owners::Fitting, Owners::Kept, unchanged] {
+        let machine = Machine::new();
+        let import = |folders: &[PathBuf], entry| {
+            let place = Place::find(&machine.state, folders, &Scope::Whole).unwrap();
+            let rules = ImportRules { owners, allows_outside_links: true };
+            let imported = machine.snapshots.import_tar(&mut stream(0, &[entry]).as_slice(), &place, rules);
+            machine.snapshots.restore(imported.unwrap().id).unwrap();
+        };
+        import(&[], (Symlink, "uploads", private.path().to_str().unwrap()));
+        let folders = [machine.state.join("uploads")];
+        assert_eq!(fs::read_link(&folders[0]).unwrap(), private.path());
+
+        // A release then names the link as a state directory.
+        assert!(machine.snapshots.create(&folders, "1", Reason::Manual).is_err());
+        import(&folders, (Regular, "uploads/cat", ""));
+        assert!(folders[0].join("cat").exists() && machine.state.join("unsaved-1").is_symlink());
+        assert!(private.path().join("key").exists() && !private.path().join("cat").exists());
+    }
 }
