@@ -341,6 +341,14 @@ impl ReleaseModel {
         self.begun.remove(node);
     }
 
+    /// So does a member that lost its disk before its verdict, and has gone on to a later release.
+    pub(super) fn record_later_activation(&mut self, node: &NodeId) {
+        let history = self.votes.get(node).copied().unwrap_or_default();
+        if history.healthy.is_none() && !history.failed {
+            self.record_making_way(node);
+        }
+    }
+
     /// When all electors are jurors, a quorum of them must stay off trial.
     fn max_on_trial(&self) -> u64 {
         if self.plan.whole_waves {

@@ -29,6 +29,7 @@ impl Checkers {
             violations.extend(self.first_activation_violations(machine, rollout));
         }
         violations.extend(self.wave_overrun(now, machine, rollout));
+        self.leave_earlier_waves(machine, rollout);
         self.node_rollout(now, machine, rollout).contact = None;
         let still =
             self.node_rollouts.range(super::machine_range(machine)).any(|(_, state)| state.contact.is_some());
@@ -165,6 +166,17 @@ impl Checkers {
             Property::S4,
             format!("switches to the release: {begun} machines have, more than its wave allows"),
         ))
+    }
+
+    fn leave_earlier_waves(&mut self, machine: u32, id: RolloutId) {
+        let Some(later) = self.releases.get(&id) else { return };
+        let component = later.component.clone();
+        let order = later.order;
+        for earlier in self.releases.values_mut() {
+            if earlier.component == component && earlier.order < order {
+                earlier.record_later_activation(&self.nodes[machine as usize]);
+            }
+        }
     }
 
     /// A first activation also requires no known pause, contact with jurors and a durable trial record.

@@ -91,7 +91,7 @@ impl World {
             return Some(Impossible::NotApproved { version, ring });
         }
         if !behind.is_empty() {
-            let yielding = self.count_yielding(release, &behind);
+            let yielding = self.count_yielding(release, &behind, self.room_in_wave(release, ring));
             return self.gate_of_all(release, behind[yielding..].to_vec());
         }
         // Jurors hear its beacons and wait for it for a day, but its requests reach nobody.
@@ -127,14 +127,25 @@ impl World {
             .then_some(Impossible::WindowClosed { version })
     }
 
-    /// How many of the first of these wait because later ones, which go first but have no place, fill a wave.
-    fn count_yielding(&self, release: &Release, by_rank: &[u32]) -> usize {
-        let quorum = &release.roster.quorum;
-        let wave = quorum.jurors.saturating_sub(quorum.quorum).max(1) as usize;
+    /// How many more machines may begin at once: what is left of the ladder's step, while a quorum stays off trial.
+    fn room_in_wave(&self, release: &Release, ring: Range<u32>) -> usize {
+        let roster = &release.roster;
+        let targets = release.plan.targets(ring.end - ring.start);
+        let machines = ring.filter_map(|rank| self.fleet.index_of(roster.members[rank as usize]));
+        let runs_it = |node: &u32| active(&self.machines[*node as usize], release) == Some(release.tree);
+        let switched = machines.filter(runs_it).count();
+        let target = targets.iter().map(|target| *target as usize).find(|target| *target > switched);
+        let left_of_step = target.map_or(0, |target| target - switched);
+        let spare_jurors = roster.quorum.jurors.saturating_sub(roster.quorum.quorum) as usize;
+        left_of_step.min(spare_jurors).max(1)
+    }
+
+    /// How many of the first of these wait because later ones, which go first but have no place, fill the wave's room.
+    fn count_yielding(&self, release: &Release, by_rank: &[u32], room: usize) -> usize {
         let has_no_place = |index: &usize| {
             matches!(self.gate_of(release, by_rank[*index]), Some(Impossible::NoPlace { .. }))
         };
-        (0..by_rank.len()).rev().filter(has_no_place).nth(wave - 1).unwrap_or(0)
+        (0..by_rank.len()).rev().filter(has_no_place).nth(room - 1).unwrap_or(0)
     }
 
     /// The first machine's reason, if each has one.
