@@ -84,7 +84,7 @@ fn explain_tracked(rollout: &RolloutStatus, agent: &AgentStatus, context: &Conte
     let missing: Vec<String> = transfers.flat_map(missing_lines).collect();
     if !missing.is_empty() {
         explanation.push_str(&format!(
-            "\nThis machine cannot fetch it: {}.\nIf no machine has them any more, `swell release publish` it again.",
+            "\nThis machine cannot fetch it: {}.\nIf no machine has them any more, publish it again with `swell release publish`, or run `swell deploy --force`.",
             missing.join(";\n")
         ));
     }

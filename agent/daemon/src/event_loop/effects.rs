@@ -164,7 +164,7 @@ impl Agent {
         self.links.link.keep_links(hub, self.staging.is_downloading());
     }
 
-    fn stage(&self, work: Work) {
+    fn stage(&mut self, work: Work) {
         if let Err(refusal) = self.admit(&work) {
             self.staging.refuse(work.rollout, refusal);
             return;
@@ -209,7 +209,8 @@ impl Agent {
             self.staging.fetcher.packs.give_way();
         }
         let in_use = InUse {
-            fetching: self.staging.fetcher.needed(),
+            in_progress: self.staging.in_progress(),
+            packs: self.staging.fetcher.packs.in_use(),
             paused: self.device.as_ref().map(Device::over_budget).unwrap_or_default(),
             for_devices: self.hub.trees(),
         };

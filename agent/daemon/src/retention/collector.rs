@@ -8,17 +8,19 @@ use std::time::Instant;
 use groundswell_api::versions::{CleanReport, CleanRequest};
 use groundswell_delta::{EntryKind, Tree};
 use groundswell_protocol::digest::Digest;
-use groundswell_storage::slots::{Component, Slots};
+use groundswell_storage::slots::Slots;
 use groundswell_storage::store::blobs::{BlobStore, StoreError};
 
 use super::Arrivals;
 use super::releases::RetentionPlan;
+use super::sources::Sources;
 
 #[derive(Clone)]
 pub(super) struct GarbageCollector {
     pub(super) slots: Arc<Slots>,
     pub(super) store: BlobStore,
     pub(super) arrivals: Arrivals,
+    pub(super) sources: Sources,
     pub(super) data: PathBuf,
     pub(super) request: CleanRequest,
 }
@@ -44,16 +46,22 @@ impl GarbageCollector {
         // A slot stays if it has the only copy here of a chunk that a release or a publisher counts on.
         scarce.retain(|tree| !plan.obsolete_trees.contains_key(tree));
         scarce.extend(&plan.wanted_trees);
+        scarce.extend(&plan.trees_in_progress);
         let counted_on = self.store.queried_since(plan.newest);
-        let mut needed: BTreeSet<Digest> = scarce.iter().flat_map(|tree| self.chunks(tree)).collect();
+        let mut needed = self.chunks_to_build_from(plan, &scarce);
         needed.extend(&counted_on);
         needed.retain(|chunk| !self.store.is_complete(chunk));
-        let report = self.clean_slots(plan, &needed, listed_at);
+        let report = self.clean_slots(plan, &scarce, needed, listed_at);
         if report.dry_run {
             return report;
         }
 
         referenced.retain(|blob| !plan.obsolete_blobs.contains_key(blob));
+        referenced.extend(&plan.deltas_in_progress);
+        for tree in &plan.trees_in_progress {
+            referenced.insert(*tree);
+            referenced.extend(self.chunks(tree));
+        }
         let in_slot = |chunk: &_| self.slots.locate_chunk(chunk).is_some();
         referenced.extend(counted_on);
         referenced.extend(retained_blobs(&self.store, &self.arrivals, &scarce, &in_slot, Instant::now()));
@@ -70,33 +78,17 @@ impl GarbageCollector {
         tree.iter().flat_map(chunks_of).map(|(chunk, _)| chunk).collect()
     }
 
-    /// Extends `keep` by the slots that a pending release needs as a source of chunks.
-    pub(super) fn with_sources(
-        &self,
-        slots: &Component,
-        keep: &[Digest],
-        mut needed: BTreeSet<Digest>,
-    ) -> Vec<Digest> {
-        let mut keep = keep.to_vec();
-        if needed.is_empty() {
-            return keep;
-        }
-        for tree in &keep {
-            let held = self.chunks(tree);
-            needed.retain(|chunk| !held.contains(chunk));
-        }
-        if needed.is_empty() {
-            return keep;
-        }
-
-        for slot in slots.slots() {
-            if !keep.contains(&slot.tree)
-                && self.chunks(&slot.tree).iter().any(|chunk| needed.contains(chunk))
-            {
-                keep.push(slot.tree);
+    /// Returns the chunks of those `trees` that have no slot of their own, or whose slot is being repaired.
+    fn chunks_to_build_from(&self, plan: &RetentionPlan, trees: &BTreeSet<Digest>) -> BTreeSet<Digest> {
+        let components = self.slots.opened();
+        let mut chunks = BTreeSet::new();
+        for tree in trees {
+            let has_slot = components.iter().any(|slots| slots.has(tree));
+            if !has_slot || plan.trees_in_progress.contains(tree) {
+                chunks.extend(self.chunks(tree));
             }
         }
-        keep
+        chunks
     }
 }
 
@@ -137,9 +129,16 @@ pub(crate) fn chunks_of(tree: &Tree) -> impl Iterator<Item = (Digest, u64)> + us
 mod tests {
 
     use std::collections::BTreeMap;
+    use std::ops::ControlFlow;
+    use std::path::Path;
     use std::time::Duration;
 
     use groundswell_delta::{ChunkRef, Entry, TreePath};
+    use groundswell_protocol::facts::RolloutId;
+    use groundswell_protocol::node::record::Installed;
+    use groundswell_protocol::node::{DeltaStep, Recipe, Work};
+    use groundswell_protocol::trust::names::ComponentName;
+    use groundswell_storage::slots::{Component, StagingSource};
     use groundswell_storage::store::blobs::StoreLimits;
 
     use super::*;
@@ -175,31 +174,39 @@ mod tests {
         assert!(retained_blobs(&store, &arrivals, &scarce, &|_| true, later).is_empty(), "a slot has them");
     }
 
-    /// A tree of one file with this one chunk.
-    fn tree_of(content: &[u8]) -> Tree {
-        let digest = Digest::of(content).0.into();
-        let bytes = u32::try_from(content.len()).expect("small");
-        let chunks = vec![ChunkRef { digest, bytes }];
-        let kind = EntryKind::File { executable: false, bytes: bytes.into(), digest, chunks };
-        let path = TreePath::new("program").expect("a path");
-        Tree::new(vec![Entry { path, kind, private: None }]).expect("a tree")
+    /// A tree with a file for each of these chunks.
+    fn tree_of(contents: &[&[u8]]) -> Tree {
+        let mut entries = Vec::new();
+        for (number, content) in contents.iter().enumerate() {
+            let digest = Digest::of(content).0.into();
+            let bytes = u32::try_from(content.len()).expect("small");
+            let chunks = vec![ChunkRef { digest, bytes }];
+            let kind = EntryKind::File { executable: false, bytes: bytes.into(), digest, chunks };
+            let path = TreePath::new(format!("file-{number}")).expect("a path");
+            entries.push(Entry { path, kind, private: None });
+        }
+        Tree::new(entries).expect("a tree")
+    }
+
+    fn collector_in(data: &Path) -> GarbageCollector {
+        let store = BlobStore::open(&data.join("blobs"), StoreLimits { total_bytes: 1 << 30 });
+        GarbageCollector {
+            slots: Arc::new(Slots::open(&data.join("components")).expect("slots")),
+            store: store.expect("a store"),
+            arrivals: Arrivals::new(std::iter::empty()),
+            sources: Sources::default(),
+            data: data.to_owned(),
+            request: CleanRequest::default(),
+        }
     }
 
     /// Cleans a store with one obsolete release and one being published. With `counted_on`, the publisher has asked
     /// about a chunk that both share.
     fn blobs_after_clean_up(counted_on: bool) -> Vec<Digest> {
         let folder = tempfile::tempdir().expect("a place");
-        let store = BlobStore::open(&folder.path().join("blobs"), StoreLimits { total_bytes: 1 << 30 });
-        let store = store.expect("a store");
-        let slots = Arc::new(Slots::open(&folder.path().join("components")).expect("slots"));
-        let collector = GarbageCollector {
-            slots,
-            store: store.clone(),
-            arrivals: Arrivals::new(std::iter::empty()),
-            data: folder.path().to_owned(),
-            request: CleanRequest::default(),
-        };
-        let index = store.insert(&tree_of(OBSOLETE).encode()).expect("stored");
+        let collector = collector_in(folder.path());
+        let store = collector.store.clone();
+        let index = store.insert(&tree_of(&[OBSOLETE]).encode()).expect("stored");
         collector.arrivals.record(index);
         for content in [OBSOLETE, NEXT] {
             collector.arrivals.record(Digest::of(content));
@@ -230,5 +237,88 @@ mod tests {
     fn blobs_of_obsolete_release_are_removed_unless_a_publisher_relies_on_them() {
         assert_eq!(blobs_after_clean_up(false), [Digest::of(NEXT)]);
         assert_eq!(blobs_after_clean_up(true).len(), 2);
+    }
+
+    /// Builds a slot of these chunks, and returns its tree.
+    fn build(slots: &Component, contents: &[&[u8]]) -> Digest {
+        let tree = tree_of(contents);
+        let index = tree.encode();
+        let blobs = |wanted: &Digest| {
+            Ok(contents.iter().find(|content| Digest::of(content) == *wanted).map(|content| content.to_vec()))
+        };
+        let source = StagingSource::Chunks { index: &index, blobs: &blobs };
+        let digest = Digest::of(&index);
+        slots.stage(&digest, tree.bytes(), source, &|_| ControlFlow::Continue(())).expect("built");
+        digest
+    }
+
+    /// Returns a plan that wants one tree of each component.
+    fn plan_for(wanted: &[(&Component, Digest)]) -> RetentionPlan {
+        let mut plan = RetentionPlan::default();
+        for (slots, tree) in wanted {
+            plan.installed.insert(slots.name().clone(), Installed::default());
+            plan.slots.insert(slots.name().clone(), vec![*tree]);
+            plan.wanted_trees.insert(*tree);
+        }
+        plan
+    }
+
+    fn clean(collector: &GarbageCollector, plan: &RetentionPlan) {
+        let report = collector.clean(plan, plan.wanted_trees.clone(), BTreeSet::new(), Instant::now());
+        assert_eq!(report.errors, [""; 0]);
+    }
+
+    #[test]
+    fn a_failed_version_stays_until_its_fix_is_built_from_it_and_no_longer() {
+        let folder = tempfile::tempdir().expect("a place");
+        let collector = collector_in(folder.path());
+        let [web, other] = ["web", "other"].map(|name| collector.slots.component(name).expect("slots"));
+        let running = build(&other, &[b"licence", b"other"]);
+        let failed = build(&web, &[b"licence", b"weights", b"bug"]);
+        let files: [&[u8]; 2] = [b"licence", b"weights"];
+        let fix = collector.store.insert(&tree_of(&files).encode()).expect("stored");
+
+        clean(&collector, &plan_for(&[(&web, fix), (&other, running)]));
+        assert!(web.has(&failed));
+        web.remove_unused(&[], Instant::now()).expect("cleaned");
+        assert!(web.has(&failed), "the end of an earlier rollout spares it too");
+
+        build(&web, &files);
+        clean(&collector, &plan_for(&[(&web, fix), (&other, running)]));
+        assert!(web.has(&fix) && !web.has(&failed));
+    }
+
+    #[test]
+    fn a_failed_version_does_not_stay_for_a_file_that_another_component_keeps() {
+        let folder = tempfile::tempdir().expect("a place");
+        let collector = collector_in(folder.path());
+        let [web, other] = ["web", "other"].map(|name| collector.slots.component(name).expect("slots"));
+        let running = build(&other, &[b"licence", b"other"]);
+        let failed = build(&web, &[b"licence", b"weights"]);
+        let next = collector.store.insert(&tree_of(&[b"licence"]).encode()).expect("stored");
+        clean(&collector, &plan_for(&[(&web, next), (&other, running)]));
+        assert!(other.has(&running) && !web.has(&failed));
+    }
+
+    #[test]
+    fn work_in_progress_keeps_its_base_and_the_deltas_of_obsolete_releases() {
+        let folder = tempfile::tempdir().expect("a place");
+        let collector = collector_in(folder.path());
+        let web = collector.slots.component("web").expect("slots");
+        let from = build(&web, &[b"base"]);
+        let blob = collector.store.insert(b"a delta").expect("stored");
+        let tree = Digest::of(b"the new tree");
+        let mut plan = plan_for(&[(&web, tree)]);
+        plan.obsolete_blobs.insert(blob, Instant::now());
+        plan.spare(&Work {
+            rollout: RolloutId(tree),
+            component: ComponentName::new("web").expect("a name"),
+            tree,
+            index_bytes: 0,
+            bytes: 0,
+            recipe: Recipe::Deltas { from, steps: vec![DeltaStep { tree, tree_bytes: 0, blob, bytes: 7 }] },
+        });
+        clean(&collector, &plan);
+        assert!(web.has(&from) && collector.store.is_complete(&blob));
     }
 }

@@ -9,6 +9,7 @@
 //! | `releases` | which trees and blobs the known releases still need |
 //! | `arrivals`, `publications` | uploads whose manifest has not come yet |
 //! | `collector`, `versions` | one clean-up: of blobs, and of slots |
+//! | `sources` | the slots from which other versions are yet to be built |
 //! | `slot_watcher` | warns of programs that write into their slots |
 
 mod arrivals;
@@ -17,9 +18,9 @@ mod publications;
 mod releases;
 mod schedule;
 mod slot_watcher;
+mod sources;
 mod versions;
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
@@ -28,7 +29,7 @@ use groundswell_api::messages::WrittenView;
 use groundswell_api::versions::{CleanReport, CleanRequest};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
-use groundswell_protocol::node::Record;
+use groundswell_protocol::node::{Record, Work};
 use groundswell_protocol::recording::{Effect, Effects};
 use groundswell_storage::slots::Slots;
 use groundswell_storage::store::blobs::BlobStore;
@@ -39,6 +40,7 @@ pub(crate) use self::collector::chunks_of;
 use self::releases::Releases;
 pub(crate) use self::schedule::{Schedule, Shortage};
 use self::slot_watcher::SlotWatcher;
+use self::sources::Sources;
 use crate::mailbox::{Responder, respond};
 use crate::node::LocalNode;
 
@@ -47,6 +49,7 @@ pub(crate) struct Retention {
     pub(crate) arrivals: Arrivals,
     releases: Releases,
     slot_watcher: SlotWatcher,
+    sources: Sources,
     store: BlobStore,
     slots: Arc<Slots>,
     data: PathBuf,
@@ -54,8 +57,10 @@ pub(crate) struct Retention {
 
 /// What other parts need beyond what the core names.
 pub(crate) struct InUse {
-    /// The blobs that fetch jobs still need.
-    pub(crate) fetching: BTreeSet<Digest>,
+    /// What is being fetched, built or repaired.
+    pub(crate) in_progress: Vec<Work>,
+    /// The packs that peers may ask for.
+    pub(crate) packs: Vec<Digest>,
     /// The releases whose fetch will go on later.
     pub(crate) paused: Vec<RolloutId>,
     /// The trees that a hub keeps for devices.
@@ -76,6 +81,7 @@ impl Retention {
             arrivals,
             releases,
             slot_watcher: SlotWatcher::default(),
+            sources: Sources::default(),
             store,
             slots,
             data,
@@ -106,7 +112,10 @@ impl Retention {
         let mut plan = self.releases.retention_plan(&node.current_status());
         let mut referenced = node.named_blobs();
         let mut scarce = node.scarce_trees();
-        referenced.extend(in_use.fetching);
+        referenced.extend(in_use.packs);
+        for work in &in_use.in_progress {
+            plan.spare(work);
+        }
         for rollout in in_use.paused {
             scarce.extend(self.releases.trees_of(rollout));
         }
@@ -121,6 +130,7 @@ impl Retention {
             slots: Arc::clone(&self.slots),
             store: self.store.clone(),
             arrivals: self.arrivals.clone(),
+            sources: self.sources.clone(),
             data: self.data.clone(),
             request,
         };

@@ -9,10 +9,10 @@ use std::time::Instant;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
 use groundswell_protocol::facts::{Fact, RolloutId, Statement};
-use groundswell_protocol::node::Record;
 use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::node::record::{Ending, Installed};
 use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_protocol::node::{Recipe, Record, Work};
 use groundswell_protocol::trust::names::ComponentName;
 
 #[derive(Clone, Debug)]
@@ -49,6 +49,23 @@ pub(super) struct RetentionPlan {
     pub(super) newest: Option<Instant>,
     /// Trees that this node is about to fetch or build.
     pub(super) wanted_trees: BTreeSet<Digest>,
+    /// Trees that are being fetched, built or repaired.
+    pub(super) trees_in_progress: BTreeSet<Digest>,
+    /// The deltas from which those are built.
+    pub(super) deltas_in_progress: BTreeSet<Digest>,
+}
+
+impl RetentionPlan {
+    /// Keeps all that `work` reads, whatever has become of the releases that it came with. A chain of deltas leads
+    /// through releases that are obsolete.
+    pub(super) fn spare(&mut self, work: &Work) {
+        self.trees_in_progress.insert(work.tree);
+        let Recipe::Deltas { from, steps } = &work.recipe else { return };
+        self.deltas_in_progress.extend(steps.iter().map(|step| step.blob));
+        if let Some(trees) = self.slots.get_mut(&work.component) {
+            trees.push(*from);
+        }
+    }
 }
 
 impl Releases {

@@ -10,30 +10,48 @@ use groundswell_components::{keep, versions};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::record::Installed;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_storage::slots::Component;
+use groundswell_storage::slots::{Component, SlotError};
 use groundswell_units::clock::unix_ms;
 
 use super::collector::GarbageCollector;
 use super::releases::RetentionPlan;
+use super::sources::Candidate;
+
+/// What a clean-up is about to do with one component's slots.
+struct Selection {
+    slots: Component,
+    keep: Vec<Digest>,
+    versions: Vec<CleanedVersion>,
+}
 
 impl GarbageCollector {
-    /// Cleans the slots of each component that the request is for. `chunks` must remain in some slot.
+    /// Cleans the slots of each component that the request is for. Those of `trees` stay, and `chunks` remain in some
+    /// slot.
     pub(super) fn clean_slots(
         &self,
         plan: &RetentionPlan,
-        chunks: &BTreeSet<Digest>,
+        trees: &BTreeSet<Digest>,
+        chunks: BTreeSet<Digest>,
         listed_at: Instant,
     ) -> CleanReport {
         let mut report = CleanReport { dry_run: self.request.dry_run, ..CleanReport::default() };
         let is_meant =
             |name: &&ComponentName| self.request.component.as_ref().is_none_or(|wanted| wanted == *name);
+        self.sources.release();
+        let mut selections = Vec::new();
         for component in plan.installed.keys().filter(is_meant) {
-            match self.clean_component(component, plan, chunks, listed_at) {
+            match self.select(component, plan, trees) {
+                Ok(selection) => selections.push(selection),
+                Err(error) => add_error(&mut report, component, &error),
+            }
+        }
+        self.sources.hold(self.candidates(&selections), chunks);
+
+        for selection in selections {
+            let component = selection.slots.name().clone();
+            match self.remove_others(selection, listed_at) {
                 Ok(versions) => report.versions.extend(versions),
-                Err(error) => {
-                    tracing::warn!(%component, "Old versions were not cleaned up: {error}.");
-                    report.errors.push(format!("{component}: {error}"));
-                }
+                Err(error) => add_error(&mut report, &component, &error.to_string()),
             }
         }
         report.freed_bytes =
@@ -41,13 +59,12 @@ impl GarbageCollector {
         report
     }
 
-    fn clean_component(
+    fn select(
         &self,
         component: &ComponentName,
         plan: &RetentionPlan,
-        chunks: &BTreeSet<Digest>,
-        listed_at: Instant,
-    ) -> Result<Vec<CleanedVersion>, String> {
+        trees: &BTreeSet<Digest>,
+    ) -> Result<Selection, String> {
         let slots = self.slots.component(component.as_str()).map_err(|error| error.to_string())?;
         let record = match ComponentRecord::read(&self.data, component.as_str()) {
             Ok(record) => record,
@@ -55,18 +72,39 @@ impl GarbageCollector {
             Err(error) => return Err(format!("its component.json cannot be read, so all stay: {error}")),
         };
 
-        let mut keep: Vec<Digest> = record.still_needed().chain(slots.held_trees()).collect();
-        let mut versions = by_rule(&self.data, &slots, record, &plan.installed[component], &self.request);
+        let mut keep: Vec<Digest> = record.still_needed().chain(trees.iter().copied()).collect();
+        let versions = by_rule(&self.data, &slots, record, &plan.installed[component], &self.request);
         // Without a plan for the component, one of its manifests is unknown, and all versions stay.
         let planned = plan.slots.get(component);
         let staying = versions.iter().filter(|version| version.reason.stays() || planned.is_none());
         keep.extend(staying.map(|version| &version.tree).chain(planned.into_iter().flatten()));
-        let keep = self.with_sources(&slots, &keep, chunks.clone());
+        Ok(Selection { slots, keep, versions })
+    }
 
+    /// Returns all slots on this machine. Those of a component that is not being cleaned stay.
+    fn candidates(&self, selections: &[Selection]) -> Vec<Candidate> {
+        let mut candidates = Vec::new();
+        for slots in self.slots.opened() {
+            let selection = selections.iter().find(|selection| selection.slots.name() == slots.name());
+            for slot in slots.slots() {
+                let stays = selection.is_none_or(|selection| selection.keep.contains(&slot.tree));
+                candidates.push(Candidate { slots: slots.clone(), tree: slot.tree, stays });
+            }
+        }
+        candidates
+    }
+
+    fn remove_others(
+        &self,
+        selection: Selection,
+        listed_at: Instant,
+    ) -> Result<Vec<CleanedVersion>, SlotError> {
+        let Selection { slots, mut keep, mut versions } = selection;
+        keep.extend(slots.held_trees());
         if !self.request.dry_run {
-            let bytes = slots.remove_unused(&keep, listed_at).map_err(|error| error.to_string())?;
+            let bytes = slots.remove_unused(&keep, listed_at)?;
             if bytes > 0 {
-                tracing::info!(%component, bytes, "Removed versions that are no longer needed.");
+                tracing::info!(component = %slots.name(), bytes, "Removed versions that are no longer needed.");
             }
         }
 
@@ -80,6 +118,11 @@ impl GarbageCollector {
         }
         Ok(versions)
     }
+}
+
+fn add_error(report: &mut CleanReport, component: &ComponentName, error: &str) {
+    tracing::warn!(%component, "Old versions were not cleaned up: {error}.");
+    report.errors.push(format!("{component}: {error}"));
 }
 
 /// Returns the versions on disk, with what the rule says of each.

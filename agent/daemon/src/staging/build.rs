@@ -1,17 +1,19 @@
 //! Builds a tree in a slot from blobs that are on this machine. All of this blocks.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use groundswell_delta::OpenFile;
+use groundswell_delta::{OpenFile, Tree};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::{DeltaStep, Recipe, Work};
-use groundswell_storage::slots::{DeltaSource, StagingSource};
+use groundswell_storage::slots::{DeltaSource, StageError, StagingSource};
 use groundswell_storage::store::blobs::{BlobStore, StoreError};
 
 use super::{Content, StagingError};
+use crate::retention::chunks_of;
 
 /// Lets a task follow and cancel a build on another thread.
 #[derive(Default)]
@@ -69,10 +71,26 @@ pub(super) fn build_tree(
         Recipe::Chunks => {
             let index = require(store.read(&work.tree), "the tree's index")?;
             let source = StagingSource::Chunks { index: &index, blobs: &read_chunk };
-            component.stage(&work.tree, work.bytes, source, &on_progress)?;
+            let staged = component.stage(&work.tree, work.bytes, source, &on_progress);
+            if staged.as_ref().is_err_and(StageError::lacks_chunk) {
+                find_damaged_chunks(content, &index);
+            }
+            staged?;
         }
     }
     Ok(())
+}
+
+/// Reads every chunk of a tree, which makes the store and the slots forget those that are damaged. The next attempt
+/// then fetches them all. A build stops at the first, so it would take one attempt for each.
+fn find_damaged_chunks(content: &Content, index: &[u8]) {
+    let Ok(tree) = Tree::decode(index) else { return };
+    let chunks: BTreeSet<Digest> = chunks_of(&tree).map(|(chunk, _)| chunk).collect();
+    for chunk in &chunks {
+        if content.slots.read_chunk(chunk).is_none() {
+            let _ = content.store.read(chunk);
+        }
+    }
 }
 
 fn open_delta(store: &BlobStore, step: &DeltaStep) -> Result<OpenFile, StagingError> {

@@ -3,7 +3,7 @@
 //! Deltas are one blob or a few. Chunks take two rounds: the tree's index, then the chunks that are in neither a slot
 //! nor the store. Those come in packs as far as they can. A job ends with a result for the core, or is cancelled.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -266,10 +266,8 @@ impl Fetcher {
         self.jobs.get(&rollout).map_or(&[], |job| &job.holders)
     }
 
-    /// Returns the blobs that jobs still need, and the packs that peers may ask for.
-    pub(crate) fn needed(&self) -> BTreeSet<Digest> {
-        let trees = self.jobs.values().map(|job| job.work.tree);
-        trees.chain(self.jobs.values().flat_map(|job| job.missing.all())).chain(self.packs.in_use()).collect()
+    pub(super) fn works(&self) -> impl Iterator<Item = &Work> {
+        self.jobs.values().map(|job| &job.work)
     }
 }
 

@@ -22,6 +22,7 @@ mod stager;
 mod wanted;
 
 use std::path::PathBuf;
+use std::sync::{Arc, Weak};
 
 use groundswell_api::messages::FetchChoiceView;
 use groundswell_components::admission::load_image;
@@ -52,6 +53,8 @@ pub(crate) struct Staging {
     pub(crate) content: Content,
     pub(crate) fetcher: Fetcher,
     choices: Choices,
+    /// The builds and repairs that were started. Each task holds its own work until it has finished.
+    builds: Vec<Weak<Work>>,
     data: PathBuf,
     results: mpsc::Sender<Staged>,
 }
@@ -81,12 +84,13 @@ impl Staging {
     ) -> (Self, mpsc::Receiver<Staged>) {
         let (results, receiver) = mpsc::channel(RESULTS_MAX);
         let fetcher = Fetcher::new(content.clone(), Packs::new(content.clone(), peers, mailbox));
-        (Self { content, fetcher, choices: Choices::default(), data, results }, receiver)
+        (Self { content, fetcher, choices: Choices::default(), builds: Vec::new(), data, results }, receiver)
     }
 
     /// Builds a tree in the background, and reports the result.
-    pub(crate) fn stage(&self, job: StageJob, uplink: &UplinkLimits) {
+    pub(crate) fn stage(&mut self, job: StageJob, uplink: &UplinkLimits) {
         let StageJob { work, lane, holders, manifest } = job;
+        let work = self.track(work);
         let stager = Stager::new(self.content.clone(), lane, holders);
         let bandwidth = self.fetcher.bandwidth.speed(uplink.caps(), &uplink.schedule);
         let choices = self.choices.clone();
@@ -125,7 +129,7 @@ impl Staging {
 
     /// Rebuilds a slot's altered files from other slots, the store and `holders`.
     pub(crate) fn repair(
-        &self,
+        &mut self,
         component: ComponentName,
         tree: Digest,
         holders: Vec<NodeId>,
@@ -134,18 +138,32 @@ impl Staging {
         // A service is down for lack of these files.
         let stager = Stager::new(self.content.clone(), Lane::High, holders);
         // The slot has its index, so neither a rollout nor sizes are needed.
-        let work = Work {
+        let work = self.track(Work {
             rollout: RolloutId(tree),
             component,
             tree,
             index_bytes: 0,
             bytes: 0,
             recipe: Recipe::Present,
-        };
+        });
         tokio::spawn(async move {
-            let outcome = stager.restore(work).await;
+            let outcome = stager.restore(Work::clone(&work)).await;
             respond(done, outcome.map_err(DriverError::from));
         });
+    }
+
+    /// Counts the work as in progress for as long as the result lives.
+    fn track(&mut self, work: Work) -> Arc<Work> {
+        let work = Arc::new(work);
+        self.builds.retain(|earlier| earlier.strong_count() > 0);
+        self.builds.push(Arc::downgrade(&work));
+        work
+    }
+
+    /// Returns what is being fetched, built or repaired.
+    pub(crate) fn in_progress(&self) -> Vec<Work> {
+        let builds = self.builds.iter().filter_map(Weak::upgrade).map(Arc::unwrap_or_clone);
+        builds.chain(self.fetcher.works().cloned()).collect()
     }
 
     /// Returns whether any blob is on its way here, for a fetch job or for a build.

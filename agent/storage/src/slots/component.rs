@@ -78,10 +78,10 @@ impl Component {
         self.linked(SlotLink::Anchor)
     }
 
-    /// Whether a complete slot holds the tree.
+    /// Whether a complete slot holds the tree, and nobody has deleted its directory.
     #[must_use]
     pub fn has(&self, tree: &Digest) -> bool {
-        self.inventory(tree).is_some()
+        self.require_inventory(tree).is_ok()
     }
 
     /// The size of a tree's files, if a complete slot holds it.
@@ -246,6 +246,13 @@ impl Component {
     #[must_use]
     pub fn locate_chunk(&self, digest: &Digest) -> Option<ChunkLocation> {
         self.inventories().iter().find_map(|inventory| inventory.locate(digest))
+    }
+
+    /// Returns those of `chunks` that the tree's slot can supply.
+    #[must_use]
+    pub fn chunks_in_slot(&self, tree: &Digest, chunks: &BTreeSet<Digest>) -> Vec<Digest> {
+        let Some(inventory) = self.inventory(tree) else { return Vec::new() };
+        chunks.iter().filter(|chunk| inventory.locate(chunk).is_some()).copied().collect()
     }
 
     /// A chunk's bytes from a complete slot, verified.

@@ -113,6 +113,12 @@ impl From<ApplyError> for StageError {
 }
 
 impl StageError {
+    /// Whether a chunk could not be read from any source.
+    #[must_use]
+    pub fn lacks_chunk(&self) -> bool {
+        matches!(self, Self::Build(ApplyError { reason: Reason::ChunkMissing { .. }, .. }))
+    }
+
     /// Classifies the error for the core.
     #[must_use]
     pub fn to_driver_error(&self) -> DriverError {

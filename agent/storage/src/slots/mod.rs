@@ -125,7 +125,9 @@ impl Slots {
         self.opened().iter().find_map(|component| Some(component.tree(tree).ok()?.encode()))
     }
 
-    fn opened(&self) -> Vec<Component> {
+    /// The components that were opened so far.
+    #[must_use]
+    pub fn opened(&self) -> Vec<Component> {
         self.lock().values().cloned().collect()
     }
 

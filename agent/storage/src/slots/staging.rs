@@ -82,6 +82,8 @@ impl Component {
         progress: &Progress<'_>,
     ) -> Result<Staged, StageError> {
         let _one_at_a_time = self.0.staging.lock().unwrap_or_else(PoisonError::into_inner);
+        // A slot whose directory somebody has deleted is built again.
+        self.lock().complete.retain(|_, slot| slot.tree != *tree || slot.path.is_dir());
         if let Some(inventory) = self.inventory(tree) {
             return Ok(Staged { path: inventory.path.clone(), already_staged: true });
         }

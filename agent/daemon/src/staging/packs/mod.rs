@@ -62,7 +62,7 @@ impl Packs {
     }
 
     /// Returns the packs that a clean-up must leave.
-    pub(super) fn in_use(&self) -> Vec<Digest> {
+    pub(crate) fn in_use(&self) -> Vec<Digest> {
         self.listings.blobs()
     }
 

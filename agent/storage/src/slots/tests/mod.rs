@@ -66,6 +66,16 @@ fn delta_chain_leaves_no_intermediate_versions() {
 }
 
 #[test]
+fn a_slot_that_was_deleted_by_hand_is_built_again() {
+    let dir = tempdir().unwrap();
+    let component = open(&dir);
+    let one = Version::numbered(1);
+    fs::remove_dir_all(one.stage_by_chunks(&component).unwrap().path).unwrap();
+    assert!(!component.has(&one.digest));
+    one.assert_in(&one.stage_by_chunks(&component).unwrap().path);
+}
+
+#[test]
 fn local_chunks_are_not_requested() {
     let dir = tempdir().unwrap();
     let component = open(&dir);
