@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
@@ -20,6 +21,10 @@ use crate::review::{SignatureReview, policy_of};
 pub const BATCHED_BYTES_MAX: usize = 1 << 20;
 const BATCH_BYTES: u64 = 8 << 20;
 const BATCH_BLOBS: usize = 4_096;
+/// An agent keeps what it was asked about for an hour, so a long upload asks again after this time.
+const ROUND_TIME: Duration = Duration::from_secs(600);
+/// How often a round may leave the agent with no fewer blobs missing than before.
+const SETBACKS_MAX: u32 = 2;
 
 /// The receiver of a release, normally an agent reached through its control socket.
 pub trait Recipient {
@@ -65,6 +70,8 @@ struct PlannedUpload<'a> {
     release: &'a ReleaseDirectory,
     blobs: Vec<NamedBlob>,
     to_send: Vec<NamedBlob>,
+    sent_blobs: usize,
+    sent_bytes: u64,
 }
 
 /// Publishes `release`, with an optional upload budget in thousandths of the payload. `report` receives the bytes sent
@@ -90,13 +97,11 @@ pub fn publish_set<R: Recipient>(
     report: &dyn Fn(u64, u64),
 ) -> Result<Vec<PublishSummary>, R::Error> {
     let trust = fetch_bundle(recipient)?;
-    let uploads = plan_uploads(set, &trust, recipient)?;
+    let mut uploads = plan_uploads(set, &trust)?;
+    upload_until_complete(&mut uploads, recipient, report)?;
 
-    let total = uploads.iter().flat_map(|upload| &upload.to_send).map(|blob| blob.bytes).sum();
     let mut summaries: Vec<PublishSummary> = Vec::new();
-    for PlannedUpload { release, blobs, to_send } in uploads {
-        let before: u64 = summaries.iter().map(|summary| summary.uploaded_bytes).sum();
-        let sent = upload(release, &to_send, recipient, &|sent| report(before + sent, total))?;
+    for PlannedUpload { release, blobs, sent_blobs, sent_bytes, .. } in uploads {
         // Set the budget before the manifest makes peers request blobs.
         if let Some(permille) = egress_permille {
             let digests: Vec<Digest> = blobs.iter().map(|blob| blob.digest).collect();
@@ -105,8 +110,8 @@ pub fn publish_set<R: Recipient>(
         summaries.push(PublishSummary {
             blobs: blobs.len(),
             bytes: blobs.iter().map(|blob| blob.bytes).sum(),
-            uploaded_blobs: to_send.len(),
-            uploaded_bytes: sent,
+            uploaded_blobs: sent_blobs,
+            uploaded_bytes: sent_bytes,
             news: false,
             egress_permille,
         });
@@ -119,46 +124,97 @@ pub fn publish_set<R: Recipient>(
     Ok(summaries)
 }
 
-/// Checks each release, and asks the recipient what it lacks. A blob that several releases share is sent once.
-fn plan_uploads<'a, R: Recipient>(
-    set: &'a ReleaseSet,
-    trust: &FleetBundle,
-    recipient: &mut R,
-) -> Result<Vec<PlannedUpload<'a>>, R::Error> {
+/// Checks each release, and lists its blobs.
+fn plan_uploads<'a>(set: &'a ReleaseSet, trust: &FleetBundle) -> Result<Vec<PlannedUpload<'a>>, Problem> {
     let mut uploads = Vec::new();
-    let mut planned = BTreeSet::new();
     for release in set.releases() {
         check_signatures(set, release, policy_of(release, trust)?, trust.newest_policy())?;
         let blobs = release.blobs()?;
-        let digests: Vec<Digest> = blobs.iter().map(|blob| blob.digest).collect();
-        let missing: BTreeSet<Digest> = recipient.missing(&digests)?.into_iter().collect();
-
-        let mut to_send = Vec::new();
-        for blob in &blobs {
-            if missing.contains(&blob.digest) && planned.insert(blob.digest) {
-                to_send.push(*blob);
-            }
-        }
-        check_present(release, &to_send)?;
-        uploads.push(PlannedUpload { release, blobs, to_send });
+        uploads.push(PlannedUpload { release, blobs, to_send: Vec::new(), sent_blobs: 0, sent_bytes: 0 });
     }
     Ok(uploads)
 }
 
-/// Sends large blobs one by one, and small ones in batches. Returns the bytes sent.
+/// Uploads until the recipient says that it lacks nothing. What it had at first may be cleaned up meanwhile, and
+/// after the manifest nobody would have another copy.
+fn upload_until_complete<R: Recipient>(
+    uploads: &mut [PlannedUpload<'_>],
+    recipient: &mut R,
+    report: &dyn Fn(u64, u64),
+) -> Result<(), R::Error> {
+    let mut missing_before = usize::MAX;
+    let mut setbacks = 0;
+    loop {
+        let missing = find_missing(uploads, recipient)?;
+        if missing.is_empty() {
+            return Ok(());
+        }
+        if missing.len() >= missing_before {
+            setbacks += 1;
+        }
+        if setbacks > SETBACKS_MAX {
+            return Err(Problem::local(
+                "the release was not published",
+                "the agent keeps losing files that it has received",
+                "check its disk and its log, or use another agent with --agent",
+            )
+            .into());
+        }
+        missing_before = missing.len();
+
+        let mut sent: u64 = uploads.iter().map(|upload| upload.sent_bytes).sum();
+        let total = sent + missing.iter().map(|blob| blob.bytes).sum::<u64>();
+        let until = Instant::now() + ROUND_TIME;
+        for planned in &mut *uploads {
+            upload(planned.release, &planned.to_send, recipient, until, &mut |blobs, bytes| {
+                planned.sent_blobs += blobs;
+                planned.sent_bytes += bytes;
+                sent += bytes;
+                report(sent, total);
+            })?;
+        }
+    }
+}
+
+/// Asks the recipient what it lacks of each release, and returns all of that. A blob that several releases share is
+/// sent once.
+fn find_missing<R: Recipient>(
+    uploads: &mut [PlannedUpload<'_>],
+    recipient: &mut R,
+) -> Result<Vec<NamedBlob>, R::Error> {
+    let mut planned = BTreeSet::new();
+    for PlannedUpload { release, blobs, to_send, .. } in &mut *uploads {
+        let digests: Vec<Digest> = blobs.iter().map(|blob| blob.digest).collect();
+        let missing: BTreeSet<Digest> = recipient.missing(&digests)?.into_iter().collect();
+
+        to_send.clear();
+        for blob in &*blobs {
+            if missing.contains(&blob.digest) && planned.insert(blob.digest) {
+                to_send.push(*blob);
+            }
+        }
+        check_present(release, to_send)?;
+    }
+    Ok(uploads.iter().flat_map(|upload| &upload.to_send).copied().collect())
+}
+
+/// Sends large blobs one by one, and small ones in batches, until all are sent or the time is up. `on_sent` gets the
+/// number and the size of the blobs in each request.
 fn upload<R: Recipient>(
     release: &ReleaseDirectory,
     blobs: &[NamedBlob],
     recipient: &mut R,
-    report: &dyn Fn(u64),
-) -> Result<u64, R::Error> {
+    until: Instant,
+    on_sent: &mut dyn FnMut(usize, u64),
+) -> Result<(), R::Error> {
     let (small, large): (Vec<NamedBlob>, _) =
         blobs.iter().partition(|blob| blob.bytes <= BATCHED_BYTES_MAX as u64);
-    let mut sent = 0;
     for blob in large {
         recipient.upload(blob, &release.blob_path(&blob.digest))?;
-        sent += blob.bytes;
-        report(sent);
+        on_sent(1, blob.bytes);
+        if Instant::now() >= until {
+            return Ok(());
+        }
     }
 
     let mut batch = Vec::new();
@@ -167,12 +223,15 @@ fn upload<R: Recipient>(
         batch.push((blob.digest, read_bounded(&release.blob_path(&blob.digest), BATCHED_BYTES_MAX)?));
         bytes += blob.bytes;
         if bytes >= BATCH_BYTES || batch.len() == BATCH_BLOBS || number == small.len() {
+            let count = batch.len();
             recipient.upload_many(std::mem::take(&mut batch))?;
-            sent += std::mem::take(&mut bytes);
-            report(sent);
+            on_sent(count, std::mem::take(&mut bytes));
+            if Instant::now() >= until {
+                return Ok(());
+            }
         }
     }
-    Ok(sent)
+    Ok(())
 }
 
 fn fetch_bundle<R: Recipient>(recipient: &mut R) -> Result<FleetBundle, R::Error> {

@@ -99,6 +99,8 @@ struct MemoryRecipient {
     submitted: Vec<SignedFact>,
     budgets: Vec<u32>,
     capacity: Option<usize>,
+    /// So many uploads will each cost it all that it had before.
+    losses: u32,
 }
 
 impl Recipient for MemoryRecipient {
@@ -117,6 +119,10 @@ impl Recipient for MemoryRecipient {
     }
 
     fn upload_many(&mut self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), Problem> {
+        if self.losses > 0 {
+            self.losses -= 1;
+            self.blobs.clear();
+        }
         for (digest, bytes) in blobs {
             if self.capacity.is_some_and(|capacity| self.blobs.len() >= capacity) {
                 return Err(Problem::local("cannot take the blob", "the disk is full", "make room"));
@@ -176,6 +182,27 @@ fn a_release_is_built_signed_and_published() {
     assert_eq!(agent.submitted, [second.signed().clone()]);
     let repeated = publish(&reopened, &mut agent, None, &|_, _| {}).expect("again");
     assert_eq!(repeated.uploaded_blobs, 0);
+}
+
+#[test]
+fn what_the_agent_loses_during_an_upload_is_sent_before_the_manifest() {
+    let fixture = Fixture::new();
+    let mut release = fixture.build("one", &[]).release;
+    sign(&mut release, &fixture.fleet, std::slice::from_ref(&fixture.keys.release)).expect("signed");
+    let agent_with = |losses| MemoryRecipient {
+        trust: fixture.fleet.facts(),
+        blobs: BTreeSet::from([release.manifest().tree]),
+        losses,
+        ..MemoryRecipient::default()
+    };
+
+    let mut agent = agent_with(1);
+    let published = publish(&release, &mut agent, None, &|_, _| {}).expect("published");
+    assert_eq!(agent.blobs.len(), published.blobs);
+
+    let mut agent = agent_with(u32::MAX);
+    publish(&release, &mut agent, None, &|_, _| {}).expect_err("it gives up");
+    assert!(agent.submitted.is_empty());
 }
 
 #[test]
