@@ -8,7 +8,6 @@ use std::time::Duration;
 use groundswell_http::server::{self, Handler, Limits, Place};
 use groundswell_release::definition::{Passing, Protocol};
 use groundswell_running::service::print_error;
-use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
@@ -16,13 +15,14 @@ use tokio::time::{Instant, sleep};
 use crate::activity::{Activity, WatchedStream};
 use crate::forwarded::{self, Peer, Scheme};
 use crate::forwarding::{Client, Origin};
+use crate::relay::relay;
 use crate::shared::Proxy;
 use crate::sniffing;
 use crate::upstream::{BUFFER_MAX, Upstream, proxy_header};
 
 /// Where no other version takes over, clients wait for this one's end. So a connection is then closed once it has been
 /// idle this long; closing at once would cut off a request that is just being sent.
-const SHUTDOWN_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const SHUTDOWN_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the first byte of a connection, and from the first byte of a head to its last.
 pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an unused connection is kept. Load balancers keep theirs for less.
@@ -88,15 +88,17 @@ async fn serve(
     let activity = Activity::new();
 
     let is_http = target.passing.protocol != Protocol::Tcp;
-    if target.passing.protocol == Protocol::Auto
-        && let Some(mut server) = sniffing::connect_unless_http(&stream, &upstream).await?
-    {
-        let mut client = stream;
-        proxy.relays.spawn(async move {
-            let _place = place;
-            copy_bidirectional(&mut client, &mut server).await
-        });
-        return Ok(());
+    if target.passing.protocol == Protocol::Auto {
+        // A pool may open a connection long before either side speaks.
+        let sniffed = tokio::select! {
+            biased;
+            sniffed = sniffing::connect_unless_http(&stream, &upstream) => sniffed?,
+            () = until_idle(&proxy, &activity, Duration::MAX) => return Ok(()),
+        };
+        if let Some(server) = sniffed {
+            spawn_relay(&proxy, stream, server, place);
+            return Ok(());
+        }
     }
 
     let mut first = [0; HTTP2_PREFACE.len()];
@@ -108,7 +110,7 @@ async fn serve(
         }
     }
     if !is_http || first[0] == TLS_HANDSHAKE {
-        proxy.relays.spawn(relay(stream, upstream, place));
+        spawn_relay(&proxy, stream, upstream.connect().await?, place);
         return Ok(());
     }
     warn_once_unless_http(first[0]);
@@ -126,8 +128,13 @@ async fn serve(
 
     let handler = Handler::new(move |request| Arc::clone(&client).answer(request));
     if first == *HTTP2_PREFACE {
-        let closing = until_http2_closes(proxy, activity);
-        server::serve_http2(Box::new(stream), LIMITS, handler, Box::pin(closing)).await;
+        let closing = Box::pin(until_http2_closes(Arc::clone(&proxy), activity.clone()));
+        tokio::select! {
+            biased;
+            () = server::serve_http2(Box::new(stream), LIMITS, handler, closing) => {}
+            // A client that does not read while it is idle never learns that it is to leave.
+            () = until_idle(&proxy, &activity, Duration::MAX) => {}
+        }
         return Ok(());
     }
     let stream = Box::new(WatchedStream::new(stream, activity.clone()));
@@ -180,7 +187,7 @@ async fn peek(stream: &TcpStream, first: &mut [u8; 4]) -> io::Result<()> {
     }
 }
 
-/// Returns when an HTTP/1 connection is to be closed. A client that goes on asking is told to leave with an answer.
+/// Returns when a connection is to be closed. A client that goes on asking is told to leave with an answer.
 async fn until_idle(proxy: &Proxy, activity: &Activity, idle_max: Duration) {
     let is_over = |idle_max| activity.idle_time() >= idle_max || activity.head_time() >= HEAD_TIMEOUT;
     while proxy.ending.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
@@ -191,13 +198,16 @@ async fn until_idle(proxy: &Proxy, activity: &Activity, idle_max: Duration) {
 
     // The proxy is ending.
     let began = Instant::now();
-    let is_replaced = proxy.state().is_replaced();
-    let idle_max = if is_replaced { idle_max } else { SHUTDOWN_IDLE_TIMEOUT };
-    while !is_over(idle_max) || began.elapsed() < SHUTDOWN_IDLE_TIMEOUT {
+    let idle_max = || if proxy.is_awaited() { SHUTDOWN_IDLE_TIMEOUT } else { idle_max };
+    while !is_over(idle_max()) || began.elapsed() < SHUTDOWN_IDLE_TIMEOUT {
         sleep(FAST_POLL_INTERVAL).await;
     }
 }
 
-async fn relay(mut client: TcpStream, upstream: Upstream, _place: Place) -> io::Result<()> {
-    copy_bidirectional(&mut client, &mut upstream.connect().await?).await.map(drop)
+fn spawn_relay(proxy: &Arc<Proxy>, mut client: TcpStream, mut server: TcpStream, place: Place) {
+    let ending = Arc::clone(proxy);
+    proxy.relays.spawn(async move {
+        let _place = place;
+        relay(&mut client, &mut server, ending.until_awaited()).await
+    });
 }

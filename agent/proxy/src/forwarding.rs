@@ -21,11 +21,12 @@ use tokio::time::Instant;
 use crate::activity::{Activity, Busy, RequestStart};
 use crate::counting::{Progress, Tap, refusal};
 use crate::forwarded::Peer;
+use crate::relay::relay;
 use crate::routes::RequestInfo;
 use crate::shared::Proxy;
 use crate::tickets::RouteCounter;
 use crate::upstream::{BUFFER_MAX, Upstream};
-use crate::{hashed, model, repeating};
+use crate::{hashed, model, repeating, subscriptions};
 
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const HTTP2_SETTINGS: HeaderName = HeaderName::from_static("http2-settings");
@@ -66,6 +67,7 @@ impl Client {
     pub(crate) async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
         let now = Instant::now();
         let version = request.version();
+        let method = request.method().clone();
         let is_http1 = version != Version::HTTP_2;
         let (busy, start) =
             self.activity.begin_request(request.headers().contains_key(TRANSFER_ENCODING), now);
@@ -81,7 +83,7 @@ impl Client {
             model::prepare(&self.proxy, &self.upstream, &mut request);
         }
 
-        let response = if serves_model && model::is_for_model(&self.proxy, &request) {
+        let mut response = if serves_model && model::is_for_model(&self.proxy, &request) {
             let may_route = !matches!(self.origin, Origin::OtherVersion);
             let request = model::ModelRequest { request, progress, busy, may_route };
             Box::pin(model::answer(&self.proxy, &self.upstream, request)).await
@@ -93,6 +95,9 @@ impl Client {
         } else {
             self.answer_and_count(request, Tracking { progress, busy, idle: start.idle }).await
         };
+        if subscriptions::is_subscription(&method, &response) {
+            response = response.map(|body| subscriptions::end_when_idle(Arc::clone(&self.proxy), body));
+        }
         self.finish_response(response, upgrade, version)
     }
 
@@ -210,9 +215,9 @@ impl Client {
         Some(upgrade)
     }
 
-    async fn relay(self: Arc<Self>, client: OnUpgrade, server: OnUpgrade) -> io::Result<(u64, u64)> {
+    async fn relay(self: Arc<Self>, client: OnUpgrade, server: OnUpgrade) -> io::Result<()> {
         let (client, server) = tokio::try_join!(client, server).map_err(io::Error::other)?;
-        tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(server)).await
+        relay(&mut TokioIo::new(client), &mut TokioIo::new(server), self.proxy.until_awaited()).await
     }
 }
 

@@ -13,6 +13,7 @@
 //! |---|---|
 //! | [`process`] | its start and its end, and those of the program or container |
 //! | `connections` | accepts clients, and lets them go without losing a request |
+//! | `relay`, `subscriptions` | pass TCP, WebSockets and event streams on, and end idle ones when clients wait |
 //! | `sniffing` | tells HTTP from the rest, for `protocol = "auto"` |
 //! | `forwarding` | one request: what is refused, its headers, its upgrade |
 //! | `forwarded` | what the program is told about its client, and whose word counts |
@@ -65,10 +66,12 @@ pub mod model;
 pub mod process;
 mod readiness;
 mod redirects;
+mod relay;
 mod repeating;
 mod routes;
 mod shared;
 mod sniffing;
+mod subscriptions;
 #[cfg(test)]
 mod tests;
 mod tickets;

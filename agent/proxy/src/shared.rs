@@ -23,6 +23,8 @@ pub(crate) const ROUTE_LIFETIME: Duration = Duration::from_secs(10);
 const MODEL_RELAY_TIME: Duration = Duration::from_secs(5);
 /// How long it may take to accept all connections that have queued for a start.
 const BACKLOG_TIME: Duration = Duration::from_secs(5);
+/// How often an ending proxy checks whether its successor has been stopped too.
+const SUCCESSOR_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 pub(crate) struct Proxy {
@@ -127,6 +129,18 @@ impl Proxy {
     /// Whether clients are told to connect anew.
     pub(crate) fn closes(&self) -> bool {
         self.ending.is_cancelled() || self.state().route().is_some_and(|route| route.closes)
+    }
+
+    /// Whether it is ending and no other version serves, so that new clients wait for its exit.
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.ending.is_cancelled() && !self.state().is_replaced()
+    }
+
+    pub(crate) async fn until_awaited(&self) {
+        self.ending.cancelled().await;
+        while !self.is_awaited() {
+            sleep(SUCCESSOR_POLL_INTERVAL).await;
+        }
     }
 
     /// Accepts no more, and waits for what it has begun.

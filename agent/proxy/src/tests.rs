@@ -422,6 +422,33 @@ async fn the_end_waits_for_idle_clients_uploads_and_websockets() {
 }
 
 #[tokio::test]
+async fn no_idle_client_delays_the_end_once_no_other_version_serves() {
+    let upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
+    let socket_request = format!("GET / HTTP/1.1\r\n{upgrade}");
+    let socket_answer = format!("HTTP/1.1 101 Yes\r\n{upgrade}");
+    let events = "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\ndata: 1\n\n";
+    let pair = Pair::with(Passing { protocol: Protocol::Auto, proxy_protocol: false }, None).await;
+    pair.proxy.state().set_route(Route { is_replaced: true, ..Route::default() });
+    let _clients = [
+        pair.exchange(GET, OK, "ok").await,
+        pair.exchange(&socket_request, &socket_answer, "\r\n\r\n").await,
+        pair.exchange(GET, events, "data: 1").await,
+        pair.exchange("a query\r\n\r\n", "a row", "row").await,
+    ];
+    let mut http2 = pair.send("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await;
+    http2.read_u8().await.unwrap();
+    let _silent = pair.send("").await;
+    let _its_server = pair.server.accept().await.unwrap();
+
+    let proxy = Arc::clone(&pair.proxy);
+    let finishing = tokio::spawn(async move { proxy.finish(10 * PATIENCE).await });
+    skip(Duration::from_secs(20)).await;
+    assert_eq!((pair.proxy.work.len(), pair.proxy.relays.len()), (4, 2));
+    pair.proxy.state().set_route(Route::default());
+    timeout(PATIENCE, finishing).await.expect("it ends").unwrap();
+}
+
+#[tokio::test]
 async fn other_tcp_passes_unread_after_the_clients_address() {
     let pair = Pair::with(Passing { protocol: Protocol::Tcp, proxy_protocol: true }, None).await;
     let mut client = pair.send("").await;

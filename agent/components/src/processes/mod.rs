@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_protocol::digest::Digest;
+use groundswell_proxy::control::{Route, ask_all};
 use groundswell_release::definition::{Definition, Hook, Ready};
 use groundswell_running::service::runner::{Program, RunnerKind};
 use groundswell_running::service::{
@@ -232,6 +233,9 @@ impl Processes {
             warn_of_lost_state(installed, version).await;
             version.prepare_folders().await?;
             self.settings.record_start(installed, version).await?;
+            if !self.supervisor.can_overlap(service) {
+                self.hurry_proxies().await;
+            }
         }
 
         if must_replace {
@@ -347,9 +351,16 @@ impl Processes {
         }
     }
 
+    /// Tells all proxies that no other version takes over, so that they do not wait for idle clients. One that was
+    /// replaced a moment ago would otherwise keep the service down for its grace.
+    async fn hurry_proxies(&self) {
+        ask_all(self.supervisor.proxy_pids(), &Route::default()).await;
+    }
+
     /// Stops the processes but keeps the ports open, so that connections queue for the next version.
     pub(crate) async fn pause(&mut self) {
         self.withdraw().await;
+        self.hurry_proxies().await;
         self.supervisor.pause().await;
     }
 
@@ -374,6 +385,7 @@ impl Processes {
     pub(crate) async fn stop(&mut self) {
         self.withdraw().await;
         self.outbox.set_listing(Listing::Unlisted);
+        self.hurry_proxies().await;
         self.supervisor.stop().await;
     }
 

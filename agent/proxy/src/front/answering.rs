@@ -31,6 +31,7 @@ use crate::counting::{Counter, Outcome, Progress, Tap};
 use crate::failures::has_type;
 use crate::forwarded::{Peer, Scheme, named_scheme};
 use crate::forwarding::{list_items, refusal_reason, strip_hop_headers, with_close};
+use crate::relay::relay;
 use crate::translating::to_http1;
 
 const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
@@ -126,7 +127,8 @@ impl Client {
             let Some(client) = upgrade else {
                 return page(StatusCode::BAD_GATEWAY, "the service switched protocols unasked");
             };
-            self.front.connections.spawn(relay(client, hyper::upgrade::on(&mut response), Arc::clone(&self)));
+            let server = hyper::upgrade::on(&mut response);
+            self.front.connections.spawn(relay_upgraded(client, server, Arc::clone(&self)));
             return response;
         }
 
@@ -302,10 +304,10 @@ fn rewrite_hop_headers(request: &mut Request<Body>) -> Option<OnUpgrade> {
     Some(upgrade)
 }
 
-/// `_connection` keeps its place in the quota meanwhile.
-async fn relay(client: OnUpgrade, server: OnUpgrade, _connection: Arc<Client>) -> io::Result<(u64, u64)> {
+/// `connection` keeps its place in the quota meanwhile.
+async fn relay_upgraded(client: OnUpgrade, server: OnUpgrade, connection: Arc<Client>) -> io::Result<()> {
     let (client, server) = tokio::try_join!(client, server).map_err(io::Error::other)?;
-    tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(server)).await
+    relay(&mut TokioIo::new(client), &mut TokioIo::new(server), connection.front.exiting.cancelled()).await
 }
 
 /// Answers HTTP-01 for any token, so that no front needs to know of an order (RFC 8555, 8.3).

@@ -8,7 +8,6 @@ use std::time::Duration;
 use groundswell_http::Stream;
 use groundswell_http::server::{self, Handler, Limits};
 use rustls::server::Acceptor;
-use tokio::io::copy_bidirectional_with_sizes;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::LazyConfigAcceptor;
@@ -21,7 +20,9 @@ use super::shared::Front;
 use super::table::{FINISH_WITHIN, LINGER_MAX, PeerKey};
 use super::{tls, tunnel};
 use crate::activity::WatchedStream;
+use crate::connections::SHUTDOWN_IDLE_TIMEOUT;
 use crate::forwarded::Scheme;
+use crate::relay::relay_with_buffer;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Without this pause, a client of HTTP/2 that has just come would be sent away before its first request.
@@ -69,7 +70,7 @@ async fn serve(
         Purpose::Tunnel { caller, service } => {
             // A front stands for many clients, and any other caller is turned away at once.
             drop(place);
-            Box::pin(relay(&front, stream, &caller, &service)).await?;
+            Box::pin(serve_tunnel(&front, stream, &caller, &service)).await?;
         }
     }
     Ok(())
@@ -134,8 +135,11 @@ async fn serve_http2(client: Arc<Client>, stream: Box<dyn Stream>) {
 /// Returns when a connection has done nothing for too long, or has taken too long over a head.
 async fn until_unused(client: &Client) {
     loop {
-        sleep(POLL_INTERVAL).await;
-        let idle_max = if client.front.is_hurried() {
+        let is_exiting = client.front.exiting.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_none();
+        let idle_max = if is_exiting {
+            sleep(SHUTDOWN_IDLE_TIMEOUT).await;
+            SHUTDOWN_IDLE_TIMEOUT
+        } else if client.front.is_hurried() {
             HURRIED_TIMEOUT
         } else if client.has_asked() {
             IDLE_TIMEOUT
@@ -151,7 +155,7 @@ async fn until_unused(client: &Client) {
 }
 
 /// Connects another front to a service on this machine.
-async fn relay(
+async fn serve_tunnel(
     front: &Front,
     mut stream: Box<dyn Stream>,
     caller: &PeerKey,
@@ -176,10 +180,10 @@ async fn relay(
             }
         }
     };
-    let copying = copy_bidirectional_with_sizes(&mut stream, &mut server, RELAY_BUFFER, RELAY_BUFFER);
+    let copying = relay_with_buffer(&mut *stream, &mut server, RELAY_BUFFER, front.exiting.cancelled());
     tokio::select! {
         biased;
-        copied = copying => copied.map(drop),
+        copied = copying => copied,
         () = revoked => Ok(()),
     }
 }

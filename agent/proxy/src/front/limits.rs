@@ -13,7 +13,7 @@ pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long an unused connection is kept. Load balancers keep theirs for less.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// Replaces the two above while the front is ending, or is short of room.
+/// Replaces the two above while the front is being replaced, or is short of room.
 pub(super) const HURRIED_TIMEOUT: Duration = Duration::from_secs(10);
 /// Requests at once on one connection of HTTP/2. Each takes a connection to its service.
 pub(super) const STREAMS_MAX: u32 = 128;

@@ -34,6 +34,8 @@ pub(super) struct Front {
     request_quota: Quota,
     pub(super) https_port: u16,
     pub(super) ending: CancellationToken,
+    /// Cancelled when it is asked to exit. A front that is merely relieved may keep its clients for a day.
+    pub(super) exiting: CancellationToken,
     relieved_at: OnceLock<Instant>,
     /// Has one task for each connection.
     pub(super) connections: TaskTracker,
@@ -65,6 +67,7 @@ impl Front {
             request_quota: Quota::new(capacity),
             https_port,
             ending: CancellationToken::new(),
+            exiting: CancellationToken::new(),
             relieved_at: OnceLock::new(),
             connections: TaskTracker::new(),
         };
@@ -119,6 +122,7 @@ impl Front {
 
     /// Stops accepting, and waits for the connections to end.
     pub(super) async fn finish(&self) {
+        self.exiting.cancel();
         self.ending.cancel();
         self.connections.close();
         let finishing = async {

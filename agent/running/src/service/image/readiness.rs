@@ -21,6 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(25);
 const SLOW_START: Duration = Duration::from_secs(10);
 const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const CLIENTS_POLL_INTERVAL: Duration = Duration::from_millis(200);
+const SUCCESSOR_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a failed health check doubles within these bounds.
 const CHECK_PAUSE_MIN: Duration = Duration::from_millis(100);
 const CHECK_PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -179,10 +180,18 @@ impl RunningContainer<'_> {
         })
     }
 
-    /// Waits until other containers have closed their connections to it, or for its grace.
+    /// Waits until other containers have closed their connections to it, for at most its grace. Without a successor
+    /// it waits only briefly: the service is down meanwhile, and a pool never closes its connections.
     pub(super) async fn until_unused(&self) {
-        let deadline = Instant::now() + self.program.grace;
-        while Instant::now() < deadline {
+        let began = Instant::now();
+        let mut next_check = began + SUCCESSOR_CHECK_INTERVAL;
+        while began.elapsed() < self.program.grace {
+            if Instant::now() >= next_check {
+                if !self.has_successor().await {
+                    return;
+                }
+                next_check = Instant::now() + SUCCESSOR_CHECK_INTERVAL;
+            }
             // Sleeping first leaves time for a connection that is just being made.
             sleep(CLIENTS_POLL_INTERVAL).await;
             let sockets = sockets_of(self.pid).unwrap_or_default();
@@ -195,6 +204,12 @@ impl RunningContainer<'_> {
                 return;
             }
         }
+    }
+
+    /// Whether another container of the service runs.
+    async fn has_successor(&self) -> bool {
+        let filter = format!("--filter=label={}", options::SERVES_LABEL);
+        self.engine.containers(&[&filter]).await.is_ok_and(|all| all.len() > 1)
     }
 }
 

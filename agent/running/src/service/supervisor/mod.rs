@@ -56,6 +56,8 @@ pub struct Supervisor {
     previous: Option<Deployment>,
     /// The tasks that stop replaced versions.
     retiring: JoinSet<()>,
+    /// The proxies among the instances that those tasks stop.
+    retiring_proxies: Vec<watch::Receiver<InstanceStatus>>,
     /// Can be upgraded while a replaced version is still being stopped.
     draining: Weak<()>,
     /// All open sockets in the order of opening, which is the kernel's order of two sockets on one address.
@@ -88,6 +90,7 @@ impl Supervisor {
             current: None,
             previous: None,
             retiring: JoinSet::new(),
+            retiring_proxies: Vec::new(),
             draining: Weak::new(),
             ports: Vec::new(),
             reserved: Vec::new(),
@@ -137,6 +140,17 @@ impl Supervisor {
             let instances = deployment.iter().flat_map(|deployment| &deployment.instances);
             instances.filter_map(|instance| instance.status.borrow().pid).collect()
         })
+    }
+
+    /// The processes of all proxies, including those of versions that are still being stopped.
+    pub fn proxy_pids(&self) -> Vec<u32> {
+        let versions = self.current.iter().chain(&self.previous);
+        let instances = versions
+            .filter(|version| version.service.program.is_proxy)
+            .flat_map(|version| &version.instances);
+        let retiring = self.retiring_proxies.iter().filter(|status| is_followed(status));
+        let statuses = instances.map(|instance| &instance.status).chain(retiring);
+        statuses.filter_map(|status| status.borrow().pid).collect()
     }
 
     pub fn is_ready(&self) -> bool {
@@ -282,6 +296,11 @@ impl Supervisor {
             return;
         };
 
+        self.retiring_proxies.retain(is_followed);
+        if previous.service.program.is_proxy {
+            self.retiring_proxies.extend(previous.instances.iter().map(|instance| instance.status.clone()));
+        }
+
         // The sockets that the current version does not use close with the previous one.
         let own_ports: Vec<OpenPort> =
             self.ports.extract_if(.., |open| !current.ports.contains(open)).collect();
@@ -382,6 +401,11 @@ impl Supervisor {
         });
         self.overview.borrow().publish(&self.status);
     }
+}
+
+/// Whether the instance's task still runs. Afterwards its last pid may be another process's.
+fn is_followed(status: &watch::Receiver<InstanceStatus>) -> bool {
+    status.has_changed().is_ok()
 }
 
 /// Waits until the instances have started and run for `time`. Fails if one exits, or starts too slowly.
