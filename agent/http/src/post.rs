@@ -14,7 +14,8 @@ use percent_encoding::percent_decode_str;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
-use url::{Position, Url};
+use url::Position;
+pub use url::Url;
 
 use crate::client::{self, Answer};
 use crate::secret::Secret;

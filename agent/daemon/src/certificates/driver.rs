@@ -25,7 +25,12 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// The first checks may come before the fronts are up, so an obstacle is shown only once it has lasted this long.
 const QUIET_TIME: Span = Span::seconds(5);
 /// After this long, a silent address counts as a lost front, which must not keep the others from a certificate.
+/// A renewal waits as long for a check that fails, so that a front whose check passes goes first.
 const SILENCE_MAX: Span = Span::seconds(10);
+/// Once the authority has confirmed a failed check, it is asked again only after this part of the certificate's
+/// lifetime: every 2 days of 90. That keeps the back-off short for when the name is repaired, and Let's Encrypt
+/// forgives one failure a day for ever.
+const UNCHECKED_ORDERS_A_LIFETIME: u64 = 45;
 
 pub(super) async fn run(name: Arc<Name>) {
     let mut changes = name.changes();
@@ -65,6 +70,8 @@ struct Driver {
     reading: Option<(u64, Time)>,
     next_reading: Time,
     checks: Checks,
+    /// Why the last check has failed, if an order follows all the same.
+    doubt: Option<String>,
 }
 
 /// The checks that have failed in a row.
@@ -85,6 +92,7 @@ impl Driver {
             reading: None,
             next_reading: Time(0),
             checks: Checks::default(),
+            doubt: None,
         }
     }
 
@@ -183,8 +191,15 @@ impl Driver {
     /// Returns whether an order may follow, or `false` while some fronts may still be starting.
     async fn check(&mut self, thumbprint: &str) -> Result<bool, Setback> {
         let leads = probe(&self.name.host, thumbprint, self.port, self.wanted.fronts.len()).await;
+        self.doubt = None;
         match leads {
             Leads::Here => {}
+            Leads::Elsewhere(why) if self.may_renew_unchecked() => {
+                if lasted(&mut self.checks.silent_since) < SILENCE_MAX {
+                    return Ok(false);
+                }
+                self.doubt = Some(why);
+            }
             Leads::Elsewhere(why) => return Err(Setback::new(Cause::LeadsElsewhere, why)),
             Leads::Partly(why) => {
                 if lasted(&mut self.checks.silent_since) < SILENCE_MAX {
@@ -197,8 +212,24 @@ impl Driver {
         Ok(true)
     }
 
+    /// Whether a failed check may be overruled. The authority may well reach a name that this machine cannot, as behind
+    /// NAT, and the name has worked before. A first order waits, since its failure would delay the real one.
+    fn may_renew_unchecked(&self) -> bool {
+        let held = self.name.read(State::held);
+        let Some(certificate) = held.certificate else { return false };
+        let failure = self.name.with_record(&self.wanted.directory, |record| record.failure().cloned());
+        let Some(confirmed) = failure.filter(|failure| failure.cause == Cause::LeadsElsewhere) else {
+            return true;
+        };
+        let lifetime = certificate.not_after.saturating_sub(certificate.not_before);
+        self.date() >= confirmed.retry_at.saturating_add(lifetime / UNCHECKED_ORDERS_A_LIFETIME)
+    }
+
     async fn order(&self, account: &Account) -> Result<(), Setback> {
         let host = &self.name.host;
+        if let Some(doubt) = &self.doubt {
+            tracing::warn!("The renewal is tried although this machine's check has failed: {doubt}.");
+        }
         tracing::info!("Ordering a certificate for {host}.");
         sleep(SETTLE_TIME).await;
         let (certificate, placed) = order::place(&self.name, &self.wanted, &account.key).await?;
@@ -223,14 +254,18 @@ impl Driver {
     }
 
     fn note_failed_order(&self, setback: Setback) -> Result<(), Setback> {
-        let Setback { cause, why, wait, is_account_closed } = setback;
+        let Setback { mut cause, mut why, wait, is_account_closed } = setback;
+        if cause == Cause::Refused {
+            self.name.change(|state| state.stored.unfinished = None);
+            if let Some(doubt) = self.doubt.as_ref().filter(|_| !is_account_closed) {
+                cause = Cause::LeadsElsewhere;
+                why = format!("{doubt}. An order was tried anyway, and {why}");
+            }
+        }
         tracing::warn!("The order for {} has failed: {why}.", self.name.host);
         let date = self.date();
         let failure = Failure { cause, why, retry_at: date.saturating_add(wait) };
         self.name.with_record(&self.wanted.directory, |record| record.fail(failure, date));
-        if cause == Cause::Refused {
-            self.name.change(|state| state.stored.unfinished = None);
-        }
         if is_account_closed {
             lock(&self.name.machine.accounts).remove(&self.wanted.fronts);
             self.set_account()?;

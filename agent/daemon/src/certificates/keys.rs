@@ -2,7 +2,7 @@
 
 use data_encoding::BASE64URL_NOPAD;
 use groundswell_protocol::certificates::{Account, Certificate};
-use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use ring::digest::{SHA256, digest};
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
@@ -24,6 +24,15 @@ pub(super) fn signing_request(host: &str, key: &str) -> Result<Vec<u8>, rcgen::E
     let mut request = CertificateParams::new(vec![host.to_owned()])?;
     request.distinguished_name = DistinguishedName::new();
     Ok(request.serialize_request(&KeyPair::from_pem(key)?)?.der().to_vec())
+}
+
+/// Makes a self-signed certificate for a name that awaits its first. An authority that is redirected to HTTPS takes
+/// any certificate, but without one the handshake would fail.
+pub(crate) fn placeholder(host: &str) -> Option<Certificate> {
+    let key = KeyPair::generate().ok()?;
+    let mut params = CertificateParams::new(vec![host.to_owned()]).ok()?;
+    params.distinguished_name.push(DnType::CommonName, "Groundswell placeholder");
+    certificate(host, &params.self_signed(&key).ok()?.pem(), &key.serialize_pem()).ok()
 }
 
 /// Reads a chain that must be for this name and this key.

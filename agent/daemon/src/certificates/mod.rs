@@ -7,7 +7,7 @@
 //! | `name` | what this machine has for one name, in memory and on disk |
 //! | `driver` | takes the steps that the rule asks for |
 //! | `sharing`, `sealed` | calls between fronts; the form in which keys travel and are kept |
-//! | `probe` | checks that a name leads here |
+//! | `probe`, `redirects` | checks that a name leads here; which redirects an authority follows |
 //! | `order`, `authority` | one ACME order; the HTTP under it |
 //! | `keys` | makes keys, and checks a certificate |
 
@@ -17,6 +17,7 @@ mod keys;
 mod name;
 mod order;
 mod probe;
+mod redirects;
 mod sealed;
 mod sharing;
 #[cfg(test)]
@@ -36,6 +37,7 @@ use groundswell_protocol::certificates::{Account, Failure};
 use groundswell_protocol::identity::{KeyPair, NodeId};
 use tokio::sync::{Semaphore, watch};
 
+pub(crate) use self::keys::placeholder;
 use self::name::Name;
 use crate::peers::Peers;
 

@@ -9,8 +9,9 @@ use axum::http::Response;
 use groundswell_api::calls::{Call, Request as _, request};
 use groundswell_http::Body;
 use groundswell_http::server::{Handler, Limits, serve};
-use groundswell_protocol::certificates::{Cause, Failure};
+use groundswell_protocol::certificates::{Cause, Certificate, Failure};
 use groundswell_protocol::digest::Digest;
+use groundswell_proxy::front::table::CHALLENGE_PATH;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
@@ -75,6 +76,10 @@ struct Server {
     port: u16,
     front: Certificates,
     leads_here: AtomicBool,
+    /// Challenges are redirected to `/moved`.
+    redirects: AtomicBool,
+    /// Orders are refused, and not limited.
+    refuses: AtomicBool,
     is_up: AtomicBool,
     orders: AtomicUsize,
 }
@@ -87,6 +92,8 @@ impl Server {
             port,
             front,
             leads_here: false.into(),
+            redirects: false.into(),
+            refuses: false.into(),
             is_up: false.into(),
             orders: AtomicUsize::new(0),
         });
@@ -98,7 +105,11 @@ impl Server {
     }
 
     fn answer(&self, path: &str) -> Response<Body> {
-        if let Some(token) = path.strip_prefix("/.well-known/acme-challenge/") {
+        if path.starts_with(CHALLENGE_PATH) && self.redirects.load(Ordering::SeqCst) {
+            let redirect = Response::builder().status(301).header("location", format!("/moved{path}"));
+            return redirect.body(Body::empty()).unwrap();
+        }
+        if let Some(token) = path.trim_start_matches("/moved").strip_prefix(CHALLENGE_PATH) {
             if !self.leads_here.load(Ordering::SeqCst) {
                 return Response::new(Body::from("This name is for sale."));
             }
@@ -117,6 +128,10 @@ impl Server {
             response = response.status(503);
         } else if path == "/order" {
             self.orders.fetch_add(1, Ordering::SeqCst);
+            if self.refuses.load(Ordering::SeqCst) {
+                let problem = json!({ "detail": "no way in" }).to_string();
+                return response.status(403).body(Body::from(problem)).unwrap();
+            }
             response = response.status(429).header("retry-after", "Mon, 10 Sep 2001 01:46:40 GMT");
         }
         let directory =
@@ -147,6 +162,40 @@ async fn an_order_waits_for_the_name_and_the_authority_whose_limit_is_shared_and
     assert_eq!(server.orders.load(Ordering::SeqCst), 1);
     want(&parts[1], &wanted).save().await.unwrap();
     assert_eq!(held(&open(&members, 1)).failure, Some(failure));
+}
+
+#[tokio::test]
+async fn the_check_follows_a_redirect_and_names_it_when_it_fails() {
+    let members = TestMembers::new(1);
+    let part = open(&members, 0);
+    let server = Server::start(part.clone()).await;
+    server.redirects.store(true, Ordering::SeqCst);
+    server.is_up.store(true, Ordering::SeqCst);
+    want(&part, &wanted(&members, 1, server.port));
+    tokio::spawn(part.clone().run());
+
+    let why = until_failure(&part, Cause::LeadsElsewhere).await.why;
+    assert!(why.contains("redirects to http://shop.localhost/moved/") && !why.contains("AAAA"), "{why}");
+    assert_eq!(server.orders.load(Ordering::SeqCst), 0);
+    server.leads_here.store(true, Ordering::SeqCst);
+    until_failure(&part, Cause::Limited).await;
+}
+
+#[tokio::test]
+async fn a_renewal_is_tried_despite_a_failed_check_and_tells_both_reasons() {
+    let members = TestMembers::new(1);
+    let part = open(&members, 0);
+    let server = Server::start(part.clone()).await;
+    server.is_up.store(true, Ordering::SeqCst);
+    server.refuses.store(true, Ordering::SeqCst);
+    let wanted = wanted(&members, 1, server.port);
+    let due = Certificate { not_before: 0, not_after: DATE_IN_SECONDS, ..keys::placeholder(HOST).unwrap() };
+    want(&part, &wanted).with_record(&wanted.directory, |record| record.succeed(due, &wanted.fronts, 1));
+    tokio::spawn(part.clone().run());
+
+    let why = until_failure(&part, Cause::LeadsElsewhere).await.why;
+    assert!(why.contains("not as one of its fronts") && why.contains("no way in"), "{why}");
+    assert_eq!(server.orders.load(Ordering::SeqCst), 1);
 }
 
 #[tokio::test]

@@ -24,7 +24,7 @@ use super::process::{Condition, FrontProcess, Setup, describe};
 use super::reports::{self, Credentials};
 use super::routing;
 use super::sites::{self, Release, Site, fronted_names};
-use crate::certificates::{Certificates, Wanted};
+use crate::certificates::{Certificates, Wanted, placeholder};
 use crate::discovery::{any_change, direct_ips};
 use crate::process::Shutdown;
 use crate::supplied_certificates;
@@ -246,6 +246,10 @@ impl Driver {
                     self.process.as_ref().and_then(|front| front.table.names.get(name)?.certificate.clone())
                 }
             };
+            if entry.certificate.is_none() && entry.thumbprint.is_some() {
+                entry.certificate =
+                    placeholder(name).map(|made| Certificate { chain: made.chain, key: made.key });
+            }
         }
         table
     }

@@ -136,3 +136,19 @@ fn a_certificate_is_renewed_with_the_same_account() {
     until_served(&fleet, 0);
     assert_eq!(accounts(&fleet), 1);
 }
+
+#[test]
+fn a_challenge_is_answered_over_https_before_the_first_certificate() {
+    let fleet = begin(1);
+    let machine = fleet.machine(0);
+    machine.append(&front_section());
+    fleet.ok("reload");
+    let authority = format!("authority = 'https://{}/dir'", free_address());
+    fleet.write("web/text", "one");
+    fleet.write("web/component.toml", format!("{SERVER}host = '{NAME}'\n[https]\n{authority}\n"));
+    fleet.ok("deploy web --yes --plan quick.toml --detach");
+
+    let url = format!("https://{NAME}/.well-known/acme-challenge/token");
+    until("the challenge's answer", || fetch(machine.front("https"), &url, None).1.starts_with("token."));
+    machine.until_host(NAME, HostState::NoCertificate);
+}
