@@ -83,6 +83,7 @@
 //! | | [`takeover`] | moves the data of a Compose project in |
 //! | | `needs` | waits for other components |
 //! | | `version`, `permission` | a version's programs, and what they may do |
+//! | | [`bounds`] | which symbolic links are followed to its directories |
 //! | data | [`jobs`], [`outbox`], `error` | what is asked and answered |
 //! | | [`status`], `summary`, `warning`, [`listing`] | what is shown |
 //! | | [`record`], `offer`, `shares` | what is remembered; what readers get; the schedule of traffic |

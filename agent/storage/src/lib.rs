@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | [`access`] | the permissions of the data folder |
+//! | [`beneath`] | reaches paths where a service, a container or an import can have put a symbolic link |
 //! | [`store`] | content-addressed blobs, and the journal of the core's records |
 //! | [`slots`] | a directory for each version, and the switch between them |
 //! | [`archive`] | the signed manifests of past releases |
@@ -18,6 +19,7 @@
 //! - **An import or export is a tar stream, encrypted with a secret that the operator seals for the machine**
 //!   (`copies/frames.rs`). The recovery key signs an export and the enrol role signs an import, even on the machine's own
 //!   socket.
+//! - **Where others can write, the agent works only through a [`beneath::Handle`]**, and never uses the path again.
 //! - **The agent never opens a path from a tar stream.** The stream becomes a snapshot (`snapshots/tar_files/`), which is
 //!   then restored.
 //! - **A file that was copied in advance enters a snapshot only if its ctime is unchanged and older than a sync**
