@@ -271,7 +271,7 @@ mod tests {
             assert_eq!((rotated.files, rotated.errors), (line.len() as u64, Vec::new()));
         }
         assert_eq!(
-            names(&File::open(&logs).unwrap()).unwrap(),
+            names(&Handle::open_trusted(&logs).unwrap()).unwrap(),
             ["access.log", "access.log.1.gz", "access.log.2.gz"]
         );
         assert_eq!([1, 2].map(|number| unpack(&logs.join(format!("access.log.{number}.gz")))), ["d", "c"]);
