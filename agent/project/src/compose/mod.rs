@@ -19,6 +19,7 @@
 //! | `lifecycle` | restarts, health checks, and whether a service completes |
 //! | `traefik` | what Traefik's labels imply |
 //! | `pulling` | where its image comes from |
+//! | `passwords` | which values look like passwords |
 //! | `sealing` | which values are kept out of the definition |
 //! | [`placement`] | which machines a service names |
 
@@ -31,6 +32,7 @@ mod lifecycle;
 mod mounts;
 mod networks;
 mod options;
+mod passwords;
 pub mod placement;
 mod pulling;
 mod sealing;
@@ -58,8 +60,9 @@ use groundswell_terminal::screen::literal;
 use serde_json::Value;
 
 use self::keys::{EXTENSION, Findings, Keys, Remark, Remarks};
+pub use self::passwords::is_password;
 use self::placement::Placement;
-pub use self::sealing::{Sealed, is_password};
+pub use self::sealing::Sealed;
 use self::source_files::SourceFiles;
 use self::tool::Tool;
 use super::UNBUILT;

@@ -4,10 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use super::passwords::is_password;
 use super::source_files::SourceFiles;
 
-const PASSWORD_WORDS: [&str; 11] =
-    ["PASS", "PWD", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "AUTH", "DSN", "PRIVATE", "SALT", "COOKIE"];
 const COMMON_BYTES_MAX: usize = 24;
 const NAME_BYTES_MAX: usize = 48;
 
@@ -30,18 +29,6 @@ pub(super) struct Sealing<'a> {
     source_files: &'a SourceFiles,
     /// The values so far, by the name of their secret.
     pub(super) values: BTreeMap<String, Sealed>,
-}
-
-/// Whether a variable has the name of a password, or a URL with a login as its value.
-pub fn is_password(key: &str, value: &str) -> bool {
-    let key = key.to_uppercase();
-    let has_password_name = !key.ends_with("_FILE") && PASSWORD_WORDS.iter().any(|word| key.contains(word));
-    has_password_name || is_url_with_login(value)
-}
-
-fn is_url_with_login(value: &str) -> bool {
-    let Some((_, rest)) = value.split_once("://") else { return false };
-    rest.split('/').next().is_some_and(|authority| authority.contains('@'))
 }
 
 /// Returns whether a value is a short word or number, like `production` or `8080`.
