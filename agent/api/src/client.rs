@@ -42,7 +42,7 @@ use crate::jury::JurorViews;
 use crate::messages::{
     ANSWER_MAX, AgentStatus, ERROR_MAX, RELEASE_MAX, ReloadOutcome, Submission, SubmitOutcome,
 };
-use crate::rollouts::{RolloutRecord, RolloutsAnswer};
+use crate::rollouts::{RolloutRecord, RolloutsAnswer, remove_values};
 
 pub use components::LogReader;
 pub use error::{ClientError, ClientErrorKind};
@@ -86,12 +86,20 @@ impl Client {
     }
 
     pub async fn status(&self) -> Result<AgentStatus, ClientError> {
-        self.get("/v1/status").await
+        self.status_at("/v1/status").await
     }
 
     /// Returns the status with what the other members report, unless the agent is older than 0.3.0.
     pub async fn fleet_status(&self) -> Result<AgentStatus, ClientError> {
-        self.get("/v1/status?fleet").await
+        self.status_at("/v1/status?fleet").await
+    }
+
+    async fn status_at(&self, path: &str) -> Result<AgentStatus, ClientError> {
+        let json = self.bytes(request(Method::GET, path, Body::empty()), ANSWER_MAX).await?;
+        let mut status = AgentStatus::from_json(&json).map_err(|error| invalid_json(&error))?;
+        // An older agent leaves them in.
+        remove_values(&mut status.node.rollouts);
+        Ok(status)
     }
 
     /// Returns the history of rollouts, newest first. It is empty for agents before 0.2.0.
@@ -99,7 +107,7 @@ impl Client {
         let asked: Result<RolloutsAnswer, _> = self.get("/v1/rollouts").await;
         match asked {
             Err(error) if error.kind == ClientErrorKind::NotFound => Ok(Vec::new()),
-            answer => answer.map(|answer| answer.rollouts),
+            answer => Ok(answer?.rollouts.into_iter().map(RolloutRecord::without_values).collect()),
         }
     }
 
@@ -238,5 +246,9 @@ async fn read_body(mut answer: Answer, max: usize) -> Result<Bytes, ClientError>
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ClientError> {
-    serde_json::from_slice(bytes).map_err(|error| ClientError::invalid_response(error.to_string()))
+    serde_json::from_slice(bytes).map_err(|error| invalid_json(&error))
+}
+
+fn invalid_json(error: &serde_json::Error) -> ClientError {
+    ClientError::invalid_response(error.to_string())
 }

@@ -12,6 +12,7 @@ use groundswell_protocol::node::status::{RolloutStatus, VoteStatus};
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::manifest::{ReleaseOrder, Select};
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::notes::without_values;
 use serde::{Deserialize, Serialize};
 
 /// Votes kept in full, failures first. The rest are only counted.
@@ -101,7 +102,20 @@ pub enum Stopper {
     Operator(PublicKey),
 }
 
+/// Takes the values of variables and settings out of the notes of a status.
+pub fn remove_values(rollouts: &mut [RolloutStatus]) {
+    for rollout in rollouts {
+        rollout.note = without_values(&rollout.component, &rollout.note);
+    }
+}
+
 impl RolloutRecord {
+    /// Takes the values of variables and settings out of the note, where an older agent has recorded them.
+    #[must_use]
+    pub fn without_values(self) -> Self {
+        Self { note: without_values(&self.component, &self.note), ..self }
+    }
+
     /// Builds a record from a status, without timestamps.
     pub fn of(status: &RolloutStatus) -> Self {
         let mut counts: BTreeMap<String, u32> = BTreeMap::new();

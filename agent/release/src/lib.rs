@@ -62,6 +62,7 @@ pub mod limits;
 pub mod losses;
 pub mod memory;
 pub mod nearest;
+pub mod notes;
 pub mod placeholders;
 pub mod plan_file;
 pub mod platforms;

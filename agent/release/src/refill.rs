@@ -31,6 +31,7 @@ pub fn refill(terms: &ReleaseDirectory, tree: &Path, out: &Path) -> Result<Relea
         bytes: new.bytes(),
         deltas: Vec::new(),
         builds: None,
+        note: crate::notes::without_values(&terms.manifest().component, &terms.manifest().note),
         ..Manifest::clone(terms.manifest())
     };
 

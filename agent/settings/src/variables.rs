@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Definition;
+use groundswell_release::notes::VARIABLES_SUFFIX;
 
 use crate::folder::{File, Folder, VARIABLES_FILE};
 use crate::overlay::Overlay;
 use crate::secrets::{self, Stored};
 
-const SUFFIX: &str = ".variables";
 /// A runner passes all plain values in one variable, for which the kernel takes 128 KiB.
 const VALUE_BYTES_MAX: usize = 32 << 10;
 
@@ -26,12 +26,12 @@ pub enum Value {
 
 /// Returns the component that holds an application's variables, unless its name would be too long.
 pub fn component_of(application: &ComponentName) -> Option<ComponentName> {
-    ComponentName::new(&format!("{application}{SUFFIX}")).ok()
+    ComponentName::new(&format!("{application}{VARIABLES_SUFFIX}")).ok()
 }
 
 /// Returns the application whose variables this component holds.
 pub fn application_of(component: &ComponentName) -> Option<&str> {
-    component.as_str().strip_suffix(SUFFIX)
+    component.as_str().strip_suffix(VARIABLES_SUFFIX)
 }
 
 /// Whether these settings were made by `swell env`. Ordinary ones may have had such a name before it existed.

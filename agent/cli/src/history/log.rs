@@ -82,7 +82,7 @@ impl Log {
         Ok(())
     }
 
-    /// Visits each entry, without its document, and its line. Verifies nothing, and warns once of lines that it skips.
+    /// Visits each entry as people may see it, and its line. Verifies nothing, and warns once of lines that it skips.
     pub(crate) fn try_for_each_entry(
         &mut self,
         mut visit: impl FnMut(Entry, &[u8]) -> io::Result<()>,
@@ -94,7 +94,7 @@ impl Log {
             Ok(line) => {
                 has_gaps |= line.entry.number != last_number.unwrap_or(0) + 1;
                 last_number = Some(line.entry.number);
-                visit(Entry { document: None, ..line.entry }, text)
+                visit(line.entry.for_display(), text)
             }
             Err(why) => {
                 first_error.get_or_insert(why);

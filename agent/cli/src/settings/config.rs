@@ -8,6 +8,7 @@ use data_encoding::BASE64;
 use groundswell_protocol::trust::census::Labels;
 use groundswell_release::definition::read_text;
 use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::notes;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_settings::check::Findings;
 use groundswell_settings::diff::{FileDiff, diff};
@@ -358,7 +359,9 @@ fn change(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> 
         describe_value(Some(&change.after))
     );
     let lines = vec![line + &exceptions(&change.overriding, &settings.context)];
-    let edit = Edit { files: vec![EditedFile { overlay, name, file: change.file }], lines, may_undo: true };
+    let note = Some(notes::of_setting(&change.file.origin, key));
+    let edit =
+        Edit { files: vec![EditedFile { overlay, name, file: change.file }], lines, note, may_undo: true };
     args.save.save(settings, &edit, context.screen)
 }
 

@@ -330,6 +330,7 @@ impl<'a> FlagEditor<'a> {
                 .map(|(overlay, file)| EditedFile { overlay, name: name.clone(), file })
                 .collect(),
             lines: vec![format!("flag {key}: {variant} for {whom}{place}{except}")],
+            note: None,
             may_undo: true,
         }
     }

@@ -224,7 +224,7 @@ fn set(args: &SetArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let source = source_for_writing(&settings, &args.save)?;
     let stored = Stored::new(value, about, source.as_ref())?;
 
-    let mut edit = Edit { files: Vec::new(), lines: Vec::new(), may_undo: true };
+    let mut edit = Edit { files: Vec::new(), lines: Vec::new(), note: None, may_undo: true };
     edit.add_secret(&settings, &overlay, &args.name, &stored);
     args.save.save(settings, &edit, context.screen)
 }
@@ -245,7 +245,7 @@ fn rotate(args: &RotateArgs, context: &Context) -> Result<CommandOutput, CliErro
 
     let source = source_for_writing(&settings, &args.save)?;
     let generates = args.value.generate || !args.value.is_given();
-    let mut edit = Edit { files: Vec::new(), lines: Vec::new(), may_undo: true };
+    let mut edit = Edit { files: Vec::new(), lines: Vec::new(), note: None, may_undo: true };
     for (secret, old) in chosen {
         let value = if generates {
             secrets::generate()?.into_bytes()

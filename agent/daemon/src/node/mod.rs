@@ -53,7 +53,9 @@ impl LocalNode {
 
     /// Returns the status. This is costly, since it lists every member and every rollout.
     pub(crate) fn current_status(&self) -> Status {
-        self.node.status(self.now())
+        let mut status = self.node.status(self.now());
+        groundswell_api::rollouts::remove_values(&mut status.rollouts);
+        status
     }
 
     pub(crate) fn finish_recording(&mut self) {

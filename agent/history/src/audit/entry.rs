@@ -17,6 +17,7 @@ use groundswell_protocol::node::{Event, SignedBy};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::wire::codec;
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_release::notes::without_values;
 use serde::{Deserialize, Serialize};
 
 /// How many failed machines a verdict names.
@@ -162,6 +163,21 @@ pub fn ring_sentence(ring: &str) -> String {
 impl Entry {
     pub fn new(kind: Kind, what: String) -> Self {
         Self { kind, what, unix_ms: groundswell_units::clock::unix_ms(), ..Self::default() }
+    }
+
+    /// Returns the entry as people may see it: without its document, and without values in a release's note. It can no
+    /// longer be verified.
+    #[must_use]
+    pub fn for_display(mut self) -> Self {
+        self.document = None;
+        if self.kind == Kind::Release
+            && let Some(component) = &self.component
+            && let Some((release, note)) = self.what.split_once("): ")
+            && let Some(note) = note.strip_suffix('.')
+        {
+            self.what = format!("{release}): {}.", without_values(component, note));
+        }
+        self
     }
 
     /// Makes the entry for a document, or `None` unless people signed it.

@@ -118,8 +118,8 @@ pub fn start_of_last(file: &mut File, length: u64, lines: u32) -> io::Result<u64
     Ok(0)
 }
 
-/// The entries in some lines of a log, without their documents. They are not verified.
+/// The entries in some lines of a log, as people may see them. They are not verified.
 pub fn entries(lines: &[u8]) -> Vec<Entry> {
     let lines = lines.split_inclusive(|byte| *byte == b'\n').filter_map(|line| Line::read(line).ok());
-    lines.map(|line| Entry { document: None, ..line.entry }).collect()
+    lines.map(|line| line.entry.for_display()).collect()
 }

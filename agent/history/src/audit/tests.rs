@@ -289,3 +289,19 @@ fn dora_counts_stops_and_rollbacks_in_the_month_of_the_change() {
     assert_eq!(figures.len(), 1);
     assert_eq!(figures[0].cells(), ["web", "2027-01", "3", "3 min 20 s", "50 % (2 of 4)", "12 h 30 min"]);
 }
+
+#[test]
+fn a_value_in_a_signed_note_stays_in_the_log_and_is_not_shown() {
+    let (keys, bundle) = small_fleet();
+    let mut fact = Fact::read(bundle.fleet(), released(&bundle, "web.variables", &keys.release).1).unwrap();
+    let Statement::Manifest(mut manifest) = fact.statement.clone() else { panic!("no release") };
+    std::sync::Arc::make_mut(&mut manifest).note = "DB = \"shop:hunter@db\"".to_owned();
+    fact.statement = Statement::Manifest(manifest);
+
+    let folder = tempfile::tempdir().unwrap();
+    let entry = Entry::of_document(&fact, Vec::new()).unwrap();
+    let log = append(&folder.path().join(FILE), &bundle, member(), vec![entry]);
+    assert!(String::from_utf8_lossy(&log).contains("hunter"), "older agents verify these words");
+    let shown = line::entries(&log).into_iter().find(|entry| entry.kind == Kind::Release).unwrap();
+    assert!(shown.what.ends_with("): DB = (plain)."), "{}", shown.what);
+}

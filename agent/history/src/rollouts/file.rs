@@ -87,7 +87,8 @@ pub fn read(path: &Path) -> io::Result<Vec<RolloutRecord>> {
 }
 
 fn latest_records(text: &str) -> Vec<RolloutRecord> {
-    first_of_each_rollout(text.lines().rev().filter_map(|line| serde_json::from_str(line).ok()))
+    let records = text.lines().rev().filter_map(|line| serde_json::from_str(line).ok());
+    first_of_each_rollout(records.map(RolloutRecord::without_values))
 }
 
 pub(super) fn first_of_each_rollout(records: impl Iterator<Item = RolloutRecord>) -> Vec<RolloutRecord> {

@@ -61,7 +61,7 @@ impl HistoryTracker {
             record.number = self.next_number;
             self.next_number += 1;
         }
-        records
+        records.into_iter().map(RolloutRecord::without_values).collect()
     }
 
     /// Notes whose keys signed the command that stops a rollout.

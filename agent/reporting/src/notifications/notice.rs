@@ -20,6 +20,7 @@ use groundswell_protocol::trust::manifest::ReleaseOrder;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
 use groundswell_release::joining::admitted::Admitted;
+use groundswell_release::notes::without_values;
 use groundswell_units::formatting::{count, span, truncated_list, when};
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +30,9 @@ const BY_RELEASE: &str = "rollback";
 const MACHINES_SHOWN: usize = 12;
 /// Machines that die together sent their last beacons up to two minutes apart.
 const LOST_TOGETHER: Duration = Duration::from_secs(120);
+
+/// The text of a notice ends with this and the release's note, if that has one.
+const BEFORE_NOTE: &str = "\nNote: ";
 
 /// Something that people should hear of. All notices with one key are about one *matter*.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,6 +122,15 @@ impl Notice {
         }
     }
 
+    /// Takes the values of variables and settings out of a notice that an older agent has left in the outbox.
+    pub(super) fn remove_values(&mut self) {
+        if let Some(release) = &self.release
+            && let Some((start, note)) = self.text.split_once(BEFORE_NOTE)
+        {
+            self.text = format!("{start}{BEFORE_NOTE}{}", without_values(&release.component, note));
+        }
+    }
+
     /// Makes the notice that a rollout began or ended. Returns `None` if that was before this agent kept records.
     pub(super) fn of_record(record: &RolloutRecord, status: &Status) -> Option<Self> {
         let RolloutRecord { rollout, component, version, order, .. } = record.clone();
@@ -126,8 +139,11 @@ impl Notice {
         let unix_ms = if record.ending.is_some() { record.ended_unix_ms? } else { record.began_unix_ms? };
         let mut notice = match record.ending {
             None => {
-                let note =
-                    if record.note.is_empty() { String::new() } else { format!("\nNote: {}", record.note) };
+                let note = if record.note.is_empty() {
+                    String::new()
+                } else {
+                    format!("{BEFORE_NOTE}{}", record.note)
+                };
                 let text = format!(
                     "It is for {machines}, and signed by {}.{note}",
                     describe_signers(&record.signed_by)

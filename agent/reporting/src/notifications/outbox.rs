@@ -324,7 +324,9 @@ impl Outbox {
             let is_first_of_matter = matters.insert(&waiting.message.notice.key);
             let may_disturb = !is_quiet || breaks_quiet(&waiting.message);
             if is_first_of_matter && may_disturb && waiting.due <= now {
-                due.push(waiting.message.clone());
+                let mut message = waiting.message.clone();
+                message.notice.remove_values();
+                due.push(message);
             }
         }
         due.sort_by_key(|message| message.notice.severity != Severity::Critical);

@@ -97,3 +97,34 @@ fn three_machines_change_one_without_a_failed_request() {
     }
     assert_eq!(clients.take_failures(), Vec::<String>::new());
 }
+
+#[test]
+fn no_value_is_shown_in_a_note_even_if_an_older_command_has_signed_it() {
+    let fleet = begin(1);
+    let mut shown = fleet.exits("env set web COLOUR=hunter --plan quick.toml", 0);
+    assert!(!fleet.ok("history export --json").contains("hunter"));
+
+    fleet.write("old/file", "1");
+    let mut build = fleet.command("release build --component old.variables --release-version 1 --force");
+    let built = build
+        .args(["--tree", "old", "--plan", "quick.toml", "--out", "r", "--note", "DB = \"hunter\""])
+        .output()
+        .unwrap();
+    assert!(built.status.success(), "{built:?}");
+    fleet.ok("release sign r");
+    fleet.ok("release publish r --force");
+    fleet.until_prints("history", "DB = (plain)");
+    fleet.ok("history verify");
+
+    for line in [
+        "status --json",
+        "rollout list --json",
+        "rollout show old.variables",
+        "history",
+        "history export --csv",
+    ] {
+        shown += &fleet.ok(line);
+    }
+    shown += &String::from_utf8_lossy(&std::fs::read(fleet.machine(0).data("history.jsonl")).unwrap());
+    assert!(!shown.contains("hunter"), "{shown}");
+}

@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use groundswell_project::compose::is_password;
 use groundswell_release::disk::read_bounded;
+use groundswell_release::notes::PLAIN;
 use groundswell_release::problem::Problem;
 use groundswell_settings::folder::FILE_BYTES_MAX;
 use groundswell_settings::formats::{decode, read_variables};
 use groundswell_settings::secrets::Stored;
 use groundswell_settings::variables::{Value, Variables, check_name, check_value};
 
-use super::{UNCHANGED, describe};
+use super::{SECRET, UNCHANGED};
 use crate::settings::secret_value::ValueArgs;
 
 /// So many letters and digits in a row are more likely a token than a word.
@@ -129,7 +130,8 @@ impl Change {
         Self(names.iter().map(|name| (name.clone(), Wanted::Removed)).collect())
     }
 
-    /// Changes `variables`, and describes each difference. No description holds a secret.
+    /// Changes `variables`, and describes each difference. No description holds a value: they become the release's note,
+    /// and any value may be a password that was not recognised.
     pub(super) fn apply(
         &self,
         variables: &mut Variables,
@@ -153,7 +155,8 @@ impl Change {
                 }
             };
             if before.as_ref() != Some(&value) {
-                lines.push(format!("{name} = {}", describe(&value)));
+                let kind = if matches!(value, Value::Secret(_)) { SECRET } else { PLAIN };
+                lines.push(format!("{name} = {kind}"));
             }
             variables.insert(name.clone(), value);
         }
@@ -175,6 +178,16 @@ mod tests {
             assert!(why.starts_with("line 2: "), "{line}: {why}");
         }
         assert!(read_variables("# nothing\n", check_name).is_err());
+    }
+
+    #[test]
+    fn a_change_is_described_without_values() {
+        let mut change = Change::removing(&["OLD".to_owned()]);
+        change.0.insert("COLOUR".to_owned(), Wanted::Either("green".to_owned()));
+        change.0.insert("PASSWORD".to_owned(), Wanted::Plain("hunter".to_owned()));
+        let mut variables = Variables::from([("OLD".to_owned(), Value::Plain("red".to_owned()))]);
+        let lines = change.apply(&mut variables, &|_| panic!("none is a secret")).unwrap();
+        assert_eq!(lines, ["COLOUR = (plain)", "OLD is removed", "PASSWORD = (plain)"]);
     }
 
     #[test]

@@ -22,9 +22,9 @@ use clap::{Args, Subcommand};
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
-use groundswell_settings::variables::Value;
+use groundswell_settings::variables::{Value, check_name};
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::screen::{CommandOutput, literal, table};
+use groundswell_terminal::screen::{CommandOutput, table};
 use serde_json::json;
 
 use self::change::{Change, InputArgs};
@@ -36,6 +36,8 @@ use crate::catalog::variables::Record;
 use crate::context::Context;
 
 const UNCHANGED: &str = "the variables were not changed";
+/// This stands for the value of a secret.
+const SECRET: &str = "(secret)";
 
 /// Sets, removes and lists an application's variables and secrets
 #[derive(Subcommand, Debug)]
@@ -164,8 +166,13 @@ fn refuse_unknown(names: &[String], targets: &[Target], session: &Session) -> Re
         known.extend(record.variables(&target.environment)?.into_keys());
     }
     let Some(name) = names.iter().find(|name| !known.contains(*name)) else { return Ok(()) };
+    // What is no name may be a whole NAME=VALUE, and is not repeated.
+    let why = match check_name(name) {
+        Ok(()) => format!("{name} is not set"),
+        Err(why) => why,
+    };
     let todo = "see `swell env list`; one of the definition goes when you deploy without it";
-    Err(CliError::new(Code::NotFound, UNCHANGED, format!("{} is not set", literal(name)), todo))
+    Err(CliError::new(Code::NotFound, UNCHANGED, why, todo))
 }
 
 fn list(args: &ListArgs, session: &Session) -> Result<CommandOutput, CliError> {
@@ -199,6 +206,6 @@ fn list(args: &ListArgs, session: &Session) -> Result<CommandOutput, CliError> {
 fn describe(value: &Value) -> String {
     match value {
         Value::Plain(text) => format!("{text:?}"),
-        Value::Secret(_) => "(secret)".to_owned(),
+        Value::Secret(_) => SECRET.to_owned(),
     }
 }

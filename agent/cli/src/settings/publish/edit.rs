@@ -36,6 +36,8 @@ pub(in crate::settings) struct Edit {
     pub(in crate::settings) files: Vec<EditedFile>,
     /// Each change has a line here, which never holds a secret.
     pub(in crate::settings) lines: Vec<String>,
+    /// The release's note, where the lines will not do because they hold a setting's value.
+    pub(in crate::settings) note: Option<String>,
     /// Nothing is lost if it is taken back, should the fleet not take it.
     pub(in crate::settings) may_undo: bool,
 }
@@ -152,9 +154,9 @@ impl Edit {
         Err(CliError::new(Code::Refused, UNPUBLISHED, why, todo))
     }
 
-    /// Returns the lines as the note of a release.
+    /// Returns the note of the release.
     pub(super) fn note(&self) -> String {
-        let mut note = self.lines.join("; ");
+        let mut note = self.note.clone().unwrap_or_else(|| self.lines.join("; "));
         note.retain(|letter| !letter.is_control());
         note.truncate(note.floor_char_boundary(200));
         note
