@@ -9,7 +9,7 @@ use groundswell_protocol::facts::health::{Health, HealthNumbers, HealthReport};
 use groundswell_protocol::trust::probe::{PROBE_TIME_MAX_MS, Probe, ProbeAction};
 use groundswell_release::definition::Ready;
 use groundswell_running::health::{Monitor, ProbeLog, ProbeTarget};
-use groundswell_running::service::{OWN_BINARY, ServiceState, expand};
+use groundswell_running::service::{OWN_BINARY, ServiceState};
 use tokio::sync::{mpsc, watch};
 
 use crate::drivers::{Drivers, Judgement, Site};
@@ -98,10 +98,7 @@ fn aim(site: &Site<'_>, version: &Version, probes: &mut [Probe]) -> ProbeTarget 
                     *port = own.address.port();
                 }
             }
-            ProbeAction::Exec { command } if version.is_released => {
-                for word in command {
-                    *word = expand(word, &program.environment);
-                }
+            ProbeAction::Exec { .. } if version.is_released => {
                 let allowance = if program.container.is_some() { ENGINE_ALLOWANCE_MS } else { 0 };
                 probe.timeout_ms = probe.timeout_ms.saturating_add(allowance).min(PROBE_TIME_MAX_MS);
             }
@@ -110,6 +107,7 @@ fn aim(site: &Site<'_>, version: &Version, probes: &mut [Probe]) -> ProbeTarget 
     }
     ProbeTarget {
         program,
+        expands_variables: version.is_released,
         directory: site.installed().service_folder(),
         addresses: own_ports.iter().map(|port| port.address).collect(),
         service: version.definition.has_process().then(|| site.supervisor().status()),

@@ -27,16 +27,17 @@ pub(super) async fn run_command(
     directory: PathBuf,
     stop: &CancellationToken,
 ) -> Outcome {
-    let program = subject.program.clone();
-    let command: Vec<String> = if subject.is_released {
-        command.iter().map(|word| expand(word, &program.environment)).collect()
-    } else {
-        command.to_vec()
-    };
     let addresses = subject.own_ports.iter().map(|port| port.address).collect();
-    let target = ProbeTarget { program, directory, addresses, service: None, shim: OWN_BINARY.into() };
+    let target = ProbeTarget {
+        program: subject.program.clone(),
+        expands_variables: subject.is_released,
+        directory,
+        addresses,
+        service: None,
+        shim: OWN_BINARY.into(),
+    };
 
-    let output = read_output(&command, &target, TIMEOUT, stop).await.map_err(|failed| {
+    let output = read_output(command, &target, TIMEOUT, stop).await.map_err(|failed| {
         let missing = if failed.is_late { Missing::TooSlow } else { Missing::CommandFailed };
         failure(missing, note(&failed.describe(1).to_string()))
     })?;

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::monitor::ProbeTarget;
 use super::note::{non_blank_lines, note, shorten};
 use crate::service::runner::Program;
-use crate::service::{OneShotCommand, connect_address, image, sandbox};
+use crate::service::{OneShotCommand, connect_address, expand, image, sandbox};
 
 /// Trailing output bytes kept to find the last lines.
 const TAIL_MAX: usize = 1_024;
@@ -112,6 +112,9 @@ fn shown_lines(tail: &[u8]) -> Vec<String> {
 /// Starts the command under a keeper. Also returns the pipes of its standard output and error.
 fn start(argv: &[String], target: &ProbeTarget) -> io::Result<(OneShotCommand, [Receiver; 2])> {
     let mut program = Program { command: argv.to_vec(), ..target.program.clone() };
+    if target.expands_variables {
+        program.command = argv.iter().map(|word| expand(word, &program.environment)).collect();
+    }
     let is_on_machine = program.container.is_none();
     if is_on_machine
         && let Some(name) = program.command.first_mut()

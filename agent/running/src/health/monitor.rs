@@ -34,6 +34,9 @@ const IMPLICIT_FAILURES: u32 = 1;
 pub struct ProbeTarget {
     /// Folder, user and environment of exec probes.
     pub program: Program,
+    /// Whether `${NAME}` in a command stands for a variable of `program`. Messages show the command as it is written, since
+    /// they leave the machine and a value may be a password.
+    pub expands_variables: bool,
     /// The component's folder for runtime files.
     pub directory: PathBuf,
     /// Addresses the agent listens on for the component. Port 0 in a probe means the first.

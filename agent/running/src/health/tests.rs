@@ -57,6 +57,7 @@ fn get(port: u16) -> Probe {
 fn bare_target(slot: &Path) -> ProbeTarget {
     ProbeTarget {
         program: Program { slot: slot.to_owned(), ..Program::default() },
+        expands_variables: false,
         directory: slot.to_owned(),
         addresses: Vec::new(),
         service: None,

@@ -59,6 +59,7 @@ pub(crate) fn in_slot(slot: &Path) -> ProbeTarget {
             environment: [("SWELL_SLOT".to_owned(), slot.display().to_string())].into(),
             ..Program::default()
         },
+        expands_variables: false,
         directory: slot.to_owned(),
         addresses,
         service: None,
@@ -96,6 +97,16 @@ async fn exec_probe_runs_in_the_slot_and_its_output_is_not_reported() {
     let missing = command(&["bin/missing"]);
     let report = RunningProbe::start(missing, in_slot(slot.path())).until(Health::Unhealthy).await;
     assert!(report.note.contains("`bin/missing` cannot be run"), "{}", report.note);
+}
+
+#[tokio::test]
+async fn exec_probe_gets_a_variables_value_and_reports_only_its_name() {
+    let slot = slot();
+    let mut target = ProbeTarget { expands_variables: true, ..in_slot(slot.path()) };
+    target.program.environment.insert("CODE".to_owned(), "7".to_owned());
+    let probe = command(&["sh", "-c", "exit $0", "${CODE}"]);
+    let report = RunningProbe::start(probe, target).until(Health::Unhealthy).await;
+    assert!(report.note.contains("${CODE}` failed, exit status: 7"), "{}", report.note);
 }
 
 #[tokio::test]

@@ -65,6 +65,7 @@ fn a_snapshot_that_would_take_too_long_is_skipped_with_a_notice() {
 async fn counted_failures(folder: &Path) -> u64 {
     let target = ProbeTarget {
         program: Program::default(),
+        expands_variables: false,
         directory: folder.to_owned(),
         addresses: Vec::new(),
         service: None,

@@ -125,17 +125,17 @@ impl Scoring<'_> {
         let mut program = self.version.probe_program(&self.supervisor.own_ports());
         program.environment.extend(ports.iter().flat_map(|port| port_variables(&port.name, port.address)));
         program.environment.insert("SWELL_MODEL_URL".to_owned(), format!("http://{address}"));
-        let command = self.version.command(command, &program.environment);
         let directory = self.installed.service_folder();
         let target = ProbeTarget {
             program,
+            expands_variables: true,
             directory,
             addresses: vec![address],
             service: None,
             shim: OWN_BINARY.into(),
         };
 
-        let why = match read_output(&command, &target, self.validation.timeout, &self.stop).await {
+        let why = match read_output(command, &target, self.validation.timeout, &self.stop).await {
             Ok(output) => match read_number(last_line(&output)) {
                 Ok(value) => return Score { value: Some(value), fault: None },
                 Err(failure) => note(&failure.why),

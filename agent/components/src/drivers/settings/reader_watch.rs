@@ -14,7 +14,7 @@ use groundswell_protocol::trust::probe::{Probe, ProbeAction};
 use groundswell_release::definition::Installs;
 use groundswell_running::health::{ProbeTarget, note};
 use groundswell_running::service::runner::Program;
-use groundswell_running::service::{ServiceState, expand, port_variables};
+use groundswell_running::service::{ServiceState, port_variables};
 use tokio::sync::watch;
 
 use super::readers::{self, Reader};
@@ -146,6 +146,7 @@ impl ReaderWatch {
         } else {
             // These are the reader's own probes, which may run for as long as the reader does.
             target.program = Program { forbidden: None, ..subject.program.clone() };
+            target.expands_variables = true;
         }
     }
 
@@ -203,26 +204,19 @@ impl ReaderWatch {
 /// Returns a reader's own probes, changed to give a verdict quickly.
 fn quick_probes_of(reader: &Subject) -> Vec<Probe> {
     let Some(main_probe) = reader.definition.own_probe() else { return Vec::new() };
-    let mut probes = vec![quicken(main_probe, &reader.program)];
+    let mut probes = vec![quicken(main_probe)];
     // A liveness probe with a delay is left to the reader, and the build makes the trial outlast that.
     if let Some(live) = &reader.definition.live
         && live != main_probe
         && live.initial_delay_ms == 0
     {
-        probes.push(quicken(live, &reader.program));
+        probes.push(quicken(live));
     }
     probes
 }
 
-fn quicken(probe: &Probe, program: &Program) -> Probe {
-    let mut quick =
-        Probe { initial_delay_ms: 0, period_ms: PROBE_PERIOD_MS, failure_threshold: 3, ..probe.clone() };
-    if let ProbeAction::Exec { command } = &mut quick.action {
-        for word in command {
-            *word = expand(word, &program.environment);
-        }
-    }
-    quick
+fn quicken(probe: &Probe) -> Probe {
+    Probe { initial_delay_ms: 0, period_ms: PROBE_PERIOD_MS, failure_threshold: 3, ..probe.clone() }
 }
 
 /// Returns the reader whose ports and metrics a plan means: the one that `judged_by` names, or else the first.
