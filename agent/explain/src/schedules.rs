@@ -25,6 +25,8 @@ pub struct ScheduleRow {
     pub schedule: String,
     pub last: String,
     pub next: String,
+    /// Says that the schedule does not run as in cron.
+    pub warning: Option<String>,
     has_trouble: bool,
 }
 
@@ -46,10 +48,13 @@ pub fn rows(agent: &AgentStatus, wording: &Wording) -> Vec<ScheduleRow> {
         };
         let next = reports.iter().filter_map(|report| report.next).min();
         let has_trouble = reports.iter().any(|report| report.trouble.is_some());
+        let name = format!("{} {}{place}", task.component, task.name);
+        let schedule = reports[0].schedule.clone();
         rows.push(ScheduleRow {
+            warning: Times::decode(&schedule).and_then(|times| times.warning(&name)),
             component: task.component.clone(),
-            name: format!("{} {}{place}", task.component, task.name),
-            schedule: reports[0].schedule.clone(),
+            name,
+            schedule,
             last: last_run(task, &reports).map_or("none yet".to_owned(), |run| describe_run(run, wording)),
             next: next.map_or("never".to_owned(), |time| wording.time_of_day(time)),
             has_trouble,

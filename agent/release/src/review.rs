@@ -126,6 +126,7 @@ pub fn review(release: &ReleaseDirectory, bundle: &FleetBundle, now: UnixSeconds
     warn_of_policy(manifest, bundle, now, &mut warnings);
     warnings.extend(crate::rollback::check_original(release, bundle)?);
     warnings.extend(warn_of_time_zones(manifest, now));
+    warnings.extend(crate::definition::schedule_warnings(manifest));
     warn_of_census(pinned.as_deref(), bundle, &mut warnings);
     if let Some(census) = &pinned
         && let Err(problem) = limits::check(bundle.newest_policy(), manifest, census, "")

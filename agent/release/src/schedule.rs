@@ -1,5 +1,7 @@
 //! When a task runs: a cron expression in a time zone.
 
+mod unlike_cron;
+
 use std::fmt;
 use std::time::Duration;
 
@@ -8,6 +10,8 @@ use croner::parser::{CronParser, FixedTimeRule, Seconds};
 use groundswell_protocol::time::UnixSeconds;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
+
+pub use self::unlike_cron::UnlikeCron;
 
 /// How long a task may take, unless it says otherwise.
 pub const TASK_TIMEOUT: Duration = Duration::from_secs(86_400);
@@ -45,6 +49,21 @@ impl Times {
             return Err(format!("the schedule {text:?} never comes due: none of its months has such a day"));
         }
         Ok(times)
+    }
+
+    /// Reads the form that [`fmt::Display`] writes, in which agents report their schedules.
+    pub fn decode(reported: &str) -> Option<Self> {
+        let (line, zone) = reported.rsplit_once(' ')?;
+        Self::parse(line, TimeZone::get(zone).ok()?).ok()
+    }
+
+    /// Returns the warning about a signed schedule that a new release could not have.
+    pub fn warning(&self, task: &str) -> Option<String> {
+        let difference = self.unlike_cron()?;
+        Some(format!(
+            "the task {task} keeps the times that {:?} has had so far, but {difference}",
+            self.written
+        ))
     }
 
     pub fn next_after(&self, time: UnixSeconds) -> Option<UnixSeconds> {

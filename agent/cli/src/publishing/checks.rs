@@ -3,6 +3,7 @@
 use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::node::Status;
 use groundswell_release::contents;
+use groundswell_release::definition::schedule_warnings;
 use groundswell_terminal::failure::{CliError, Code};
 
 use super::procedure::{Acceptance, Checks, Needs};
@@ -25,6 +26,12 @@ impl Publication<'_> {
         let agent = Agent { daemon, node: &status.node };
         if checks.overtaken {
             self.refuse_overtaken(agent.node)?;
+        }
+        for (release, warnings) in self.set.releases().iter().zip(&mut self.warnings) {
+            let mut found = schedule_warnings(release.manifest());
+            // A command may run its checks a second time, after signing.
+            found.retain(|warning| !warnings.contains(warning));
+            warnings.extend(found);
         }
         if checks.admission {
             for (release, warnings) in self.set.releases().iter().zip(&mut self.warnings) {

@@ -5,6 +5,8 @@ use groundswell_explain::schedules;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_terminal::screen::{Screen, literal, table};
 
+use crate::release::render_warnings;
+
 /// Lists the last and the next run of each task whose component `is_wanted`. Returns nothing if there is none.
 pub(super) fn render(
     fleet: &FleetModel<'_>,
@@ -12,13 +14,15 @@ pub(super) fn render(
     screen: Screen,
 ) -> String {
     let mut rows = Vec::new();
+    let mut warnings = Vec::new();
     for row in schedules::rows(fleet.agent, fleet.wording) {
         if is_wanted(&row.component) {
+            warnings.extend(row.warning.as_deref().map(literal));
             rows.push([row.name, row.last, row.next].map(|text| literal(&text)));
         }
     }
     if rows.is_empty() {
         return String::new();
     }
-    table(screen, ["TASK", "LAST RUN", "NEXT RUN"], &rows)
+    table(screen, ["TASK", "LAST RUN", "NEXT RUN"], &rows) + &render_warnings(&warnings, screen)
 }

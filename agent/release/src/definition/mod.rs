@@ -54,6 +54,7 @@ pub use reload::{Reload, ReloadBy};
 pub use replicas::{PlacementRules, ReplicaCount};
 pub use rules::{is_secret_name, variable_name};
 pub use state::text_for_new_release;
+pub use tasks::schedule_warnings;
 pub use types::*;
 
 use crate::diagnostics::{Diagnostic, Diagnostics};
@@ -64,24 +65,36 @@ use crate::text;
 /// Half of what a manifest may hold.
 const BYTES_MAX: usize = 32 << 10;
 
+/// Where a definition comes from. A new one must follow rules that came after some releases were signed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Released,
+    New,
+}
+
 impl Definition {
-    /// Parses and checks a definition, without looking at any file.
+    /// Parses and checks a definition, without looking at any file. It accepts whatever a signed release may have.
     pub fn parse(text: &str) -> Result<Self, Vec<Diagnostic>> {
-        Self::parse_for(text, None)
+        Self::read(text, None, None, Origin::Released)
     }
 
-    /// Parses a definition, and checks that the files that it names are in `tree`.
+    /// Parses the definition of a new release, and checks that the files that it names are in `tree`.
     pub fn parse_for(text: &str, tree: Option<&Path>) -> Result<Self, Vec<Diagnostic>> {
-        Self::read(text, tree, tree)
+        Self::read(text, tree, tree, Origin::New)
     }
 
     /// Parses the definition of a project, whose files may still have to be built.
     pub fn parse_in(text: &str, project: &Path) -> Result<Self, Vec<Diagnostic>> {
-        Self::read(text, Some(project), None)
+        Self::read(text, Some(project), None, Origin::New)
     }
 
     /// Parses and checks. `folder` tells an image's name from a file, and `tree` must hold the files that are named.
-    fn read(text: &str, folder: Option<&Path>, tree: Option<&Path>) -> Result<Self, Vec<Diagnostic>> {
+    fn read(
+        text: &str,
+        folder: Option<&Path>,
+        tree: Option<&Path>,
+        origin: Origin,
+    ) -> Result<Self, Vec<Diagnostic>> {
         let mut diagnostics = Diagnostics::new(text, key_hints::key_hint);
         let Some(mut file) = diagnostics.read::<file::DefinitionFile>(&[]) else {
             return Err(diagnostics.into_errors());
@@ -99,6 +112,9 @@ impl Definition {
             mistakes.clear();
         }
         mistakes.extend(definition.bad_values());
+        if origin == Origin::New {
+            mistakes.extend(definition.schedules_unlike_cron());
+        }
         if let Some(tree) = tree {
             let mut missing = definition.missing_files(tree);
             if diagnostics.has_errors() {

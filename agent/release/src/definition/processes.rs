@@ -95,7 +95,8 @@ pub(super) fn read(
         }
         let lines = lines_of(&merge(inherited.clone(), own), &path, diagnostics);
         let text: String = lines.iter().map(|line| line.text.as_str()).collect();
-        match Definition::read(&text, folder, tree) {
+        // Only the application has schedules, so the rules for a new release add nothing here.
+        match Definition::read(&text, folder, tree, super::Origin::Released) {
             Ok(definition) => {
                 let earlier = processes.values().map(|process| &process.definition);
                 if earlier.chain([main]).any(|other| share_a_port(other, &definition)) {

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use groundswell_protocol::bounds::NAME_MAX;
+use groundswell_protocol::trust::manifest::Manifest;
 use jiff::tz::TimeZone;
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::{Deserialize, Deserializer, de};
 
+use super::Definition;
 use super::mistakes::Mistake;
 use super::values::{Time, command_line};
 use crate::schedule::{Schedule, TASK_TIMEOUT, Times};
@@ -90,6 +92,28 @@ pub(super) fn schedules(
     schedules
 }
 
+impl Definition {
+    /// Finds the schedules that only releases signed earlier may have.
+    pub(super) fn schedules_unlike_cron(&self) -> Vec<Mistake> {
+        let mut mistakes = Vec::new();
+        for (name, schedule) in &self.schedules {
+            if let Some(difference) = schedule.times.unlike_cron() {
+                let why = format!("the schedule of {name} would not run as in cron, since {difference}");
+                mistakes.push((format!("tasks.{name}.schedule"), why));
+            }
+        }
+        mistakes
+    }
+}
+
+/// Warns of each schedule in a built release that does not run as in cron.
+pub fn schedule_warnings(manifest: &Manifest) -> Vec<String> {
+    let Some(Ok(definition)) = manifest.definition.as_deref().map(Definition::parse) else {
+        return Vec::new();
+    };
+    definition.schedules.iter().filter_map(|(name, schedule)| schedule.times.warning(name)).collect()
+}
+
 impl TaskTable {
     fn to_schedule(&self, name: &str) -> Result<Schedule, Mistake> {
         let mistake = |key: &str, why: String| (format!("tasks.{name}{key}"), why);
@@ -143,6 +167,14 @@ mod tests {
         assert_eq!(plain.min_agent(), AgentVersion::DEPLOY);
         assert_eq!(daily.min_agent(), AgentVersion::APPLICATIONS);
         assert_eq!(daily.schedules["mail"].times.next_after(1), Some(86_400));
+    }
+
+    #[test]
+    fn a_line_that_cron_reads_otherwise_stays_valid_only_in_a_signed_release() {
+        let text = "[tasks.mail]\nrun = ['true']\nschedule = '0 3 1-7 * */7'";
+        assert!(Definition::parse(text).is_ok());
+        let mistakes = Definition::parse_for(text, None).unwrap_err();
+        assert!(mistakes[0].to_string().contains("write \"0 3 1-7 * +*/7\""), "{mistakes:?}");
     }
 
     #[test]
