@@ -26,7 +26,7 @@ const SYSTEM_SOCKET: &str = "/var/lib/groundswell/agent.sock";
 /// The value of `--agent` with which no agent is asked.
 pub(super) const NO_AGENT: &str = "none";
 /// The file in the fleet directory that remembers an agent. It has one line, as for `--agent`.
-const ADDRESS_FILE: &str = "agent.address";
+pub(super) const ADDRESS_FILE: &str = "agent.address";
 const ADDRESS_BYTES_MAX: usize = 4_096;
 const OTHER_MEMBER: &str = "--agent names another member, and `swell fleet agent AGENT` remembers it";
 
@@ -137,7 +137,10 @@ impl Context {
         if let Some(agent) = variable(AGENT_VARIABLE) {
             return Ok((Address::Written(agent.to_string_lossy().into_owned()), AgentSource::AgentVariable));
         }
+        // An agent in the working directory is nearer than the one that a parent's fleet directory remembers.
+        let has_nearer_agent = self.is_directory_from_parent() && Path::new(DATA_SOCKET).exists();
         if scope == Scope::Fleet
+            && !has_nearer_agent
             && let Some(agent) = self.remembered_agent()?
         {
             return Ok((Address::Written(agent), AgentSource::Remembered));
@@ -161,6 +164,9 @@ impl Context {
         }
         if source == AgentSource::ThisMachine {
             self.refuse_missing_directory()?;
+            if self.client.get().is_none() {
+                self.note_foreign_directory();
+            }
         }
         self.connect_once(&address)
     }

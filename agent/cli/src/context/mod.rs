@@ -1,8 +1,10 @@
 //! The options that every command takes, and what they lead to: the fleet directory, the agent and the keys.
 //!
 //! Each command gets a [`Context`]. Its methods for finding the agent are in `agent`, and those for the keys in `keys`.
+//! `directory` searches for the fleet directory.
 
 mod agent;
+mod directory;
 mod keys;
 
 use std::cell::OnceCell;
@@ -15,11 +17,13 @@ use groundswell_protocol::node::status::Status;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::prompt::print_labelled_note;
 use groundswell_terminal::screen::Screen;
 use groundswell_units::formatting::shell_word;
 
 pub(crate) use self::agent::other_fleet;
 pub use self::agent::{AgentSource, local_socket};
+use self::directory::{Above, find_above};
 pub use self::keys::read_passphrase;
 
 const USUAL_DIRECTORY: &str = "fleet";
@@ -34,7 +38,7 @@ pub struct CommonArgs {
     /// The path of a local agent's socket
     #[arg(long, global = true, value_name = "PATH")]
     socket: Option<PathBuf>,
-    /// The fleet directory [default: fleet]
+    /// The fleet directory [default: fleet, here or in a parent directory]
     #[arg(long, global = true, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// A key file to sign with [default: those in the fleet directory]
@@ -51,12 +55,15 @@ pub struct CommonArgs {
     json: bool,
 }
 
-/// What a command works with, besides its own arguments. Nothing is read or contacted before the command asks for it.
+/// What a command works with, besides its own arguments. No file is read and no agent is contacted before
+/// the command asks for it.
 #[derive(Clone)]
 pub struct Context {
     pub screen: Screen,
     /// The fleet directory, which need not exist.
     pub directory: FleetDirectory,
+    /// What the search above the working directory has found. If that is usable, it is `directory`.
+    above: Option<Above>,
     args: CommonArgs,
     /// The connection is kept, so that a command logs in once however often it asks.
     client: OnceCell<Client>,
@@ -66,9 +73,15 @@ pub struct Context {
 
 impl Context {
     pub fn new(args: CommonArgs) -> Self {
+        let above = if args.dir.is_none() { find_above() } else { None };
+        let path = match &above {
+            Some(Above::Usable(path)) => path.as_path(),
+            _ => args.dir.as_deref().unwrap_or(Path::new(USUAL_DIRECTORY)),
+        };
         Self {
             screen: Screen::new(args.json),
-            directory: FleetDirectory::at(args.dir.as_deref().unwrap_or(Path::new(USUAL_DIRECTORY))),
+            directory: FleetDirectory::at(path),
+            above,
             args,
             client: OnceCell::new(),
             passphrases: OnceCell::new(),
@@ -79,17 +92,50 @@ impl Context {
     /// is meant.
     pub fn beside(&self, folder: &Path) -> Self {
         let beside = FleetDirectory::at(&folder.join("..").join(USUAL_DIRECTORY));
-        if self.has_directory() || !beside.bundle_path().exists() {
+        if self.has_own_directory() || !beside.bundle_path().exists() {
             return self.clone();
         }
-        Self { directory: beside, client: OnceCell::new(), ..self.clone() }
+        Self { client: OnceCell::new(), ..self.with_directory(beside) }
     }
 
     pub(crate) fn with_directory(&self, directory: FleetDirectory) -> Self {
-        Self { directory, ..self.clone() }
+        Self { directory, above: None, ..self.clone() }
     }
 
-    /// Whether a fleet directory was named, or the usual one is there.
+    /// Returns the context for a command that makes a fleet directory, which must not take that of a parent directory.
+    pub(crate) fn without_parents(&self) -> Self {
+        if self.above.is_none() {
+            return self.clone();
+        }
+        Self {
+            client: OnceCell::new(),
+            ..self.with_directory(FleetDirectory::at(Path::new(USUAL_DIRECTORY)))
+        }
+    }
+
+    fn is_directory_from_parent(&self) -> bool {
+        matches!(self.above, Some(Above::Usable(_)))
+    }
+
+    /// Whether a fleet directory was named, or is in the working directory.
+    pub(crate) fn has_own_directory(&self) -> bool {
+        self.has_directory() && !self.is_directory_from_parent()
+    }
+
+    /// Says that a fleet directory above was passed over, if one was.
+    pub(crate) fn note_foreign_directory(&self) {
+        if let Some(Above::Foreign(path)) = &self.above
+            && !self.screen.json
+        {
+            print_labelled_note(&format!(
+                "{} is not used, since it or its parent belongs to another user; if you trust that user, add{}",
+                path.display(),
+                option("--dir", path)
+            ));
+        }
+    }
+
+    /// Whether a fleet directory was named or found.
     pub fn has_directory(&self) -> bool {
         self.is_directory_named() || self.directory.bundle_path().exists()
     }

@@ -74,8 +74,11 @@ impl Session {
     ) -> Result<Self, CliError> {
         let scratch = Scratch::create(scratch)?;
         let id = named_fleet(args)?;
-        let mut context = with_project_directory(context, project);
+        // A fleet that is named by its id may be another than that of a parent directory.
+        let context = if id.is_some() { context.without_parents() } else { context.clone() };
+        let mut context = with_project_directory(&context, project);
         if !context.has_directory() && id.is_none() {
+            context.note_foreign_directory();
             let todo = "name the fleet directory with --dir, or the fleet's id with --fleet; `swell fleet init` \
                 creates a fleet";
             return Err(CliError::new(Code::NotFound, UNDEPLOYED, "no fleet is known here", todo));
@@ -289,10 +292,10 @@ fn named_fleet(args: &FleetArgs) -> Result<Option<FleetId>, CliError> {
     }
 }
 
-/// Looks for a fleet directory in the project and then beside it, unless the context has one.
+/// Looks for a fleet directory in the project and then beside it, unless one is named or in the working directory.
 fn with_project_directory(context: &Context, project: &Path) -> Context {
     let inside = FleetDirectory::at(&project.join("fleet"));
-    if !context.has_directory() && inside.bundle_path().exists() {
+    if !context.has_own_directory() && inside.bundle_path().exists() {
         context.with_directory(inside)
     } else {
         context.beside(project)

@@ -79,6 +79,7 @@ struct InitReport {
 }
 
 pub(super) fn run(args: &InitArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let context = &context.without_parents();
     let directory = &context.directory;
     if context.has_named_keys() {
         let todo = "say how many to make with --keys ROLE=N, or add a public key with --add ROLE=KEY";

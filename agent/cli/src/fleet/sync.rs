@@ -32,6 +32,7 @@ struct SyncReport {
 }
 
 pub(super) fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let context = &if args.trust_agent { context.without_parents() } else { context.clone() };
     let directory = &context.directory;
     let daemon = context.daemon_for_new_directory()?;
     let is_first = args.trust_agent && !directory.bundle_path().exists();

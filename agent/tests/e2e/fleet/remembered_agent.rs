@@ -68,3 +68,22 @@ fn an_agent_of_another_fleet_is_not_used() {
     other.says("status", 6, &["another fleet"]);
     assert_eq!(other.json("fleet rotate")["handed_over"], false);
 }
+
+#[test]
+fn commands_find_the_fleet_directory_of_a_parent_unless_they_make_one() {
+    let fleet = Fleet::joined(&["a"]);
+    fleet.write("web/src/file", "");
+    let below = |line: &str| {
+        let output = fleet.command(line).current_dir(fleet.path("web/src")).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    };
+    assert!(below("status").contains("node    a ("));
+    assert_eq!(below("fleet show --json"), fleet.ok("fleet show --json"));
+
+    below("fleet sync --trust-agent --agent ../../a/data/agent.sock");
+    assert!(fleet.path("web/src/fleet/fleet.bundle").exists());
+    std::fs::remove_dir_all(fleet.path("web/src/fleet")).unwrap();
+    below("fleet init --name inner");
+    assert!(below("fleet show").contains("inner") && !fleet.ok("fleet show").contains("inner"));
+}

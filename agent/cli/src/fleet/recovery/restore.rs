@@ -74,6 +74,7 @@ fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
 
 pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let screen = context.screen;
+    let context = &context.without_parents();
     let directory = &context.directory;
     let recovery = args.recovery.key(context);
     let is_directory_only = !directory.bundle_path().exists() || !context.has_agent()?;
