@@ -26,7 +26,7 @@ fn applications_of_the_fourth_version_are_as_they_were_and_take_the_next_deploym
     fleet.start_all();
     assert_serves(&fleet, "m1", "2");
     assert_has_rows(&fleet, "m2");
-    fleet.says("history", 0, &["tick"]);
+    fleet.says("history", 0, &["Release of shop.variables 1 (sequence 1): COLOUR = (plain)"]);
     fleet.ok("snapshot verify db @m2");
     fleet.ok("snapshot export db exported --snapshot 2 --machine m2");
     assert_eq!(fleet.read("exported/rows"), rows());
@@ -106,7 +106,7 @@ fn assert_serves(fleet: &Fleet, name: &str, version: &str) {
         let environment = read(format!("/proc/{worker}/environ"));
         environment.contains("COLOUR=green\0") && environment.contains("PASSWORD=open-sesame-42\0")
     });
-    fleet.until_prints(&format!("status shop @{name}"), "* * * * *");
+    fleet.until_prints(&format!("status shop @{name}"), "shop tick");
 }
 
 #[track_caller]
