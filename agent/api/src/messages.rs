@@ -112,6 +112,11 @@ pub struct AgentStatus {
 }
 
 impl AgentStatus {
+    /// Reads a status. Its decoder is large, and a generic call would compile it again in every crate that asks an agent.
+    pub fn from_json(json: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(json)
+    }
+
     /// Returns a sentence for an audit log that cannot be written, and for each receiver that misses messages.
     pub fn output_warnings(&self) -> Vec<String> {
         let mut warnings = Vec::from_iter(self.history.warning());

@@ -34,7 +34,7 @@ pub fn fleet() -> AgentStatus {
     let health = json!({ "reports": reports.collect::<Vec<_>>() });
     let agent = json!({ "version": "0.3.0", "pid": 1, "started_unix_ms": NOW_MS, "now_unix_ms": NOW_MS, "node": node,
                         "services": [], "transfers": [], "counters": {}, "health": health });
-    serde_json::from_value(agent).unwrap()
+    AgentStatus::from_json(agent.to_string().as_bytes()).unwrap()
 }
 
 /// Makes `web` unhealthy on one machine, 40 s after its settings changed.
