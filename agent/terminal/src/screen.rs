@@ -122,6 +122,11 @@ fn display_width(text: &str) -> usize {
     Span::raw(text).width()
 }
 
+/// Puts each warning on a line of its own.
+pub fn render_warnings(warnings: &[String], screen: Screen) -> String {
+    warnings.iter().map(|warning| format!("{}\n", screen.warn(&format!("warning: {warning}")))).collect()
+}
+
 /// Lays out rows under a heading, in columns as wide as their content. Cells must hold no escape codes.
 pub fn table<const COLUMNS: usize>(
     screen: Screen,

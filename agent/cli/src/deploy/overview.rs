@@ -17,6 +17,7 @@ use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::exposure;
 use groundswell_release::plan_file::estimate::Estimate;
 use groundswell_release::release_set::ReleaseSet;
+use groundswell_terminal::screen::render_warnings;
 use groundswell_units::formatting::{bytes, count, roughly, truncated_list};
 use serde::Serialize;
 
@@ -26,7 +27,7 @@ use super::session::Session;
 use crate::applications::application_of;
 use crate::catalog::{definition_of, title_of};
 use crate::following::{Followed, estimate_for};
-use crate::release::{render_unwatched, render_warnings};
+use crate::release::render_unwatched;
 
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]

@@ -10,7 +10,7 @@ use groundswell_release::release_set::{ReleaseSet, combine};
 use groundswell_release::review::SignatureReview;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt;
-use groundswell_terminal::screen::{CommandOutput, Screen};
+use groundswell_terminal::screen::{CommandOutput, Screen, render_warnings};
 
 use super::overview::{self, ReleaseReport, Report, State};
 use super::parts::{Part, Parts};
@@ -20,7 +20,6 @@ use crate::catalog::{definition_of, file_stem};
 use crate::context::path_word;
 use crate::following::Outcome;
 use crate::publishing::{Publication, PublishError, Publisher, Signatures, procedure};
-use crate::release::render_warnings;
 use crate::settings::publish::Published;
 
 /// Checks, signs, publishes and follows the parts. `name` is that of the project.

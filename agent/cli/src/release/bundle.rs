@@ -14,11 +14,11 @@ use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::release_set::{Combined, ReleaseSet, combine};
 use groundswell_release::review::policy_of;
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::screen::CommandOutput;
+use groundswell_terminal::screen::{CommandOutput, render_warnings};
 use serde::Serialize;
 
 use super::build::participants::{check_jury, describe_min_agent, find_left_out};
-use super::{fleet_documents, render_warnings};
+use super::fleet_documents;
 use crate::agents::OutdatedAgents;
 use crate::catalog::audience::is_overtaken;
 use crate::catalog::surroundings::Surroundings;

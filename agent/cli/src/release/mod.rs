@@ -66,10 +66,6 @@ fn fleet_documents(directory: &FleetDirectory, daemon: Option<&Daemon>) -> Resul
     }
 }
 
-pub(crate) fn render_warnings(warnings: &[String], screen: Screen) -> String {
-    warnings.iter().map(|warning| format!("{}\n", screen.warn(&format!("warning: {warning}")))).collect()
-}
-
 pub(crate) fn render_unwatched(lines: &[String], screen: Screen) -> String {
     lines.iter().map(|line| format!("{} {line}\n", screen.warn("not watched:"))).collect()
 }

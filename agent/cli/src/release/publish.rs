@@ -11,12 +11,12 @@ use groundswell_release::exposure;
 use groundswell_release::publish::PublishSummary;
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::screen::{CommandOutput, Screen};
+use groundswell_terminal::screen::{CommandOutput, Screen, render_warnings};
 use groundswell_units::formatting::{bytes, count};
 use serde::Serialize;
 
+use super::render_unwatched;
 use super::review::output;
-use super::{render_unwatched, render_warnings};
 use crate::catalog::title_of;
 use crate::context::Context;
 use crate::publishing::obstacles::blocking_pins;

@@ -14,12 +14,11 @@ use groundswell_release::losses::{self, Loss};
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::review::{ApprovalReview, CensusReview, Review, SignatureReview, review};
 use groundswell_terminal::failure::CliError;
-use groundswell_terminal::screen::{CommandOutput, Screen};
+use groundswell_terminal::screen::{CommandOutput, Screen, render_warnings};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, count, when};
 use serde::Serialize;
 
-use super::render_warnings;
 use crate::agents::describe_members;
 use crate::catalog::envelopes::encryption_header;
 use crate::catalog::surroundings::Surroundings;

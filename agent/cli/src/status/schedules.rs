@@ -3,9 +3,7 @@
 use groundswell_explain::model::FleetModel;
 use groundswell_explain::schedules;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_terminal::screen::{Screen, literal, table};
-
-use crate::release::render_warnings;
+use groundswell_terminal::screen::{Screen, literal, render_warnings, table};
 
 /// Lists the last and the next run of each task whose component `is_wanted`. Returns nothing if there is none.
 pub(super) fn render(

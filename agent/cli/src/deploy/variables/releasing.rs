@@ -15,7 +15,7 @@ use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_settings::secrets::Stored;
 use groundswell_settings::variables::{Value, Variables, to_folder};
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::screen::CommandOutput;
+use groundswell_terminal::screen::{CommandOutput, render_warnings};
 use serde::Serialize;
 
 use super::UNCHANGED;
@@ -31,7 +31,6 @@ use crate::options::AudienceArgs;
 use crate::publishing::{Publisher, Signatures, procedure};
 use crate::release::build::build_release;
 use crate::release::build_args::{BuildArgs, Purpose};
-use crate::release::render_warnings;
 use crate::secrets_key::SecretsKeyArgs;
 use crate::settings::secret::about;
 

@@ -12,7 +12,7 @@ use groundswell_release::build::{BuildProgress, BuildStep};
 use groundswell_release::contents::name_some;
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_terminal::progress::ProgressDisplay;
-use groundswell_terminal::screen::CommandOutput;
+use groundswell_terminal::screen::{CommandOutput, render_warnings};
 use groundswell_units::formatting::{bytes, count, seconds};
 use serde::Serialize;
 
@@ -22,7 +22,6 @@ use crate::catalog::envelopes::seals_of;
 use crate::catalog::title_of;
 use crate::context::{Context, path_word};
 use crate::release::build_args::BuildArgs;
-use crate::release::render_warnings;
 
 #[derive(Serialize)]
 struct BuildReport {

@@ -9,13 +9,12 @@ use groundswell_protocol::trust::schedule::written::format_time;
 use groundswell_release::plan_file::estimate::{Delays, Estimate, LIKELY, RingWaves};
 use groundswell_release::plan_file::{Fleet, gates, rules};
 use groundswell_simulator::whatif::Durations;
-use groundswell_terminal::screen::{Screen, table};
+use groundswell_terminal::screen::{Screen, render_warnings, table};
 use groundswell_units::formatting::{bytes, count, span};
 use serde::Serialize;
 
 use super::fleet::KnownFleet;
 use super::rehearsal::RELEASE_BYTES;
-use crate::release::render_warnings;
 
 /// Longer lists of steps are shortened.
 const STEPS_SHOWN_MAX: usize = 12;

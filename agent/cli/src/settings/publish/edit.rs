@@ -11,14 +11,13 @@ use groundswell_release::problem::Problem;
 use groundswell_settings::folder::File;
 use groundswell_settings::overlay::Overlay;
 use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::screen::{CommandOutput, Screen};
+use groundswell_terminal::screen::{CommandOutput, Screen, render_warnings};
 use groundswell_units::formatting::truncated_list;
 
 use super::report::PublishReport;
 use super::{PublishArgs, UNPUBLISHED};
 use crate::context::Context;
 use crate::release::overlays::refuse_findings;
-use crate::release::render_warnings;
 use crate::settings::folder::Settings;
 
 /// For commands that change the folder.

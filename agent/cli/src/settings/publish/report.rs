@@ -7,13 +7,13 @@ use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::{audiences, exposure};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt::print_note;
-use groundswell_terminal::screen::{CommandOutput, Screen, literal};
+use groundswell_terminal::screen::{CommandOutput, Screen, literal, render_warnings};
 use serde::Serialize;
 
 use super::base::Published;
 use crate::context::{Context, path_word};
 use crate::following::{Followed, MACHINES_SHOWN, Outcome};
-use crate::release::{render_unwatched, render_warnings};
+use crate::release::render_unwatched;
 
 /// How far the settings have come.
 enum State<'a> {
