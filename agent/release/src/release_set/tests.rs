@@ -82,9 +82,10 @@ fn parts_that_do_not_fit_together_are_refused_with_the_reason() {
         assert!(why.contains(expected), "{why}");
     }
     let rings = vec![Ring { name: "production".to_owned(), ..Ring::default() }];
-    for (plan, expected) in
-        [(Plan { rings, ..Plan::default() }, "rings"), (Plan { lane: Lane::High, ..Plan::default() }, "lane")]
-    {
+    for (plan, expected) in [
+        (Plan { rings, ..Plan::default() }, "environments"),
+        (Plan { lane: Lane::High, ..Plan::default() }, "lane"),
+    ] {
         let parts = [part_with(&fixture, "web", "", plan), part_with(&fixture, "db", "", Plan::default())];
         assert!(combine(&parts, &[], &fixture.path("out")).unwrap_err().why.contains(expected));
         assert!(!fixture.path("out").exists());
