@@ -11,6 +11,7 @@
 //! Every clean end is an encrypted frame. The end of the stream beneath is always an error.
 
 mod line;
+mod primitives;
 #[cfg(test)]
 mod tests;
 mod wire;

@@ -13,6 +13,8 @@ use snow::{Builder, HandshakeState, StatelessTransportState};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, ReadHalf, WriteHalf};
 use tokio::time::timeout;
 
+use super::primitives::Primitives;
+
 const NOISE: &str = "Noise_NK_25519_ChaChaPoly_SHA256";
 const PROLOGUE: &[u8] = b"groundswell access 1";
 const TAG_BYTES: usize = 16;
@@ -111,12 +113,16 @@ impl Wire {
     }
 }
 
+fn builder<'a>() -> Result<Builder<'a>, snow::Error> {
+    Builder::with_resolver(NOISE.parse()?, Box::new(Primitives)).prologue(PROLOGUE)
+}
+
 fn initiator(machine: &[u8]) -> Result<HandshakeState, snow::Error> {
-    Builder::new(NOISE.parse()?).prologue(PROLOGUE)?.remote_public_key(machine)?.build_initiator()
+    builder()?.remote_public_key(machine)?.build_initiator()
 }
 
 fn responder(secret: &[u8]) -> Result<HandshakeState, snow::Error> {
-    Builder::new(NOISE.parse()?).prologue(PROLOGUE)?.local_private_key(secret)?.build_responder()
+    builder()?.local_private_key(secret)?.build_responder()
 }
 
 fn not_authentic(_: snow::Error) -> io::Error {
