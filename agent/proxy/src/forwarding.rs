@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use crate::activity::{Activity, Busy, RequestStart};
 use crate::counting::{Progress, Tap, refusal};
 use crate::forwarded::Peer;
-use crate::relay::relay;
+use crate::relay::relay_websocket;
 use crate::routes::RequestInfo;
 use crate::shared::Proxy;
 use crate::tickets::RouteCounter;
@@ -217,7 +217,8 @@ impl Client {
 
     async fn relay(self: Arc<Self>, client: OnUpgrade, server: OnUpgrade) -> io::Result<()> {
         let (client, server) = tokio::try_join!(client, server).map_err(io::Error::other)?;
-        relay(&mut TokioIo::new(client), &mut TokioIo::new(server), self.proxy.until_awaited()).await
+        relay_websocket(&mut TokioIo::new(client), &mut TokioIo::new(server), self.proxy.until_awaited())
+            .await
     }
 }
 

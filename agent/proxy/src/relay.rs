@@ -35,11 +35,31 @@ pub(crate) async fn relay(
 
 pub(crate) async fn relay_with_buffer(
     client: &mut dyn Stream,
-    mut program: &mut dyn Stream,
+    program: &mut dyn Stream,
     buffer: usize,
     awaited: impl Future<Output = ()>,
 ) -> io::Result<()> {
-    let flow = Mutex::new(Flow::new());
+    relay_flow(client, program, buffer, Flow::new(), awaited).await
+}
+
+/// Like [`relay`], but waits for no late answer. A WebSocket's last message is often a subscription, which gets none.
+pub(crate) async fn relay_websocket(
+    client: &mut dyn Stream,
+    program: &mut dyn Stream,
+    awaited: impl Future<Output = ()>,
+) -> io::Result<()> {
+    let flow = Flow { waits_for_late_answer: false, ..Flow::new() };
+    relay_flow(client, program, BUFFER, flow, awaited).await
+}
+
+async fn relay_flow(
+    client: &mut dyn Stream,
+    mut program: &mut dyn Stream,
+    buffer: usize,
+    flow: Flow,
+    awaited: impl Future<Output = ()>,
+) -> io::Result<()> {
+    let flow = Mutex::new(flow);
     let mut client = WatchedClient { stream: client, flow: &flow };
     let mut copying = pin!(copy_bidirectional_with_sizes(&mut client, &mut program, buffer, buffer));
     tokio::select! {
@@ -78,8 +98,10 @@ struct Flow {
     is_backed_up: bool,
     /// Since when clients wait for this process to exit.
     awaited_at: Option<Instant>,
-    /// The program gets nothing more from the client.
-    is_input_closed: bool,
+    /// Since when the program gets nothing more from the client.
+    input_closed_at: Option<Instant>,
+    /// A message that is still unanswered may be a long query.
+    waits_for_late_answer: bool,
 }
 
 impl Flow {
@@ -92,7 +114,8 @@ impl Flow {
             last_byte_at: now,
             is_backed_up: false,
             awaited_at: None,
-            is_input_closed: false,
+            input_closed_at: None,
+            waits_for_late_answer: true,
         }
     }
 
@@ -121,8 +144,12 @@ impl Flow {
 
     fn close_input_if_at_rest(&mut self) {
         if self.is_at_rest() {
-            self.is_input_closed = true;
+            self.close_input();
         }
+    }
+
+    fn close_input(&mut self) {
+        self.input_closed_at.get_or_insert_with(Instant::now);
     }
 
     fn is_at_rest(&self) -> bool {
@@ -138,10 +165,16 @@ impl Flow {
         self.speaker == Side::Program && self.is_overdue() && !self.is_transferring()
     }
 
-    /// Whether the program has ignored the end of its input, although it owes no answer and sends nothing.
+    /// Whether the program has ignored the end of its input, although it owes no answer and sends at most a trickle.
     fn is_abandoned(&self) -> bool {
-        let owes_answer = self.speaker == Side::Client || self.is_backed_up;
-        self.is_input_closed && !owes_answer && self.last_byte_at.elapsed() >= PATIENCE
+        let Some(closed_at) = self.input_closed_at else { return false };
+        let owes_answer = self.speaker == Side::Client && self.waits_for_late_answer;
+        if owes_answer || self.is_transferring() {
+            return false;
+        }
+        // An answer that has only just begun gets its time too.
+        let has_had_time = closed_at.max(self.turn_began).elapsed() >= PATIENCE;
+        has_had_time || self.last_byte_at.elapsed() >= PATIENCE
     }
 }
 
@@ -161,7 +194,7 @@ impl AsyncRead for WatchedClient<'_> {
         task: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if lock(self.flow).is_input_closed {
+        if lock(self.flow).input_closed_at.is_some() {
             return Poll::Ready(Ok(()));
         }
         let before = into.filled().len();
@@ -172,7 +205,7 @@ impl AsyncRead for WatchedClient<'_> {
         if flow.refuses_request() {
             // The program sees none of it, so it is never carried out in part.
             into.set_filled(before);
-            flow.is_input_closed = true;
+            flow.close_input();
         } else if bytes > 0 {
             flow.note(Side::Client, bytes);
         }
@@ -270,18 +303,34 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_program_that_never_reads_is_left_unless_it_sends() {
+    async fn a_program_that_never_reads_is_left_unless_it_transfers() {
         let silent = async |_stream: DuplexStream| sleep(GRACE).await;
         assert_eq!(drain(async |_| (), silent).await.0, PATIENCE.as_secs());
 
-        let sending = async |mut stream: DuplexStream| {
-            for _ in 0..30 {
-                sleep(SECOND).await;
-                stream.write_u8(0).await.unwrap();
+        let read_all = async |stream: &mut DuplexStream| stream.read_to_end(&mut Vec::new()).await;
+        let ticking = async |mut stream: DuplexStream| {
+            while stream.write_u8(0).await.is_ok() {
+                sleep(3 * SECOND).await;
             }
         };
-        let (_, read) = drain(async |stream| stream.read_to_end(&mut Vec::new()).await, sending).await;
-        assert_eq!(read.unwrap(), 30);
+        assert_eq!(drain(read_all, ticking).await.0, (QUIET_TIME + PATIENCE).as_secs());
+
+        let sending = async |mut stream: DuplexStream| {
+            for _ in 0..30 {
+                stream.write_all(&[0; BUFFER]).await.unwrap();
+                sleep(SECOND).await;
+            }
+        };
+        assert_eq!(drain(read_all, sending).await.1.unwrap(), 30 * BUFFER);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_websockets_subscription_is_not_taken_for_a_long_query() {
+        let (mut client, mut near) = duplex(BUFFER);
+        let (mut far, _program) = duplex(BUFFER);
+        client.write_all(b"subscribe").await.unwrap();
+        let relaying = relay_websocket(&mut near, &mut far, async {});
+        tokio::time::timeout(PATIENCE + SECOND, relaying).await.expect("it is closed").unwrap();
     }
 
     #[tokio::test(start_paused = true)]

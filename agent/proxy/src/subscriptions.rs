@@ -1,5 +1,5 @@
-//! Ends streams of server-sent events that have nothing to say, once clients wait for the proxy to exit. Such an answer
-//! never ends by itself, and its client is made to connect again.
+//! Ends streams of server-sent events, once clients wait for the proxy to exit. Such an answer never ends by itself, and
+//! its client is made to connect again.
 
 use std::sync::Arc;
 
@@ -29,8 +29,10 @@ pub(crate) fn end_when_idle(proxy: Arc<Proxy>, body: Body) -> Body {
     });
     let idle = async move {
         proxy.until_awaited().await;
+        // Many servers send their heartbeats as events, so later ones win no more time.
+        let awaited_at = Instant::now();
         loop {
-            let idle_at = *seen.borrow() + PATIENCE;
+            let idle_at = awaited_at.min(*seen.borrow()) + PATIENCE;
             if idle_at <= Instant::now() {
                 return;
             }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use groundswell_http::Body;
 use groundswell_http::server::{self, Handler, Limits};
 use groundswell_release::definition::{Answers, Passing, Protocol};
@@ -446,6 +447,19 @@ async fn no_idle_client_delays_the_end_once_no_other_version_serves() {
     assert_eq!((pair.proxy.work.len(), pair.proxy.relays.len()), (4, 2));
     pair.proxy.state().set_route(Route::default());
     timeout(PATIENCE, finishing).await.expect("it ends").unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_that_keep_coming_do_not_delay_the_end() {
+    let pings = futures::stream::repeat(()).then(|()| async {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        Ok::<_, std::io::Error>(Frame::data(Bytes::from("event: ping\ndata: {}\n\n")))
+    });
+    let proxy = Arc::new(Proxy::default());
+    proxy.ending.cancel();
+    let events = crate::subscriptions::end_when_idle(proxy, Body::new(StreamBody::new(pings)));
+    let received = timeout(Duration::from_secs(11), events.collect()).await.expect("it ends");
+    assert!(received.unwrap().to_bytes().starts_with(b"event: ping"));
 }
 
 #[tokio::test]

@@ -31,7 +31,7 @@ use crate::counting::{Counter, Outcome, Progress, Tap};
 use crate::failures::has_type;
 use crate::forwarded::{Peer, Scheme, named_scheme};
 use crate::forwarding::{list_items, refusal_reason, strip_hop_headers, with_close};
-use crate::relay::relay;
+use crate::relay::relay_websocket;
 use crate::translating::to_http1;
 
 const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
@@ -307,7 +307,12 @@ fn rewrite_hop_headers(request: &mut Request<Body>) -> Option<OnUpgrade> {
 /// `connection` keeps its place in the quota meanwhile.
 async fn relay_upgraded(client: OnUpgrade, server: OnUpgrade, connection: Arc<Client>) -> io::Result<()> {
     let (client, server) = tokio::try_join!(client, server).map_err(io::Error::other)?;
-    relay(&mut TokioIo::new(client), &mut TokioIo::new(server), connection.front.exiting.cancelled()).await
+    relay_websocket(
+        &mut TokioIo::new(client),
+        &mut TokioIo::new(server),
+        connection.front.exiting.cancelled(),
+    )
+    .await
 }
 
 /// Answers HTTP-01 for any token, so that no front needs to know of an order (RFC 8555, 8.3).
