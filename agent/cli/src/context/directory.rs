@@ -16,7 +16,7 @@ use super::{USUAL_DIRECTORY, variable};
 
 const ROOT: u32 = 0;
 
-/// A fleet directory above the working directory. The paths are relative, as in `../fleet`.
+/// A fleet directory above another directory. The paths are relative to that, as in `../fleet`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Above {
     Usable(PathBuf),
@@ -24,9 +24,9 @@ pub(super) enum Above {
     Foreign(PathBuf),
 }
 
-/// Returns the nearest fleet directory above the working directory, unless that has its own.
-pub(super) fn find_above() -> Option<Above> {
-    search(&std::env::current_dir().ok()?, &trusted_users())
+/// Returns the nearest fleet directory above `start`, unless that has its own.
+pub(super) fn find_above(start: &Path) -> Option<Above> {
+    search(&start.canonicalize().ok()?, &trusted_users())
 }
 
 fn search(start: &Path, trusted: &[u32]) -> Option<Above> {
@@ -38,7 +38,7 @@ fn search(start: &Path, trusted: &[u32]) -> Option<Above> {
     for parent in start.ancestors().skip(1) {
         relative.push("..");
         let path = parent.join(USUAL_DIRECTORY);
-        if !FleetDirectory::at(&path).bundle_path().exists() {
+        if !is_in_use(&FleetDirectory::at(&path)) {
             continue;
         }
         let is_trusted =
@@ -89,7 +89,7 @@ mod tests {
         write(top.path(), "fleet/fleet.bundle");
         write(top.path(), "shop/web/fleet/views.py");
         assert_eq!(found(), Some(Above::Usable("../../fleet".into())));
-        write(top.path(), "shop/fleet/fleet.bundle");
+        write(top.path(), "shop/fleet/keys/release.key");
         assert_eq!(found(), Some(Above::Usable("../fleet".into())));
         write(top.path(), "shop/web/fleet/keys/release.key");
         assert_eq!(found(), None);

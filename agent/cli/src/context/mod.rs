@@ -73,7 +73,7 @@ pub struct Context {
 
 impl Context {
     pub fn new(args: CommonArgs) -> Self {
-        let above = if args.dir.is_none() { find_above() } else { None };
+        let above = if args.dir.is_none() { find_above(Path::new(".")) } else { None };
         let path = match &above {
             Some(Above::Usable(path)) => path.as_path(),
             _ => args.dir.as_deref().unwrap_or(Path::new(USUAL_DIRECTORY)),
@@ -96,6 +96,15 @@ impl Context {
             return self.clone();
         }
         Self { client: OnceCell::new(), ..self.with_directory(beside) }
+    }
+
+    /// Prefers a fleet directory above `folder` to one above the working directory, which may be another fleet's.
+    pub(crate) fn above(&self, folder: &Path) -> Self {
+        if self.has_own_directory() {
+            return self.clone();
+        }
+        let Some(Above::Usable(path)) = find_above(folder) else { return self.clone() };
+        Self { client: OnceCell::new(), ..self.with_directory(FleetDirectory::at(&folder.join(path))) }
     }
 
     pub(crate) fn with_directory(&self, directory: FleetDirectory) -> Self {

@@ -75,8 +75,11 @@ impl Session {
         let scratch = Scratch::create(scratch)?;
         let id = named_fleet(args)?;
         // A fleet that is named by its id may be another than that of a parent directory.
-        let context = if id.is_some() { context.without_parents() } else { context.clone() };
-        let mut context = with_project_directory(&context, project);
+        let mut context = if id.is_some() {
+            with_project_directory(&context.without_parents(), project)
+        } else {
+            with_project_directory(context, project).above(project)
+        };
         if !context.has_directory() && id.is_none() {
             context.note_foreign_directory();
             let todo = "name the fleet directory with --dir, or the fleet's id with --fleet; `swell fleet init` \

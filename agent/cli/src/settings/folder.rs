@@ -212,7 +212,7 @@ impl FolderArgs {
             CliError::new(Code::BadInput, what, why, "write kind = \"config\" into its component.toml")
         })?;
 
-        let context = context.beside(&path);
+        let context = context.beside(&path).above(&path);
         let fleet = if context.has_directory() { Some(context.directory.read_bundle()?) } else { None };
         let mut folder = read(&path)?;
         name_machines(&mut folder, fleet.as_ref(), &context.directory);

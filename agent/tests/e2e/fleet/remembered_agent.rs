@@ -87,3 +87,16 @@ fn commands_find_the_fleet_directory_of_a_parent_unless_they_make_one() {
     below("fleet init --name inner");
     assert!(below("fleet show").contains("inner") && !fleet.ok("fleet show").contains("inner"));
 }
+
+#[test]
+fn a_project_is_not_deployed_to_the_fleet_above_the_working_directory_if_it_lies_under_another() {
+    let fleet = Fleet::joined(&["a"]);
+    fleet.write("elsewhere/file", "");
+    fleet.write("staging/apps/web/component.toml", "name = 'web'\nrun = ['sleep', '600']");
+    fleet.ok("fleet init --name staging --dir staging/fleet");
+    // The staging fleet refuses this agent, which shows whose directory is used.
+    fleet.write("staging/fleet/agent.address", fleet.machine("a").socket().display().to_string());
+    let mut deploy = fleet.command("deploy ../staging/apps/web --dry-run --release-version 1");
+    let output = deploy.current_dir(fleet.path("elsewhere")).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("another fleet"), "{output:?}");
+}
