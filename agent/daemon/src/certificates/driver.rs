@@ -257,7 +257,9 @@ impl Driver {
         let Setback { mut cause, mut why, wait, is_account_closed } = setback;
         if cause == Cause::Refused {
             self.name.change(|state| state.stored.unfinished = None);
-            if let Some(doubt) = self.doubt.as_ref().filter(|_| !is_account_closed) {
+            if let Some(doubt) = &self.doubt
+                && !is_account_closed
+            {
                 cause = Cause::LeadsElsewhere;
                 why = format!("{doubt}. An order was tried anyway, and {why}");
             }
