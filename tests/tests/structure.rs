@@ -33,7 +33,7 @@ fn assert_no_problems(problems: &[String]) {
 }
 
 /// The folders of all crates. Each may use those before it; the first two use no other.
-const LAYERS: [&str; 29] = [
+const LAYERS: [&str; 30] = [
     "protocol",
     "delta",
     "agent/units",
@@ -46,6 +46,7 @@ const LAYERS: [&str; 29] = [
     "agent/history",
     "agent/config",
     "agent/storage",
+    "agent/state",
     "agent/secrets",
     "agent/scrape",
     "agent/web",

@@ -12,7 +12,7 @@ use groundswell_release::encryption::sealing::{seal, unseal};
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
-use groundswell_storage::copies::{Head, StateCopy};
+use groundswell_state::copies::{Head, StateCopy};
 
 use crate::context::Context;
 use crate::daemon::Daemon;

@@ -5,7 +5,7 @@ use groundswell_api::components::{Action, ActionError, ActionOutcome};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::Instances;
-use groundswell_storage::snapshots::{Reason, SnapshotError};
+use groundswell_state::snapshots::{Reason, SnapshotError};
 
 use crate::error::{WorkError, blocking};
 use crate::lifecycle::Lifecycle;

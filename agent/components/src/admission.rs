@@ -11,7 +11,7 @@ use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Definition;
 use groundswell_running::service::image::{self, Engine, LoadError};
-use groundswell_storage::snapshots::Snapshots;
+use groundswell_state::snapshots::Snapshots;
 
 use crate::record::{ComponentRecord, StoppedBy, parse_definition};
 use crate::status::Statuses;

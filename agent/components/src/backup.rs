@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::Hook;
-use groundswell_storage::snapshots::{Reason, Snapshot, Snapshots};
+use groundswell_state::snapshots::{Reason, Snapshot, Snapshots};
 use groundswell_units::clock::unix_ms;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};

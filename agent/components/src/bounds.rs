@@ -5,8 +5,8 @@ use std::path::Path;
 use groundswell_config::ComponentConfig;
 use groundswell_release::definition::Definition;
 use groundswell_running::service::Folders;
+use groundswell_state::snapshots::Snapshots;
 use groundswell_storage::beneath::Bounds;
-use groundswell_storage::snapshots::Snapshots;
 
 use crate::record::ComponentRecord;
 

@@ -14,8 +14,8 @@ use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_proxy::distribution::Distribution;
 use groundswell_release::definition::{Definition, Instances, Keep};
 use groundswell_secrets::keyring::Keyring;
+use groundswell_state::snapshots::Snapshots;
 use groundswell_storage::slots::{Component, SlotError, Slots};
-use groundswell_storage::snapshots::Snapshots;
 use groundswell_units::clock::unix_ms;
 use tokio::sync::watch;
 

@@ -18,7 +18,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::Probe;
 use groundswell_protocol::trust::rings::{Check, CheckResult};
 use groundswell_running::service::watcher::Deadline;
-use groundswell_storage::snapshots::Snapshot;
+use groundswell_state::snapshots::Snapshot;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 

@@ -10,7 +10,7 @@ use groundswell_release::definition::{Definition, Hook, Source};
 use groundswell_running::service::freeze::{Freeze, Writers};
 use groundswell_running::service::runner::Runner;
 use groundswell_running::service::{Folders, OWN_BINARY};
-use groundswell_storage::snapshots::{Draft, Limits, Reason, Snapshot, SnapshotError, Snapshots};
+use groundswell_state::snapshots::{Draft, Limits, Reason, Snapshot, SnapshotError, Snapshots};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{WorkError, blocking};

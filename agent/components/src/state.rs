@@ -1,5 +1,5 @@
 //! Saves a component's state folders in a snapshot, and brings one back: for a switch, or for an operator.
-//! `groundswell_storage::snapshots` does the work on the disk.
+//! `groundswell_state::snapshots` does the work on the disk.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::{Hook, SwitchMode};
-use groundswell_storage::snapshots::{Draft, Limits, Reason, Snapshot, SnapshotError};
+use groundswell_state::snapshots::{Draft, Limits, Reason, Snapshot, SnapshotError};
 use rustix::fs::statvfs;
 use tokio_util::sync::CancellationToken;
 

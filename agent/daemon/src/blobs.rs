@@ -8,7 +8,7 @@ use groundswell_api::calls::message::{self, fill_batch};
 use groundswell_api::messages::EgressRequest;
 use groundswell_network::transfer::UploadBudget;
 use groundswell_protocol::digest::Digest;
-use groundswell_storage::copies::blocking;
+use groundswell_storage::blocking;
 use groundswell_storage::store::blobs::StoreError;
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;

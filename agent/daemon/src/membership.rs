@@ -17,7 +17,7 @@ use groundswell_protocol::identity::{KeyPair, PublicKey};
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_secrets::keyring::Keyring;
-use groundswell_storage::copies::RESTORING_RING;
+use groundswell_state::copies::RESTORING_RING;
 use groundswell_storage::join_record::JoinRecord;
 use tokio::sync::watch;
 use tokio::time::sleep;

@@ -25,7 +25,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::lease::duty::{self, Conclusion, Holder, JobEnd, Migration, Standing};
 use groundswell_protocol::node::{DriverError, Event};
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_storage::copies::blocking;
+use groundswell_storage::blocking;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

@@ -11,12 +11,12 @@ pub(crate) fn entries_in(folder: &Path) -> impl Iterator<Item = DirEntry> + use<
 }
 
 /// Returns the paths of those entries, in no particular order.
-pub(crate) fn paths_in(folder: &Path) -> Vec<PathBuf> {
+pub fn paths_in(folder: &Path) -> Vec<PathBuf> {
     entries_in(folder).map(|entry| entry.path()).collect()
 }
 
 /// Lists all names in a directory, sorted, and each once even if the directory is changing.
-pub(crate) fn sorted_names(folder: &Path) -> io::Result<Vec<OsString>> {
+pub fn sorted_names(folder: &Path) -> io::Result<Vec<OsString>> {
     let mut names =
         fs::read_dir(folder)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
     names.sort_unstable();

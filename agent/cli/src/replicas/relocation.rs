@@ -18,7 +18,7 @@ use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::fit::Choice;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::trust::directive::{Demand, Directive};
-use groundswell_storage::copies::holders_for;
+use groundswell_state::copies::holders_for;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt;

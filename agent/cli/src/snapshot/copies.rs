@@ -6,7 +6,7 @@ use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
-use groundswell_storage::copies::Head;
+use groundswell_state::copies::Head;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};

@@ -9,8 +9,8 @@ use groundswell_delta::{Entry, EntryKind, Tree, TreePath};
 use groundswell_measuring::Machine;
 use groundswell_release::definition::Definition;
 use groundswell_running::service::{OWN_BINARY, Supervisor};
+use groundswell_state::snapshots::Reason;
 use groundswell_storage::slots::{Slots, StagingSource};
-use groundswell_storage::snapshots::Reason;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 

@@ -8,8 +8,8 @@ use groundswell_api::takeover::Original;
 use groundswell_release::disk::{parent, sync_file_system};
 use groundswell_running::service::Folders;
 use groundswell_running::service::image::{open_volumes, volume_folder};
+use groundswell_state::snapshots::mirror::{Pass, mirror};
 use groundswell_storage::access::create_private;
-use groundswell_storage::snapshots::mirror::{Pass, mirror};
 use groundswell_units::clock::unix_ms;
 
 const COPY: &str = "copy";

@@ -6,7 +6,7 @@ use std::path::Path;
 use groundswell_api::takeover::Project;
 use groundswell_protocol::digest::Digest;
 use groundswell_running::service::image::foreign::Inventory;
-use groundswell_storage::snapshots::mirror::Pass;
+use groundswell_state::snapshots::mirror::Pass;
 use groundswell_units::formatting::truncated_list;
 
 use super::findings::{Findings, mounts};

@@ -25,7 +25,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use groundswell_api::takeover::{Decision, Project, Survey};
-use groundswell_storage::snapshots::mirror::Pass;
+use groundswell_state::snapshots::mirror::Pass;
 use tokio::sync::Mutex;
 
 use self::findings::Findings;

@@ -1,7 +1,7 @@
 //! Encrypted copies of components' state on other members, so that the state outlasts its machine.
 //!
 //! A machine has three roles. As an *owner* it sends its snapshots away (`sender`). As a *holder* it keeps those of
-//! others. And when it replaces a machine or gets its replica, it fetches a copy. `groundswell_storage::copies` has the
+//! others. And when it replaces a machine or gets its replica, it fetches a copy. `groundswell_state::copies` has the
 //! format and moves the bytes. `tar_orders` and `transfers` move state to and from an operator.
 
 mod sender;
@@ -27,8 +27,9 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::encryption::sealing::unseal;
 use groundswell_release::signed::Signed;
 use groundswell_running::service::Folders;
-use groundswell_storage::copies::{Cipher, CopyStore, StateCopy, blocking, fetching, transfer};
-use groundswell_storage::snapshots::Snapshots;
+use groundswell_state::copies::{Cipher, CopyStore, StateCopy, fetching, transfer};
+use groundswell_state::snapshots::Snapshots;
+use groundswell_storage::blocking;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

@@ -17,9 +17,10 @@ use groundswell_release::encryption::sealing::unseal;
 use groundswell_release::signed::Signers;
 use groundswell_running::service::Folders;
 use groundswell_running::service::image::volume_folder;
-use groundswell_storage::copies::frames::FrameWriter;
-use groundswell_storage::copies::{Cipher, blocking};
-use groundswell_storage::snapshots::{Place, Reason, SnapshotError, Snapshots};
+use groundswell_state::copies::Cipher;
+use groundswell_state::copies::frames::FrameWriter;
+use groundswell_state::snapshots::{Place, Reason, SnapshotError, Snapshots};
+use groundswell_storage::blocking;
 
 use super::Copies;
 use super::transfers::Stream;

@@ -3,7 +3,7 @@
 use groundswell_api::calls::{Call, message};
 use groundswell_components::status::ComponentStatus;
 use groundswell_protocol::identity::PublicKey;
-use groundswell_storage::snapshots::Reason;
+use groundswell_state::snapshots::Reason;
 use tokio::sync::watch;
 
 use super::*;

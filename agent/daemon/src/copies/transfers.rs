@@ -11,7 +11,8 @@ use std::time::Duration;
 use groundswell_api::calls::tar::{Scope, TarFrame, TarOrder};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_storage::copies::{Cipher, blocking, frames};
+use groundswell_state::copies::{Cipher, frames};
+use groundswell_storage::blocking;
 use groundswell_units::formatting::bytes;
 use tokio::time::{Instant, sleep_until};
 

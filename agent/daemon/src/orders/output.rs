@@ -13,7 +13,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::disk::read_bounded;
 use groundswell_secrets::mask::SECRET_BYTES_MAX;
 use groundswell_secrets::redact::Redactor;
-use groundswell_storage::copies::blocking;
+use groundswell_storage::blocking;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::mpsc;
 

@@ -9,7 +9,7 @@ use groundswell_protocol::lease::scheduled::{Answer, Grantors, Ledger, Question,
 use groundswell_protocol::trust::census::Census;
 use groundswell_release::disk::{read_json, write_json};
 use groundswell_storage::access::create_private;
-use groundswell_storage::copies::blocking;
+use groundswell_storage::blocking;
 use groundswell_units::clock::unix_seconds;
 
 use crate::duties::now;

@@ -13,6 +13,6 @@ pub use bounds::Bounds;
 pub use handle::{Handle, Owner};
 
 /// Whether this is root, or the agent's own user.
-pub(crate) fn is_administrator(user: u32) -> bool {
+pub fn is_administrator(user: u32) -> bool {
     user == 0 || user == rustix::process::geteuid().as_raw()
 }

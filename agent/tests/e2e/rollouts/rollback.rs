@@ -3,7 +3,7 @@
 use std::fs;
 
 use groundswell_protocol::trust::plan::Plan;
-use groundswell_storage::snapshots::{Reason, Snapshots};
+use groundswell_state::snapshots::{Reason, Snapshots};
 use serde_json::{Value, json};
 
 use super::drafts::{COMPONENT, begin};

@@ -9,7 +9,7 @@ use groundswell_release::definition::Definition;
 use groundswell_running::health::{Monitor, ProbeTarget};
 use groundswell_running::service::freeze::{Freeze, Writers};
 use groundswell_running::service::runner::Program;
-use groundswell_storage::snapshots::{Reason, Snapshots};
+use groundswell_state::snapshots::{Reason, Snapshots};
 use rustix::process::Signal;
 
 use super::begin;

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use groundswell_api::components::RunnerKind;
 use groundswell_api::maintenance::{JobView, Outcome, Run, RunRequest, StartedBy};
-use groundswell_storage::snapshots::Snapshots;
+use groundswell_state::snapshots::Snapshots;
 
 use super::begin;
 use crate::support::{

@@ -18,7 +18,7 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
-use groundswell_storage::copies::{Cipher, Head};
+use groundswell_state::copies::{Cipher, Head};
 use groundswell_storage::join_record::JoinRecord;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::spinner;

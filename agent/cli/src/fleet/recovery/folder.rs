@@ -24,7 +24,7 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::disk::{read_json, write_json, write_many};
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
-use groundswell_storage::copies::{CopyStore, Head};
+use groundswell_state::copies::{CopyStore, Head};
 use serde::{Deserialize, Serialize};
 
 use crate::copies::{FoundCopy, newest};

@@ -11,7 +11,7 @@ use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::audiences;
 use groundswell_release::problem::Problem;
 use groundswell_release::signers::choose_signers;
-use groundswell_storage::copies::RESTORING_RING;
+use groundswell_state::copies::RESTORING_RING;
 use groundswell_terminal::failure::CliError;
 
 use super::plan::{Lost, Newcomer, Plan};

@@ -4,7 +4,7 @@ use clap::Args;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::problem::Problem;
-use groundswell_storage::copies::{RESTORING_RING, holders_for};
+use groundswell_state::copies::{RESTORING_RING, holders_for};
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt;

@@ -10,7 +10,7 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
-use groundswell_storage::copies::RESTORING_RING;
+use groundswell_state::copies::RESTORING_RING;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt;

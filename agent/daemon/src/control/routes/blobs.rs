@@ -12,7 +12,7 @@ use groundswell_api::messages::{
     BLOB_MAX, DIGESTS_MAX, DigestList, EgressRequest, JSON_BODY_MAX, MissingAnswer,
 };
 use groundswell_protocol::digest::{Digest, NotHex};
-use groundswell_storage::copies::blocking;
+use groundswell_storage::blocking;
 use tokio::io::AsyncReadExt;
 use tokio::sync::Semaphore;
 use tokio_util::io::StreamReader;

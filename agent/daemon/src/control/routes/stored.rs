@@ -7,8 +7,8 @@ use groundswell_api::snapshots::{SnapshotVerdict, SnapshotView};
 use groundswell_components::record::ComponentRecord;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::rollback::ArchivedRelease;
+use groundswell_state::snapshots::{SnapshotError, Snapshots};
 use groundswell_storage::archive;
-use groundswell_storage::snapshots::{SnapshotError, Snapshots};
 
 use super::{ApiError, RouterState};
 use crate::control::Backend;

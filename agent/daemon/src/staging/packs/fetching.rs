@@ -17,7 +17,7 @@ use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::transfer::site_tree::SiteTree;
 use groundswell_protocol::trust::lane::Lane;
-use groundswell_storage::copies::blocking;
+use groundswell_storage::blocking;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};

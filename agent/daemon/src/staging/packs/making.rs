@@ -6,7 +6,7 @@ use groundswell_api::calls::packs::{Pack, PackList, PackRequest};
 use groundswell_network::transfer::UploadBudget;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
-use groundswell_storage::copies::blocking;
+use groundswell_storage::blocking;
 use tokio::sync::Semaphore;
 
 use super::Packs;

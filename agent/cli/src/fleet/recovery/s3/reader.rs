@@ -9,7 +9,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::problem::Problem;
-use groundswell_storage::copies::{CopyStore, StateCopy};
+use groundswell_state::copies::{CopyStore, StateCopy};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::{ProgressDisplay, spinner};
 use groundswell_terminal::prompt::print_note;

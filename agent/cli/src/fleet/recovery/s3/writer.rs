@@ -8,7 +8,7 @@ use groundswell_api::calls::{BATCH_ITEMS, CopyStep, request};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 use groundswell_release::signed::Signed;
-use groundswell_storage::copies::{Head, StateCopy};
+use groundswell_state::copies::{Head, StateCopy};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::clock::unix_ms;
 

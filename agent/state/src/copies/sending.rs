@@ -14,9 +14,10 @@ use groundswell_protocol::identity::{KeyPair, NodeId, PublicKey};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::encryption::sealing::seal;
 use groundswell_release::signed::Signed;
+use groundswell_storage::blocking;
 
 use super::transfer::{ReadObject, push};
-use super::{Cipher, Head, StateCopy, blocking};
+use super::{Cipher, Head, StateCopy};
 use crate::snapshots::{Export, Snapshot, SnapshotError, Snapshots};
 
 /// Members that are tried beyond the number wanted.

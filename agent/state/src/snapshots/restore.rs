@@ -18,11 +18,11 @@ use super::attributes::{Attributes, clear_extended};
 use super::content::Content;
 use super::error::{At, SnapshotError, optional};
 use super::flush::Flush;
-use super::folder::{self, FOREIGN_LINK_OWNER, STAGE};
+use super::folder::{self, FOREIGN_LINK_OWNER, STAGE, check_replaceable, remove_stage, state_names};
 use super::index::{self, Kind, Record, to_path};
 use super::{Reason, Snapshot, Snapshots};
-use crate::beneath::Handle;
-use crate::listing::sorted_names;
+use groundswell_storage::beneath::Handle;
+use groundswell_storage::listing::sorted_names;
 
 /// The folder in a stage into which the snapshot is unpacked.
 const NEW: &str = "new";
@@ -85,7 +85,7 @@ fn unpack(snapshots: &Snapshots, snapshot: &Snapshot, stages: &mut Vec<Stage>) -
                     None => snapshots.bounds.folder(&path),
                 };
                 if let Some(folder) = opened.at(&path)? {
-                    folder.check_replaceable(&snapshots.root, &excluded).at(&path)?;
+                    check_replaceable(&folder, &snapshots.root, &excluded).at(&path)?;
                     check_apart(&folder, stages).at(&path)?;
                     stages.push(Stage::begin(folder, &path, attributes, excluded).at(&path)?);
                 }
@@ -155,8 +155,8 @@ impl Stage {
         attributes: Option<Attributes>,
         excluded: Vec<PathBuf>,
     ) -> io::Result<Self> {
-        folder.remove_stage()?;
-        let private = create_private(&folder).inspect_err(|_| drop(folder.remove_stage()))?;
+        remove_stage(&folder)?;
+        let private = create_private(&folder).inspect_err(|_| drop(remove_stage(&folder)))?;
         let shown = shown.to_owned();
         let flush = Flush::default();
         Ok(Self {
@@ -235,7 +235,7 @@ impl Stage {
     ) -> io::Result<()> {
         let old = self.private.at(OLD).join(path);
         let new = self.staged(path);
-        let names = if path == Path::new("") { present.state_names()? } else { present.names()? };
+        let names = if path == Path::new("") { state_names(present)? } else { present.names()? };
         let mut leaving = Vec::new();
         let mut arriving = sorted_names(&new)?;
         for name in names {
@@ -291,7 +291,7 @@ impl Stage {
     }
 
     fn remove(&self) -> io::Result<()> {
-        self.folder.remove_stage()
+        remove_stage(&self.folder)
     }
 
     /// Removes the stage, and gives the state folder its own attributes back.

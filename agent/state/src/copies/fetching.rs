@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 
 use groundswell_api::calls::Caller;
 use groundswell_protocol::identity::NodeId;
+use groundswell_storage::blocking;
 
 use super::transfer::pull;
-use super::{Cipher, CopyStore, Head, StateCopy, blocking};
+use super::{Cipher, CopyStore, Head, StateCopy};
 use crate::snapshots::Snapshots;
 
 /// Where a copy arrives, in the data folder. It outlasts a failure, so that the next attempt resumes.

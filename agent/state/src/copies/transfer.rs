@@ -7,8 +7,9 @@ use groundswell_api::calls::message::{batch_items, decode_names, encode_names, f
 use groundswell_api::calls::{BATCH_ITEMS, Caller, CopyStep, request};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
+use groundswell_storage::blocking;
 
-use super::{CopyStore, StateCopy, blocking};
+use super::{CopyStore, StateCopy};
 
 /// Returns the object of a name. It may block.
 pub type ReadObject = Arc<dyn Fn(&Digest) -> io::Result<Vec<u8>> + Send + Sync>;

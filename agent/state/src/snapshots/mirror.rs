@@ -13,7 +13,7 @@ use groundswell_units::clock::unix_ms;
 use rustix::fs::{CWD, FileType, Mode, fstatvfs, mknodat};
 
 use super::attributes::{Attributes, clear_extended};
-use crate::beneath::{Bounds, Handle};
+use groundswell_storage::beneath::{Bounds, Handle};
 
 const BLOCK_BYTES: u64 = 256 << 10;
 /// A copy stops short of filling the disk, to which the original's program may still be writing.

@@ -53,8 +53,8 @@ use index::{Part, Record};
 pub use limits::Limits;
 pub use tar_files::Place;
 
-use crate::beneath::Bounds;
-use crate::listing::sorted_names;
+use groundswell_storage::beneath::Bounds;
+use groundswell_storage::listing::sorted_names;
 
 const SUMMARY: &str = "summary.json";
 const KEPT: &str = "kept";

@@ -103,7 +103,8 @@ fn every_kind_of_entry_comes_back_as_it_was() {
     assert_eq!(machine.snapshots.root.metadata().unwrap().mode() & 0o077, 0);
     // Its read-only folders would outlast a user who is not root.
     fs::rename(&machine.state, machine.data.path().join(folder::STAGE)).unwrap();
-    crate::beneath::Handle::open_trusted(machine.data.path()).unwrap().remove_stage().unwrap();
+    folder::remove_stage(&groundswell_storage::beneath::Handle::open_trusted(machine.data.path()).unwrap())
+        .unwrap();
 }
 
 #[test]

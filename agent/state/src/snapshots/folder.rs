@@ -11,7 +11,7 @@ use rustix::process::geteuid;
 
 use super::error::optional;
 use super::index::{to_bytes, to_path};
-use crate::beneath::{Bounds, Handle, Owner, is_administrator};
+use groundswell_storage::beneath::{Bounds, Handle, Owner, is_administrator};
 
 /// The user `nobody`, who gets the links from elsewhere that would otherwise pass for this machine's administrator's.
 pub(super) const FOREIGN_LINK_OWNER: u32 = 65_534;
@@ -33,10 +33,10 @@ pub(super) fn open_or_create(bounds: &Bounds, path: &Path) -> io::Result<Handle>
     let name = path.file_name().ok_or(io::ErrorKind::NotFound)?;
     let above = open_or_create(bounds, parent(path))?;
     if let Some(entry) = optional(above.child(name))? {
-        if !above.is_obstacle(&entry)? {
+        if !is_obstacle(&above, &entry)? {
             return Err(refusal);
         }
-        rename(&above.at(name), &above.place_for_unsaved()?)?;
+        rename(&above.at(name), &place_for_unsaved(&above)?)?;
     }
 
     let found = above.metadata()?;
@@ -46,90 +46,86 @@ pub(super) fn open_or_create(bounds: &Bounds, path: &Path) -> io::Result<Handle>
     Ok(folder)
 }
 
-impl Handle {
-    /// Whether an entry of this directory is a file or link of the service that owns the directory, or of an import.
-    fn is_obstacle(&self, entry: &Self) -> io::Result<bool> {
-        let found = entry.metadata()?;
-        let is_imported = found.is_symlink() && found.uid() == FOREIGN_LINK_OWNER;
-        let is_services = !is_administrator(found.uid()) && self.metadata()?.uid() == found.uid();
-        Ok(!found.is_dir() && (is_services || is_imported))
-    }
+/// Whether an entry of `folder` is a file or link of the service that owns the folder, or of an import.
+fn is_obstacle(folder: &Handle, entry: &Handle) -> io::Result<bool> {
+    let found = entry.metadata()?;
+    let is_imported = found.is_symlink() && found.uid() == FOREIGN_LINK_OWNER;
+    let is_services = !is_administrator(found.uid()) && folder.metadata()?.uid() == found.uid();
+    Ok(!found.is_dir() && (is_services || is_imported))
+}
 
-    /// Returns the first free name `unsaved-N` in this folder.
-    fn place_for_unsaved(&self) -> io::Result<PathBuf> {
-        let mut places = (1..=u32::MAX).map(|number| self.at(format!("unsaved-{number}")));
-        places.find(|place| place.symlink_metadata().is_err()).ok_or(io::ErrorKind::AlreadyExists.into())
-    }
+/// Returns the first free name `unsaved-N` in a folder.
+fn place_for_unsaved(folder: &Handle) -> io::Result<PathBuf> {
+    let mut places = (1..=u32::MAX).map(|number| folder.at(format!("unsaved-{number}")));
+    places.find(|place| place.symlink_metadata().is_err()).ok_or(io::ErrorKind::AlreadyExists.into())
+}
 
-    /// Makes the entry readable until the guard is dropped. An agent that is not root shares its user with its
-    /// services, whose modes must not lock it out.
-    pub(super) fn unlock(&self, found: &fs::Metadata) -> Option<Unlocked<'_>> {
-        let needed = if found.is_dir() { 0o500 } else { 0o400 };
-        let is_locked = found.mode() & needed != needed && (found.is_dir() || found.is_file());
-        if !is_locked || geteuid().is_root() {
-            return None;
-        }
-        fs::set_permissions(self.path(), Permissions::from_mode(found.mode() | needed)).ok()?;
-        Some(Unlocked { entry: self, original: found.permissions() })
+/// Makes an entry readable until the guard is dropped. An agent that is not root shares its user with its services,
+/// whose modes must not lock it out.
+pub(super) fn unlock<'a>(entry: &'a Handle, found: &fs::Metadata) -> Option<Unlocked<'a>> {
+    let needed = if found.is_dir() { 0o500 } else { 0o400 };
+    let is_locked = found.mode() & needed != needed && (found.is_dir() || found.is_file());
+    if !is_locked || geteuid().is_root() {
+        return None;
     }
+    fs::set_permissions(entry.path(), Permissions::from_mode(found.mode() | needed)).ok()?;
+    Some(Unlocked { entry, original: found.permissions() })
+}
 
-    /// Removes the stage of a restore. What no snapshot can hold stays in the state, as `unsaved-N`.
-    pub(super) fn remove_stage(&self) -> io::Result<()> {
-        let Some(stage) = optional(self.child(STAGE.as_ref()))? else { return Ok(()) };
-        if !stage.metadata()?.is_dir() {
-            return fs::remove_file(self.at(STAGE));
-        }
-        stage.open_to_owner();
-        for name in stage.names()? {
-            stage.remove(&name, Path::new(""), self)?;
-        }
-        fs::remove_dir(self.at(STAGE))
+/// Removes the stage of a restore. What no snapshot can hold stays in the state, as `unsaved-N`.
+pub(super) fn remove_stage(state: &Handle) -> io::Result<()> {
+    let Some(stage) = optional(state.child(STAGE.as_ref()))? else { return Ok(()) };
+    if !stage.metadata()?.is_dir() {
+        return fs::remove_file(state.at(STAGE));
     }
-
-    /// Removes the entry `name` and all below it. `path` is what a snapshot would call it; if that is too long, the
-    /// entry is moved to the folder `state` instead.
-    fn remove(&self, name: &OsStr, path: &Path, state: &Self) -> io::Result<()> {
-        let entry = self.child(name)?;
-        if check_length(path).is_err() {
-            return rename(&self.at(name), &state.place_for_unsaved()?);
-        }
-        if !entry.metadata()?.is_dir() {
-            return fs::remove_file(self.at(name));
-        }
-        entry.open_to_owner();
-        for inner in entry.names()? {
-            entry.remove(&inner, &path.join(&inner), state)?;
-        }
-        fs::remove_dir(self.at(name))
+    open_to_owner(&stage);
+    for name in stage.names()? {
+        remove(&stage, &name, Path::new(""), state)?;
     }
+    fs::remove_dir(state.at(STAGE))
+}
 
-    fn open_to_owner(&self) {
-        if !geteuid().is_root() {
-            // If it is needed and fails, so does the next step.
-            let _ = fs::set_permissions(self.path(), Permissions::from_mode(0o700));
-        }
+/// Removes the entry `name` of `folder`, and all below it. `path` is what a snapshot would call it; if that is too
+/// long, the entry is moved to the folder `state` instead.
+fn remove(folder: &Handle, name: &OsStr, path: &Path, state: &Handle) -> io::Result<()> {
+    let entry = folder.child(name)?;
+    if check_length(path).is_err() {
+        return rename(&folder.at(name), &place_for_unsaved(state)?);
     }
-
-    /// The entries of a state folder that are the service's.
-    pub(super) fn state_names(&self) -> io::Result<Vec<OsString>> {
-        Ok(self.names()?.into_iter().filter(|name| name != STAGE && name != "lost+found").collect())
+    if !entry.metadata()?.is_dir() {
+        return fs::remove_file(folder.at(name));
     }
+    open_to_owner(&entry);
+    for inner in entry.names()? {
+        remove(&entry, &inner, &path.join(&inner), state)?;
+    }
+    fs::remove_dir(folder.at(name))
+}
 
-    /// Refuses a state folder whose contents a restore could not replace. The `excluded` paths in it stay anyway.
-    pub(super) fn check_replaceable(&self, store: &Path, excluded: &[PathBuf]) -> io::Result<()> {
-        let real = self.real_path()?;
-        let store = store.canonicalize()?;
-        if store.starts_with(&real) || real.starts_with(&store) {
-            return Err(io::Error::other(
-                "it holds the snapshots themselves; name other directories in [state]",
-            ));
-        }
-        match mount_below(&fs::read("/proc/self/mountinfo")?, &real, excluded) {
-            Some(mount) => Err(io::Error::other(format!(
-                "{mount:?} in it is a mount point; name that and the directories beside it in [state] instead"
-            ))),
-            None => Ok(()),
-        }
+fn open_to_owner(folder: &Handle) {
+    if !geteuid().is_root() {
+        // If it is needed and fails, so does the next step.
+        let _ = fs::set_permissions(folder.path(), Permissions::from_mode(0o700));
+    }
+}
+
+/// Lists the entries of a state folder that are the service's.
+pub(crate) fn state_names(folder: &Handle) -> io::Result<Vec<OsString>> {
+    Ok(folder.names()?.into_iter().filter(|name| name != STAGE && name != "lost+found").collect())
+}
+
+/// Refuses a state folder whose contents a restore could not replace. The `excluded` paths in it stay anyway.
+pub(super) fn check_replaceable(folder: &Handle, store: &Path, excluded: &[PathBuf]) -> io::Result<()> {
+    let real = folder.real_path()?;
+    let store = store.canonicalize()?;
+    if store.starts_with(&real) || real.starts_with(&store) {
+        return Err(io::Error::other("it holds the snapshots themselves; name other directories in [state]"));
+    }
+    match mount_below(&fs::read("/proc/self/mountinfo")?, &real, excluded) {
+        Some(mount) => Err(io::Error::other(format!(
+            "{mount:?} in it is a mount point; name that and the directories beside it in [state] instead"
+        ))),
+        None => Ok(()),
     }
 }
 

@@ -13,8 +13,8 @@ use rustix::process::{getegid, geteuid};
 
 use super::Place;
 use super::reading::{Body, Tree};
-use crate::access::{VOLUMES, create_private};
-use crate::beneath::{Bounds, Handle};
+use groundswell_storage::access::{VOLUMES, create_private};
+use groundswell_storage::beneath::{Bounds, Handle};
 
 pub(super) fn settle(tree: &mut Tree, place: &Place, owners: Owners, bounds: &Bounds) -> io::Result<()> {
     create_private(&place.state)?;

@@ -10,7 +10,7 @@ use super::Snapshots;
 use super::attributes::Attributes;
 use super::error::{At, SnapshotError, optional};
 use super::index::{self, Kind, Record, Stamp};
-use crate::beneath::Handle;
+use groundswell_storage::beneath::Handle;
 
 /// Compares each entry of a snapshot with the disk. Returns false at the first difference, or at the `deadline`.
 pub(super) fn is_unchanged(snapshots: &Snapshots, id: u64, deadline: Instant) -> Result<bool, SnapshotError> {

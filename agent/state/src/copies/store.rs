@@ -24,7 +24,7 @@ use groundswell_protocol::wire::codec;
 use groundswell_release::disk::{write_atomic, write_many};
 
 use super::{Cipher, Head, StateCopy};
-use crate::listing::paths_in;
+use groundswell_storage::listing::paths_in;
 
 /// How many of a component's newest copies are kept.
 const NEWEST_KEPT: usize = 2;

@@ -11,11 +11,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use super::attributes::Attributes;
 use super::error::{At, SnapshotError, optional};
 use super::files::{Files, Stored};
-use super::folder::check_length;
+use super::folder::{check_length, check_replaceable, state_names, unlock};
 use super::index::{Kind, Record, Stamp, to_bytes};
 use super::limits::Limits;
 use super::{Reason, Snapshot, Snapshots};
-use crate::beneath::{Bounds, Handle};
+use groundswell_storage::beneath::{Bounds, Handle};
 
 /// How many characters of a path a message shows.
 const SHOWN_MAX: usize = 120;
@@ -137,16 +137,16 @@ impl Capture<'_> {
             self.push_root(None);
             return Ok(());
         };
-        folder.check_replaceable(&snapshots.root, &self.excluded).at(&self.root)?;
+        check_replaceable(&folder, &snapshots.root, &self.excluded).at(&self.root)?;
         self.has_reliable_ctime =
             rustix::fs::statfs(folder.path()).is_ok_and(|disk| RELIABLE_CTIME.contains(&disk.f_type.into()));
         let found = folder.metadata().at(&self.root)?;
-        let unlocked = folder.unlock(&found);
+        let unlocked = unlock(&folder, &found);
         let mut attributes = Attributes::read(&folder.at("."), &found).at(&self.root)?;
         attributes.limit().or_else(|why| leave_out(self.walk.snapshot, &self.root, why))?;
         self.push_root(Some(attributes));
 
-        for name in folder.state_names().at(&self.root)? {
+        for name in state_names(&folder).at(&self.root)? {
             self.add(&folder, Path::new(""), &name)?;
         }
         if unlocked.is_none() {
@@ -180,7 +180,7 @@ impl Capture<'_> {
         if is_excluded && !found.is_dir() {
             return Ok(());
         }
-        let unlocked = entry.unlock(&found);
+        let unlocked = unlock(&entry, &found);
         let attributes = optional(Attributes::read(&folder.at(name), &found)).at(&shown)?;
         let Some(mut attributes) = attributes else { return Ok(()) };
         attributes.limit().or_else(|why| leave_out(self.walk.snapshot, &shown, why))?;

@@ -22,8 +22,8 @@ use super::error::{At, SnapshotError, optional};
 use super::flush::Flush;
 use super::index::{self, Kind, Record, to_bytes};
 use super::{Reason, Snapshot, Snapshots};
-use crate::access::VOLUMES;
-use crate::beneath::Bounds;
+use groundswell_storage::access::VOLUMES;
+use groundswell_storage::beneath::Bounds;
 
 /// Where on this machine a tar stream belongs. All paths are absolute.
 #[derive(Clone)]

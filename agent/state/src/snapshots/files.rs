@@ -20,7 +20,7 @@ use super::index::{self, Kind, Part, Record, Stamp};
 use super::limits::Limits;
 use super::spans::{Span, Spill};
 use super::{Snapshot, Snapshots};
-use crate::beneath::Handle;
+use groundswell_storage::beneath::Handle;
 
 /// Chunks are larger than a release's, since each is a file to create while the service is down.
 const CHUNK_MIN: usize = 64 * 1024;

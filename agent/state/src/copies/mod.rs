@@ -82,10 +82,3 @@ pub fn holders_for(owner: NodeId, census: &Census) -> Vec<NodeId> {
     });
     others.into_iter().map(|member| member.node).collect()
 }
-
-/// Runs `work` on tokio's pool for blocking calls.
-pub async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
-) -> std::io::Result<T> {
-    tokio::task::spawn_blocking(work).await?
-}
