@@ -20,6 +20,7 @@ use self::reading::{Body, Tree};
 use super::content::Content;
 use super::error::{At, SnapshotError, optional};
 use super::flush::Flush;
+use super::folder::state_names;
 use super::index::{self, Kind, Record, to_bytes};
 use super::{Reason, Snapshot, Snapshots};
 use groundswell_storage::access::VOLUMES;
@@ -79,6 +80,24 @@ impl Place {
         let names = volumes.names().unwrap_or_default();
         let names = names.iter().map(|name| name.to_string_lossy().into_owned());
         names.filter(|name| !name.starts_with('.')).collect()
+    }
+
+    /// Whether a link that leads outside needs no consent: the state has the same one, or is still empty, as on a new
+    /// machine. So an export can be imported again.
+    ///
+    /// The agent's safety does not rest on this, since a restore gives such a link an owner whom it does not trust.
+    fn expects_link(&self, path: &Path, target: &Path, bounds: &Bounds) -> bool {
+        let Some(root) = self.roots.iter().find(|root| path.starts_with(root)) else { return false };
+        let Ok(present) = bounds.folder(root) else { return false };
+        let Some(present) = present else { return true };
+
+        if let Ok(below) = path.strip_prefix(root)
+            && let Ok((_folder, link)) = present.locate(below)
+            && let Ok(present_target) = link.read_link()
+        {
+            return present_target == target;
+        }
+        state_names(&present).is_ok_and(|names| names.is_empty())
     }
 
     /// Refuses a tree that was evidently made for another folder, since the service would start on empty data.
@@ -143,7 +162,8 @@ impl Snapshots {
             let mut flush = Flush::default();
             let mut tree = reading::read(stream, &place.top, &content, &mut flush)?;
             if !rules.allows_outside_links {
-                tree.check_links().map_err(SnapshotError::Import)?;
+                let is_expected = |path: &Path, target: &Path| place.expects_link(path, target, &self.bounds);
+                tree.check_links(is_expected).map_err(SnapshotError::Import)?;
             }
             place.check_fit(&tree).map_err(SnapshotError::Import)?;
             owners::settle(&mut tree, place, rules.owners, &self.bounds).at(&place.top)?;

@@ -291,21 +291,27 @@ impl Tree {
         path.strip_prefix(&self.top).unwrap_or(path)
     }
 
-    /// Refuses symbolic links that may lead outside.
-    pub(super) fn check_links(&self) -> io::Result<()> {
+    /// Refuses symbolic links that may lead outside, except those whose path and target are `is_expected`.
+    pub(super) fn check_links(&self, is_expected: impl Fn(&Path, &Path) -> bool) -> io::Result<()> {
         for (path, node) in &self.paths {
             let Body::Symlink(target) = &self.nodes[*node].body else { continue };
             let name = self.name_of(path);
-            let parts = || target.components().filter(|part| *part != Component::CurDir);
-            let ups = parts().take_while(|part| *part == Component::ParentDir).count();
-            // After a name, which may be a link itself, `..` can lead anywhere.
-            let only_descends = parts().skip(ups).all(|part| matches!(part, Component::Normal(_)));
-            if ups >= name.iter().count() || !only_descends {
+            if may_lead_outside(name, target) && !is_expected(path, target) {
                 return Err(io::Error::other(format!(
-                    "the link {name:?} leads outside, to {target:?}; if it is meant to, add --outside-links"
+                    "the link {name:?} leads outside, to {target:?}, and the present state has no such link; \
+                     if it is meant to, add --outside-links"
                 )));
             }
         }
         Ok(())
     }
+}
+
+/// Whether a link at the path `name` in a tree may lead out of that tree.
+fn may_lead_outside(name: &Path, target: &Path) -> bool {
+    let parts = || target.components().filter(|part| *part != Component::CurDir);
+    let ups = parts().take_while(|part| *part == Component::ParentDir).count();
+    // After a name, which may be a link itself, `..` can lead anywhere.
+    let only_descends = parts().skip(ups).all(|part| matches!(part, Component::Normal(_)));
+    ups >= name.iter().count() || !only_descends
 }

@@ -115,6 +115,33 @@ fn a_bad_stream_is_refused_and_leaves_nothing() {
 }
 
 #[test]
+fn an_export_with_a_link_that_leads_outside_goes_back_in_and_onto_a_new_machine() {
+    const SOCKET: &str = "/var/run/mysqld/mysqld.sock";
+    let first = Machine::new();
+    first.import(&volume("db"), &stream(0, &[(Regular, "ibdata1", "rows")])).unwrap();
+    symlink(SOCKET, first.state.join("volumes/db/mysql.sock")).unwrap();
+    let id = first.snapshots.create(std::slice::from_ref(&first.state), "1", Reason::Manual).unwrap().id;
+
+    for scope in [Scope::Whole, volume("db")] {
+        let mut exported = Vec::new();
+        let place = Place::find(&first.state, &[], &scope).unwrap();
+        first.snapshots.export_tar(id, &place, &mut exported).unwrap();
+        for machine in [&first, &Machine::new()] {
+            machine.import(&scope, &exported).unwrap();
+            let link = machine.state.join("volumes/db/mysql.sock");
+            assert_eq!(link.read_link().unwrap(), Path::new(SOCKET));
+            // The agent would follow a link of root's.
+            assert_ne!(link.symlink_metadata().unwrap().uid(), 0);
+        }
+    }
+
+    for new in [(Symlink, "mysql.sock", "/etc"), (Symlink, "other", SOCKET), (Symlink, "ibdata1", SOCKET)] {
+        let error = first.import(&volume("db"), &stream(0, &[new])).unwrap_err().to_string();
+        assert!(error.contains("--outside-links"), "{error}");
+    }
+}
+
+#[test]
 fn a_label_is_no_entry() {
     let mut label = tar::Header::new_old();
     label.set_entry_type(EntryType::new(b'V'));
