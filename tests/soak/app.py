@@ -7,6 +7,7 @@ import socket
 import sys
 import threading
 import time
+import uuid
 from contextlib import suppress
 from pathlib import Path
 from typing import TextIO
@@ -16,6 +17,9 @@ NAME, VERSION, MODE = RELEASE["name"], RELEASE["version"], RELEASE["mode"]
 # All machines see this folder.
 SHARED = Path(RELEASE["shared"])
 RING_FILES = 8
+# A line of this length never spans two blocks, so a full disk cannot tear it.
+LINE_BYTES = 16
+OWN_PORTS = {"cron": 8082, "db": 8086}
 
 
 def record(what: str) -> None:
@@ -84,6 +88,33 @@ def open_state() -> str:
     return (state / "mark").read_text()
 
 
+class Database:
+    """A file of numbers that only grows. As real databases do, it founds a new one if it finds none."""
+
+    def __init__(self) -> None:
+        self.path = Path(os.environ["STATE_DIRECTORY"], "writes")
+        if not self.path.exists():
+            draft = self.path.with_name("draft")
+            draft.write_text(f"{uuid.uuid4().hex[: LINE_BYTES - 1]}\n")
+            draft.rename(self.path)
+        self.file = os.open(self.path, os.O_RDWR | os.O_APPEND)
+        self.founding = os.pread(self.file, LINE_BYTES, 0).decode().strip()
+        self.life = uuid.uuid4().hex
+
+    def answer(self, path: str) -> tuple[int, str] | None:
+        """Even a version that fails its probes takes writes."""
+        if path == "/writes":
+            return 200, f"{self.path.read_text()}end"
+        if not path.startswith("/write/"):
+            return None
+        try:
+            os.write(self.file, f"{path.removeprefix('/write/'):>{LINE_BYTES - 1}}\n".encode())
+            os.fsync(self.file)
+        except OSError as error:
+            return 507, repr(error)
+        return 200, f"{self.founding} {self.life}\n"
+
+
 def status_of(request: bytes) -> int:
     if NAME != "web":
         return 500 if MODE == "errors" else 200
@@ -97,9 +128,11 @@ def status_of(request: bytes) -> int:
     return 404 if MODE == "refuses" else 200
 
 
-def answer(client: socket.socket, body: str) -> None:
+def answer(client: socket.socket, body: str, database: Database | None) -> None:
     with client:
-        status = status_of(client.recv(4096))
+        request = client.recv(4096)
+        of_database = database.answer(request.split()[1].decode()) if database and request else None
+        status, body = of_database or (status_of(request), body)
         head = f"HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Length: {len(body)}\r\n\r\n"
         client.sendall((head + body).encode())
 
@@ -120,10 +153,11 @@ def serve() -> None:
     signal.signal(signal.SIGTERM, shut_down)
     word = open_state() if NAME == "notes" else os.environ.get("TOKEN", "-")
     body = f"{VERSION} {setting} {word}"
-    server = socket.create_server(("", 8082 if seat else int(os.environ["PORT"])))
+    database = Database() if NAME == "db" else None
+    server = socket.create_server(("", OWN_PORTS[NAME] if seat or database else int(os.environ["PORT"])))
     while True:
         client, _ = server.accept()
-        threading.Thread(target=answer, args=(client, body), daemon=True).start()
+        threading.Thread(target=answer, args=(client, body, database), daemon=True).start()
 
 
 if sys.argv[1] == "migrate":

@@ -6,8 +6,9 @@ import time
 from collections import Counter
 from pathlib import Path
 
+from database import DatabaseChecks
 from faults import HARMLESS, HARMLESS_TO_FRONTS
-from fleet import FAULTS, PORTS, Fleet, say
+from fleet import FAULTS, LOSSES, PORTS, Fleet, say
 from machines import Json, Machine, get
 from operations import MODES_SEEN_IN_REQUESTS, PYTHON
 
@@ -17,7 +18,7 @@ SLOW_S = 45
 DESCRIPTORS_GAINED_MAX = 60
 MEMORY_GAINED_MIB_MAX = 100
 DISK_MIB_MAX = 400
-PROCESSES_MAX = 54
+PROCESSES_MAX = 58
 # By their kind, the details of what is not as it should be.
 Troubles = dict[str, str]
 
@@ -65,6 +66,7 @@ class Checks:
     def __init__(self, fleet: Fleet, patience_s: int) -> None:
         self.fleet = fleet
         self.patience_s = patience_s
+        self.database = DatabaseChecks(fleet)
         self.read_to: Counter[Path] = Counter()
         self.ended_rollouts: set[str] = set()
         # Releases with one sequence stop each other, even a done one. That happens if one agent was cut off.
@@ -149,8 +151,11 @@ class Checks:
         versions = {name: {part: one["version"] for part, one in done.items()} for name, done in newest.items()}
         if any(one != next(iter(versions.values())) for one in versions.values()):
             return found | {"agents disagree": str(versions)}
-        for name in PORTS:
+        for name in self.fleet.components:
             found |= self.troubles_of(name, next(iter(newest.values())))
+        # A rollout may still need a snapshot that is set aside.
+        if "rollout stays active" not in found:
+            found |= self.database.troubles()
         return found
 
     def troubles_of(self, name: str, done: dict[str, Json]) -> Troubles:
@@ -161,13 +166,13 @@ class Checks:
         # With no version before it, one that refuses everything may pass. Its deployment has judged that.
         usual = 404 if version.endswith("refuses") else 200
         serving = {number: body.split() for number, (status, body) in answers.items() if status == usual}
-        replicas = {"api": [fleet.replicas] if fleet.replicas else [2, 3], "cron": [1]}
+        replicas = {"api": [fleet.replicas] if fleet.replicas else [2, 3], "cron": [1], "db": [1]}
         wanted = replicas.get(name, [len(answers)])
         if len(serving) not in ([0] if version == "removed" else wanted):
             found[f"wrong number of {name}"] = f"{version} is wanted on {wanted}: {answers}"
         if any(words[0] != version for words in serving.values()):
             found[f"wrong version of {name}"] = f"{version} is current: {serving}"
-        if name in replicas and fleet.drained & set(serving):
+        if name in ("api", "cron") and fleet.drained & set(serving):
             found["replica on a drained machine"] = f"{name}: {serving}, while {fleet.drained} are drained"
         if name.startswith("jobs") and fleet.variable and any(words[2] != fleet.variable for words in serving.values()):
             found["wrong variable"] = f"{fleet.variable} is current in {name}: {serving}"
@@ -210,6 +215,7 @@ class Checks:
     def audit(self) -> None:
         """Looks back at the round."""
         self.audit_claims()
+        self.database.audit()
         for line in self.new_lines(Path("shared/lives")):
             if "OVERLAP" in line:
                 self.fleet.report("violation", "overlap", line)
@@ -253,7 +259,7 @@ class Checks:
         if not failed or not current.has_fronts or is_removed or current.faults[machine.number] - HARMLESS_TO_FRONTS:
             return
         # Another machine takes the requests with it that it was answering, and may have had the last replica.
-        harmful = (set(FAULTS) - HARMLESS_TO_FRONTS) | {"retire"}
+        harmful = (set(FAULTS) - HARMLESS_TO_FRONTS) | set(LOSSES)
         is_excused = any(step.verb in harmful for step in current.steps)
         details = f"{len(failed)} on {machine.name}, from {failed[0]} to {failed[-1]}"
         self.fleet.report("note" if is_excused else "violation", "requests to a front fail", details)

@@ -4,6 +4,7 @@ import time
 from functools import partial
 from pathlib import Path
 
+from clocks import SKEWS_S
 from fleet import Fleet
 from machines import Machine, send
 from operations import PYTHON
@@ -20,10 +21,20 @@ def inject(fleet: Fleet, kind: str, numbers: str, seconds: str) -> None:
         fleet.round.faults[machine.number].add(kind)
     if kind == "outage":
         take_database_away(int(seconds))
+    elif kind in SKEWS_S:
+        fleet.together(partial(skew, machine, SKEWS_S[kind], int(seconds)) for machine in hit)
     elif kind in ("split", "cut"):
         split(hit, [one for one in fleet.all() if one not in hit], int(seconds))
     else:
         fleet.together(partial(harm, fleet, kind, machine, int(seconds)) for machine in hit)
+    fleet.disturbed_at = time.time()
+
+
+def skew(machine: Machine, ahead_s: int, seconds: int) -> None:
+    assert machine.clock, "clocks can be wrong only with --only state"
+    machine.clock.shift(ahead_s)
+    time.sleep(seconds)
+    machine.clock.shift(0)
 
 
 def take_database_away(seconds: int) -> None:

@@ -11,14 +11,18 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from books import Books
+from clocks import SKEWS_S
 from machines import Machine
 
-PORTS = {"web": 8080, "api": 8081, "cron": 8082, "jobs": 8083, "jobs-worker": 8084, "notes": 8085}
+PORTS = {"web": 8080, "api": 8081, "cron": 8082, "jobs": 8083, "jobs-worker": 8084, "notes": 8085, "db": 8086}
 # With the weights by which they are drawn.
 FAULTS = {
     "kill": 4, "power": 5, "freeze": 3, "split": 3, "cut": 3, "full": 3, "reboot": 2, "hup": 1, "crash": 1,
-    "blackout": 1, "outage": 2,
+    "blackout": 1, "outage": 2, "ahead": 3, "behind": 3,
 }
+# These steps take a machine or its links away, as a fault does.
+LOSSES = ("retire", "replace", "reinstall", "strand")
 
 
 @dataclass
@@ -60,7 +64,7 @@ class Round:
 
     def is_calm(self) -> bool:
         """Whether nothing in it gives a good release a reason to fail."""
-        return not any(step.verb in FAULTS or step.verb in ("steer", "retire", "overtake") for step in self.steps)
+        return not any(step.verb in (*FAULTS, *LOSSES, "steer", "overtake") for step in self.steps)
 
 
 def say(text: str) -> None:
@@ -68,10 +72,17 @@ def say(text: str) -> None:
 
 
 class Fleet:
-    def __init__(self, program: str, kind: Callable[[int, str], Machine], links_max: int | None) -> None:
+    def __init__(
+        self, program: str, kind: Callable[[int, str], Machine], links_max: int | None, has_only_database: bool
+    ) -> None:
         self.program = program
         self.kind = kind
         self.links_max = links_max
+        self.has_only_database = has_only_database
+        self.components = ["db"] if has_only_database else list(PORTS)
+        # Only web has an outage. The checks of schedules and certificates go by the true time.
+        unfit = ["outage"] if has_only_database else list(SKEWS_S)
+        self.faults = {kind: weight for kind, weight in FAULTS.items() if kind not in unfit}
         self.machines: dict[int, Machine] = {}
         self.machine_numbers = itertools.count(1)
         self.round = Round(0, [])
@@ -81,6 +92,15 @@ class Fleet:
         self.variable: str | None = "-"
         # By machine, the marks that the state of notes may have. An import that fails may still have happened.
         self.marks: dict[int, set[str]] = defaultdict(lambda: {"-"})
+        # A copy may be from before any import.
+        self.all_marks = {"-"}
+        self.books = Books()
+        # The databases that have acknowledged a write. A second one was founded on empty data.
+        self.foundings: list[str] = []
+        # Where db was last seen.
+        self.database_home: Machine | None = None
+        # When the last fault ended.
+        self.disturbed_at = 0.0
         self.drained: set[int] = set()
         # Those of retired machines too.
         self.logs: list[Path] = []
@@ -92,9 +112,10 @@ class Fleet:
         self.counts[group][kind] += 1
         say(f"{group.upper()} {kind} in round {self.round.number} (load {os.getloadavg()[0]:.0f}): {details}")
 
-    def any_machine(self) -> Machine:
-        answering = [one for one in self.all() if one.should_run and "freeze" not in self.round.faults[one.number]]
-        return random.choice(answering or self.all())
+    def any_machine(self, among: list[Machine] | None = None) -> Machine:
+        machines = among or self.all()
+        answering = [one for one in machines if one.should_run and "freeze" not in self.round.faults[one.number]]
+        return random.choice(answering or machines)
 
     def swell(self, *words: str, via: Machine | None = None, text: str = "", timeout: int = 300) -> tuple[int, str]:
         """Returns the exit code and the output."""

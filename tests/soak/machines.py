@@ -17,11 +17,13 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
+from clocks import Clock
+
 REPOSITORY = Path(__file__).resolve().parents[2]
 DISK = "600m"
 # The name of api. Every machine is a front of it, and only some have a replica.
 HOST = "api.test"
-COMPONENTS = f"web,site,api,{HOST}.certificate,cron,jobs,jobs-worker,jobs.variables,notes"
+COMPONENTS = f"web,site,api,{HOST}.certificate,cron,jobs,jobs-worker,jobs.variables,notes,db"
 # Where a bare machine sees its folder, since the front's user may be unable to reach the real one.
 OWN_FOLDER = "/run/machine"
 JOIN_OPTIONS = ["--allow", "run", "--no-start"]
@@ -88,6 +90,8 @@ class Machine(ABC):
         self.turn = threading.Lock()
         self.should_run = False
         self.first_use: Use | None = None
+        # Only if its clock may be wrong.
+        self.clock: Clock | None = None
         self.data.mkdir(parents=True)
         shell(f"mount -t tmpfs -o size={DISK},mode=755 disk {self.data}")
 
@@ -107,6 +111,27 @@ class Machine(ABC):
     @abstractmethod
     def restart_ended_agent(self) -> int | None:
         """Returns the exit code of an agent that has ended by itself since the last call."""
+
+    @abstractmethod
+    def get_own_clock(self) -> None:
+        """Must be called before the first boot."""
+
+    def node(self) -> str:
+        """Its id in the fleet, even while it is off."""
+        command = [self.swell, "identity", "--data", str(self.data), "--json"]
+        return str(json.loads(subprocess.run(command, capture_output=True, check=True).stdout)["node"])
+
+    def lose_state(self, component: str) -> None:
+        """Leaves an empty directory, as a disk does that is not mounted."""
+        folder = self.data / "state" / component
+        folder.rename(self.data / "lost")
+        folder.mkdir()
+        shutil.rmtree(self.data / "lost")
+
+    def reinstall(self) -> None:
+        """Leaves it nothing but its key."""
+        shell(f"find {self.data} -mindepth 1 ! -path {self.data}/identity.key -delete")
+        self.config.unlink()
 
     def boot(self) -> None:
         init = self.power_on()
@@ -223,8 +248,14 @@ class BareMachine(Machine):
     def until_off(self) -> None:
         self.box.wait()
 
+    def get_own_clock(self) -> None:
+        self.clock = Clock(Path(self.name), OWN_FOLDER)
+        self.clock.install()
+
     def inside(self, *words: str) -> list[str]:
-        return ["nsenter", "-t", str(self.init), "--net", "--mount", "--uts", "--pid", "--wd", self.swell, *words]
+        variables = [f"{name}={value}" for name, value in self.clock.variables().items()] if self.clock else []
+        enter = ["nsenter", "-t", str(self.init), "--net", "--mount", "--uts", "--pid", "--wd"]
+        return [*enter, "env", *variables, self.swell, *words]
 
     def join(self, token: str, peers: list[str]) -> None:
         config = f"{OWN_FOLDER}/agent.toml"
@@ -274,6 +305,18 @@ class SystemdMachine(Machine):
             "ExecStopPost=sh -c 'echo $$EXIT_CODE $$EXIT_STATUS >> /var/log/agent-exits'\n"
         )
         self.log = self.folder / "root/var/log/agent"
+
+    def get_own_clock(self) -> None:
+        self.clock = Clock(self.folder / "root/usr/lib", "/usr/lib")
+        self.clock.install()
+        lines = "".join(f"Environment={name}={value}\n" for name, value in self.clock.variables().items())
+        (self.folder / "root/etc/systemd/system/groundswell.service.d/clock.conf").write_text(f"[Service]\n{lines}")
+
+    def reinstall(self) -> None:
+        super().reinstall()
+        for link in (self.folder / "root/etc/systemd/system").glob("*.wants/*"):
+            if "swell" in link.name:
+                link.unlink()
 
     def call(self, function: str, *words: str) -> str:
         """Calls a function of machine.sh for this machine."""

@@ -8,6 +8,7 @@ import threading
 import time
 from pathlib import Path
 
+import database
 import state
 from fleet import PORTS, Claim, Fleet
 from machines import HOST, Machine
@@ -39,6 +40,10 @@ tasks.tick = {{ run = ["{PYTHON}", "-IS", "app.py", "tick"], schedule = "* * * *
 ports.http = { address = 8085, opened_by = "proxy" }
 state.every = "15s"
 """,
+    "db": f"""replicas = 1
+ports.http = {{ address = 8086, opened_by = "program" }}
+state.every = "{database.EVERY_S}s"
+""",
 }
 # It has a port only so that the checks can ask it for its version and its variable.
 WORKER = f"""[processes.worker]
@@ -67,11 +72,13 @@ def write_project(name: str, version: str, mode: str) -> None:
     (folder / "release.json").write_text(json.dumps(release))
     hook = f'hooks.migrate = ["{PYTHON}", "-IS", "app.py", "migrate"]\n' if "migrate" in mode else ""
     worker = WORKER if name == "jobs" and mode != "noworker" else ""
+    # What a bad version of db has acknowledged is then set aside.
+    undoing = "state.restore_on_rollback = true\n" if name == "db" and mode not in GOOD_MODES else ""
     (folder / "component.toml").write_text(f"""name = "{name}"
 run = ["{PYTHON}", "-IS", "app.py", "{name}"]
 grace = "3s"
 ready = {{ http = "/ready", within = "30s", timeout = "5s", period = "300ms" }}
-{DEFINITIONS[name]}{hook}{worker}""")
+{DEFINITIONS[name]}{hook}{undoing}{worker}""")
 
 
 class Operations:
@@ -84,13 +91,13 @@ class Operations:
         self._serial = itertools.count(1)
         self._setting = 0
         self._secret = ""
-        for folder in ("web/site", "api", "cron", "jobs", "notes", "shared"):
+        for folder in ("web/site", "api", "cron", "jobs", "notes", "db", "shared"):
             Path(folder).mkdir(parents=True)
         Path("web/site/component.toml").write_text('kind = "config"\n')
         write_plan("plan.toml", 2, has_whole_waves)
         write_plan("judging.toml", 20, True, 'enough = { requests = 20, after = "2 s" }\n')
-        command = [fleet.program, "fleet", "init", "--name", "soak", "--peer", "10.88.0.1", "--json"]
-        self._token: str = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)["token"]
+        command = [fleet.program, "fleet", "init", "--name", "soak", "--peer", "10.88.0.1", "--machines", "250"]
+        self._token: str = json.loads(subprocess.check_output([*command, "--json"], stderr=subprocess.DEVNULL))["token"]
 
     def found(self, machines: str) -> None:
         for machine in [self._plug_in() for _ in range(int(machines))]:
@@ -214,15 +221,22 @@ class Operations:
     def _plug_in(self) -> Machine:
         fleet = self._fleet
         machine = fleet.kind(next(fleet.machine_numbers), fleet.program)
-        machine.boot()
-        machine.join(self._token, [word for one in fleet.all() for word in ("--peer", one.address)])
-        if fleet.links_max:
-            machine.config.write_text(f"links_max = {fleet.links_max}\n{machine.config.read_text()}")
-        machine.start_agent()
+        if fleet.has_only_database:
+            machine.get_own_clock()
+        self._connect(machine)
         fleet.logs.append(machine.log)
         fleet.round.faults[machine.number].add("new")
         fleet.machines[machine.number] = machine
         return machine
+
+    def _connect(self, machine: Machine) -> None:
+        fleet = self._fleet
+        machine.boot()
+        peers = [word for one in fleet.all() if one is not machine for word in ("--peer", one.address)]
+        machine.join(self._token, peers)
+        if fleet.links_max:
+            machine.config.write_text(f"links_max = {fleet.links_max}\n{machine.config.read_text()}")
+        machine.start_agent()
 
     def _admit(self, machine: Machine, members: list[Machine]) -> None:
         for _ in range(60):

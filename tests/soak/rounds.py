@@ -1,30 +1,68 @@
-"""Draws the steps of a round: operations on up to three parts of the fleet, and up to three faults."""
+"""Draws the steps of a round: operations on up to three parts of the fleet or one on db, and up to three faults."""
 from random import Random
 
-from fleet import FAULTS, Fleet
+from fleet import Fleet
 
-EVERYTHING = "0:deploy:web:both 0:deploy:api:good 0:deploy:cron:good 0:deploy:jobs:good 0:deploy:notes:good"
+DATABASE = "0:deploy:db:good"
+OTHERS = "0:deploy:web:both 0:deploy:api:good 0:deploy:cron:good 0:deploy:jobs:good 0:deploy:notes:good"
+DATABASE_SHARE = 0.25
 # With the weights by which they are drawn.
 PARTS = {"web": 4, "api": 2, "cron": 2, "jobs": 3, "notes": 3, "fleet": 1}
 
 
+def everything(fleet: Fleet) -> str:
+    return DATABASE if fleet.has_only_database else f"{OTHERS} {DATABASE}"
+
+
 def draw(dice: Random, fleet: Fleet) -> str:
+    if not fleet.has_only_database and dice.random() >= DATABASE_SHARE:
+        return " ".join(draw_operations(dice, fleet) + draw_faults(dice, fleet, favourite=None))
+    operation = f"{dice.randrange(6)}:{dice.choice(of_database(dice))}"
+    if not fleet.database_home:
+        # A rollback may have brought a removal back.
+        return DATABASE
+    return " ".join([operation, *draw_faults(dice, fleet, favourite=fleet.database_home.number)])
+
+
+def draw_operations(dice: Random, fleet: Fleet) -> list[str]:
     members = sorted(fleet.machines)
     parts = dice.sample(list(PARTS), dice.choice([1, 2, 2, 3]), counts=list(PARTS.values()))
     steps = []
     for part in parts:
         second = dice.randrange(6)
-        choices = of_fleet(dice, members, fleet.drained) if part == "fleet" else of_component(dice, members, part)
+        choices = of_fleet(dice, fleet) if part == "fleet" else of_component(dice, members, part)
         operation = dice.choice(choices)
         steps.append(f"{second}:{operation}")
         if operation.startswith("deploy") and dice.random() < 0.2:
             how = dice.choice(["pause", "abort"])
             steps.append(f"{second + dice.randrange(2, 10)}:steer:{part}:{how}:{dice.randrange(1, 15)}")
-    for kind in dice.choices(list(FAULTS), list(FAULTS.values()), k=dice.choice([0, 1, 1, 2, 2, 3])):
+    return steps
+
+
+def draw_faults(dice: Random, fleet: Fleet, favourite: int | None) -> list[str]:
+    """Half of them hit the favourite, if there is one."""
+    members = sorted(fleet.machines)
+    # Some checks of db are strict only in a round without faults.
+    number = dice.choice([0, 0, 1, 1, 2, 3] if favourite else [0, 1, 1, 2, 2, 3])
+    steps = []
+    for kind in dice.choices(list(fleet.faults), list(fleet.faults.values()), k=number):
         hit = members if kind == "blackout" else dice.sample(members, 2 if kind == "split" else 1)
+        if favourite and dice.random() < 0.5 and favourite not in hit:
+            hit = [favourite, *hit[1:]]
         seconds = dice.choice([1, 3, 8, 15, 30, 45])
         steps.append(f"{dice.randrange(14)}:{kind}:{','.join(map(str, hit))}:{seconds}")
-    return " ".join(steps)
+    return steps
+
+
+def of_database(dice: Random) -> list[str]:
+    moves = ["move:1", "move:1", "move:2", "strand", "strand"]
+    losses = ["reinstall:all", "reinstall:disk"]
+    losses += [f"replace:{by}:{dice.choice(['stays', 'returns'])}" for by in ("new", "member")]
+    restores = [f"restore:{dice.choice([20, 30, 60, 180])}"] * 3
+    releases = ["deploy:db:good", "deploy:db:crash", "deploy:db:errors", "rollback:db"]
+    removals = ["revive:rollback", "revive:deploy"]
+    rotations = ["rotate:same", "rotate:online", "rotate:offline"]
+    return moves + losses + restores + releases + removals + rotations
 
 
 def of_component(dice: Random, members: list[int], name: str) -> list[str]:
@@ -48,8 +86,10 @@ def of_component(dice: Random, members: list[int], name: str) -> list[str]:
     return [f"deploy:{name}:{mode}" for mode in modes] + others
 
 
-def of_fleet(dice: Random, members: list[int], drained: set[int]) -> list[str]:
-    some = dice.choice(members)
+def of_fleet(dice: Random, fleet: Fleet) -> list[str]:
+    members, drained = sorted(fleet.machines), fleet.drained
+    # Retiring the machine of db would give its data up.
+    some = dice.choice([number for number in members if fleet.machines[number] is not fleet.database_home])
     resize = "add" if len(members) < dice.choice([5, 6]) else f"retire:{some}"
     drain = f"lift:{min(drained)}" if drained else f"drain:{some}"
     return [f"scale:{dice.choice([2, 3])}", resize, drain, drain]

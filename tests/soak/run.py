@@ -3,11 +3,13 @@
 
     tests/soak/run.py target/debug/swell --seed 7 --minutes 30
     tests/soak/run.py target/debug/swell --systemd
+    tests/soak/run.py target/debug/swell --only state --minutes 60
     tests/soak/run.py target/debug/swell --play '0:deploy:web:good 2:power:3:10; 0:rollback:web'
 
 The steps of a round, SECOND:VERB:ARGUMENTS, overlap. Then all faults have healed, and the fleet must settle. A seed
 fixes the steps, but not how they interleave. Everything runs in namespaces that end with this program.
-Needs root, iproute2 and nftables. Exits with 1 on a violation, and with 2 if the test itself fails.
+Needs root, iproute2 and nftables, and for --only state also cc. Exits with 1 on a violation, and with 2 if the test
+itself fails.
 """
 import argparse
 import os
@@ -25,16 +27,18 @@ import faults
 import minutes
 import rounds
 from checks import Checks, be_client, be_client_of_front, watch_agent
+from database import be_client_of_database
+from database_operations import DatabaseOperations
 from fleet import FAULTS, PORTS, Fleet, Round, Step, say
 from machines import REPOSITORY, BareMachine, SystemdMachine, get, shell
-from operations import Operations
 
 
 class Soak:
     def __init__(self, options: argparse.Namespace) -> None:
         self.dice = Random(options.seed)
-        self.fleet = Fleet(options.swell, SystemdMachine if options.systemd else BareMachine, options.links_max)
-        self.operations = Operations(self.fleet, has_whole_waves=self.dice.random() < 0.7)
+        kind = SystemdMachine if options.systemd else BareMachine
+        self.fleet = Fleet(options.swell, kind, options.links_max, has_only_database=options.only == "state")
+        self.operations = DatabaseOperations(self.fleet, has_whole_waves=self.dice.random() < 0.7)
         self.checks = Checks(self.fleet, options.patience)
         self.watched: set[int] = set()
 
@@ -62,27 +66,32 @@ class Soak:
             getattr(self.operations, step.verb)(*step.arguments)
 
     def watch_new_machines(self) -> None:
+        clients = [] if self.fleet.has_only_database else [be_client, be_client_of_front]
         for machine in self.fleet.all():
             if machine.number not in self.watched:
                 self.watched.add(machine.number)
-                for watch in (be_client, be_client_of_front, watch_agent):
+                for watch in (*clients, be_client_of_database, watch_agent):
                     threading.Thread(target=watch, args=(self.fleet, machine), daemon=True).start()
 
     def random_rounds(self, length_min: float) -> Iterator[str]:
         end = time.time() + length_min * 60
         while time.time() < end:
             yield rounds.draw(self.dice, self.fleet)
-        yield rounds.EVERYTHING
+        yield rounds.everything(self.fleet)
 
     def run(self, options: argparse.Namespace) -> None:
         self.operations.found("5")
-        if not self.play(rounds.EVERYTHING):
+        everything = rounds.everything(self.fleet)
+        if not self.play(everything):
             return
         for text in options.play.split(";") if options.play else self.random_rounds(options.minutes):
-            if not self.play(text) and not self.play(rounds.EVERYTHING):
+            if not self.play(text) and not self.play(everything):
                 say("New releases did not mend it.")
                 break
-        minutes.audit(self.fleet)
+        if not self.fleet.books.writes:
+            self.fleet.report("violation", "database takes no writes", "none was acknowledged")
+        if not self.fleet.has_only_database:
+            minutes.audit(self.fleet)
 
 
 def parse_options() -> argparse.Namespace:
@@ -91,6 +100,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--minutes", type=float, default=10, help="no random round begins after this time")
     parser.add_argument("--play", help="these rounds, separated by semicolons, instead of random ones")
+    parser.add_argument("--only", choices=["state"], help="run only the database, and also skew clocks")
     parser.add_argument("--patience", type=int, default=200, help="seconds to settle in, from a rollout's end")
     parser.add_argument("--systemd", action="store_true", help="machines are Debian containers with systemd")
     parser.add_argument("--links-max", type=int, help="links of each agent; with 3, some frames must take tunnels")
@@ -132,6 +142,7 @@ def main() -> int:
         machine.cut_power()
     for group, counts in sorted(fleet.counts.items()):
         print(f"{group}: {counts.total()} {dict(counts.most_common())}")
+    print(f"writes: {fleet.books.totals()}")
     print(f"seed {options.seed}, {fleet.round.number} rounds; logs and evidence are in {folder}")
     if fleet.counts["violation"]:
         return 1

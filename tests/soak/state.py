@@ -45,6 +45,7 @@ def export(fleet: Fleet, machine: Machine, is_scheduled: bool) -> None:
 
 
 def fill(fleet: Fleet, machine: Machine, mark: str) -> None:
+    fleet.all_marks.add(mark)
     with tempfile.TemporaryDirectory(prefix="import.", dir=".") as scratch:
         folder = Path(scratch, "state")
         (folder / "ring").mkdir(parents=True)

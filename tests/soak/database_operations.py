@@ -1,0 +1,284 @@
+"""What operators do to db, and what befalls its machine. Each public method is a verb of a step.
+
+A round has at most one of them. A command that a fault has hit is repeated, and must succeed once the faults are over.
+"""
+import json
+import random
+import subprocess
+import time
+from collections.abc import Callable
+
+import clocks
+import database
+from books import SLACK_S, Window, describe
+from fleet import FAULTS
+from machines import Json, Machine
+from operations import REFUSED, Operations
+
+# Faults end within a minute, and a machine may then wait for another.
+PATIENCE_S = 240
+# So long after a fault, copies must be on schedule again, unless `swell snapshot copies` says otherwise.
+RECOVERY_S = 30
+# Less than the minute after which a machine that reaches nobody may start.
+RETURN_S = 25
+NOT_FOUND = 4
+REMEDIES = ("swell snapshot restore db --at now", "swell component start db --as-is")
+
+
+def wait_for(is_met: Callable[[], object], seconds: float = PATIENCE_S) -> bool:
+    deadline = time.time() + seconds
+    while not is_met():
+        if time.time() > deadline:
+            return False
+        time.sleep(1)
+    return True
+
+
+class DatabaseOperations(Operations):
+    def move(self, times: str) -> None:
+        """Each move begins as soon as the one before it has ended."""
+        for _ in range(int(times)):
+            if home := self._home():
+                self._move_to(self._other_than(home))
+
+    def strand(self) -> None:
+        """Moves it away from a machine that is cut off, and that takes writes until it learns of that."""
+        fleet = self._fleet
+        home = self._home()
+        if not home or not self._has_copy(home):
+            return
+        others = [one for one in fleet.all() if one is not home]
+        fleet.round.faults[home.number].add("cut")
+        home.ignore(others)
+        try:
+            self._move_to(self._other_than(home), avoiding=home)
+            time.sleep(5)
+        finally:
+            home.ignore([])
+            fleet.disturbed_at = time.time()
+
+    def restore(self, age: str) -> None:
+        """Goes back by so many seconds."""
+        fleet = self._fleet
+        if not self._home() or not fleet.books.writes:
+            return
+        # Before its first write there may be a snapshot without a database.
+        age_s = min(int(age), int(time.time() - fleet.books.writes[0].answered) - 3 * database.EVERY_S)
+        if age_s < 1:
+            return
+        began = time.time()
+        # No point may be old enough after wrong clocks and full disks, or within its machine's reach after a move.
+        answer = self._insist("restore", "snapshot", "restore", "db", "--at", f"{age_s}s ago", "--yes", final=NOT_FOUND)
+        if answer is None:
+            return
+        unix_ms = answer["point"]["unix_ms"]
+        if unix_ms / 1000 > time.time() - age_s:
+            fleet.report("violation", "restore is too recent", f"{age_s} s were asked for: {answer}")
+        self._check_undone(clocks.true_time(unix_ms), began)
+
+    def revive(self, how: str) -> None:
+        """Removes it, and brings it back."""
+        self.remove("db")
+        if how == "rollback":
+            self.rollback("db")
+        else:
+            self.deploy("db", "good")
+        if self._fleet.round.is_calm() and not wait_for(lambda: any(map(database.read, self._fleet.all())), 60):
+            self._fleet.report("violation", "removed database does not come back", how)
+
+    def reinstall(self, what: str) -> None:
+        """Its machine comes back with nothing but its key, or without the database's disk."""
+        fleet = self._fleet
+        home = self._home()
+        if not home or not self._has_copy(home):
+            return
+        was_healthy = self._are_copies_healthy()
+        with home.turn:
+            window = self._lose(home, was_healthy)
+            if what == "disk":
+                home.lose_state("db")
+                home.boot()
+                home.start_agent()
+            else:
+                home.reinstall()
+                self._connect(home)
+
+        if not wait_for(lambda: all(remedy in json.dumps(database.attention(fleet)) for remedy in REMEDIES)):
+            fleet.report("violation", "missing data is not reported", f"{home.name}: {database.attention(fleet)}")
+        if answer := self._insist("restore", "snapshot", "restore", "db", "--at", "now", "--yes"):
+            self._tell(window, answer["point"]["unix_ms"])
+        if what != "disk" and "notes" in fleet.components:
+            fleet.marks[home.number] |= fleet.all_marks
+            self._insist("restore", "snapshot", "restore", "notes", "--at", "now", "--machine", home.name, "--yes")
+
+    def replace(self, by: str, then: str) -> None:
+        """Its machine dies, and a `new` one or a `member` takes over. Then the old one `stays` off, or `returns`."""
+        fleet = self._fleet
+        home = self._home()
+        if not home or not self._has_copy(home):
+            return
+        was_healthy = self._are_copies_healthy()
+        with home.turn:
+            del fleet.machines[home.number]
+            window = self._lose(home, was_healthy)
+        heir = self._plug_in() if by == "new" else self._other_than(home)
+        if by == "new":
+            fleet.marks[heir.number] |= fleet.all_marks
+            # Until it waits to be admitted, the command is right to fail.
+            wait_for(lambda: f'"{heir.name}"' in fleet.swell("fleet", "admit", "--json", via=self._via(heir))[1], 30)
+
+        def is_retired() -> bool:
+            return f'"{home.name}"' not in fleet.swell("fleet", "show", "--json")[1]
+
+        words = ["fleet", "replace", home.name, heir.name, "--yes"]
+        answer = self._insist("replace", *words, avoiding=heir, is_done=is_retired)
+        if answer:
+            copies = [copy for copy in answer["replaced"][0]["state"] if copy["component"] == "db"]
+            if copies:
+                self._tell(window, copies[0]["unix_ms"])
+        elif is_retired():
+            fleet.report("note", "replacement has not named its copy", home.name)
+            window.since = clocks.BEGAN
+            self._insist("sync", "fleet", "sync", avoiding=heir)
+
+        if then == "returns" and is_retired():
+            self._let_return(home)
+        if by == "member":
+            self.add()
+
+    def rotate(self, how: str) -> None:
+        """Signs the `same` keys again, or replaces the operator's key, `online` or `offline`."""
+        fleet = self._fleet
+        # These orders end with the key that signed them.
+        for number in sorted(fleet.drained):
+            self.lift(str(number))
+        fleet.replicas = None
+        words = ["fleet", "rotate"]
+        if how != "same":
+            roles = json.loads(fleet.swell("fleet", "show", "--json")[1])["roles"]
+            old = next(role["keys"][0] for role in roles if role["role"] == "operator")
+            words += ["--new", "operator", "--remove", f"operator={old}"]
+        if how == "offline":
+            code = subprocess.run([fleet.program, *words, "--agent", "none"], capture_output=True).returncode
+        else:
+            code, _ = fleet.swell(*words)
+        if code != 0:
+            # It may refuse to undo a move.
+            is_excused = code == REFUSED or self._has_faults()
+            fleet.report("note" if is_excused else "violation", "rotation fails", f"{how} exits with {code}")
+        self._insist("sync", "fleet", "sync")
+
+    def _home(self) -> Machine | None:
+        home = self._fleet.database_home
+        return home if home in self._fleet.all() else None
+
+    def _other_than(self, home: Machine) -> Machine:
+        fleet = self._fleet
+        return random.choice([one for one in fleet.all() if one is not home and one.number not in fleet.drained])
+
+    def _via(self, avoiding: Machine | None) -> Machine:
+        return self._fleet.any_machine([one for one in self._fleet.all() if one is not avoiding])
+
+    def _has_faults(self) -> bool:
+        return any(step.verb in FAULTS for step in self._fleet.round.steps)
+
+    def _insist(
+        self,
+        what: str,
+        *words: str,
+        avoiding: Machine | None = None,
+        is_done: Callable[[], bool] = lambda: False,
+        final: int | None = None,
+    ) -> Json:
+        """Repeats a command until it succeeds, and returns its answer.
+
+        Returns None if it never does, if it exits with `final`, or if it fails although its work `is_done`.
+        """
+        fleet = self._fleet
+        deadline = time.time() + PATIENCE_S
+        while True:
+            code, output = fleet.swell(*words, "--json", via=self._via(avoiding))
+            if code == 0:
+                fleet.counts["completed"][what] += 1
+                return json.loads(output)
+            details = f"{' '.join(words)} exits with {code}"
+            is_overdue = time.time() > deadline
+            is_wrong = is_overdue or fleet.round.is_calm() and code != final
+            fleet.report("violation" if is_wrong else "note", f"{what} fails", details)
+            if is_wrong or code == final or is_done():
+                return None
+            time.sleep(5)
+
+    def _move_to(self, target: Machine, avoiding: Machine | None = None) -> None:
+        def is_placed() -> bool:
+            status = self._via(avoiding).api("/v1/status")
+            groups = status["node"]["placement"]["groups"] if status else []
+            return any(group["component"] == "db" and group.get("fixed") == [target.node()] for group in groups)
+
+        words = ["component", "move", "db", "--to", target.name, "--yes"]
+        if self._insist("move", *words, avoiding=avoiding, is_done=is_placed) is not None or is_placed():
+            self._fleet.database_home = target
+
+    def _copies(self) -> Json:
+        code, output = self._fleet.swell("snapshot", "copies", "--json")
+        return json.loads(output) if code == 0 else None
+
+    def _has_copy(self, home: Machine) -> bool:
+        """Waits for one, since nothing can be recovered without."""
+
+        def is_copied() -> bool:
+            copies = (self._copies() or {"copies": []})["copies"]
+            return any(copy["component"] == "db" and copy["owner"] == home.node() for copy in copies)
+
+        if wait_for(is_copied):
+            return True
+        self._fleet.report("violation", "database has no copy", home.name)
+        return False
+
+    def _are_copies_healthy(self) -> bool:
+        if self._has_faults():
+            return False
+        time.sleep(max(0, self._fleet.disturbed_at + RECOVERY_S - time.time()))
+        listed = self._copies()
+        return bool(listed) and not listed["silent"] and all(one["component"] != "db" for one in listed["problems"])
+
+    def _lose(self, home: Machine, was_healthy: bool) -> Window:
+        fleet = self._fleet
+        fleet.round.faults[home.number].add("lost")
+        home.cut_power()
+        fleet.disturbed_at = time.time()
+        window = Window(until=time.time(), was_healthy=was_healthy)
+        fleet.books.windows.append(window)
+        return window
+
+    def _tell(self, window: Window, unix_ms: int) -> None:
+        window.since = clocks.true_time(unix_ms)
+        if window.since is None:
+            self._fleet.report("violation", "copy's time is untrue", f"no clock has shown {unix_ms}")
+        elif window.since > window.until and self._has_faults():
+            # An attempt whose answer was lost has restored the data, and this point was made afterwards.
+            self._fleet.report("note", "restore has not named its copy", str(window))
+            window.since = clocks.BEGAN
+
+    def _check_undone(self, restored: float | None, began: float) -> None:
+        """The database lacks what was written between the restored point and the command."""
+        fleet = self._fleet
+        home = self._home()
+        if restored is None or not home or not wait_for(lambda: database.read(home) is not None, 60):
+            return
+        present = database.read(home) or set()
+        later = [write for write in fleet.books.writes if restored + SLACK_S < write.sent and write.answered < began]
+        # A snapshot on a busy machine may end well after the time that it bears, so only a restore of nothing is wrong.
+        if later and later[-1].number in present and later[-1].sent > restored + database.HEALTHY_WINDOW_MAX_S / 2:
+            fleet.report("violation", "restore has not gone back", describe(later))
+
+    def _let_return(self, old: Machine) -> None:
+        """A replaced machine boots with its data, and must take no write."""
+        fleet = self._fleet
+        old.boot()
+        old.start_agent()
+        try:
+            if wait_for(lambda: database.write_once(fleet, old), RETURN_S):
+                fleet.report("violation", "replaced machine takes writes", old.name)
+        finally:
+            old.cut_power()
