@@ -1,9 +1,13 @@
 //! Makes a snapshot from a tar stream, and writes one as such.
 //!
 //! No path of a stream is ever opened. `reading` turns the stream into a checked tree in memory and chunks on the disk,
-//! `owners` fits that tree to this machine, and an ordinary restore puts it in place.
+//! `owners` fits that tree to this machine, and an ordinary restore puts it in place. `paths` and `chunk_list` keep the
+//! tree small, and `footprint` keeps it within the memory that the agent has.
 
+mod chunk_list;
+mod footprint;
 mod owners;
+mod paths;
 mod reading;
 #[cfg(test)]
 mod tests;
@@ -16,6 +20,8 @@ use std::path::{Component, Path, PathBuf};
 
 use groundswell_api::calls::tar::{ImportRules, Scope};
 
+use self::chunk_list::ChunkList;
+use self::footprint::Footprint;
 use self::reading::{Body, Tree};
 use super::content::Content;
 use super::error::{At, SnapshotError, optional};
@@ -104,17 +110,18 @@ impl Place {
     fn check_fit(&self, tree: &Tree) -> io::Result<()> {
         let mut volumes = self.volumes();
         volumes.retain(|name| !self.excluded.contains(&self.state.join(VOLUMES).join(name)));
-        let has_volume = |name: &String| tree.paths.contains_key(&self.state.join(VOLUMES).join(name));
+        let has_volume = |name: &String| tree.paths.get(&self.state.join(VOLUMES).join(name)).is_some();
         if self.top == self.state && !volumes.is_empty() && !volumes.iter().any(has_volume) {
             return Err(io::Error::other(format!(
                 "it has no directory {VOLUMES}/NAME for any of {volumes:?}; name one with --volume"
             )));
         }
 
-        for (path, node) in &tree.paths {
+        for (path, node) in tree.paths.all() {
             // An export has each excluded folder, but empty.
-            let is_folder = matches!(tree.nodes[*node].body, Body::Folder);
-            let fills = |excluded: &&PathBuf| path.starts_with(excluded) && !(is_folder && path == *excluded);
+            let is_folder = matches!(tree.nodes[node].body, Body::Folder);
+            let fills =
+                |excluded: &&PathBuf| path.starts_with(excluded) && !(is_folder && path == **excluded);
             if !self.is_excluded()
                 && let Some(excluded) = self.excluded.iter().find(fills)
             {
@@ -122,7 +129,7 @@ impl Place {
                     "{excluded:?} is in `state.exclude`; take it out of the source, and import it alone with --folder"
                 )));
             }
-            let leads_to_root = self.roots.iter().any(|root| root.starts_with(path));
+            let leads_to_root = self.roots.iter().any(|root| root.starts_with(&path));
             let fits =
                 if leads_to_root { is_folder } else { self.roots.iter().any(|root| path.starts_with(root)) };
             if !fits {
@@ -160,7 +167,9 @@ impl Snapshots {
         self.add("imported", Reason::Fetched, |_, snapshot| {
             let content = Content::of(self, snapshot.id);
             let mut flush = Flush::default();
-            let mut tree = reading::read(stream, &place.top, &content, &mut flush)?;
+            let mut chunks = ChunkList::create(&self.root)?;
+            let footprint = Footprint::new(groundswell_release::memory::available);
+            let mut tree = reading::read(stream, &place.top, footprint, &content, &mut chunks, &mut flush)?;
             if !rules.allows_outside_links {
                 let is_expected = |path: &Path, target: &Path| place.expects_link(path, target, &self.bounds);
                 tree.check_links(is_expected).map_err(SnapshotError::Import)?;
@@ -170,10 +179,10 @@ impl Snapshots {
 
             let mut writer = index::Writer::create(self, snapshot.id)?;
             for root in &place.roots {
-                self.write_root(&tree, root, &mut writer, snapshot)?;
+                self.write_root(&tree, &chunks, root, &mut writer, snapshot)?;
             }
             flush.add(writer.finish()?);
-            flush.add(File::open(self.chunks()).at(&self.root)?);
+            flush.add(File::open(content.store()).at(&self.root)?);
             flush.finish().at(&self.root)
         })
     }
@@ -182,14 +191,15 @@ impl Snapshots {
     fn write_root(
         &self,
         tree: &Tree,
+        chunks: &ChunkList,
         root: &Path,
         writer: &mut index::Writer,
         snapshot: &mut Snapshot,
     ) -> Result<(), SnapshotError> {
-        let mut first_names: HashMap<usize, &Path> = HashMap::new();
-        for (path, number) in &tree.paths {
+        let mut first_names: HashMap<usize, PathBuf> = HashMap::new();
+        for (path, number) in tree.paths.within(root) {
             let Ok(below) = path.strip_prefix(root) else { continue };
-            let node = &tree.nodes[*number];
+            let node = &tree.nodes[number];
             let attributes = node.attributes();
             if path == root {
                 let path = to_bytes(root.strip_prefix(&self.data).unwrap_or(root));
@@ -197,7 +207,11 @@ impl Snapshots {
                 continue;
             }
 
-            let first = *first_names.entry(*number).or_insert(below);
+            let first = if node.has_hard_links {
+                first_names.entry(number).or_insert_with(|| below.to_owned()).as_path()
+            } else {
+                below
+            };
             let kind = match &node.body {
                 _ if first != below => Kind::HardLink { first: to_bytes(first) },
                 Body::Folder => Kind::Folder,
@@ -207,11 +221,13 @@ impl Snapshots {
             };
             writer.push(&Record::Entry { path: to_bytes(below), attributes, kind })?;
             if first == below
-                && let Body::File { length, parts } = &node.body
+                && let Body::File { length, chunks: numbers } = &node.body
             {
                 snapshot.files += 1;
                 snapshot.bytes += length;
-                parts.iter().try_for_each(|part| writer.push(&Record::Part(*part)))?;
+                for part in chunks.parts(numbers.clone()) {
+                    writer.push(&Record::Part(part?))?;
+                }
             }
         }
         Ok(())

@@ -33,7 +33,7 @@ pub(super) fn settle(tree: &mut Tree, place: &Place, owners: Owners, bounds: &Bo
     if let Some(found) = present(&place.top, bounds)?
         && let Some(top) = tree.paths.get(&place.top)
     {
-        let top = &mut tree.nodes[*top];
+        let top = &mut tree.nodes[top];
         top.mode = found.mode();
         if place.top == place.state {
             top.user = found.uid();
@@ -47,16 +47,16 @@ fn fit(tree: &mut Tree, place: &Place, state: &Metadata, bounds: &Bounds) -> io:
     let volumes = place.state.join(VOLUMES);
     let has_own_user = state.uid() != 0;
     let mut mounted: Vec<PathBuf> = Vec::new();
-    for (path, node) in &tree.paths {
-        let node = &mut tree.nodes[*node];
-        let is_in_volume = !has_own_user && path.starts_with(&volumes) && *path != volumes;
+    for (path, node) in tree.paths.all() {
+        let node = &mut tree.nodes[node];
+        let is_in_volume = !has_own_user && path.starts_with(&volumes) && path != volumes;
         if path.starts_with(&place.state) && !is_in_volume {
             node.user = state.uid();
             node.group = state.gid();
         } else if matches!(node.body, Body::Folder)
             && mounted.last().is_none_or(|last| !path.starts_with(last))
         {
-            mounted.push(path.clone());
+            mounted.push(path);
         }
     }
     mounted.iter().try_for_each(|folder| fit_volume(tree, folder, bounds))
@@ -70,21 +70,19 @@ fn fit_volume(tree: &mut Tree, folder: &Path, bounds: &Bounds) -> io::Result<()>
         return Ok(());
     }
 
-    let mut inside = tree.paths.iter().filter(|(path, _)| path.starts_with(folder));
-    if !inside.any(|(_, node)| tree.nodes[*node].user == found.uid()) {
+    let owns_something = tree.paths.within(folder).any(|(_, node)| tree.nodes[node].user == found.uid());
+    if !owns_something {
         give(tree, folder, found.uid(), found.gid());
     } else if let Some(top) = tree.paths.get(folder) {
-        tree.nodes[*top].user = found.uid();
+        tree.nodes[top].user = found.uid();
     }
     Ok(())
 }
 
 fn give(tree: &mut Tree, folder: &Path, user: u32, group: u32) {
-    for (path, node) in &tree.paths {
-        if path.starts_with(folder) {
-            tree.nodes[*node].user = user;
-            tree.nodes[*node].group = group;
-        }
+    for (_, node) in tree.paths.within(folder) {
+        tree.nodes[node].user = user;
+        tree.nodes[node].group = group;
     }
 }
 

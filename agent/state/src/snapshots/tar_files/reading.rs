@@ -1,14 +1,17 @@
 //! Reads a tar stream into a tree, and refuses one that is cut short or leads outside.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::io::{self, Read};
+use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
 
 use groundswell_protocol::digest::Digest;
 use rustix::fs::FileType;
 use tar::{Archive, Entry, EntryType};
 
+use super::chunk_list::ChunkList;
+use super::footprint::Footprint;
+use super::paths::Paths;
 use crate::snapshots::attributes::Attributes;
 use crate::snapshots::content::Content;
 use crate::snapshots::error::SnapshotError;
@@ -19,15 +22,19 @@ use crate::snapshots::index::Part;
 const CHUNK: usize = 1 << 20;
 /// The library holds an entry's long names and extensions in memory.
 const HEADER_BYTES_MAX: u64 = 8 << 20;
-/// The tree is in memory, since a stream may list its entries in any order.
-const TREE_BYTES_MAX: usize = 512 << 20;
-/// What an entry takes in memory, besides its names.
-const ENTRY_BYTES: usize = 256;
+/// What a path takes in memory besides its last name, in a map whose nodes are half full.
+const ENTRY_BYTES: usize = 96;
+/// The fewest nodes that room is made for at once.
+const NODES_STEP_MIN: usize = 256;
 
 pub(super) enum Body {
     Folder,
-    File { length: u64, parts: Vec<Part> },
-    Symlink(PathBuf),
+    /// `chunks` are numbers in the [`ChunkList`].
+    File {
+        length: u64,
+        chunks: Range<u32>,
+    },
+    Symlink(Box<Path>),
     Pipe,
 }
 
@@ -36,6 +43,7 @@ pub(super) struct Node {
     pub(super) group: u32,
     pub(super) mode: u32,
     mtime: i64,
+    pub(super) has_hard_links: bool,
     pub(super) body: Body,
 }
 
@@ -46,6 +54,7 @@ impl Node {
             group: u32::try_from(header.gid()?).map_err(io::Error::other)?,
             mode: header.mode()?,
             mtime: header.mtime()?.cast_signed(),
+            has_hard_links: false,
             body,
         })
     }
@@ -70,22 +79,25 @@ impl Node {
 }
 
 /// The entries of a stream. The parent of each is a folder of the tree.
+///
+/// It is in memory, since a stream may list its entries in any order.
 pub(super) struct Tree {
-    top: PathBuf,
-    /// Each path on this machine, and its place in `nodes`. Hard links share one. Paths sort as an index needs them.
-    pub(super) paths: BTreeMap<PathBuf, usize>,
+    /// Each path on this machine, and its place in `nodes`.
+    pub(super) paths: Paths,
     pub(super) nodes: Vec<Node>,
-    bytes: usize,
+    footprint: Footprint,
 }
 
 /// Reads all of a stream that stands for the folder `top`, and stores its files' content.
 pub(super) fn read(
     stream: &mut dyn Read,
     top: &Path,
+    footprint: Footprint,
     content: &Content,
+    chunks: &mut ChunkList,
     flush: &mut Flush,
 ) -> Result<Tree, SnapshotError> {
-    let mut tree = Tree { top: top.to_owned(), paths: BTreeMap::new(), nodes: Vec::new(), bytes: 0 };
+    let mut tree = Tree { paths: Paths::new(top), nodes: Vec::new(), footprint };
     let allowance = Cell::new(HEADER_BYTES_MAX);
     let guarded = Guarded { stream: &mut *stream, allowance: &allowance };
     let mut archive = Archive::new(without_label(guarded).map_err(unreadable)?);
@@ -97,13 +109,13 @@ pub(super) fn read(
         check_not_incremental(&mut entry).map_err(SnapshotError::Import)?;
         check_not_pax_sparse(&mut entry).map_err(SnapshotError::Import)?;
         allowance.set(u64::MAX);
-        let file = store(&mut entry, content, flush)?;
+        let file = store(&mut entry, content, chunks, flush)?;
         allowance.set(HEADER_BYTES_MAX);
         tree.add(&entry, file).map_err(SnapshotError::Import)?;
     }
 
     check_only_padding(stream).map_err(unreadable)?;
-    if tree.paths.len() <= 1 {
+    if tree.paths.is_empty() {
         return Err(SnapshotError::Import(io::Error::other("it is empty")));
     }
     Ok(tree)
@@ -188,23 +200,28 @@ fn check_not_pax_sparse(entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
 }
 
 /// Stores an entry's content in chunks. Those of zeros become holes.
-fn store(entry: &mut impl Read, content: &Content, flush: &mut Flush) -> Result<Body, SnapshotError> {
+fn store(
+    entry: &mut impl Read,
+    content: &Content,
+    chunks: &mut ChunkList,
+    flush: &mut Flush,
+) -> Result<Body, SnapshotError> {
     let mut length = 0;
-    let mut parts = Vec::new();
+    let first = chunks.count();
     let mut chunk = Vec::new();
     while entry.by_ref().take(CHUNK as u64).read_to_end(&mut chunk).map_err(unreadable)? > 0 {
         if !is_zeros(&chunk) {
-            let part = Part::Chunk { offset: length, length: chunk.len() as u64, digest: Digest::of(&chunk) };
+            let digest = Digest::of(&chunk);
+            let part = Part::Chunk { offset: length, length: chunk.len() as u64, digest };
             if !content.has(&part) {
                 content.add_chunk(&part, &chunk, flush)?;
             }
-            parts.push(part);
+            chunks.push(length, chunk.len() as u64, digest)?;
         }
         length += chunk.len() as u64;
         chunk.clear();
     }
-    parts.shrink_to_fit();
-    Ok(Body::File { length, parts })
+    Ok(Body::File { length, chunks: first..chunks.count() })
 }
 
 impl Tree {
@@ -213,74 +230,100 @@ impl Tree {
         let name = entry.path()?;
         let path = self.resolve(&name)?;
         // A restore leaves these alone, and so could not put others in their place.
-        if [STAGE, "lost+found"].iter().any(|own| path.starts_with(self.top.join(own))) {
+        if [STAGE, "lost+found"].iter().any(|own| path.starts_with(self.paths.top().join(own))) {
             return Ok(());
         }
 
         let target = entry.link_name()?.unwrap_or_default().into_owned();
-        self.bytes += target.as_os_str().len();
         let body = match entry.header().entry_type() {
             EntryType::Directory => Body::Folder,
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => file,
-            EntryType::Symlink => Body::Symlink(target),
-            EntryType::Fifo => Body::Pipe,
-            EntryType::Link => {
-                return match self.paths.get(&self.resolve(&target)?).copied() {
-                    Some(node) if !self.is_folder(node) => self.insert(path, node),
-                    _ => Err(io::Error::other(format!(
-                        "{name:?} is a hard link to {target:?}, which it lacks"
-                    ))),
-                };
+            EntryType::Symlink => {
+                self.footprint.add(ENTRY_BYTES + target.as_os_str().len())?;
+                Body::Symlink(target.into())
             }
+            EntryType::Fifo => Body::Pipe,
+            EntryType::Link => return self.add_hard_link(&path, &target),
             _ => return Err(io::Error::other(format!("{name:?} is no file, directory, link or pipe"))),
         };
-        self.nodes.push(Node::read(entry.header(), body)?);
-        self.insert(path, self.nodes.len() - 1)
+        let node = self.push(Node::read(entry.header(), body)?)?;
+        self.insert(&path, node)
+    }
+
+    fn add_hard_link(&mut self, path: &Path, target: &Path) -> io::Result<()> {
+        let found = self.paths.get(&self.resolve(target)?);
+        let Some(node) = found.filter(|node| !self.is_folder(*node)) else {
+            let name = self.name_of(path);
+            return Err(io::Error::other(format!("{name:?} is a hard link to {target:?}, which it lacks")));
+        };
+        // One of the two paths is held in full while the index is written.
+        self.footprint.add(ENTRY_BYTES + path.as_os_str().len().max(target.as_os_str().len()))?;
+        self.nodes[node].has_hard_links = true;
+        self.insert(path, node)
     }
 
     fn resolve(&self, name: &Path) -> io::Result<PathBuf> {
         if name.components().any(|part| !matches!(part, Component::Normal(_) | Component::CurDir)) {
             return Err(io::Error::other(format!("the path {name:?} leads outside")));
         }
-        let mut path: PathBuf = self.top.join(name).components().collect();
-        // The limit on the tree counts only its length.
-        path.shrink_to_fit();
+        let path: PathBuf = self.paths.top().join(name).components().collect();
         check_length(&path).map_err(io::Error::other)?;
         Ok(path)
     }
 
-    /// Gives a node a path, and adds the folders above it that the stream has not listed. As with tar, a later entry
-    /// replaces one of the same name.
-    fn insert(&mut self, path: PathBuf, node: usize) -> io::Result<()> {
-        if path != self.top
-            && let Some(parent) = path.parent()
-        {
-            match self.paths.get(parent).copied() {
-                Some(above) if self.is_folder(above) => {}
-                Some(_) => {
-                    let name = self.name_of(&path);
-                    return Err(io::Error::other(format!("{name:?} lies below a link or a file")));
-                }
-                None => {
-                    let Node { user, group, mtime, .. } = self.nodes[node];
-                    self.nodes.push(Node { user, group, mode: 0o755, mtime, body: Body::Folder });
-                    self.insert(parent.to_owned(), self.nodes.len() - 1)?;
-                }
+    /// Adds a node, and returns its number.
+    fn push(&mut self, node: Node) -> io::Result<usize> {
+        // A vector that doubles would waste up to half of its memory.
+        if self.nodes.len() == self.nodes.capacity() {
+            let more = (self.nodes.len() / 8).max(NODES_STEP_MIN);
+            self.footprint.add(more * size_of::<Node>())?;
+            self.nodes.reserve_exact(more);
+        }
+        self.nodes.push(node);
+        Ok(self.nodes.len() - 1)
+    }
+
+    /// Gives a node a path. As with tar, a later entry replaces one of the same name.
+    fn insert(&mut self, path: &Path, node: usize) -> io::Result<()> {
+        if let Some(earlier) = self.paths.get(path) {
+            if self.is_folder(earlier) != self.is_folder(node) {
+                let name = self.name_of(path);
+                return Err(io::Error::other(format!("{name:?} is both a directory and something else")));
+            }
+            // A folder keeps its number, by which its entries are found.
+            if self.is_folder(node) {
+                self.nodes.swap(earlier, node);
+                return Ok(());
             }
         }
 
-        if self.paths.get(&path).is_some_and(|earlier| self.is_folder(*earlier) != self.is_folder(node)) {
-            let name = self.name_of(&path);
-            return Err(io::Error::other(format!("{name:?} is both a directory and something else")));
+        if path != self.paths.top()
+            && let Some(parent) = path.parent()
+            && let Some(name) = path.file_name()
+        {
+            let folder = self.find_or_add_folder(parent, node)?;
+            if !self.is_folder(folder) {
+                let name = self.name_of(path);
+                return Err(io::Error::other(format!("{name:?} lies below a link or a file")));
+            }
+            self.footprint.add(ENTRY_BYTES + name.len())?;
+            self.paths.set_entry(folder, name, node);
+        } else {
+            self.paths.set_top(node);
         }
-        self.bytes += ENTRY_BYTES + path.as_os_str().len();
-        if self.bytes > TREE_BYTES_MAX {
-            return Err(io::Error::other(
-                "it has too many files; import its directories singly, with --folder",
-            ));
-        }
-        self.paths.insert(path, node);
         Ok(())
+    }
+
+    /// Returns the node at `path`. If the stream has not listed one, adds a folder with the owner of the node `inside`.
+    fn find_or_add_folder(&mut self, path: &Path, inside: usize) -> io::Result<usize> {
+        if let Some(found) = self.paths.get(path) {
+            return Ok(found);
+        }
+        let Node { user, group, mtime, .. } = self.nodes[inside];
+        let folder = Node { user, group, mode: 0o755, mtime, has_hard_links: false, body: Body::Folder };
+        let folder = self.push(folder)?;
+        self.insert(path, folder)?;
+        Ok(folder)
     }
 
     fn is_folder(&self, node: usize) -> bool {
@@ -288,15 +331,15 @@ impl Tree {
     }
 
     fn name_of<'a>(&self, path: &'a Path) -> &'a Path {
-        path.strip_prefix(&self.top).unwrap_or(path)
+        path.strip_prefix(self.paths.top()).unwrap_or(path)
     }
 
     /// Refuses symbolic links that may lead outside, except those whose path and target are `is_expected`.
     pub(super) fn check_links(&self, is_expected: impl Fn(&Path, &Path) -> bool) -> io::Result<()> {
-        for (path, node) in &self.paths {
-            let Body::Symlink(target) = &self.nodes[*node].body else { continue };
-            let name = self.name_of(path);
-            if may_lead_outside(name, target) && !is_expected(path, target) {
+        for (path, node) in self.paths.all() {
+            let Body::Symlink(target) = &self.nodes[node].body else { continue };
+            let name = self.name_of(&path);
+            if may_lead_outside(name, target) && !is_expected(&path, target) {
                 return Err(io::Error::other(format!(
                     "the link {name:?} leads outside, to {target:?}, and the present state has no such link; \
                      if it is meant to, add --outside-links"

@@ -141,6 +141,53 @@ fn an_export_with_a_link_that_leads_outside_goes_back_in_and_onto_a_new_machine(
     }
 }
 
+/// Reads a stream of empty files into a tree, in a process that can allocate `available` bytes more.
+fn read_tree(names: &[String], available: fn() -> u64) -> Result<Tree, SnapshotError> {
+    let entries: Vec<_> = names.iter().map(|name| (Regular, name.as_str(), "")).collect();
+    let machine = Machine::new();
+    let scratch = tempfile::tempdir().unwrap();
+    reading::read(
+        &mut stream(0, &entries).as_slice(),
+        &machine.state,
+        Footprint::new(available),
+        &Content::of(&machine.snapshots, 1),
+        &mut ChunkList::create(scratch.path()).unwrap(),
+        &mut Flush::default(),
+    )
+}
+
+#[test]
+fn a_list_of_files_that_does_not_fit_into_memory_is_refused() {
+    let names: Vec<String> = (0..10_000).map(|number| format!("{}/{number}", number / 100)).collect();
+    let error = read_tree(&names, || 1 << 19).err().unwrap().to_string();
+    assert!(error.contains("the agent's memory") && error.contains("--folder"), "{error}");
+
+    // The remedies work: fewer files at once, or more memory.
+    assert!(read_tree(&names[..100], || 1 << 19).is_ok());
+    assert_eq!(read_tree(&names, || 2 << 20).unwrap().paths.all().count(), 10_101);
+}
+
+#[test]
+fn a_folders_entries_follow_it_in_the_order_of_their_names() {
+    let names = ["b", "a.b", "a/z", "a/c/d", "a-b/c", "b"].map(str::to_owned);
+    let tree = read_tree(&names, || 0).unwrap();
+    let top = tree.paths.top();
+    let walked: Vec<PathBuf> = tree.paths.all().map(|(path, _)| path).collect();
+    assert_eq!(
+        walked,
+        ["", "a", "a/c", "a/c/d", "a/z", "a-b", "a-b/c", "a.b", "b"].map(|name| top.join(name))
+    );
+    assert_eq!(tree.paths.within(&top.join("a")).count(), 4);
+}
+
+#[test]
+fn a_folder_that_is_listed_after_its_files_keeps_them() {
+    let machine = Machine::new();
+    machine.import(&Scope::Whole, &stream(0, &[(Regular, "a/rows", "Ada"), (Directory, "a", "")])).unwrap();
+    assert_eq!(fs::read(machine.state.join("a/rows")).unwrap(), b"Ada");
+    assert_eq!(machine.entry("a").mode() & 0o777, 0o750);
+}
+
 #[test]
 fn a_label_is_no_entry() {
     let mut label = tar::Header::new_old();
