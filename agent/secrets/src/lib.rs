@@ -1,7 +1,8 @@
 //! Secrets on this machine: the [`keyring`] opens them, [`memory`] is where they lie, and [`mask`] keeps them out of
 //! all text that the agent passes on.
 //!
-//! [`mask`] knows the secrets that this machine has opened, from `archive` also those before a restart.
+//! [`mask`] knows the secrets that this machine has opened, from `archive` also those before a restart, and from
+//! `variables` the passwords that a definition has in plain text.
 //! [`redact`] also removes what only looks like a secret.
 //!
 //! # Invariants
@@ -18,3 +19,4 @@ pub mod mask;
 pub mod memory;
 pub mod redact;
 mod unescape;
+mod variables;

@@ -15,6 +15,7 @@ use crate::archive::Archive;
 use crate::finder::Finder;
 #[cfg(target_os = "linux")]
 use crate::memory::is_in_memory;
+use crate::variables::passwords_in;
 
 const MASK: &str = "[secret]";
 /// The limits on the number and the size of known secrets. Beyond either, the half that was opened longest ago is
@@ -117,6 +118,13 @@ pub fn learn(secret: &[u8]) {
     let added = KNOWN.read().unwrap_or_else(PoisonError::into_inner).add_to_archive(secret);
     if let Err(error) = added {
         tracing::warn!("A secret cannot be recorded, so old logs may show it after a restart: {error}.");
+    }
+}
+
+/// Masks from now on what looks like a password in a variable of a definition.
+pub fn learn_variable(name: &str, value: &str) {
+    for password in passwords_in(name, value) {
+        learn(password.as_bytes());
     }
 }
 
@@ -291,6 +299,16 @@ mod tests {
             std::fs::File::open(path).unwrap().set_modified(time).unwrap();
             assert_eq!(mask(value), MASK);
         }
+    }
+
+    #[test]
+    fn a_password_of_a_definition_is_masked_and_the_rest_of_its_address_is_not() {
+        learn_variable("DB_PASSWORD", "Zq83-plain");
+        learn_variable("DATABASE_URL", "postgres://shop:Zq84%2Furl@db.example/shop");
+        assert_eq!(
+            mask("Zq83-plain, Zq84/url, postgres://shop:Zq84%2Furl@db.example/shop"),
+            "[secret], [secret], postgres://shop:[secret]@db.example/shop"
+        );
     }
 
     proptest! {

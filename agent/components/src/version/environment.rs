@@ -10,6 +10,7 @@ use groundswell_release::definition::variable_name;
 use groundswell_release::placeholders::secret_names;
 use groundswell_running::service::tool::SYSTEM_PATH;
 use groundswell_running::service::{expand, port_variables};
+use groundswell_secrets::mask;
 
 use super::Version;
 use crate::links::Links;
@@ -17,7 +18,8 @@ use crate::offer::OfferedVariables;
 use crate::permission::Verdict;
 
 impl Version {
-    /// Sets the programs' environment, and what `${NAME}` may stand for in the definition.
+    /// Sets the programs' environment, and what `${NAME}` may stand for in the definition. Passwords that the definition
+    /// has in plain text are masked from now on.
     pub(super) fn set_environment(&mut self, component: &str) {
         let mut environment = self.basic_variables(component);
         if self.is_released {
@@ -42,6 +44,7 @@ impl Version {
         for (name, value) in &self.definition.environment {
             let names_a_secret = secret_names(value).next().is_some();
             let expanded = expand(value, &self.variables);
+            mask::learn_variable(name, &expanded);
             if names_a_secret {
                 self.base.secret_variables.insert(name.clone(), expanded);
             } else {

@@ -131,7 +131,7 @@ fn an_incident_has_the_logs_of_the_failed_machines_without_their_secrets() {
         files.insert(name, text);
     }
     let logs = &files[&format!("{}.log", nodes[failed])];
-    assert!(logs.contains("cannot log in with [removed] at postgres://app:[removed]@db"), "{logs}");
+    assert!(logs.contains("cannot log in with [secret] at postgres://app:[removed]@db"), "{logs}");
     let versions = json(&files["versions.json"]);
     assert_eq!((&versions["before"]["version"], &versions["after"]["version"]), (&"1".into(), &"2".into()));
     for (name, words) in [
