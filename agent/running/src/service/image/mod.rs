@@ -19,6 +19,7 @@
 //! | `naming` | gives it the name that its definition asks for |
 //! | `serving`, `inside` | finds the container that serves; runs a probe in it |
 //! | `volumes`, `network`, `links` | its folders; its networks; addresses that outlast an update |
+//! | `unpacking` | fills a new volume with the image's files |
 
 mod container;
 mod engine;
@@ -37,6 +38,7 @@ mod proxy_channel;
 mod readiness;
 mod serving;
 mod setup;
+mod unpacking;
 mod volumes;
 
 use std::io;

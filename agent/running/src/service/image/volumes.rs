@@ -16,14 +16,16 @@ use groundswell_storage::beneath::{Bounds, Handle};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::engine::Engine;
-use super::loading;
 use super::setup::Setup;
+use super::{loading, unpacking};
 use crate::service::Folders;
 use crate::service::runner::Program;
 
 /// The folder of secrets inside a container, as with Compose.
 pub(super) const SECRETS: &str = "/run/secrets";
 const PASSWD_BYTES_MAX: u64 = 1 << 20;
+/// The name that a new volume has at first, if the image has no directory at its path.
+const EMPTY: &str = ".empty";
 
 /// What the engines' `cp` prints, in lower case, for a path that a container lacks.
 const NO_SUCH_PATH: [&str; 3] = ["could not find the file", "no such file", "no such container:path"];
@@ -285,6 +287,8 @@ fn look_up_owner(engine: &Engine, container: &str, user: &str) -> Option<Owner> 
 
 /// Creates the volume `name` with the contents of `from`. It appears whole, or not at all. Unlike with Docker, a volume that
 /// would be root's goes to the container's user.
+///
+/// A program of the component may be able to write to `volumes`, so all work goes through handles.
 fn make_volume(
     engine: &Engine,
     from: &str,
@@ -295,28 +299,24 @@ fn make_volume(
     let is_root = rustix::process::geteuid().is_root();
     let (temporary, _in_use) = unfinished::folder(&volumes.path())?;
     let scratch = volumes.beneath(Path::new(temporary.path().file_name().unwrap_or_default()))?;
-    copy_out(engine, from, |archive| {
-        archive.set_preserve_permissions(true);
-        archive.set_preserve_ownerships(is_root);
-        archive.unpack(scratch.path())
-    })?;
-    let copied = fs::read_dir(scratch.path())?
-        .flatten()
-        .find(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    let new = copied.as_ref().map_or_else(|| scratch.at(".empty"), fs::DirEntry::path);
+    copy_out(engine, from, |archive| unpacking::unpack(archive, &scratch))?;
+    let copied = scratch.names()?.into_iter().find(|name| scratch.beneath(name.as_ref()).is_ok());
+    let new_name = copied.as_deref().unwrap_or(EMPTY.as_ref());
     if copied.is_none() {
-        fs::create_dir(&new)?;
+        let empty = scratch.create_for(new_name, 0o700, None)?;
         // A rootless engine maps its users to ones that the agent cannot give files to.
-        fs::set_permissions(&new, fs::Permissions::from_mode(if is_root { 0o755 } else { 0o777 }))?;
+        fs::set_permissions(empty.path(), fs::Permissions::from_mode(if is_root { 0o755 } else { 0o777 }))?;
     }
+    let filled = scratch.beneath(new_name.as_ref())?;
     if let Some(Owner { user, group }) = owner
         && is_root
-        && new.metadata().is_ok_and(|found| found.uid() == 0)
+        && filled.metadata()?.uid() == 0
     {
-        chown(&new, Some(user), group)?;
+        chown(filled.path(), Some(user), group)?;
     }
 
-    groundswell_release::disk::sync_file_system(fs::File::open(&new)?)?;
+    groundswell_release::disk::sync_file_system(filled.open()?)?;
+    let new = scratch.at(new_name);
     let folder = volumes.at(name);
     let is_renamed = renameat_with(CWD, &new, CWD, &folder, RenameFlags::NOREPLACE).is_ok();
     // Another container may have made it meanwhile.
