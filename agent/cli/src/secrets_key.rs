@@ -66,6 +66,14 @@ impl SecretsKeyArgs {
         })
     }
 
+    /// Opens the key for a dry run. If there is none, returns one that can only encrypt, and is written nowhere.
+    pub(crate) fn existing_or_unsaved(&self, context: &Context) -> Result<Box<dyn KeySource>, Problem> {
+        if let Some(source) = self.existing(context)? {
+            return Ok(source);
+        }
+        Ok(Box::new(FileSource::of_public(keys::generate()?.public())))
+    }
+
     /// Opens the key, and first makes one in the fleet directory if there is none.
     pub(crate) fn existing_or_new(&self, context: &Context) -> Result<Box<dyn KeySource>, Problem> {
         if let Some(source) = self.existing(context)? {

@@ -9,6 +9,7 @@ use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::names::to_note;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
+use groundswell_release::encryption::source::KeySource;
 use groundswell_release::problem::Problem;
 use groundswell_release::restores::next_sequence;
 use groundswell_release::tree_files::DEFINITION_FILE;
@@ -24,7 +25,7 @@ use super::targets::Target;
 use crate::agents::{OutdatedAgents, describe_members};
 use crate::catalog::variables::Record;
 use crate::catalog::{Agent, known_releases, rollouts_of, tracked_rollout};
-use crate::context::path_word;
+use crate::context::{Context, path_word};
 use crate::deploy::session::Session;
 use crate::following::{Followed, Outcome, has_only_failed, is_failing};
 use crate::options::AudienceArgs;
@@ -47,6 +48,16 @@ pub(super) struct ReleaseArgs {
     pub(super) force: bool,
     #[command(flatten)]
     pub(super) secrets_key: SecretsKeyArgs,
+}
+
+impl ReleaseArgs {
+    /// Opens the key that protects secrets. A missing one is created, but a dry run does not save it.
+    fn key_for_first_secret(&self, context: &Context) -> Result<Box<dyn KeySource>, Problem> {
+        if self.dry_run {
+            return self.secrets_key.existing_or_unsaved(context);
+        }
+        self.secrets_key.existing_or_new(context)
+    }
 }
 
 /// How far a change has come.
@@ -155,7 +166,7 @@ impl<'a> Releaser<'a> {
         let key = if has_secrets || self.session.has_no_directory() {
             self.args.secrets_key.needed(context)?
         } else {
-            self.args.secrets_key.existing_or_new(context)?
+            self.args.key_for_first_secret(context)?
         };
         Stored::new(text.as_bytes().to_vec(), about(None, false)?, key.as_ref())
     }
@@ -289,4 +300,23 @@ fn overview(target: &Target, changes: &[String], overtaken: &[&RolloutStatus]) -
         text += &format!("\nversion {} has not completed, and its changes are dropped", rollout.version);
     }
     text + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_release::fleet::FleetDirectory;
+
+    use super::*;
+    use crate::context::CommonArgs;
+
+    #[test]
+    fn a_dry_run_encrypts_a_first_secret_and_writes_no_key() {
+        let fleet = tempfile::tempdir().unwrap();
+        let context = Context::new(CommonArgs::default()).with_directory(FleetDirectory::at(fleet.path()));
+        let args = ReleaseArgs { dry_run: true, ..ReleaseArgs::default() };
+
+        let key = args.key_for_first_secret(&context).unwrap();
+        Stored::new(b"sesame".to_vec(), about(None, false).unwrap(), key.as_ref()).unwrap();
+        assert_eq!(fs::read_dir(fleet.path()).unwrap().count(), 0);
+    }
 }
