@@ -254,7 +254,8 @@ impl Node {
         let due = active.sent.0 + if is_news { HEARTBEAT_PAUSE_MIN } else { period };
         // Answers to a heartbeat from the very moment of a claim would not count.
         let due = active.replicas.values().map(|replica| replica.since).fold(due, Time::max);
-        let sends = self.signer.boot().is_some() && now < active.sends_until;
+        // A retired machine claims no seat, not even from a grantor that has yet to learn of that.
+        let sends = self.enrolled && self.signer.boot().is_some() && now < active.sends_until;
         if sends && now >= due {
             self.send_heartbeat(now, reports, false, out);
         }
@@ -295,6 +296,9 @@ impl Node {
 
     /// Its seats are kept for longer. Returns without a word if it has none.
     pub(super) fn send_last_heartbeat(&mut self, now: Time, out: &mut impl Outbox) {
+        if !self.enrolled {
+            return;
+        }
         let Some(active) = self.placing.active.as_deref().filter(|active| now < active.sends_until) else {
             return;
         };

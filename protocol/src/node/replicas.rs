@@ -371,6 +371,10 @@ impl Node {
                 if is_moved && !situation.is_added {
                     replica.phase = Phase::Ending;
                 }
+                // Nobody will renew the lease of a retired machine, so it does not use up what is left of it (S23).
+                if situation.is_exclusive && !self.enrolled {
+                    replica.phase = Phase::Ending;
+                }
                 replica.review(context, now);
             }
             None if replica.phase == Phase::Ending => {}

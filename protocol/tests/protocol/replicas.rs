@@ -292,3 +292,19 @@ fn replicas_are_added_ahead_of_yesterdays_peak() {
         assert_eq!(replicas_at((24 + 8) * 60 + 50, 500), if is_ahead { 3 } else { 1 });
     }
 }
+
+/// S23: it does not wait for the end of its lease.
+#[test]
+fn a_retired_machine_ends_its_exclusive_replica_at_once_and_keeps_the_others() {
+    for is_exclusive in [true, false] {
+        let mut fleet = fleet(3);
+        fleet.place("web", 1, Replicas { is_exclusive, ..exactly(1) }, &[], &[2]);
+        assert_eq!(fleet.holders("web-1"), [2]);
+
+        let staying = [fleet.machines[0].id, fleet.machines[1].id];
+        let (census, _) = fleet.fixtures.next_census(2, 1, &staying, &fleet.fixtures.enrol);
+        assert_eq!(fleet.submit(2, census.signed), InputVerdict::Accepted);
+        fleet.advance(Span::seconds(1));
+        assert_eq!(fleet.holders("web-1").contains(&2), !is_exclusive);
+    }
+}
