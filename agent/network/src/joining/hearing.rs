@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use groundswell_api::network::Waiting;
 use groundswell_protocol::identity::{KeyPair, NodeId};
+use groundswell_protocol::state::retirement::FormerMembers;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::FleetBundle;
@@ -45,6 +46,7 @@ pub struct Hearing {
     guests_max: usize,
     components: Vec<ComponentName>,
     lists: Mutex<Lists>,
+    former_members: Mutex<FormerMembers>,
 }
 
 #[derive(Default)]
@@ -76,7 +78,20 @@ impl Hearing {
         guests_max: usize,
         components: Vec<ComponentName>,
     ) -> Self {
-        Self { identity, documents, record, guests_max, components, lists: Mutex::default() }
+        Self {
+            identity,
+            documents,
+            record,
+            guests_max,
+            components,
+            lists: Mutex::default(),
+            former_members: Mutex::default(),
+        }
+    }
+
+    /// Locks the list of those who may learn here that they were retired. The agent keeps it current, and on disk.
+    pub fn former_members(&self) -> MutexGuard<'_, FormerMembers> {
+        self.former_members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the requests of all waiting machines, this one included.
@@ -292,7 +307,7 @@ impl JoinHandler for Hearing {
         let ReceivedRequest { signed, addresses } = ReceivedRequest::decode(request)?;
         let Some(request) = Request::open(&signed).filter(|request| request.sender == sender) else {
             let bundle = self.bundle()?;
-            return retirement::answer(&signed, sender, &bundle);
+            return retirement::answer(&signed, sender, &bundle, &self.former_members());
         };
         // A machine may be its own peer.
         if request.machine.node == self.identity.public() {

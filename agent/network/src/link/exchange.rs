@@ -6,12 +6,15 @@ use std::future::poll_fn;
 use std::io;
 
 use futures::{AsyncReadExt as _, AsyncWriteExt as _};
+use groundswell_protocol::bounds::CENSUS_MAX;
 use libp2p::core::muxing::{StreamMuxerBox, StreamMuxerExt as _, SubstreamBox};
 
 /// The tag that tells a join request from a check-in.
 pub(super) type Kind = [u8; 8];
 
 const ANSWER_BYTES_MAX: usize = 9 << 20;
+const _: () =
+    assert!(2 * CENSUS_MAX <= ANSWER_BYTES_MAX, "the largest census fits, with as much for policies");
 
 /// Sends the messages of a request, and returns the answer.
 pub(super) async fn ask(

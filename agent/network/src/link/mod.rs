@@ -103,6 +103,7 @@ pub use settings::{
     GOSSIP_FRAME_BYTES_MAX, LinkError, LinkSettings, MEMORY_BYTES_MAX, usual_owners,
 };
 pub(crate) use settings::{other_transport, over_tcp};
+pub(crate) use strangers::REQUEST_BYTES_MAX;
 pub use strangers::{JoinHandler, send_join_request};
 pub use traffic::Traffic;
 
@@ -199,7 +200,7 @@ enum LinkCommand {
     },
     /// The node has just answered there.
     PreferAddress(NodeId, Multiaddr),
-    ListAddresses(Vec<NodeId>, oneshot::Sender<Vec<Multiaddr>>),
+    ListAddresses(Vec<NodeId>, oneshot::Sender<Vec<(NodeId, Vec<Multiaddr>)>>),
     /// Somebody else says that the node listens there.
     HintAddresses(NodeId, Vec<Multiaddr>),
     /// Dial this node now unless it is linked.
@@ -359,8 +360,8 @@ impl Link {
         &self.shared.dialer
     }
 
-    /// Returns the known addresses of these nodes, in their order. There are none if the link is too busy to answer.
-    pub(crate) async fn addresses_of(&self, nodes: Vec<NodeId>) -> Vec<Multiaddr> {
+    /// Returns those of the nodes whose addresses are known, in their order, or none if the link is too busy to answer.
+    pub(crate) async fn addresses_of(&self, nodes: Vec<NodeId>) -> Vec<(NodeId, Vec<Multiaddr>)> {
         let (answer, answered) = oneshot::channel();
         self.command(LinkCommand::ListAddresses(nodes, answer));
         answered.await.unwrap_or_default()

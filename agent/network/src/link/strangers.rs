@@ -30,7 +30,7 @@ use super::settings::ip_of;
 use super::transport::{self, HANDSHAKE_TIMEOUT};
 
 const JOIN: Kind = *b"GSWJOIN1";
-const REQUEST_BYTES_MAX: usize = 24 * 1024;
+pub(crate) const REQUEST_BYTES_MAX: usize = 24 * 1024;
 /// How much memory all answers on their way may take. Those with a large fleet's documents would otherwise add up.
 const ANSWERS_BYTES_MAX: usize = 64 << 20;
 /// How long a request, or a short answer, may take.

@@ -331,7 +331,8 @@ impl SwarmTask {
                 self.book.add_cached(node, [address].into_iter(), Instant::now());
             }
             LinkCommand::ListAddresses(nodes, answer) => {
-                let _ = answer.send(nodes.iter().flat_map(|node| self.book.addresses(node)).collect());
+                let all = nodes.into_iter().map(|node| (node, self.book.addresses(&node)));
+                let _ = answer.send(all.filter(|(_, addresses)| !addresses.is_empty()).collect());
             }
             LinkCommand::Ping(answer) => {
                 let _ = answer.send(());
