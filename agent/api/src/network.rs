@@ -72,6 +72,8 @@ pub enum NoticeKind {
     LinksRefused,
     /// This machine keeps dropping frames, because its queues are full.
     FramesDropped,
+    /// This machine knows that it was taken off the member list.
+    Retired,
     /// A kind added by a newer agent.
     #[serde(other)]
     Other,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_api::calls::{Caller as _, request};
-use groundswell_api::network::{JoinView, Notice, Waiting};
+use groundswell_api::network::{JoinView, Notice, NoticeKind, Waiting};
 use groundswell_config::Config;
 use groundswell_network::joining::Documents;
 use groundswell_network::joining::asking::Asking;
@@ -14,6 +14,7 @@ use groundswell_network::link::Link;
 use groundswell_protocol::committee::Committee;
 use groundswell_protocol::facts::SignedFact;
 use groundswell_protocol::identity::{KeyPair, PublicKey};
+use groundswell_protocol::state::retirement;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_secrets::keyring::Keyring;
@@ -101,6 +102,39 @@ impl Membership {
 
     pub(crate) fn is_enrolled(&self) -> bool {
         self.hearing.is_enrolled()
+    }
+
+    /// Returns whether this machine must not act for the fleet, since the newest census lacks it and it is no guest.
+    pub(crate) fn is_retired(&self) -> bool {
+        let Some(bundle) = self.bundle() else { return false };
+        let Some(census) = bundle.census() else { return false };
+        retirement::is_retired(&self.identity.public(), census, self.guest_record().is_some())
+    }
+
+    /// Waits until [`Self::is_retired`] returns `wanted`.
+    pub(crate) async fn until_retired_is(&self, wanted: bool) {
+        let mut documents = self.documents();
+        while self.is_retired() != wanted {
+            // This cannot fail, since `self` has the sender.
+            let _ = documents.changed().await;
+        }
+    }
+
+    /// Says that this machine was retired, unless it has never been a member.
+    pub(crate) fn retirement_notice(&self) -> Option<Notice> {
+        let own = self.identity.public();
+        if !self.is_retired() || !self.hearing.former_members().contains(&own) {
+            return None;
+        }
+        Some(Notice {
+            kind: NoticeKind::Retired,
+            node: None,
+            what: "this machine was retired, so it runs no schedules, exclusive replicas or services with bound state"
+                .to_owned(),
+            todo: format!(
+                "run `swell leave` here, or bring it back with `swell fleet enrol {own}` on your own computer"
+            ),
+        })
     }
 
     /// Returns what `swell join` has recorded, if this machine came with a token.

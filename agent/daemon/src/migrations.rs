@@ -44,6 +44,7 @@ const LOOK_STAGGER: Duration = Duration::from_millis(700);
 #[derive(Clone)]
 pub(crate) struct Migrations {
     grantor: Arc<Grantor<Migration>>,
+    membership: Arc<Membership>,
     /// The queue has no bound, since an abort must not be lost and the runner waits for nothing else.
     commands: mpsc::UnboundedSender<Command>,
 }
@@ -51,6 +52,7 @@ pub(crate) struct Migrations {
 enum Command {
     Begin(RolloutId, ComponentName),
     Abort(RolloutId),
+    AbortAll,
 }
 
 /// The task that makes this machine's attempts. They end with it.
@@ -76,9 +78,10 @@ impl Migrations {
     ) -> (Self, MigrationRunner) {
         let (sender, receiver) = mpsc::unbounded_channel();
         let grantor = Arc::new(Grantor::open(data.join("migrations.json")));
+        let migrations = Self { grantor, membership: Arc::clone(&membership), commands: sender };
         let runner =
             MigrationRunner { commands: receiver, attempts: BTreeMap::new(), membership, peers, mailbox };
-        (Self { grantor, commands: sender }, runner)
+        (migrations, runner)
     }
 
     /// Tries to run a rollout's migration or to learn its outcome, which then reaches the loop as `Request::Migrated`.
@@ -86,15 +89,22 @@ impl Migrations {
         let _ = self.commands.send(Command::Begin(rollout, component));
     }
 
-    /// Ends the migration of a rollout that is stopped, so that the next release need not wait for it.
+    /// Ends the migration of a rollout that is stopped, so that the next release need not wait for it. A machine that is
+    /// retired ends all.
     pub(crate) fn observe(&self, event: &Event) {
-        if let Event::Stopped { rollout, .. } = event {
-            let _ = self.commands.send(Command::Abort(*rollout));
-        }
+        let command = match event {
+            Event::Stopped { rollout, .. } => Command::Abort(*rollout),
+            Event::Census { .. } if self.membership.is_retired() => Command::AbortAll,
+            _ => return,
+        };
+        let _ = self.commands.send(command);
     }
 
     /// Answers a member as a grantor.
     pub(crate) async fn answer(&self, caller: NodeId, request: request::Migration) -> io::Result<Standing> {
+        if self.membership.is_retired() {
+            return Err(io::Error::other("it was retired, and grants no lease"));
+        }
         let grantor = Arc::clone(&self.grantor);
         let asker = Holder { node: caller, token: request.token };
         blocking(move || grantor.answer(asker, request.migration, request.step)).await
@@ -112,13 +122,18 @@ impl MigrationRunner {
                         attempt.abort.cancel();
                     }
                 }
+                Command::AbortAll => {
+                    for attempt in self.attempts.values() {
+                        attempt.abort.cancel();
+                    }
+                }
             }
         }
     }
 
     /// Begins an attempt, unless one is under way. The core asks again for as long as it waits.
     fn begin(&mut self, rollout: RolloutId, component: ComponentName) {
-        if self.attempts.contains_key(&rollout) {
+        if self.attempts.contains_key(&rollout) || self.membership.is_retired() {
             return;
         }
         let Some(census) = self.peers.census() else { return };
@@ -284,5 +299,26 @@ mod tests {
         migrations.begin(RolloutId(Digest([2; 32])), web());
         let next = timeout(Duration::from_secs(30), requests.recv()).await.unwrap();
         assert!(matches!(next, Some(Request::Migrate { .. })));
+    }
+
+    #[tokio::test]
+    async fn a_retired_machine_ends_its_migration_and_grants_no_lease() {
+        let members = TestMembers::new(2);
+        let _other = start(&members, 0);
+        let (migrations, mut requests) = start(&members, 1);
+        let rollout = RolloutId(Digest([1; 32]));
+        migrations.begin(rollout, web());
+        let Some(Request::Migrate { lease, answer: _running, .. }) = requests.recv().await else {
+            panic!("it has no lease")
+        };
+
+        members.enrol_first(1);
+        migrations.membership.update(members.bundle().facts());
+        migrations.observe(&Event::Census { version: 1, members: 1 });
+        timeout(Duration::from_secs(30), lease.stop.cancelled()).await.unwrap();
+
+        let migration = Migration { component: web(), rollout, ring: String::new() };
+        let call = request::Migration { migration, token: 1, step: duty::Step::Acquire };
+        assert!(migrations.answer(members.node(0), call).await.is_err());
     }
 }

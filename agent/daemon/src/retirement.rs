@@ -1,163 +1,149 @@
-//! Stops this machine's replicas with state once it is retired, since the fleet may run them elsewhere.
+//! Finds out whether this machine was retired, and remembers the machines that were, so that they can find out here.
 //!
-//! The only evidence is a signed census without this machine. A later one that has it starts them again.
+//! The rules are in `groundswell_protocol::state::retirement`. The evidence goes to the core like any other document,
+//! and the parts that act for the fleet go by [`Membership::is_retired`].
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use groundswell_api::components::{Action, ComponentState};
-use groundswell_components::status::Statuses;
-use groundswell_network::joining::retirement::{Rank, ask, rank};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use groundswell_network::joining::Documents;
+use groundswell_network::joining::retirement::{Finding, ask};
 use groundswell_network::link::Link;
-use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::state::retirement::{Doubt, FormerMembers};
+use groundswell_protocol::trust::census::Census;
 use groundswell_release::disk::{read_json, write_json};
-use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-use crate::mailbox::{Mailbox, Request};
+use crate::duties::now;
+use crate::mailbox::Mailbox;
 use crate::membership::Membership;
 
-const FILE: &str = "retired.json";
+const FILE: &str = "former-members.json";
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-const ASK_ALONE_EVERY: Duration = Duration::from_secs(5);
-/// Machines that were retired together still have links with each other.
-const ASK_LINKED_EVERY: Duration = Duration::from_secs(300);
-/// Links that are seen so many times in a row have brought the fleet's newest orders, which may move a replica.
-const LOOKS_UNTIL_INFORMED: u32 = 10;
-
-/// What outlasts the agent.
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct Record {
-    /// The census that lacks this machine.
-    census: Rank,
-    /// These are to be started again. Each is noted before it is stopped.
-    held: BTreeSet<ComponentName>,
-    /// Each is stopped once, so that an operator can start it again.
-    stopped: BTreeSet<ComponentName>,
-}
+/// A round that waits for a dead member does not hold up the next one.
+const ROUNDS_AT_ONCE: usize = 2;
 
 pub(crate) struct Retirement {
-    pub(crate) data: PathBuf,
-    pub(crate) link: Link,
-    pub(crate) membership: Arc<Membership>,
-    pub(crate) statuses: Statuses,
-    pub(crate) mailbox: Mailbox,
+    path: PathBuf,
+    membership: Arc<Membership>,
+    documents: Documents,
+    /// The census that `doubt` and the former members go by.
+    census: Option<Arc<Census>>,
+    doubt: Doubt,
 }
 
 impl Retirement {
-    pub(crate) async fn watch(self) {
-        match read_json::<Option<Record>>(&self.data.join(FILE)).map(Option::flatten) {
-            Ok(Some(record)) => self.hold(record).await,
-            Ok(None) => {}
-            Err(error) => tracing::warn!("It is not known what a retirement has stopped: {error}."),
+    /// Call this before the event loop runs, so that no change of the census is missed.
+    pub(crate) fn open(data: &Path, membership: Arc<Membership>) -> Self {
+        let path = data.join(FILE);
+        match read_json::<FormerMembers>(&path) {
+            Ok(former) => *membership.hearing.former_members() = former.unwrap_or_default(),
+            Err(problem) => {
+                tracing::warn!("The list of retired machines begins anew, since {}.", problem.why);
+            }
         }
+        let documents = membership.documents();
+        let census = newest_census(&membership);
+        let mut doubt = Doubt::new(membership.identity.public());
+        if let Some(census) = &census {
+            doubt.follow(census);
+        }
+        Self { path, membership, documents, census, doubt }
+    }
+
+    pub(crate) async fn run(mut self, link: Link, mailbox: Mailbox) {
+        let identity = self.membership.identity.clone();
+        // Links that come up at once save the first questions.
+        let mut looks = interval_at(Instant::now() + LOOK_EVERY, LOOK_EVERY);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut rounds = FuturesUnordered::new();
         loop {
-            let census = self.until_retired().await;
-            self.hold(Record { census, ..Record::default() }).await;
+            tokio::select! {
+                Ok(()) = self.documents.changed() => self.follow_census().await,
+                _ = looks.tick(), if rounds.len() < ROUNDS_AT_ONCE => {
+                    let members = self.doubt.look(now(), &link.connected());
+                    if !members.is_empty() && let Some(bundle) = self.membership.bundle() {
+                        rounds.push(ask(&link, &identity, bundle, members));
+                    }
+                }
+                Some(finding) = rounds.next() => self.take(finding, &mailbox).await,
+            }
         }
     }
 
-    async fn until_retired(&self) -> Rank {
-        let mut looked_at = None::<Instant>;
-        loop {
-            let is_alone = self.link.connected().is_empty() || !self.membership.is_enrolled();
-            let pause = if is_alone { ASK_ALONE_EVERY } else { ASK_LINKED_EVERY };
-            if looked_at.is_none_or(|at| at.elapsed() >= pause) {
-                looked_at = Some(Instant::now());
-                if let Some(census) = self.find_evidence().await {
-                    return census;
+    async fn take(&mut self, finding: Finding, mailbox: &Mailbox) {
+        match finding {
+            Finding::Reached(members) => self.doubt.note_reached(&members),
+            // If the core cannot take them now, links stay missing, and a later round brings them again.
+            Finding::Retired(documents) => {
+                for fact in documents {
+                    mailbox.submit(fact).await;
                 }
             }
-            sleep(LOOK_EVERY).await;
         }
     }
 
-    async fn find_evidence(&self) -> Option<Rank> {
-        if self.own_replicas().await?.is_empty() {
-            return None;
+    async fn follow_census(&mut self) {
+        let Some(newest) = newest_census(&self.membership) else { return };
+        self.doubt.follow(&newest);
+        let Some(before) = self.census.replace(Arc::clone(&newest)) else { return };
+        let has_changed = self.membership.hearing.former_members().follow(&before, &newest);
+        if !has_changed {
+            return;
         }
-        let bundle = self.membership.bundle()?;
-        let census = bundle.census()?;
-        if census.member(&self.link.own_node()).is_none() {
-            return Some(rank(census));
+        let was_member = before.member(&self.membership.identity.public()).is_some();
+        if was_member && let Some(notice) = self.membership.retirement_notice() {
+            tracing::warn!("{}; {}", notice.what, notice.todo);
         }
-        ask(&self.link, &self.membership.identity, &bundle).await
+        self.save().await;
     }
 
-    /// Keeps the replicas stopped until this machine is a member again, and then starts those that it still has.
-    async fn hold(&self, mut record: Record) {
-        let mut linked_looks = 0;
-        while linked_looks < LOOKS_UNTIL_INFORMED {
-            if !self.is_member_after(record.census) {
-                linked_looks = 0;
-                self.stop_replicas(&mut record).await;
-            } else if self.link.connected().is_empty() && self.membership.hearing.expects_links() {
-                linked_looks = 0;
-            } else {
-                linked_looks += 1;
-            }
-            sleep(LOOK_EVERY).await;
-        }
-
-        let Some(still_own) = self.own_replicas().await else { return };
-        for name in record.held.intersection(&still_own) {
-            // A failed start shows in the component's status. Without an answer, the next agent tries again.
-            if self.mailbox.ask(|answer| Request::Act(name.clone(), Action::Start, answer)).await.is_err() {
-                return;
-            }
-        }
-        self.save(None).await;
-    }
-
-    fn is_member_after(&self, retired_by: Rank) -> bool {
-        let Some(bundle) = self.membership.bundle() else { return false };
-        let Some(census) = bundle.census() else { return false };
-        rank(census) > retired_by && census.member(&self.link.own_node()).is_some()
-    }
-
-    async fn stop_replicas(&self, record: &mut Record) {
-        for name in self.own_replicas().await.unwrap_or_default() {
-            let may_run = self
-                .statuses
-                .get(&name)
-                .is_some_and(|status| status.borrow().view(&name).state != ComponentState::Stopped);
-            if !may_run || record.stopped.contains(&name) {
-                continue;
-            }
-            if record.held.insert(name.clone()) {
-                self.save(Some(record.clone())).await;
-            }
-            let is_stopped = matches!(
-                self.mailbox.ask(|answer| Request::Act(name.clone(), Action::Stop, answer)).await,
-                Ok(Ok(_))
-            );
-            if is_stopped {
-                tracing::warn!(
-                    component = %name,
-                    "Stopped, since this machine was retired and the fleet may run it elsewhere. Its data stays, and \
-                     `swell component start` starts it again."
-                );
-                record.stopped.insert(name);
-                self.save(Some(record.clone())).await;
-            }
+    /// Other members can answer too, so a failure is only logged.
+    async fn save(&self) {
+        let path = self.path.clone();
+        let former = self.membership.hearing.former_members().clone();
+        if let Ok(Err(problem)) = spawn_blocking(move || write_json(&path, &former, 0o600)).await {
+            tracing::warn!("The list of retired machines was not recorded, since {}.", problem.why);
         }
     }
+}
 
-    /// Returns `None` if the agent is ending.
-    async fn own_replicas(&self) -> Option<BTreeSet<ComponentName>> {
-        let mut groups = self.mailbox.ask(Request::Placement).await.ok()?.groups;
-        groups.retain(|group| group.fixed.iter().flatten().any(|node| *node == self.link.own_node()));
-        Some(groups.into_iter().map(|group| group.component).collect())
-    }
+fn newest_census(membership: &Membership) -> Option<Arc<Census>> {
+    membership.bundle()?.census().cloned()
+}
 
-    /// A full disk must not keep a second database running, so a failure is only logged.
-    async fn save(&self, record: Option<Record>) {
-        let path = self.data.join(FILE);
-        if let Ok(Err(error)) = spawn_blocking(move || write_json(&path, &record, 0o600)).await {
-            tracing::warn!("What this machine's retirement has stopped was not recorded: {error}.");
-        }
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::TestMembers;
+
+    #[tokio::test]
+    async fn a_retirement_is_remembered_after_a_restart_until_the_machine_is_enrolled_again() {
+        let members = TestMembers::new(3);
+        let config = members.config(2, "");
+        let membership = members.membership(2, &config);
+        let mut retirement = Retirement::open(&config.data, Arc::clone(&membership));
+        members.enrol_first(1);
+        membership.update(members.bundle().facts());
+        retirement.follow_census().await;
+
+        let restarted = members.membership(2, &config);
+        assert!(
+            restarted.retirement_notice().is_none(),
+            "by the census alone it may never have been a member"
+        );
+        let mut retirement = Retirement::open(&config.data, Arc::clone(&restarted));
+        assert!(restarted.retirement_notice().is_some());
+        assert!(restarted.hearing.former_members().contains(&members.node(1)));
+
+        members.enrol_first(3);
+        restarted.update(members.bundle().facts());
+        retirement.follow_census().await;
+        assert!(!restarted.is_retired());
+        assert_eq!(read_json(&config.data.join(FILE)).unwrap(), Some(FormerMembers::default()));
     }
 }

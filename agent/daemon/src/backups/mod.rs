@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures::future::join;
 use groundswell_config::Config;
 use groundswell_config::backup::BackupConfig;
 use tokio::sync::watch;
@@ -66,12 +67,24 @@ impl Backups {
 
     async fn follow(&self, config: Option<&BackupConfig>) {
         if let Some(config) = config {
-            tokio::join!(self.keep_sending(config), self.keep_announcing(config));
+            self.send_unless_retired(config).await;
         } else {
             self.forget_progress().await;
             self.withdraw().await;
         }
         std::future::pending::<()>().await;
+    }
+
+    /// A retired machine would replace the fleet's backup by what it last knew, so it also ends a run that goes on.
+    async fn send_unless_retired(&self, config: &BackupConfig) {
+        loop {
+            self.membership.until_retired_is(false).await;
+            tokio::select! {
+                _ = join(self.keep_sending(config), self.keep_announcing(config)) => {}
+                () = self.membership.until_retired_is(true) => {}
+            }
+            *lock(&self.progress) = None;
+        }
     }
 
     /// Says why the backup needs attention, if it does.

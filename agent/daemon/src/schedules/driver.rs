@@ -50,6 +50,12 @@ pub(super) struct Conditions {
     pub(super) release_grantors: Option<Grantors>,
 }
 
+impl Conditions {
+    /// Starts no run, and ends the one that goes on.
+    pub(super) const RETIRED: Self =
+        Self { is_wanted: false, is_halted: true, readiness: Readiness::Unable, release_grantors: None };
+}
+
 /// An operator's wish for a run.
 pub(super) struct Demand {
     pub(super) output: mpsc::Sender<String>,

@@ -49,6 +49,10 @@ impl RunGrantor {
         if task.ring.is_none() && caller != self.peers.own_node() {
             return None;
         }
+        // Machines that were retired together must not make a majority for each other.
+        if task.ring.is_some() && !self.peers.is_member(&self.peers.own_node()) {
+            return None;
+        }
         let mut ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
         let grantors = grantors_of(task, self.peers.own_node(), self.peers.census().as_deref())?;
         ledger.answer(now(), unix_seconds(), &grantors, caller, task, question, |stored| {

@@ -24,6 +24,7 @@ use self::driver::{Conditions, Demand, Handle, Surroundings};
 pub(crate) use self::grantor::RunGrantor;
 use crate::components::Components;
 use crate::mailbox::{Mailbox, Responder};
+use crate::membership::Membership;
 use crate::node::LocalNode;
 use crate::peers::Peers;
 
@@ -33,15 +34,17 @@ const RUNS_FROM: Time = Time(5_000);
 pub(crate) struct Schedules {
     pub(crate) grantor: Arc<RunGrantor>,
     drivers: BTreeMap<(ComponentName, String), Handle>,
+    membership: Arc<Membership>,
     surroundings: Surroundings,
 }
 
 impl Schedules {
-    pub(crate) fn open(data: &Path, peers: Peers, mailbox: Mailbox) -> Self {
+    pub(crate) fn open(data: &Path, membership: Arc<Membership>, peers: Peers, mailbox: Mailbox) -> Self {
         let folder = data.join("schedules");
         Self {
             grantor: Arc::new(RunGrantor::open(folder.clone(), peers.clone())),
             drivers: BTreeMap::new(),
+            membership,
             surroundings: Surroundings { folder, peers, mailbox },
         }
     }
@@ -49,6 +52,12 @@ impl Schedules {
     /// Tells each driver how its component stands, and starts those that are missing.
     pub(crate) fn update(&mut self, node: &LocalNode, statuses: &Statuses) {
         self.drivers.retain(|_, driver| !driver.has_ended());
+        if self.membership.is_retired() {
+            for driver in self.drivers.values() {
+                driver.tell(Conditions::RETIRED);
+            }
+            return;
+        }
         for (component, status) in statuses.all() {
             let schedules = status.borrow().schedules.clone();
             if schedules.is_empty() && self.drivers.keys().all(|(known, _)| *known != component) {

@@ -20,6 +20,7 @@ mod recovery;
 mod relays;
 mod remembered_agent;
 mod remote;
+mod retirement;
 mod s3;
 mod self_update;
 
