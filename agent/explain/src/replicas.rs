@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::fit::{Obstacle, Obstacles};
 use groundswell_protocol::placement::message::ReplicaState;
 use groundswell_protocol::placement::status::{GroupStatus, PlacementStatus, ReplicaStatus};
@@ -12,12 +13,41 @@ use groundswell_release::audiences;
 use groundswell_units::formatting::{count, truncated_list};
 
 use crate::Wording;
+use crate::health::member;
 
 const REPLICAS_SHOWN: usize = 8;
 
 /// Names a group, as in `web` or `web for ring staging`.
 pub fn name(group: &GroupStatus) -> String {
     format!("{}{}", group.component, audiences::suffix(&group.audience))
+}
+
+/// Whether a later release for another audience has taken this machine from the group.
+pub fn yields(group: &GroupStatus, node: &NodeId, status: &Status) -> bool {
+    member(status, node)
+        .is_some_and(|member| group.yields_to.iter().any(|later| later.selects(&member.enrolment)))
+}
+
+/// Whether later releases have taken all of the group's machines. It remains only for machines that may join.
+pub fn is_superseded(group: &GroupStatus, status: &Status) -> bool {
+    let machines: Vec<NodeId> = match &group.fixed {
+        Some(fixed) => fixed.clone(),
+        None => audiences::members(status, &group.audience).map(|member| member.node).collect(),
+    };
+    !machines.is_empty() && machines.iter().all(|node| yields(group, node, status))
+}
+
+/// Returns the placement without the machines that groups have yielded, which would otherwise seem to lack a replica.
+pub fn current_placement(status: &Status) -> PlacementStatus {
+    let mut placement = status.placement.clone();
+    placement.groups.retain(|group| !is_superseded(group, status));
+    for group in &mut placement.groups {
+        let Some(mut fixed) = group.fixed.take() else { continue };
+        fixed.retain(|node| !yields(group, node, status));
+        group.wanted = group.wanted.min(u16::try_from(fixed.len()).unwrap_or(u16::MAX));
+        group.fixed = Some(fixed);
+    }
+    placement
 }
 
 /// Says why machines cannot take a replica, as in `4 machines lack memory, 2 have the wrong label`.

@@ -6,6 +6,7 @@
 pub(crate) mod directive;
 pub(crate) mod drain;
 pub(crate) mod homes;
+pub(crate) mod location;
 pub(crate) mod members;
 pub(crate) mod rebalance;
 pub(crate) mod recommend;
@@ -17,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use groundswell_api::calls::request;
-use groundswell_explain::replicas::{name, problems};
+use groundswell_explain::replicas::{is_superseded, name, problems};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::fit::Offer;
@@ -69,8 +70,8 @@ fn groups_of<'a>(
     status: &'a Status,
     what: &str,
 ) -> Result<Vec<&'a GroupStatus>, CliError> {
-    let groups: Vec<_> =
-        status.placement.groups.iter().filter(|group| group.component == *component).collect();
+    let own = status.placement.groups.iter().filter(|group| group.component == *component);
+    let groups: Vec<_> = own.filter(|group| !is_superseded(group, status)).collect();
     if !groups.is_empty() {
         return Ok(groups);
     }

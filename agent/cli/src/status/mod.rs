@@ -31,6 +31,7 @@ use groundswell_explain::health::attention::Item;
 use groundswell_explain::health::components::Row;
 use groundswell_explain::health::last_lines::LastLines;
 use groundswell_explain::model::FleetModel;
+use groundswell_explain::replicas::current_placement;
 use groundswell_protocol::node::status::Status;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::{CommandOutput, Screen};
@@ -149,7 +150,7 @@ fn render(sheet: &mut Sheet, fleet: &FleetModel<'_>, last_lines: &LastLines) {
     sheet.add_table(
         "replicas",
         Rank::Detail,
-        &replicas::render(&status.placement, wording, verbosity, screen),
+        &replicas::render(&current_placement(status), wording, verbosity, screen),
     );
     sheet.add_table("machines", Rank::Rest, &members::render(fleet, verbosity, screen));
 }

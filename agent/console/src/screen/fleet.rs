@@ -44,7 +44,8 @@ pub(super) fn draw(frame: &mut Frame<'_>, area: Rect, model: &Model, palette: Pa
 
 /// Lists the groups of replicas, the unsettled ones first, each with what keeps machines from taking a replica.
 fn replica_lines(status: &AgentStatus, columns: usize, palette: Palette) -> Vec<Line<'static>> {
-    let mut groups: Vec<_> = status.node.placement.groups.iter().collect();
+    let placement = replicas::current_placement(&status.node);
+    let mut groups: Vec<_> = placement.groups.iter().collect();
     if groups.is_empty() {
         return Vec::new();
     }

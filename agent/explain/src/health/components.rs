@@ -25,6 +25,7 @@ use serde::Serialize;
 use super::addresses::{self, ServiceAddress};
 use super::operation::{Operation, Verb};
 use crate::member_health::MemberHealth;
+use crate::replicas::current_placement;
 use crate::{Severity, Wording};
 
 const VERSIONS_SHOWN: usize = 2;
@@ -334,12 +335,13 @@ pub fn environment_of<'a>(agent: &'a AgentStatus, installation: &Installation<'a
 /// Sums up each component in each environment. An application's processes stand together, and those
 /// applications come first that lack ready machines.
 pub fn rows(agent: &AgentStatus, installations: &[Installation<'_>]) -> Vec<Row> {
+    let placement = current_placement(&agent.node);
     let mut sources = BTreeMap::<_, RowSource<'_>>::new();
     for installation in installations {
         let key = (installation.component, environment_of(agent, installation));
         sources.entry(key).or_default().installations.push(*installation);
     }
-    for group in &agent.node.placement.groups {
+    for group in &placement.groups {
         let key = (&group.component, environment_of_group(agent, group));
         sources.entry(key).or_default().groups.push(group);
     }

@@ -5,7 +5,11 @@
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::{Trouble, TroubleKind};
 use groundswell_protocol::facts::health::Health;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::placement::status::GroupStatus;
+use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::placement::Replicas;
 use groundswell_release::sample;
 use serde_json::json;
 
@@ -71,6 +75,29 @@ pub fn add_trouble(agent: &mut AgentStatus, index: usize, name: &str, uses: &[&s
         "since_unix_ms": NOW_MS - 60_000 + agent.health.troubles.len() as u64, "uses": uses,
     });
     agent.health.troubles.push(serde_json::from_value(trouble).unwrap());
+}
+
+/// Returns the group of a component that is bound to these machines, none of which has reported its replica.
+pub fn bound_group(name: &str, machines: &[NodeId]) -> GroupStatus {
+    let release = sample::rollout(name, 1);
+    GroupStatus {
+        id: GroupId::of(&release.component, &release.select),
+        component: release.component,
+        audience: release.select,
+        version: release.version,
+        order: release.order,
+        rules: Replicas::default(),
+        is_done: true,
+        yields_to: Vec::new(),
+        scaled_to: None,
+        fixed: Some(machines.to_vec()),
+        wanted: u16::try_from(machines.len()).unwrap(),
+        has_majority: true,
+        is_complete: true,
+        replicas: Vec::new(),
+        obstacles: Vec::new(),
+        recommendation: None,
+    }
 }
 
 /// Returns 100 machines, of which all but the last report `web` as ready.

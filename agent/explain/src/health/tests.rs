@@ -9,8 +9,8 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::rollout::derived::Stop;
-use groundswell_protocol::trust::directive::{Demand, Directive, GroupId};
-use groundswell_protocol::trust::placement::Replicas;
+use groundswell_protocol::trust::directive::{Demand, Directive};
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_release::sample;
 
 use super::attention::{Item, find};
@@ -18,7 +18,7 @@ use super::components::{coverage, installations, rows, sparkline};
 use super::effects::of_restart;
 use super::last_lines::{Source, Writer};
 use super::operation::{Operation, Verb};
-use super::sample::{NOW_MS, add_component, add_trouble, fail, fleet, large_fleet};
+use super::sample::{NOW_MS, add_component, add_trouble, bound_group, fail, fleet, large_fleet};
 use crate::Wording;
 use crate::model::FleetModel;
 
@@ -279,31 +279,45 @@ fn a_restart_that_was_in_vain_on_one_machine_is_only_offered() {
 #[test]
 fn replicas_are_in_the_environment_that_all_their_machines_share() {
     let mut agent = fleet();
-    let release = sample::rollout("web", 1);
-    agent.node.placement.groups.push(GroupStatus {
-        id: GroupId(1),
-        component: release.component,
-        audience: release.select,
-        version: release.version,
-        order: release.order,
-        rules: Replicas::default(),
-        is_done: true,
-        yields_to: Vec::new(),
-        scaled_to: None,
-        fixed: None,
-        wanted: 5,
-        has_majority: true,
-        is_complete: true,
-        replicas: Vec::new(),
-        obstacles: Vec::new(),
-        recommendation: None,
-    });
+    agent.node.placement.groups.push(GroupStatus { fixed: None, wanted: 5, ..bound_group("web", &[]) });
     let environments = |agent: &AgentStatus| -> Vec<String> {
         rows(agent, &installations(agent, &[])).into_iter().map(|row| row.environment).collect()
     };
     assert_eq!(environments(&agent), ["live"]);
     agent.node.members[4].enrolment.ring = "staging".to_owned();
     assert_eq!(environments(&agent), [""]);
+}
+
+#[test]
+fn a_machine_that_a_narrower_release_has_taken_lacks_no_replica_of_the_wider_one() {
+    let mut agent = fleet();
+    let machines = [agent.node.members[0].enrolment.node, agent.node.members[1].enrolment.node];
+    let narrower = Select { classes: vec!["db".to_owned()], ..Select::default() };
+    agent.node.placement.told_by = Some(machines[0]);
+    agent
+        .node
+        .placement
+        .groups
+        .push(GroupStatus { yields_to: vec![narrower], ..bound_group("db", &machines) });
+    assert_eq!(attention(&agent)[0].title, "db lacks 2 of 2 replicas");
+    agent.node.members[0].enrolment.class = "db".to_owned();
+    assert_eq!(attention(&agent)[0].title, "db lacks 1 of 1 replica");
+    agent.node.members[1].enrolment.class = "db".to_owned();
+    assert!(attention(&agent).is_empty());
+    assert!(rows(&agent, &installations(&agent, &[])).iter().all(|row| row.component.as_str() != "db"));
+}
+
+#[test]
+fn a_silent_member_with_the_name_of_another_is_taken_for_reinstalled() {
+    let mut agent = fleet();
+    let node = agent.health.reports.remove(2).node;
+    agent.health.unanswered.push(Unanswered { node, since_unix_ms: NOW_MS, why: String::new() });
+    agent.node.members[3].enrolment.description.name = Some("m2".to_owned());
+    let advice = attention(&agent).remove(0).advice.unwrap();
+    assert!(
+        advice.contains("reinstalled") && advice.contains(&format!("retire {}", node.short())),
+        "{advice}"
+    );
 }
 
 fn ended(component: &str, sequence: u64, ending: Ending) -> RolloutStatus {
