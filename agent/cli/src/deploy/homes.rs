@@ -19,11 +19,12 @@ use super::parts::Parts;
 use super::session::Session;
 use crate::agents::OutdatedAgents;
 use crate::applications::listed_processes;
-use crate::catalog::is_removal;
+use crate::catalog::predecessors::Predecessors;
+use crate::catalog::{definition_of, is_removal};
+use crate::datasets::{Datasets, Traces};
 use crate::publishing::acceptance::machines_to_ask;
-use crate::replicas::homes::{
-    Home, all_holders, check_state_is_within, find_state, holders, is_drained, only,
-};
+use crate::replicas::homes::{Home, all_holders, check_state_is_within, holders, is_drained, only};
+use crate::replicas::location::Search;
 
 impl Parts<'_> {
     /// Chooses where a component runs. Refuses to begin several sets of state that nobody has asked for.
@@ -54,15 +55,26 @@ impl Parts<'_> {
         if definition.is_on_each_machine || of_project == Some(Home::EachMachine) {
             return Ok(Home::EachMachine);
         }
-        if !holders(&session.node, component, &self.audience).is_empty() {
-            return Ok(Home::AsBefore);
-        }
-        if let Some(node) = self.find_rejoined(component) {
+        if let Some(node) = self.find_rejoined(component)? {
             return Ok(Home::Machine(node));
         }
-        check_state_is_within(&session.node, component, &self.audience)?;
 
         let has_state = definition.state.is_some() && definition.has_process();
+        let placed = holders(&session.node, component, &self.audience);
+        let search = Search { agent: session.agent(), component, audience: &self.audience, replicas: None };
+        let machines = match of_project {
+            _ if has_state => search.run(&mut self.warnings)?,
+            Some(Home::Machine(node)) if !placed.is_empty() => BTreeSet::from([node]),
+            _ => {
+                check_state_is_within(&session.node, component, &self.audience)?;
+                placed.clone()
+            }
+        };
+        if !machines.is_empty() {
+            let new_home = only(machines.iter().copied()).filter(|_| machines != placed);
+            return Ok(new_home.map_or(Home::AsBefore, Home::Machine));
+        }
+
         if has_state {
             self.refuse_second_home(component)?;
         }
@@ -113,10 +125,17 @@ impl Parts<'_> {
 
     /// Finds a home that has left the fleet, and has joined again with a new key and its old data. That takes
     /// `--force`, since a machine that had the component long ago looks the same.
-    fn find_rejoined(&self, component: &ComponentName) -> Option<NodeId> {
+    fn find_rejoined(&self, component: &ComponentName) -> Result<Option<NodeId>, CliError> {
         let status = &self.session.node;
         let has_left = all_holders(status, component).iter().any(|(node, _)| member(status, node).is_none());
-        if self.args.force && has_left { self.only_one_with_state(component) } else { None }
+        if !self.args.force || !has_left || !holders(status, component, &self.audience).is_empty() {
+            return Ok(None);
+        }
+        let datasets = Datasets::ask(self.session.agent(), component, &BTreeSet::new())?;
+        if !datasets.owners(status, &self.audience).within.is_empty() {
+            return Ok(None);
+        }
+        Ok(self.only_one_with_state(component))
     }
 
     /// Refuses other machines of the environment in which the component has a home.
@@ -145,12 +164,7 @@ impl Parts<'_> {
     }
 
     fn only_one_with_state(&self, component: &ComponentName) -> Option<NodeId> {
-        find_state(
-            self.session.agent(),
-            component,
-            &self.audience,
-            &machines_to_ask(&self.session.node, &self.audience),
-        )
+        Traces::in_audience(self.session.agent(), component, &self.audience).only_machine()
     }
 
     /// Keeps an application's further processes beside its main one, whose files they may use. Returns whether one
@@ -174,6 +188,7 @@ impl Parts<'_> {
         for (component, process) in listed_processes(main, definition)? {
             if let Some(node) = machine
                 && process.definition.state.is_none()
+                && holders(&session.node, &component, &self.audience).is_empty()
                 && may_bind(session, &component, &self.audience)
             {
                 self.homes.insert(component.clone(), Home::Machine(node));
@@ -211,6 +226,36 @@ fn may_bind(session: &Session, component: &ComponentName, audience: &Select) -> 
     })
 }
 
+fn was_bound_with_state(session: &Session, component: &ComponentName) -> bool {
+    Predecessors::all_known(session.agent(), component, &session.fleet).iter().any(|release| {
+        let manifest = &release.manifest;
+        manifest.placement.is_some() && definition_of(manifest).is_some_and(|before| before.state.is_some())
+    })
+}
+
+/// Where one service of a Compose project is.
+struct Whereabouts<'a, 'b> {
+    service: &'a Service,
+    audience: &'b Select,
+    placed: BTreeSet<NodeId>,
+    /// The machines that have its data, if it has state.
+    data: Option<BTreeSet<NodeId>>,
+}
+
+impl Whereabouts<'_, '_> {
+    /// Returns its machines. Without state, it follows the data of the services beside it, if all of that has left.
+    fn machines_among(&self, neighbours: &[&Self]) -> BTreeSet<NodeId> {
+        if let Some(data) = &self.data {
+            return data.clone();
+        }
+        let beside =
+            neighbours.iter().filter(|other| !other.placed.is_empty() && other.placed == self.placed);
+        let data: BTreeSet<NodeId> =
+            beside.filter_map(|other| other.data.as_ref()).flatten().copied().collect();
+        if data.len() == 1 { data } else { self.placed.clone() }
+    }
+}
+
 /// The machines of a Compose project. Its services reach each other only on one machine, so those that have the audience
 /// of a service with data stay with that.
 pub(super) struct ProjectHomes<'a> {
@@ -223,19 +268,30 @@ pub(super) struct ProjectHomes<'a> {
 impl<'a> ProjectHomes<'a> {
     /// Takes each service of the project with its audience.
     pub(super) fn find(session: &'a Session, services: Vec<(&'a Service, Select)>) -> Self {
+        let mut present = Vec::new();
+        for (service, audience) in services.iter().filter(|(service, _)| service.placement.may_have_home()) {
+            let component = &service.component;
+            let placed = holders(&session.node, component, audience);
+            let mut data = None;
+            if was_bound_with_state(session, component) {
+                // The service's own release has the warnings, and the refusal.
+                let search = Search { agent: session.agent(), component, audience, replicas: None };
+                data = search.run(&mut Vec::new()).ok();
+            }
+            present.push(Whereabouts { service, audience, placed, data });
+        }
+
         let mut bound = BTreeMap::new();
-        let undecided = || services.iter().filter(|(service, _)| service.placement.may_have_home());
-        for &(service, ref audience) in undecided() {
-            let mut machines = holders(&session.node, &service.component, audience);
-            if machines.is_empty() && may_bind(session, &service.component, audience) {
-                let neighbours = undecided().filter(|(_, other)| other == audience);
-                let homes: BTreeSet<NodeId> = neighbours
-                    .flat_map(|(other, _)| holders(&session.node, &other.component, audience))
-                    .collect();
+        for own in &present {
+            let neighbours: Vec<_> = present.iter().filter(|other| other.audience == own.audience).collect();
+            let mut machines = own.machines_among(&neighbours);
+            if machines.is_empty() && may_bind(session, &own.service.component, own.audience) {
+                let homes: BTreeSet<NodeId> =
+                    neighbours.iter().flat_map(|other| other.machines_among(&neighbours)).collect();
                 machines.extend(only(homes));
             }
             if !machines.is_empty() {
-                bound.insert(service.name.as_str(), machines);
+                bound.insert(own.service.name.as_str(), machines);
             }
         }
         Self { session, services, bound }

@@ -37,7 +37,7 @@ impl Publication<'_> {
             for (release, warnings) in self.set.releases().iter().zip(&mut self.warnings) {
                 warnings.extend(admission::check(release, status, self.publisher)?);
                 if !self.publisher.force {
-                    homes::check(release.manifest(), agent.node, self.what)?;
+                    homes::check(release, agent, self.what)?;
                 }
             }
         }

@@ -1,38 +1,70 @@
-//! Refuses a release that was built without knowing that its component's state is on certain machines.
+//! Refuses a release that was built without knowing which machines have its component's data.
 
+use std::collections::BTreeSet;
+
+use groundswell_explain::Wording;
 use groundswell_project::compose::Mark;
-use groundswell_protocol::node::Status;
+use groundswell_protocol::facts::Statement;
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_release::audiences;
+use groundswell_release::directory::ReleaseDirectory;
 use groundswell_terminal::failure::{CliError, Code};
 
-use crate::catalog::definition_of;
+use crate::catalog::{Agent, definition_of};
+use crate::replicas::homes::holders;
+use crate::replicas::location::Search;
 
-pub(super) fn check(manifest: &Manifest, status: &Status, what: &str) -> Result<(), CliError> {
+pub(super) fn check(release: &ReleaseDirectory, agent: Agent<'_>, what: &str) -> Result<(), CliError> {
+    let manifest = release.manifest();
     let Some(definition) = definition_of(manifest) else { return Ok(()) };
-    // A Compose service is always built with an agent, and its `mode: global` is not in its definition.
-    let is_compose = manifest.definition.as_deref().and_then(Mark::parse).is_some();
-    if manifest.placement.is_some()
-        || definition.state.is_none()
-        || definition.is_on_each_machine
-        || is_compose
-    {
+    if definition.state.is_none() || definition.is_on_each_machine || !definition.has_process() {
         return Ok(());
     }
-    let id = GroupId::of(&manifest.component, &manifest.select);
-    let group = status.placement.groups.iter().find(|group| group.id == id);
-    let Some(homes) = group.and_then(|group| group.fixed.as_ref()) else { return Ok(()) };
-    // It starts nowhere else, and `swell fleet admit` refuses a second machine for unbound state.
-    if let [home] = homes.as_slice()
-        && audiences::members(status, &manifest.select).map(|member| member.node).eq([*home])
-    {
-        return Ok(());
+    let search = Search { agent, component: &manifest.component, audience: &manifest.select, replicas: None };
+    if manifest.placement.is_none() {
+        return check_unplaced(manifest, search, what);
     }
+
+    // The data may have moved since the release was built.
+    let Statement::Census(census) = &release.pinned_census()?.statement else { return Ok(()) };
+    let named: BTreeSet<NodeId> = manifest.members(census).map(|member| member.node).collect();
+    let replicas = definition.has_replicas().then_some(named.len());
+    let machines = Search { replicas, ..search }.run(&mut Vec::new())?;
+    let Some((owner, other)) = machines.difference(&named).zip(named.difference(&machines)).next() else {
+        return Ok(());
+    };
+    let wording = Wording::of(agent.node);
     let why = format!(
-        "{} stays with its state, and this release would start it on every machine",
-        manifest.component
+        "the data of {} is on {}, and this release would start it on {}",
+        manifest.component,
+        wording.machine(owner),
+        wording.machine(other)
     );
+    Err(CliError::new(Code::Refused, what, why, "build it again with --agent"))
+}
+
+fn check_unplaced(manifest: &Manifest, search: Search<'_>, what: &str) -> Result<(), CliError> {
+    // A Compose service is always built with an agent, and its `mode: global` is not in its definition.
+    if manifest.definition.as_deref().and_then(Mark::parse).is_some() {
+        return Ok(());
+    }
+    let Search { agent, component, audience, .. } = search;
+    let id = GroupId::of(component, audience);
+    let is_bound = agent.node.placement.groups.iter().any(|group| group.id == id && group.fixed.is_some());
+    // A wider audience may take in a machine that it is bound to.
+    if !is_bound && !holders(agent.node, component, audience).is_empty() {
+        return Ok(());
+    }
+
+    let homes = search.run(&mut Vec::new())?;
+    // It starts nowhere else, and `swell fleet admit` refuses a second machine for unbound state.
+    let members = audiences::members(agent.node, audience).map(|member| member.node);
+    if homes.is_empty() || (homes.len() == 1 && members.eq(homes)) {
+        return Ok(());
+    }
+    let why = format!("{component} stays with its state, and this release would start it on every machine");
     let todo = "build it again with --agent; or write replicas = \"all\" if that is meant";
     Err(CliError::new(Code::Refused, what, why, todo))
 }

@@ -5,10 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use groundswell_api::calls::request;
 use groundswell_explain::Wording;
 use groundswell_explain::health::member;
-use groundswell_explain::replicas::drained;
+use groundswell_explain::replicas::{drained, yields};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::placement::fit::RESERVED_LABEL;
@@ -19,7 +18,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::placement::{Placement, Replicas};
 use groundswell_release::audiences;
 use groundswell_release::bundle::FleetBundle;
-use groundswell_release::definition::Definition;
+use groundswell_release::definition::{Definition, Source};
 use groundswell_terminal::failure::{CliError, Code};
 
 use crate::catalog::predecessors::Predecessors;
@@ -49,8 +48,7 @@ pub(crate) fn all_holders<'a>(
     let mut holders = Vec::new();
     for group in status.placement.groups.iter().filter(|group| group.component == *component) {
         for node in group.fixed.iter().flatten() {
-            let has_later_release = group.yields_to.iter().any(|later| is_in(later, node, status));
-            if !has_later_release {
+            if !yields(group, node, status) {
                 holders.push((*node, group));
             }
         }
@@ -61,9 +59,8 @@ pub(crate) fn all_holders<'a>(
 /// Whether the component is bound to other machines of this one's audience. A lost machine has not heard of a move.
 pub(crate) fn is_bound_elsewhere(status: &Status, component: &ComponentName, node: &NodeId) -> bool {
     status.placement.groups.iter().filter(|group| group.component == *component).any(|group| {
-        let has_later_release = group.yields_to.iter().any(|later| is_in(later, node, status));
         let is_left_out = group.fixed.as_ref().is_some_and(|machines| !machines.contains(node));
-        is_left_out && !has_later_release && is_in(&group.audience, node, status)
+        is_left_out && !yields(group, node, status) && is_in(&group.audience, node, status)
     })
 }
 
@@ -73,24 +70,20 @@ pub(crate) fn holders(status: &Status, component: &ComponentName, audience: &Sel
     nodes.filter(|node| is_in(audience, node, status)).collect()
 }
 
-/// Returns the machine whose state was imported, or has outlasted a removal. All others of the audience must be among
-/// the `asked`, and say that they have none.
-pub(crate) fn find_state(
-    agent: Agent<'_>,
-    component: &ComponentName,
-    audience: &Select,
-    asked: &[NodeId],
-) -> Option<NodeId> {
-    if asked.len() < audiences::members(agent.node, audience).count() {
-        return None;
-    }
-    let mut found = Vec::new();
-    for (node, answer) in agent.daemon.ask_each(asked, &request::HasState { component: component.clone() }) {
-        if answer.ok()? {
-            found.push(node);
+/// Returns the components whose volumes it mounts.
+pub(crate) fn volume_owners(definition: &Definition) -> Vec<&ComponentName> {
+    let mut owners = Vec::new();
+    for volume in definition.container().into_iter().flat_map(|container| &container.volumes) {
+        if let Source::Shared(owner, _) = &volume.source {
+            owners.push(owner);
         }
     }
-    only(found)
+    owners
+}
+
+/// Returns the component beside whose data one without state stays: its application, or the owner of its volumes.
+pub(crate) fn leader_of(definition: &Definition) -> Option<&ComponentName> {
+    definition.application.as_ref().or_else(|| volume_owners(definition).first().copied())
 }
 
 pub(crate) fn only(nodes: impl IntoIterator<Item = NodeId>) -> Option<NodeId> {
@@ -127,7 +120,12 @@ pub(crate) fn check_state_is_within(
     let moving = format!("move the state too with `swell component move {component} --to MACHINE`");
     if member(status, &node).is_some() {
         let why = format!("that is on {machine}, which is no longer in {}", audiences::describe(audience));
-        return Err(CliError::new(Code::Refused, what, why, format!("give it its labels back, or {moving}")));
+        let todo = format!(
+            "give it its labels back, or {moving}; to start without the state, run \
+             `swell component remove {component}` and \
+             `swell component start {component} --as-is --machine MACHINE`, and deploy again"
+        );
+        return Err(CliError::new(Code::Refused, what, why, todo));
     }
     let todo = format!(
         "{moving}; deploy with --force if that machine has joined again with its data; or give the state up with \

@@ -1,12 +1,11 @@
 //! Chooses the machines that a new release with replicas goes to, while it is built.
 //!
-//! Machines that have a replica (holders) keep it if the release still fits there. For the replicas that are then
-//! missing, the other machines are asked what they can offer, and the best are added.
+//! Machines that have a replica (holders) keep it if the release still fits there, and state stays with its owners. For
+//! the replicas that are then missing, the other machines are asked what they can offer, and the best are added.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use groundswell_api::calls::request;
-use groundswell_explain::replicas::describe_obstacles;
+use groundswell_explain::replicas::{describe_obstacle_on, describe_obstacles};
 use groundswell_protocol::bounds::JURY_MAX;
 use groundswell_protocol::committee::Committee;
 use groundswell_protocol::identity::NodeId;
@@ -24,12 +23,14 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::count;
 
 use super::homes::{self, Home};
+use super::location::{Search, unfit_owner};
 use super::{informed_status, offers_of};
 use crate::agents::describe_members;
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::{Agent, is_removal};
 use crate::context::Context;
 use crate::daemon::Daemon;
+use crate::datasets::Traces;
 use crate::members::may_answer;
 
 const WHAT: &str = "its replicas cannot be placed";
@@ -63,7 +64,7 @@ pub(crate) fn choose(
 ) -> Result<Option<Placement>, CliError> {
     let (Some(definition), Some(census)) = (wanted.definition, wanted.census) else { return Ok(None) };
     let Some(rules) = definition.replica_rules() else {
-        if let Some(placement) = keep_at_home(wanted, definition, census, fleet)? {
+        if let Some(placement) = keep_at_home(wanted, definition, census, fleet, warnings)? {
             return Ok(Some(placement));
         }
         let id = GroupId::of(wanted.component, wanted.audience);
@@ -82,19 +83,23 @@ pub(crate) fn choose(
     check_grantors(wanted, census, context)?;
 
     let status = informed_status(daemon, WHAT, context)?;
+    let mut survey = Survey::new(wanted, &rules, census, &status);
     if rules.has_state {
-        homes::check_state_is_within(&status, wanted.component, wanted.audience)?;
+        let Wanted { component, audience, .. } = *wanted;
+        let agent = Agent { daemon, node: &status };
+        let search = Search { agent, component, audience, replicas: Some(survey.target()) };
+        survey.follow_data(&search.run(warnings)?);
     }
-    let survey = Survey::new(wanted, &rules, census, &status);
     place(survey, definition, daemon, warnings, context).map(Some)
 }
 
-/// Places a release without `replicas` on its home, if it has one. That goes by signed documents, so no grantor is asked.
+/// Places a release without `replicas` on its home, if it has one. No grantor is asked for that.
 fn keep_at_home(
     wanted: &Wanted<'_>,
     definition: &Definition,
     census: &Census,
     fleet: FleetAccess<'_>,
+    warnings: &mut Vec<String>,
 ) -> Result<Option<Placement>, CliError> {
     let Wanted { component, audience, home, .. } = *wanted;
     if home == Home::EachMachine || definition.is_on_each_machine || !definition.has_process() {
@@ -107,14 +112,13 @@ fn keep_at_home(
     let Some(daemon) = fleet.daemon else { return Ok(None) };
     // It may have moved while the release was built.
     let status = daemon.status()?.node;
-    homes::check_state_is_within(&status, component, audience)?;
-    let machines = homes::holders(&status, component, audience);
+    let agent = Agent { daemon, node: &status };
+    let machines = find_home(Search { agent, component, audience, replicas: None }, definition, warnings)?;
     if machines.is_empty() {
         return Ok(None);
     }
 
     // A wider audience may take in machines on each of which it runs already.
-    let agent = Agent { daemon, node: &status };
     let in_force = Predecessors::at(agent, component, audience, &daemon.bundle()?).in_force;
     if in_force.iter().any(|release| release.manifest.placement.is_none() && !is_removal(&release.manifest)) {
         return Ok(None);
@@ -123,6 +127,27 @@ fn keep_at_home(
     let done = homes::all_holders(&status, component).into_iter().filter(|(_, group)| group.is_done);
     let settled: BTreeSet<NodeId> = done.map(|(node, _)| node).collect();
     Ok(Some(homes::placement(&machines, &settled, census)))
+}
+
+/// Returns the machines that a release without `replicas` is bound to. One without state goes where its leader goes.
+fn find_home(
+    search: Search<'_>,
+    definition: &Definition,
+    warnings: &mut Vec<String>,
+) -> Result<BTreeSet<NodeId>, CliError> {
+    let Search { agent, component, audience, .. } = search;
+    if definition.state.is_some() {
+        return search.run(warnings);
+    }
+    homes::check_state_is_within(agent.node, component, audience)?;
+    let machines = homes::holders(agent.node, component, audience);
+    match homes::leader_of(definition) {
+        Some(leader) if !machines.is_empty() && machines == homes::holders(agent.node, leader, audience) => {
+            // The leader's own release has the warnings.
+            Search { component: leader, ..search }.run(&mut Vec::new())
+        }
+        _ => Ok(machines),
+    }
 }
 
 /// Fails if a machine that grants seats to replicas is too old for the release.
@@ -145,13 +170,14 @@ fn place(
     context: &Context,
 ) -> Result<Placement, CliError> {
     let mut offers = offers_of(daemon, &survey.machines_to_ask());
+    survey.check_returning(&offers, context)?;
     let kept = survey.machines_to_keep(&offers);
     survey.free_dropped_holders(&kept, &mut offers);
 
     let to_add = survey.number_to_add(kept.len(), definition);
-    if survey.rules.has_state && survey.current.is_some() && to_add > 0 {
-        let others: Vec<NodeId> = offers.keys().filter(|node| !kept.contains(node)).copied().collect();
-        survey.ask_for_old_state(&others, daemon);
+    if survey.rules.has_state && to_add > 0 {
+        let others = offers.keys().filter(|node| !kept.contains(node)).copied().collect();
+        survey.ask_for_old_state(others, daemon);
     }
     let (added, obstacles) = survey.choose_best(to_add, &kept, &mut offers);
     let why = describe_obstacles(&obstacles, survey.rules);
@@ -164,7 +190,8 @@ fn place(
     for node in added.iter().filter(|node| survey.with_old_state.contains(node)) {
         let machine = context.wording(survey.status).machines(&[*node]);
         warnings.push(format!(
-            "{machine} has the state of an earlier replica, and the new one starts on that; no other machine fits"
+            "{machine} has the state of an earlier replica, and no other machine fits; the new one starts on that, or \
+             stays down if it was moved away from there"
         ));
     }
     let placed = kept.len() + added.len();
@@ -175,10 +202,11 @@ fn place(
     warnings.extend(survey.unknown_labels());
     warnings.extend(survey.side_effects(&kept));
 
+    let returning = kept.iter().filter(|node| survey.returning.contains(node));
     let index_of = |node| survey.census.index_of(node);
     Ok(Placement {
         members: kept.iter().chain(&added).filter_map(index_of).collect(),
-        added: added.iter().filter_map(index_of).collect(),
+        added: added.iter().chain(returning).filter_map(index_of).collect(),
         eligible: u32::try_from(survey.eligible.len()).unwrap_or(u32::MAX),
         replicas: survey.rules.clone(),
     })
@@ -203,6 +231,10 @@ struct Survey<'a> {
     current: Option<&'a GroupStatus>,
     /// The machines of the audience that have a replica, with its group.
     holders: BTreeMap<NodeId, &'a GroupStatus>,
+    /// The owners of its data that have no replica now.
+    returning: Vec<NodeId>,
+    /// Placement names a machine that the data has left.
+    is_misplaced: bool,
     /// The machines whose labels fit, in the order in which they are asked.
     eligible: Vec<NodeId>,
     /// How many machines each obstacle rules out by their labels.
@@ -249,10 +281,58 @@ impl<'a> Survey<'a> {
             id,
             current,
             holders,
+            returning: Vec::new(),
+            is_misplaced: false,
             eligible,
             ineligible,
             with_old_state: BTreeSet::new(),
         }
+    }
+
+    /// Keeps the replicas with state on these machines, and on no others.
+    fn follow_data(&mut self, machines: &BTreeSet<NodeId>) {
+        let placed = homes::holders(self.status, self.wanted.component, self.wanted.audience);
+        self.is_misplaced = !placed.is_subset(machines);
+        self.holders.retain(|node, group| group.fixed.is_none() || machines.contains(node));
+        self.returning = machines.difference(&placed).copied().collect();
+    }
+
+    /// Fails unless each owner that is to get its replica back can take it.
+    fn check_returning(&self, offers: &BTreeMap<NodeId, Offer>, context: &Context) -> Result<(), CliError> {
+        let component = self.wanted.component;
+        for node in &self.returning {
+            let wording = context.wording(self.status);
+            let machine = wording.machine(node);
+            if self.is_misplaced && self.rules.is_exclusive {
+                // The seat is taken, and only a move frees it.
+                let why = format!("the data of {component} is on {machine}, and its replica is elsewhere");
+                let to = wording.names.argument(node);
+                let todo = format!(
+                    "run `swell component move {component} --to {to}` first, which transfers no data"
+                );
+                return Err(CliError::new(Code::Refused, WHAT, why, todo));
+            }
+            if self.wanted.left_out.contains(node) {
+                let why = format!("the agent on {machine} is too old for the release");
+                return Err(unfit_owner(component, &machine, &why, "update that agent"));
+            }
+
+            let member = self.census.member(node).ok_or(Obstacle::Silent);
+            let fit =
+                member.and_then(|member| check_labels(self.rules, self.census, member)).and_then(|()| {
+                    let mut offer = offers.get(node).ok_or(Obstacle::Silent)?.clone();
+                    // A first release that was stopped is still there.
+                    if offer.runs.contains(component) {
+                        offer.remove(component, &self.rules.needs);
+                    }
+                    offer.check(component, self.rules)
+                });
+            if let Err(obstacle) = fit {
+                let why = describe_obstacle_on(&machine, obstacle, self.rules);
+                return Err(unfit_owner(component, &machine, &why, "fix that"));
+            }
+        }
+        Ok(())
     }
 
     /// Returns how many replicas there are to be. A number from an operator or from autoscaling carries over.
@@ -291,6 +371,8 @@ impl<'a> Survey<'a> {
 
         machines.truncate(JURY_MAX + 2 * self.target().saturating_sub(self.holders.len()));
         machines.extend(holders.into_iter().filter(|node| self.asks_more_than(&self.holders[node].rules)));
+        machines.retain(|node| !self.returning.contains(node));
+        machines.extend(&self.returning);
         machines
     }
 
@@ -300,13 +382,9 @@ impl<'a> Survey<'a> {
             || old.apart != self.rules.apart
     }
 
-    fn ask_for_old_state(&mut self, machines: &[NodeId], daemon: &Daemon) {
-        let request = request::HasState { component: self.wanted.component.clone() };
-        for (node, has_state) in daemon.ask_each(machines, &request) {
-            if matches!(has_state, Ok(true)) {
-                self.with_old_state.insert(node);
-            }
-        }
+    fn ask_for_old_state(&mut self, machines: BTreeSet<NodeId>, daemon: &Daemon) {
+        let agent = Agent { daemon, node: self.status };
+        self.with_old_state = Traces::on(agent, self.wanted.component, machines).found;
     }
 
     /// Returns the machines that run the component and can go on.
@@ -322,8 +400,10 @@ impl<'a> Survey<'a> {
             }
         }
 
+        kept.extend(&self.returning);
+
         // If it has run without replicas so far, the best of those machines keep it.
-        let mut running = offers.clone();
+        let mut running = if self.is_misplaced { BTreeMap::new() } else { offers.clone() };
         running.retain(|node, offer| offer.runs.contains(component) && !self.holders.contains_key(node));
         for offer in running.values_mut() {
             offer.remove(component, &self.rules.needs);

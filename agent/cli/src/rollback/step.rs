@@ -18,6 +18,7 @@ use groundswell_release::review::{Review, review};
 use groundswell_release::rollback::{PastRelease, Rollback};
 use groundswell_terminal::clock;
 use groundswell_terminal::failure::CliError;
+use groundswell_terminal::prompt::print_note;
 use groundswell_units::clock::unix_seconds;
 
 use super::UNSIGNED;
@@ -25,11 +26,12 @@ use super::component::Component;
 use crate::agents::OutdatedAgents;
 use crate::catalog::{Agent, definition_of, is_removal, known_releases};
 use crate::daemon::Daemon;
-use crate::publishing::acceptance::machines_to_ask;
+use crate::datasets::Traces;
 use crate::publishing::obstacles;
 use crate::release::build::participants::check_jury;
 use crate::replicas;
-use crate::replicas::homes::{Home, find_state, holders, is_drained, only};
+use crate::replicas::homes::{Home, holders, is_drained, leader_of, only};
+use crate::replicas::location::Search;
 use crate::replicas::members::{FleetAccess, Wanted};
 
 const EXPIRES_DAYS: u32 = 30;
@@ -121,20 +123,31 @@ impl Step<'_> {
         let fleet = self.component.fleet;
         let definition = definition_of(&self.target.manifest);
         let daemon = fleet.context.daemon()?;
+        let mut warnings = Vec::new();
         let wanted = Wanted {
             component: &self.component.name,
             audience: &self.audience,
             definition: definition.as_ref(),
             census: fleet.bundle.census().map(Arc::as_ref),
             left_out,
-            home: self.home(definition.as_ref(), &daemon)?,
+            home: self.home(definition.as_ref(), &daemon, &mut warnings)?,
         };
         let access = FleetAccess { daemon: Some(&daemon), status: None };
-        replicas::members::choose(&wanted, access, &mut Vec::new(), &fleet.context)
+        let placement = replicas::members::choose(&wanted, access, &mut warnings, &fleet.context)?;
+        warnings.dedup();
+        for warning in warnings {
+            print_note(&format!("warning: {warning}"));
+        }
+        Ok(placement)
     }
 
     /// A removal ends a binding, so the way back from one must find the machine again.
-    fn home(&self, definition: Option<&Definition>, daemon: &Daemon) -> Result<Home, Problem> {
+    fn home(
+        &self,
+        definition: Option<&Definition>,
+        daemon: &Daemon,
+        warnings: &mut Vec<String>,
+    ) -> Result<Home, CliError> {
         let Component { name, node, .. } = &self.component;
         let audience = &self.audience;
         let Some(definition) = definition else { return Ok(Home::AsBefore) };
@@ -144,30 +157,35 @@ impl Step<'_> {
         if !was_bound || !is_removed || !holders(node, name, audience).is_empty() {
             return Ok(Home::AsBefore);
         }
-        if let Some(machine) = only(audiences::members(node, audience).map(|member| member.node)) {
+
+        // A process without state of its own stays with the data that it uses.
+        let agent = Agent { daemon, node };
+        let owner = leader_of(definition).filter(|_| definition.state.is_none()).unwrap_or(name);
+        let mut found = Vec::new();
+        let machines = Search { agent, component: owner, audience, replicas: None }.run(&mut found)?;
+        if owner == name {
+            warnings.extend(found);
+        }
+        if machines.is_empty()
+            && let Some(machine) = only(audiences::members(node, audience).map(|member| member.node))
+        {
             return Ok(if is_drained(node, machine) { Home::AsBefore } else { Home::Machine(machine) });
         }
 
-        // A process without state of its own stays with its application's main process.
-        let owner = match &definition.application {
-            Some(application) if definition.state.is_none() => application,
-            _ => name,
-        };
-        let machine = only(holders(node, owner, audience)).or_else(|| {
-            find_state(Agent { daemon, node }, owner, audience, &machines_to_ask(node, audience))
-        });
+        let machine = only(machines).or_else(|| Traces::in_audience(agent, owner, audience).only_machine());
         let Some(machine) = machine else {
             let why = format!("{name} ran on one machine, and it is not certain which has its state");
             return Err(Problem::refused(
                 UNSIGNED,
                 why,
                 "deploy it again, to a label that only that machine has",
-            ));
+            )
+            .into());
         };
         if is_drained(node, machine) {
             let why = format!("{name} belongs with the data on a machine that is drained");
             let todo = format!("run `swell fleet drain {} --lift`, and try again", machine.short());
-            return Err(Problem::refused(UNSIGNED, why, todo));
+            return Err(Problem::refused(UNSIGNED, why, todo).into());
         }
         Ok(Home::Machine(machine))
     }

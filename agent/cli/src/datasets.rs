@@ -1,0 +1,247 @@
+//! Asks the fleet which machines own a component's data. Placement says only where it is to run.
+
+use std::collections::BTreeSet;
+
+use groundswell_api::calls::{CallErrorKind, request};
+use groundswell_explain::Wording;
+use groundswell_explain::health::member;
+use groundswell_protocol::committee::Committee;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::Status;
+use groundswell_protocol::state::{Claim, Ledger};
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::version::AgentVersion;
+use groundswell_release::audiences;
+use groundswell_release::signed::open_claim;
+use groundswell_terminal::failure::{CliError, Code};
+
+use crate::catalog::Agent;
+use crate::members::may_answer;
+
+const FIRST_WITH_CLAIMS: AgentVersion = AgentVersion::new(0, 5, 0);
+/// In a larger audience, the others count as silent.
+const ASKED_FOR_STATE_MAX: usize = 256;
+
+/// What is known of the data of one component that is bound to machines.
+#[derive(Debug, Default)]
+pub(crate) struct Datasets {
+    /// The newest claim of each dataset.
+    claims: Vec<Claim>,
+    /// The machines whose agents are too old to claim the data that they have.
+    without_claims: BTreeSet<NodeId>,
+}
+
+/// The owners of the datasets that concern an audience.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Owners {
+    /// Its members.
+    pub(crate) within: BTreeSet<NodeId>,
+    /// Other members, whose data is of one of its environments.
+    pub(crate) outside: BTreeSet<NodeId>,
+    /// Machines of its environments that have left the fleet.
+    pub(crate) retired: BTreeSet<NodeId>,
+}
+
+impl Datasets {
+    /// Asks the witnesses, the agent and the `suspects`, which know best of their own data. Fails unless half of the
+    /// witnesses answer, since the others may be the ones that know of a move.
+    pub(crate) fn ask(
+        agent: Agent<'_>,
+        component: &ComponentName,
+        suspects: &BTreeSet<NodeId>,
+    ) -> Result<Self, CliError> {
+        let Agent { daemon, node: status } = agent;
+        let bundle = daemon.bundle()?;
+        let witnesses =
+            bundle.census().map(|census| Committee::Witnesses.members(census)).unwrap_or_default();
+        let mut asked = suspects.clone();
+        asked.extend(&witnesses);
+        asked.insert(status.node);
+        let (likely, unlikely): (Vec<NodeId>, Vec<NodeId>) = asked
+            .into_iter()
+            .partition(|node| member(status, node).is_some_and(|member| may_answer(member, status)));
+
+        let request = request::Datasets { component: Some(component.clone()), claims: Vec::new() };
+        let mut ledger = Ledger::default();
+        let mut without_claims = BTreeSet::new();
+        let mut silent = witnesses.clone();
+        without_claims.extend(unlikely.iter().filter(|node| has_old_agent(status, node)));
+        // A call to a dead machine takes long, so those are tried only if they are needed.
+        for machines in [likely, unlikely] {
+            for (node, answer) in daemon.ask_each(&machines, &request) {
+                match answer {
+                    Ok(claims) => {
+                        for claim in claims.iter().filter_map(open_claim) {
+                            ledger.merge(claim, ());
+                        }
+                    }
+                    Err(error) if error.kind() == CallErrorKind::TooOld => {
+                        without_claims.insert(node);
+                    }
+                    Err(_) => {
+                        if has_old_agent(status, &node) {
+                            without_claims.insert(node);
+                        }
+                        continue;
+                    }
+                }
+                silent.retain(|witness| *witness != node);
+            }
+            if silent.len() <= witnesses.len() / 2 {
+                return Ok(Self::new(ledger.claims_of(component), without_claims));
+            }
+        }
+
+        let what = format!("cannot tell which machine has the data of {component}");
+        let why = format!(
+            "half of the {} voters that record this must answer, and there is no answer from {}",
+            witnesses.len(),
+            Wording::of(status).machines(&silent)
+        );
+        let todo =
+            "start those machines, or remove lost ones with `swell fleet replace` or `swell fleet retire`";
+        Err(CliError::new(Code::Unreachable, what, why, todo))
+    }
+
+    pub(crate) fn new(mut claims: Vec<Claim>, without_claims: BTreeSet<NodeId>) -> Self {
+        claims.retain(|claim| claim.is_bound);
+        Self { claims, without_claims }
+    }
+
+    pub(crate) fn is_owner(&self, node: &NodeId) -> bool {
+        self.claims.iter().any(|claim| claim.owner == *node && !claim.is_purged)
+    }
+
+    /// Whether the machine would not say so if it had the data.
+    pub(crate) fn makes_no_claims(&self, node: &NodeId) -> bool {
+        self.without_claims.contains(node)
+    }
+
+    /// Whether any claim concerns the audience, even one that says that the data was deleted.
+    pub(crate) fn has_claims_for(&self, status: &Status, audience: &Select) -> bool {
+        !self.claims_for(status, audience).is_empty()
+    }
+
+    pub(crate) fn owners(&self, status: &Status, audience: &Select) -> Owners {
+        let mut owners = Owners::default();
+        for claim in self.claims_for(status, audience).into_iter().filter(|claim| !claim.is_purged) {
+            let kind = match member(status, &claim.owner) {
+                Some(member) if audience.selects(&member.enrolment) => &mut owners.within,
+                Some(_) => &mut owners.outside,
+                None => &mut owners.retired,
+            };
+            kind.insert(claim.owner);
+        }
+        owners
+    }
+
+    fn claims_for(&self, status: &Status, audience: &Select) -> Vec<&Claim> {
+        let mut nodes = BTreeSet::new();
+        let mut environments = BTreeSet::new();
+        for member in audiences::members(status, audience) {
+            nodes.insert(member.node);
+            environments.insert(&member.ring);
+        }
+        let is_relevant =
+            |claim: &&Claim| nodes.contains(&claim.owner) || environments.contains(&claim.environment);
+        self.claims.iter().filter(is_relevant).collect()
+    }
+}
+
+pub(crate) fn has_old_agent(status: &Status, node: &NodeId) -> bool {
+    member(status, node).and_then(|member| member.agent).is_some_and(|agent| agent < FIRST_WITH_CLAIMS)
+}
+
+/// Which machines have files or snapshots of a component. That is all the evidence where no agent has made a claim,
+/// and it does not say whose are current.
+#[derive(Debug, Default)]
+pub(crate) struct Traces {
+    pub(crate) found: BTreeSet<NodeId>,
+    pub(crate) silent: BTreeSet<NodeId>,
+}
+
+impl Traces {
+    pub(crate) fn on(agent: Agent<'_>, component: &ComponentName, machines: BTreeSet<NodeId>) -> Self {
+        let status = agent.node;
+        let is_on = |node: &NodeId| member(status, node).is_some_and(|member| may_answer(member, status));
+        let asked: Vec<NodeId> = machines.iter().copied().filter(is_on).take(ASKED_FOR_STATE_MAX).collect();
+
+        let mut traces = Self { found: BTreeSet::new(), silent: machines };
+        let request = request::HasState { component: component.clone() };
+        for (node, answer) in agent.daemon.ask_each(&asked, &request) {
+            let Ok(has_state) = answer else { continue };
+            traces.silent.remove(&node);
+            if has_state {
+                traces.found.insert(node);
+            }
+        }
+        traces
+    }
+
+    pub(crate) fn in_audience(agent: Agent<'_>, component: &ComponentName, audience: &Select) -> Self {
+        let machines = audiences::members(agent.node, audience).filter(|member| !member.is_device());
+        Self::on(agent, component, machines.map(|member| member.node).collect())
+    }
+
+    /// Returns the machine that has some, if all others have said that they have none.
+    pub(crate) fn only_machine(&self) -> Option<NodeId> {
+        let is_certain = self.found.len() == 1 && self.silent.is_empty();
+        self.found.first().copied().filter(|_| is_certain)
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use groundswell_protocol::state::{DatasetId, Position};
+    use groundswell_release::sample::{node, status};
+
+    use super::*;
+
+    /// Returns the claim of a sample machine to a dataset of its own.
+    pub(crate) fn claim_of(owner: u8) -> Claim {
+        Claim {
+            dataset: DatasetId(owner.into()),
+            component: ComponentName::new("db").unwrap(),
+            environment: "production".to_owned(),
+            owner: node(owner),
+            position: Position::default(),
+            began_from: None,
+            is_bound: true,
+            is_purged: false,
+        }
+    }
+
+    #[test]
+    fn owners_are_those_of_the_audience_and_of_its_environments() {
+        let mut status = status(Vec::new());
+        status.members[1].enrolment.class = "other".to_owned();
+        status.members[2].enrolment.ring = "staging".to_owned();
+        let claims = vec![
+            // Its machine has been given another environment since.
+            Claim { environment: "default".to_owned(), ..claim_of(0) },
+            claim_of(1),
+            Claim { environment: "staging".to_owned(), ..claim_of(2) },
+            Claim { is_purged: true, ..claim_of(3) },
+            Claim { is_bound: false, ..claim_of(4) },
+            claim_of(200),
+        ];
+        let audience = Select {
+            rings: vec!["production".to_owned()],
+            classes: vec!["server".to_owned()],
+            ..Select::default()
+        };
+        assert_eq!(
+            Datasets::new(claims, BTreeSet::new()).owners(&status, &audience),
+            Owners { within: [node(0)].into(), outside: [node(1)].into(), retired: [node(200)].into() }
+        );
+    }
+
+    #[test]
+    fn purged_data_has_no_owner_but_is_known() {
+        let status = status(Vec::new());
+        let datasets = Datasets::new(vec![Claim { is_purged: true, ..claim_of(1) }], BTreeSet::new());
+        assert!(!datasets.is_owner(&node(1)));
+        assert!(datasets.has_claims_for(&status, &Select::default()));
+    }
+}

@@ -1,0 +1,253 @@
+//! Finds the machines on which a release with state must run, so that it starts on its data.
+//!
+//! Earlier releases do not tell: a removal ends their placement, and a move lasts only as long as its signature counts.
+
+use std::collections::BTreeSet;
+
+use groundswell_explain::Wording;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::audiences;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_units::formatting::count;
+
+use super::homes::{all_holders, check_state_is_within, holders, is_drained};
+use crate::catalog::predecessors::Predecessors;
+use crate::catalog::{Agent, is_removal};
+use crate::datasets::{Datasets, Owners, Traces, has_old_agent};
+
+/// A release with state that is to be placed.
+#[derive(Clone, Copy)]
+pub(crate) struct Search<'a> {
+    pub(crate) agent: Agent<'a>,
+    pub(crate) component: &'a ComponentName,
+    pub(crate) audience: &'a Select,
+    /// Its number of replicas, or `None` if it has a home instead.
+    pub(crate) replicas: Option<usize>,
+}
+
+/// What is known of the machines of a release with state.
+struct Evidence {
+    /// The machines that placement names.
+    placed: BTreeSet<NodeId>,
+    /// Without those outside the audience that have a release of their own.
+    owners: Owners,
+    wanted: usize,
+}
+
+/// Why a release cannot be placed without a guess.
+#[derive(Debug, PartialEq, Eq)]
+enum Doubt {
+    /// More machines have data than are to run it.
+    Several(Vec<NodeId>),
+    /// This owner is not in the audience.
+    Outside(NodeId),
+}
+
+impl Evidence {
+    /// Keeps the placed machines, but puts owners in the place of those that own nothing. Data that is left from a
+    /// larger number of replicas is outdated, so its owner gets no place that is merely new.
+    fn machines(&self) -> Result<BTreeSet<NodeId>, Doubt> {
+        let Self { placed, owners, wanted } = self;
+        let without_data: Vec<NodeId> = placed.difference(&owners.within).copied().collect();
+        let places = if placed.is_empty() { *wanted } else { without_data.len() };
+        if places == 0 {
+            return Ok(placed.clone());
+        }
+
+        let idle: Vec<NodeId> = owners.within.difference(placed).copied().collect();
+        if idle.len() > places {
+            return Err(Doubt::Several(idle));
+        }
+        if idle.len() < places
+            && let Some(owner) = owners.outside.first()
+        {
+            return Err(Doubt::Outside(*owner));
+        }
+        let mut machines = owners.within.clone();
+        machines.extend(without_data.into_iter().skip(idle.len()));
+        Ok(machines)
+    }
+}
+
+impl Search<'_> {
+    /// Returns the machines that have the data, or are bound to get it. There are none before the first release, and
+    /// none while the component runs without being bound.
+    pub(crate) fn run(&self, warnings: &mut Vec<String>) -> Result<BTreeSet<NodeId>, CliError> {
+        let Self { agent, component, audience, .. } = *self;
+        let placed = holders(agent.node, component, audience);
+        let in_force = Predecessors::at(agent, component, audience, &agent.daemon.bundle()?).in_force;
+        if placed.is_empty() && in_force.iter().any(|release| runs_unbound(&release.manifest)) {
+            check_state_is_within(agent.node, component, audience)?;
+            return Ok(placed);
+        }
+
+        let evidence = self.gather(placed, !in_force.is_empty())?;
+        let machines = evidence.machines().map_err(|doubt| self.refusal(&doubt, evidence.wanted))?;
+        if machines.is_empty() {
+            check_state_is_within(agent.node, component, audience)?;
+        }
+        self.refuse_drained(machines.difference(&evidence.placed))?;
+        warnings.extend(self.warnings(&evidence, &machines));
+        Ok(machines)
+    }
+
+    fn gather(&self, placed: BTreeSet<NodeId>, was_released: bool) -> Result<Evidence, CliError> {
+        let Self { agent, component, audience, replicas } = *self;
+        let status = agent.node;
+        // An old agent makes no claim, so only placement or its files show that it may have taken the data over.
+        let mut suspects = placed.clone();
+        if placed.is_empty() {
+            let members = audiences::members(status, audience).map(|member| member.node);
+            let old = members.filter(|node| has_old_agent(status, node)).collect();
+            suspects = Traces::on(agent, component, old).found;
+        }
+
+        let datasets = Datasets::ask(agent, component, &suspects)?;
+        let mut owners = datasets.owners(status, audience);
+        let bound: BTreeSet<NodeId> = all_holders(status, component).iter().map(|(node, _)| *node).collect();
+        owners.outside.retain(|node| !bound.contains(node));
+
+        if !placed.is_empty() || datasets.has_claims_for(status, audience) {
+            owners.within.extend(suspects.iter().filter(|node| datasets.makes_no_claims(node)));
+        } else if replicas.is_some() {
+            check_state_is_within(status, component, audience)?;
+            owners.within = self.machines_with_files(was_released)?;
+        }
+        Ok(Evidence { wanted: replicas.unwrap_or(placed.len().max(1)), placed, owners })
+    }
+
+    /// Finds state that was imported, or that agents without claims have left.
+    fn machines_with_files(&self, was_released: bool) -> Result<BTreeSet<NodeId>, CliError> {
+        let Self { agent, component, audience, .. } = *self;
+        let Traces { found, silent } = Traces::in_audience(agent, component, audience);
+        if !was_released || silent.is_empty() {
+            return Ok(found);
+        }
+        let silent = Wording::of(agent.node).machines(&Vec::from_iter(silent));
+        let why = format!("it may be on {silent}, which did not answer");
+        let todo = "start those machines, or choose the right one with an option like --label";
+        Err(CliError::new(Code::Refused, self.cannot_tell(), why, todo))
+    }
+
+    fn cannot_tell(&self) -> String {
+        format!("cannot tell which machine has the current data of {}", self.component)
+    }
+
+    fn refusal(&self, doubt: &Doubt, wanted: usize) -> CliError {
+        let wording = Wording::of(self.agent.node);
+        match doubt {
+            Doubt::Several(machines) => {
+                let why = format!(
+                    "each of {} has some, and it is to run on {}",
+                    wording.machines(machines),
+                    count(wanted as u64, "machine")
+                );
+                let todo = "deploy it to a label that only the right machines have";
+                CliError::new(Code::Refused, self.cannot_tell(), why, todo)
+            }
+            Doubt::Outside(owner) => {
+                let machine = wording.machine(owner);
+                let why = format!("{machine} is not in {}", audiences::describe(self.audience));
+                unfit_owner(self.component, &machine, &why, &format!("give {machine} those labels"))
+            }
+        }
+    }
+
+    fn refuse_drained<'a>(&self, mut returning: impl Iterator<Item = &'a NodeId>) -> Result<(), CliError> {
+        let status = self.agent.node;
+        let Some(node) = returning.find(|node| is_drained(status, **node)) else { return Ok(()) };
+        let machine = Wording::of(status).machine(node);
+        let remedy = format!("run `swell fleet drain {} --lift`", node.short());
+        Err(unfit_owner(self.component, &machine, &format!("{machine} is drained"), &remedy))
+    }
+
+    fn warnings(&self, evidence: &Evidence, machines: &BTreeSet<NodeId>) -> Vec<String> {
+        let component = self.component;
+        let wording = Wording::of(self.agent.node);
+        let mut warnings = Vec::new();
+        let left: Vec<NodeId> = evidence.placed.difference(machines).copied().collect();
+        if !left.is_empty() {
+            let owners: Vec<NodeId> = machines.difference(&evidence.placed).copied().collect();
+            warnings.push(format!(
+                "{component} goes from {} to {}, where its data is",
+                wording.machines(&left),
+                wording.machines(&owners)
+            ));
+        }
+        if machines.len() < evidence.wanted
+            && let Some(retired) = evidence.owners.retired.first()
+        {
+            warnings.push(format!(
+                "the data of {component} was on {}, which has left the fleet, so it starts empty; \
+                 `swell snapshot restore {component} --at now` brings the newest copy back",
+                wording.machine(retired)
+            ));
+        }
+        warnings
+    }
+}
+
+fn runs_unbound(manifest: &Manifest) -> bool {
+    !is_removal(manifest) && manifest.placement.as_ref().is_none_or(|placement| !placement.replicas.has_state)
+}
+
+/// Refuses a release that the owner of the data cannot take. `remedy` says how it could.
+pub(super) fn unfit_owner(component: &ComponentName, owner: &str, why: &str, remedy: &str) -> CliError {
+    let todo = format!(
+        "{remedy} and repeat this, after which `swell component move {component} --to MACHINE` can move it; or start \
+         without that data with `swell component start {component} --as-is --machine MACHINE`, and then repeat this"
+    );
+    CliError::new(Code::Refused, format!("{component} would start without its data on {owner}"), why, todo)
+}
+
+#[cfg(test)]
+mod tests {
+    use groundswell_release::sample::node;
+
+    use super::*;
+
+    fn nodes(numbers: &[u8]) -> BTreeSet<NodeId> {
+        numbers.iter().copied().map(node).collect()
+    }
+
+    fn machines(
+        placed: &[u8],
+        within: &[u8],
+        outside: &[u8],
+        wanted: usize,
+    ) -> Result<BTreeSet<NodeId>, Doubt> {
+        let owners = Owners { within: nodes(within), outside: nodes(outside), retired: nodes(&[9]) };
+        Evidence { placed: nodes(placed), owners, wanted }.machines()
+    }
+
+    #[test]
+    fn after_a_removal_it_returns_to_its_owners() {
+        assert_eq!(machines(&[], &[2], &[], 1), Ok(nodes(&[2])));
+        assert_eq!(machines(&[], &[2, 3], &[], 3), Ok(nodes(&[2, 3])));
+        assert_eq!(machines(&[], &[], &[], 1), Ok(nodes(&[])));
+    }
+
+    #[test]
+    fn an_owner_takes_the_place_of_a_machine_that_its_data_has_left() {
+        assert_eq!(machines(&[1], &[2], &[], 1), Ok(nodes(&[2])));
+        assert_eq!(machines(&[1, 3], &[2, 3], &[], 2), Ok(nodes(&[2, 3])));
+    }
+
+    #[test]
+    fn a_placed_machine_stays_unless_an_owner_needs_its_place() {
+        assert_eq!(machines(&[1], &[], &[], 1), Ok(nodes(&[1])));
+        // The others are left from a larger number of replicas.
+        assert_eq!(machines(&[1], &[1, 2], &[3], 2), Ok(nodes(&[1])));
+    }
+
+    #[test]
+    fn it_refuses_to_choose_between_datasets_or_to_leave_one_behind() {
+        assert_eq!(machines(&[], &[1, 2], &[], 1), Err(Doubt::Several(vec![node(1), node(2)])));
+        assert_eq!(machines(&[], &[], &[2], 1), Err(Doubt::Outside(node(2))));
+        assert_eq!(machines(&[1], &[], &[2], 1), Err(Doubt::Outside(node(2))));
+        assert_eq!(machines(&[], &[1], &[2], 2), Err(Doubt::Outside(node(2))));
+        assert_eq!(machines(&[], &[1], &[2], 1), Ok(nodes(&[1])));
+    }
+}
