@@ -29,6 +29,8 @@ use groundswell_terminal::screen::Screen;
 use groundswell_units::clock::unix_seconds;
 use tokio::runtime::Runtime;
 
+use crate::moves;
+
 pub(crate) const CALLS_AT_ONCE: usize = 24;
 /// How long after its start an agent may still be linking to the members.
 const LINKING_TIME: Duration = Duration::from_secs(10);
@@ -221,8 +223,26 @@ impl Daemon {
         Ok(self.runtime.block_on(self.client.submit(fact))? == SubmitOutcome::Accepted)
     }
 
-    /// Submits the policies, census and inventory that the agent lacks.
+    /// Submits the policies, census and inventory that the agent lacks. Refuses a policy that would undo a move.
     pub(crate) fn submit_bundle(&self, bundle: &FleetBundle) -> Result<(), CliError> {
+        let policy = bundle.newest_policy();
+        // Only a policy that lists the ended rollouts makes earlier signatures void.
+        if policy.ended.is_some() {
+            let status = self.status()?.node;
+            if status.policy < policy.version
+                && let Some((component, _)) = moves::at_risk(&status, bundle).first()
+            {
+                let what = format!("policy {} was not handed to the agent", policy.version);
+                let why = format!("it has other operator keys, and would undo the move of {component}");
+                let todo = "run `swell fleet sync` with the new operator keys, which signs the move again";
+                return Err(CliError::new(Code::Refused, what, why, todo));
+            }
+        }
+        self.submit_documents(bundle)
+    }
+
+    /// Submits like [`Self::submit_bundle`], for a caller that sees to the moves itself.
+    pub(crate) fn submit_documents(&self, bundle: &FleetBundle) -> Result<(), CliError> {
         let known = self.runtime.block_on(self.client.trust())?;
         let is_new = |fact: &SignedFact| known.iter().all(|known| known.body != fact.body);
         for fact in bundle.facts().into_iter().filter(is_new) {

@@ -65,17 +65,17 @@ pub(super) fn newest(daemon: &Daemon, bundle: FleetBundle) -> Result<FleetBundle
 
 /// Hands the agent a bundle that is on disk already.
 pub(super) fn submit(daemon: &Daemon, bundle: &FleetBundle) -> Result<(), CliError> {
-    daemon.submit_bundle(bundle).map_err(|mut failure| {
-        failure.todo = format!(
-            "{}; the fleet bundle on disk has the change: `swell fleet sync` hands it over",
-            failure.todo
-        );
-        failure
-    })?;
+    daemon.submit_bundle(bundle).map_err(name_sync)?;
     if bundle.census().is_some_and(|census| census.members.len() > DIRECT_FLEET_MAX) {
         warn_of_old_agents(daemon);
     }
     Ok(())
+}
+
+/// Adds to the error of a handover how to repeat it.
+pub(super) fn name_sync(mut failure: CliError) -> CliError {
+    failure.todo += "; the fleet bundle on disk has the change: `swell fleet sync` hands it over";
+    failure
 }
 
 /// Warns once, however many batches of machines a command admits.

@@ -7,8 +7,9 @@ use groundswell_protocol::trust::directive::Demand;
 use groundswell_protocol::trust::plan::{Plan, Rung};
 use groundswell_protocol::trust::policy::{Policy, Role};
 use groundswell_release::bundle::FleetBundle;
-use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::{count, truncated_join, truncated_list};
+
+use crate::moves::keeps_signatures;
 
 /// How many members, pins or flags one note names.
 const NAMED_MAX: usize = 32;
@@ -116,42 +117,24 @@ pub(super) fn ended_kills(status: &Status, policy: &Policy) -> Option<String> {
 }
 
 /// Warns that drains and numbers of replicas end with the operator keys that signed them.
-///
-/// Fails if a move would end too: the machine that a replica has left would start it with its old state.
-pub(super) fn ended_directives(
-    status: &Status,
-    before: &Role,
-    after: &Role,
-) -> Result<Option<String>, CliError> {
-    if after.threshold <= before.threshold && before.keys.iter().all(|key| after.keys.contains(key)) {
-        return Ok(None);
+pub(super) fn ended_directives(status: &Status, before: &Role, after: &Role) -> Option<String> {
+    let in_force = status.placement.directives.iter().filter(|directive| !directive.is_lifted);
+    // Moves are signed again.
+    let ended = in_force.filter(|directive| !matches!(directive.demand, Demand::Move { .. })).count();
+    if ended == 0 || keeps_signatures(before, after) {
+        return None;
     }
-
-    let mut others = 0_u64;
-    for directive in status.placement.directives.iter().filter(|directive| !directive.is_lifted) {
-        let Demand::Move { group, order, component, .. } = &directive.demand else {
-            others += 1;
-            continue;
-        };
-        if status.placement.groups.iter().any(|placed| placed.id == *group && placed.order == *order) {
-            return Err(CliError::new(
-                Code::Refused,
-                "the keys were not changed",
-                format!("only an operator's signature says where {component} was moved with its state"),
-                format!(
-                    "deploy {component} once more, with --force if it has not changed: that release names its machines"
-                ),
-            ));
-        }
-    }
-
-    if others == 0 {
-        return Ok(None);
-    }
-    let orders = count(others, "order");
-    Ok(Some(format!(
+    let orders = count(ended as u64, "order");
+    Some(format!(
         "{orders} by `swell fleet drain` or `swell component scale` may have ended: see `swell status`, and repeat them"
-    )))
+    ))
+}
+
+/// Warns of moves where no agent says whether there are any.
+pub(super) fn unknown_moves(before: &Role, after: &Role) -> Option<String> {
+    let note = "a `swell component move` ends with the operator keys that signed it: hand this policy over with \
+                `swell fleet sync` where the new keys are, which signs moves again";
+    (!keeps_signatures(before, after)).then(|| note.to_owned())
 }
 
 /// Lists running rollouts that the new policy stops or holds.

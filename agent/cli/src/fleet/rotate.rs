@@ -25,6 +25,7 @@ use super::handover::{self, Handover};
 use super::min_agent::MinAgentArgs;
 use super::notes;
 use super::questions::{NewKeyArgs, ask_for_missing_passphrase};
+use super::renewal::Renewal;
 use crate::context::Context;
 use crate::options::parse_days;
 
@@ -156,11 +157,19 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
     if renewal.is_err() {
         advice.push(RENEW_CENSUS.to_owned());
     }
-    advice.extend(consequences(&old_policy, &local_bundle, &bundle, status.as_ref())?);
+    advice.extend(consequences(&old_policy, &local_bundle, &bundle, status.as_ref()));
     advice.extend(args.root_key_advice());
+    let moves = status.as_ref().and_then(|status| Renewal::find(status, &bundle));
+    if let Some(moves) = &moves {
+        // This fails while nothing has been written.
+        moves.signers(&signers)?;
+    }
 
     bundle.write(&directory.bundle_path())?;
     let new_keys = new_keys.keep();
+    if let Some((moves, daemon)) = moves.zip(handover.daemon.as_ref()) {
+        advice.extend(moves.submit(daemon, &signers, context).map_err(handover::name_sync)?);
+    }
     let handed_over = handover.submit(&bundle)?;
 
     let policy = bundle.newest_policy();
@@ -245,18 +254,21 @@ fn consequences(
     local_bundle: &FleetBundle,
     rotated: &FleetBundle,
     status: Option<&Status>,
-) -> Result<Vec<String>, CliError> {
-    let census_changes = notes::foreign_census_changes(local_bundle, rotated);
-    let Some(status) = status else { return Ok(census_changes) };
-
+) -> Vec<String> {
+    let mut census_changes = notes::foreign_census_changes(local_bundle, rotated);
     let policy = rotated.newest_policy();
+    let Some(status) = status else {
+        census_changes.extend(notes::unknown_moves(&old_policy.roles.operator, &policy.roles.operator));
+        return census_changes;
+    };
+
     let mut advice = Vec::new();
-    advice.extend(notes::ended_directives(status, &old_policy.roles.operator, &policy.roles.operator)?);
+    advice.extend(notes::ended_directives(status, &old_policy.roles.operator, &policy.roles.operator));
     advice.extend(census_changes);
     advice.extend(notes::blocked_rollouts(status, policy));
     advice.extend(notes::ended_kills(status, policy));
     advice.extend(notes::ended_pins(status, policy));
-    Ok(advice)
+    advice
 }
 
 fn render(report: &RotateReport) -> String {

@@ -1,18 +1,23 @@
 //! `swell fleet sync`: exchanges newer policies and censuses between a fleet directory and an agent.
 
 use clap::Args;
+use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::screen::CommandOutput;
 use serde::Serialize;
 
+use super::renewal::Renewal;
 use super::{agent, handover, notes};
 use crate::context::Context;
+use crate::daemon::Daemon;
 
 /// Fetches newer policies and the member list from an agent, and submits those that it lacks
 #[derive(Args, Debug)]
 #[command(
     after_help = "Needs no key. Accepts only documents whose signatures chain back to the local bundle.
+If the operator keys have changed and the new ones are here, it signs each `swell component move` again.
 
 EXAMPLES:
   swell fleet sync
@@ -47,11 +52,13 @@ pub(super) fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, C
     let own = directory.read_bundle()?;
     let bundle = handover::newest(&daemon, own.clone())?;
     bundle.write(&directory.bundle_path())?;
+    let moves = renew_moves(&daemon, &bundle, context)?;
     handover::submit(&daemon, &bundle)?;
 
     let policy = bundle.newest_policy().version;
     let census = bundle.census().map(|census| census.version);
     let mut advice = notes::foreign_census_changes(&own, &bundle);
+    advice.extend(moves);
     if is_first {
         advice
             .push(format!("the agent reports that your fleet has the id {}: verify that", bundle.fleet().0));
@@ -61,4 +68,17 @@ pub(super) fn run(args: &SyncArgs, context: &Context) -> Result<CommandOutput, C
     text.extend(advice.iter().map(|line| format!("note: {line}\n")));
     text += &agent::remember_first(context);
     Ok(CommandOutput::new(text, &SyncReport { policy, census, advice }))
+}
+
+/// Signs the moves again that the bundle's policy would undo, and returns notes on that. The policy goes to the agent
+/// even without the keys, since it may remove one that was stolen.
+fn renew_moves(daemon: &Daemon, bundle: &FleetBundle, context: &Context) -> Result<Vec<String>, CliError> {
+    let status = daemon.status()?.node;
+    let Some(moves) = Renewal::find(&status, bundle) else { return Ok(Vec::new()) };
+    let keys = context.keys(RoleName::Operator).unwrap_or_default();
+    if moves.signers(&keys).is_ok() {
+        return moves.submit(daemon, &keys, context);
+    }
+    daemon.submit_documents(bundle)?;
+    Ok(vec![moves.describe_unsigned()])
 }
