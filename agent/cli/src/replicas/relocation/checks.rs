@@ -1,0 +1,223 @@
+//! Finds all that would make a move fail or lose data, before anything is stopped.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use groundswell_api::calls::request;
+use groundswell_api::components::ComponentState;
+use groundswell_explain::health::member;
+use groundswell_explain::replicas::describe_obstacle_on;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::placement::fit::{Choice, Offer};
+use groundswell_protocol::placement::status::GroupStatus;
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::spinner;
+
+use super::party::{Bound, Whereabouts, whereabouts};
+use super::{Cargo, Relocation, Request, SILENCE_TIMEOUT, directive_for, poll};
+use crate::applications::present_releases;
+use crate::catalog::{definition_of, rollouts_of};
+use crate::datasets::Datasets;
+use crate::members::may_answer;
+use crate::replicas::homes::{all_holders, volume_owners};
+use crate::replicas::offers_of;
+
+/// For so long the new machine may still be ending a replica that has just left it.
+const ENDING_TIMEOUT: Duration = Duration::from_secs(120);
+
+impl Request<'_> {
+    /// Fails if placement names the new machine, although the data is on another and no move is bringing it.
+    pub(super) fn check_data_has_arrived(&self) -> Result<(), CliError> {
+        if directive_for(self.group, self.agent.node).is_some() {
+            return Ok(());
+        }
+        match self.find_data(self.group, self.to.node)? {
+            Whereabouts::Elsewhere(owner) => Err(self.not_the_owner(self.group, self.to.node, owner)),
+            Whereabouts::Source | Whereabouts::Target => Ok(()),
+        }
+    }
+
+    fn find_data(&self, group: &GroupStatus, from: NodeId) -> Result<Whereabouts, CliError> {
+        let status = self.agent.node;
+        let datasets = Datasets::ask(self.agent, &group.component, &BTreeSet::from([from, self.to.node]))?;
+        let owners = datasets.owners(status, &group.audience);
+        let mut idle = &(&owners.within | &owners.outside) | &owners.retired;
+        for (holder, _) in all_holders(status, &group.component) {
+            idle.remove(&holder);
+        }
+        Ok(whereabouts(&datasets, &idle, from, self.to.node))
+    }
+
+    fn not_the_owner(&self, group: &GroupStatus, placed: NodeId, owner: NodeId) -> CliError {
+        let component = &group.component;
+        let wording = self.context.wording(self.agent.node);
+        let why = format!(
+            "the data of {component} is on {}, not on {}",
+            wording.machine(&owner),
+            wording.machine(&placed)
+        );
+        let todo = if member(self.agent.node, &owner).is_some() {
+            let owner = wording.names.argument(&owner);
+            format!("run `swell component move {component} --to {owner}` first, which transfers no data")
+        } else {
+            format!(
+                "that machine has left the fleet: run `swell snapshot restore {component} --at now` first"
+            )
+        };
+        self.refusal(&why, &todo)
+    }
+}
+
+impl Relocation<'_> {
+    /// Returns where the state of each of the party comes from.
+    pub(super) fn check(&self) -> Result<Vec<Cargo>, CliError> {
+        let _spinner = spinner("asking the machines", self.request.context.screen);
+        for one in &self.party {
+            self.check_release(one)?;
+        }
+        self.check_room()?;
+
+        let is_source_on = self.party.iter().any(Bound::has_state) && self.does_source_answer();
+        let cargos = self.party.iter().map(|one| self.find_cargo(one, is_source_on));
+        let cargos = cargos.collect::<Result<Vec<_>, _>>()?;
+        if cargos.iter().any(|cargo| matches!(cargo, Cargo::Live)) {
+            self.refuse_unbound_sharers()?;
+        }
+        Ok(cargos)
+    }
+
+    /// Fails during a rollout, and unless the release is for the new machine.
+    fn check_release(&self, one: &Bound<'_>) -> Result<(), CliError> {
+        let request = self.request;
+        if let Some(rollout) =
+            rollouts_of(request.agent.node, one.name()).find(|rollout| rollout.ending.is_none())
+        {
+            let why = format!("{} {} is being rolled out", one.name(), rollout.version);
+            let todo =
+                format!("wait for that, or stop it with `swell rollout abort {}`", rollout.rollout.0.short());
+            return Err(request.refusal(&why, &todo));
+        }
+        if !request.is_for_target(one.group) {
+            let why = format!("the release of {} is not for {}", one.name(), request.to);
+            return Err(request.refusal(&why, "name another machine"));
+        }
+        Ok(())
+    }
+
+    /// Fails unless all of the party fit on the new machine together.
+    fn check_room(&self) -> Result<(), CliError> {
+        let Request { fleet, to, .. } = self.request;
+        let Some(census) = fleet.census() else { return Ok(()) };
+        let mut offers = self.settled_offers();
+        for one in &self.party {
+            let mut rules = one.group.rules.clone();
+            rules.beside.retain(|needed| self.party.iter().all(|other| other.name() != needed));
+            let choice = Choice {
+                group: one.group.id,
+                component: one.name(),
+                replicas: &rules,
+                census,
+                doubted: &BTreeSet::new(),
+            };
+            // A single candidate has at most one obstacle.
+            let (_, obstacles) = choice.choose(1, &[], &[to.node], &mut offers);
+            if let Some((obstacle, _)) = obstacles.first() {
+                let why = describe_obstacle_on(&to.to_string(), *obstacle, &rules);
+                return Err(self
+                    .request
+                    .refusal(&format!("for {}, {why}", one.name()), "name another machine"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns what the new machine offers, once it has ended the replicas that an earlier move took from it.
+    fn settled_offers(&self) -> BTreeMap<NodeId, Offer> {
+        let Request { agent, to, .. } = self.request;
+        let ask = || {
+            let attempt = || Some(offers_of(agent.daemon, &[to.node])).filter(|offers| !offers.is_empty());
+            poll(self.patience_with(to.node), attempt).unwrap_or_default()
+        };
+        let is_ending = |offer: &Offer| {
+            self.party.iter().any(|one| offer.runs.contains(one.name()) && !one.holders().contains(&to.node))
+        };
+        poll(ENDING_TIMEOUT, || Some(ask()).filter(|offers| !offers.values().any(is_ending)))
+            .unwrap_or_else(ask)
+    }
+
+    /// One failed call is no reason to take an older copy.
+    fn does_source_answer(&self) -> bool {
+        let daemon = self.request.agent.daemon;
+        let from = self.from.node;
+        poll(self.patience_with(from), || daemon.ask(from, &request::State).ok()).is_some()
+    }
+
+    /// Returns for how long calls are repeated. A machine that has long been silent gets one.
+    fn patience_with(&self, node: NodeId) -> Duration {
+        let status = self.request.agent.node;
+        let is_heard = member(status, &node).is_some_and(|member| may_answer(member, status));
+        if is_heard { SILENCE_TIMEOUT } else { Duration::ZERO }
+    }
+
+    fn find_cargo(&self, one: &Bound<'_>, is_source_on: bool) -> Result<Cargo, CliError> {
+        let Self { request, from, .. } = self;
+        if !one.has_state() {
+            return Ok(Cargo::Stateless);
+        }
+        match request.find_data(one.group, from.node)? {
+            Whereabouts::Source => {}
+            Whereabouts::Target => return Ok(Cargo::AtTarget),
+            Whereabouts::Elsewhere(owner) => return Err(request.not_the_owner(one.group, from.node, owner)),
+        }
+
+        let newest = self.newest_copy(one.name());
+        if let Some(found) = &newest {
+            // This finds a missing or wrong recovery key before anything is stopped.
+            request.recovery.secret(&found.copy.head)?;
+        }
+        if is_source_on && !one.is_copied() {
+            let why = format!("the state of {} is not copied to other machines", one.name());
+            return Err(request.refusal(&why, "remove copies = 0 from [state], and deploy that"));
+        }
+        if is_source_on {
+            return Ok(Cargo::Live);
+        }
+        let Some(found) = newest else {
+            let why = format!("{from} does not answer, and no member that does has a copy of {}", one.name());
+            let todo = "bring it back, or see `swell fleet replace --backup`";
+            return Err(CliError::new(Code::NotFound, &request.what, why, todo));
+        };
+        Ok(Cargo::Copy(Box::new(found)))
+    }
+
+    /// Fails if a container that cannot move would go on writing to a volume that has.
+    fn refuse_unbound_sharers(&self) -> Result<(), CliError> {
+        let Self { request, from, party, .. } = self;
+        let mut definitions = party.iter().filter_map(|one| one.definition.as_ref());
+        if definitions.all(|definition| definition.container().is_none()) {
+            return Ok(());
+        }
+        let is_moving = |name| party.iter().any(|one| one.name() == name);
+        let report = self.report_of_source()?;
+        for running in &report.components {
+            let name = &running.component;
+            if is_moving(name) || running.state == ComponentState::Stopped {
+                continue;
+            }
+            let releases = present_releases(name, &Select::default(), request.agent)?;
+            let release = releases.iter().find(|release| release.rollout == running.rollout);
+            let Some(definition) = release.and_then(|release| definition_of(&release.manifest)) else {
+                continue;
+            };
+            let owners = volume_owners(&definition);
+            if let Some(owner) = party.iter().find(|one| owners.contains(&one.name())) {
+                let why = format!("{name} mounts a volume of {}, and is not bound to {from}", owner.name());
+                let machine = request.context.wording(request.agent.node).names.argument(&from.node);
+                let todo = format!("run `swell component stop {name} --machine {machine}` first");
+                return Err(request.refusal(&why, &todo));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,233 @@
+//! Carries a move out: stops all, transfers each one's state, and hands all over. Until the hand-over, it can go back.
+
+use std::time::{Duration, Instant};
+
+use groundswell_api::calls::permit::Order;
+use groundswell_api::calls::request::{self, Obey};
+use groundswell_api::components::{Action, ActionOutcome};
+use groundswell_api::reports::{ComponentReport, MachineReport};
+use groundswell_protocol::trust::directive::Demand;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_state::copies::holders_for;
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::spinner;
+
+use super::party::Bound;
+use super::{Cargo, POLL_INTERVAL, Relocation, Request, SILENCE_TIMEOUT, names, poll};
+use crate::copies::{FoundCopy, Survey, newest};
+use crate::members::Machine;
+use crate::orders;
+use crate::replicas::directive::DirectiveRequest;
+
+const HOLDERS_ASKED: usize = 16;
+/// A problem that its machine shows for so long is not that of an earlier copy.
+const PROBLEM_TIMEOUT: Duration = Duration::from_secs(30);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Repeats a step for a while if its machine cannot be reached. The step must do no harm when it is done twice.
+fn insist<T>(mut step: impl FnMut() -> Result<T, CliError>) -> Result<T, CliError> {
+    let mut first_failure = None;
+    loop {
+        let result = step();
+        let is_unreachable = result.as_ref().is_err_and(|error| error.code == Code::Unreachable);
+        if !is_unreachable || first_failure.get_or_insert_with(Instant::now).elapsed() >= SILENCE_TIMEOUT {
+            return result;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+impl Relocation<'_> {
+    /// Returns for each of the party when the state that was transferred had been saved.
+    pub(super) fn carry_out(&self, cargos: &[Cargo]) -> Result<Vec<Option<u64>>, CliError> {
+        let mut stopped = Vec::new();
+        if cargos.iter().any(|cargo| matches!(cargo, Cargo::Live)) {
+            // One that has no version there yet cannot be stopped, and writes nothing.
+            let report = self.report_of_source()?;
+            let runs = |one: &&Bound<'_>| one.has_process() && report.component(one.name()).is_some();
+            stopped.extend(self.party.iter().filter(runs));
+        }
+        self.stop_and_move(&stopped, cargos).map_err(|mut error| {
+            error.todo += &self.recover(&stopped, cargos);
+            error
+        })
+    }
+
+    fn stop_and_move(&self, to_stop: &[&Bound<'_>], cargos: &[Cargo]) -> Result<Vec<Option<u64>>, CliError> {
+        for one in to_stop.iter().rev() {
+            let _spinner = spinner(&format!("stopping {}", one.name()), self.request.context.screen);
+            self.act_on_source(one.name(), &Action::Stop)?;
+        }
+        let mut times = Vec::new();
+        for (one, cargo) in self.party.iter().zip(cargos) {
+            times.push(match cargo {
+                Cargo::Stateless | Cargo::AtTarget => None,
+                Cargo::Live => Some(self.transfer(&self.save(one.name())?)?),
+                Cargo::Copy(found) => Some(self.transfer(found)?),
+            });
+        }
+        for one in &self.party {
+            self.hand_over(one)?;
+        }
+        Ok(times)
+    }
+
+    /// Returns the copy of a new snapshot.
+    fn save(&self, component: &ComponentName) -> Result<FoundCopy, CliError> {
+        let _spinner = spinner(&format!("saving the state of {component}"), self.request.context.screen);
+        let Some(snapshot_ms) = self.act_on_source(component, &Action::Snapshot)?.snapshot_unix_ms else {
+            let why = format!("{} does not say which snapshot of {component} it has made", self.from);
+            return Err(self.request.refusal(&why, "check `swell snapshot list` there, and try again"));
+        };
+
+        let mut last_without_problem = Instant::now();
+        loop {
+            match self.look_for_copy(component, snapshot_ms) {
+                Ok(Some(found)) => return Ok(found),
+                Ok(None) => last_without_problem = Instant::now(),
+                Err(why) if last_without_problem.elapsed() >= PROBLEM_TIMEOUT => {
+                    let why = format!("the state of {component} was not copied: {why}");
+                    return Err(self.request.refusal(&why, "fix that"));
+                }
+                Err(_) => {}
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Returns the copy of exactly this snapshot, since a later time may be that of a clock that was ahead. Returns
+    /// `None` while it is being sent, and otherwise what is in the way.
+    fn look_for_copy(
+        &self,
+        component: &ComponentName,
+        snapshot_ms: u64,
+    ) -> Result<Option<FoundCopy>, String> {
+        let from = &self.from;
+        let views = self.request.agent.daemon.ask(from.node, &request::State);
+        let views = views.map_err(|error| error.text_with_name(&from.to_string()))?;
+        let Some(view) = views.into_iter().find(|view| view.component == *component) else {
+            return Err(format!("{from} has not begun to copy it"));
+        };
+
+        // A scheduled snapshot may have followed, so the view need not show this one.
+        if !view.holders.is_empty() {
+            let mut copies = self.copies_of(component).into_iter();
+            if let Some(found) = copies.find(|found| found.copy.head.unix_ms == snapshot_ms) {
+                return Ok(Some(found));
+            }
+            if view.unix_ms == Some(snapshot_ms) {
+                return Err("the members that keep its copy do not answer".to_owned());
+            }
+        }
+        match view.problem {
+            Some(why) if view.is_failing => Err(why),
+            _ => Ok(None),
+        }
+    }
+
+    /// Asks the members that keep the old machine's copies for those of the component.
+    fn copies_of(&self, component: &ComponentName) -> Vec<FoundCopy> {
+        let Request { agent, fleet, .. } = self.request;
+        let holders = fleet.census().into_iter().flat_map(|census| holders_for(self.from.node, census));
+        let mut copies = Survey::of(agent.daemon, &holders.take(HOLDERS_ASKED).collect::<Vec<_>>()).copies;
+        copies.retain(|found| {
+            found.copy.head.owner == self.from.node && found.copy.head.component == *component
+        });
+        copies
+    }
+
+    pub(super) fn newest_copy(&self, component: &ComponentName) -> Option<FoundCopy> {
+        newest(self.copies_of(component)).pop()
+    }
+
+    /// Has the new machine fetch the copy, and returns the time of its snapshot.
+    fn transfer(&self, found: &FoundCopy) -> Result<u64, CliError> {
+        let Request { context, to, recovery, .. } = self.request;
+        let head = &found.copy.head;
+        let _spinner = spinner(&format!("transferring the state of {}", head.component), context.screen);
+        insist(|| self.order::<u64>(to, recovery.order(found, &to.node)?))?;
+        Ok(head.unix_ms)
+    }
+
+    /// Gives the replica to the new machine.
+    fn hand_over(&self, one: &Bound<'_>) -> Result<(), CliError> {
+        let Request { args, context, agent, to, what, .. } = self.request;
+        let machines =
+            one.holders().iter().map(|&node| if node == self.from.node { to.node } else { node }).collect();
+        let group = one.group;
+        let demand = Demand::Move {
+            group: group.id,
+            component: group.component.clone(),
+            order: group.order,
+            machines,
+        };
+        let request = DirectiveRequest { demand, is_lifted: false, reason: "" };
+        request.submit(agent.daemon, &args.own, what, context)?;
+        Ok(())
+    }
+
+    /// Starts what was `stopped` again after a failure, if that is safe. Returns the words that end the error's hint.
+    fn recover(&self, stopped: &[&Bound<'_>], cargos: &[Cargo]) -> String {
+        let from = &self.from;
+        // On the old machine, the others would write to files that are no longer the current ones.
+        let has_data_left =
+            self.is_partly_done || cargos.iter().any(|cargo| matches!(cargo, Cargo::AtTarget));
+        if has_data_left || !self.is_still_on_source() {
+            return "; the move is unfinished: repeat this command".to_owned();
+        }
+        if stopped.is_empty() {
+            return String::new();
+        }
+
+        let _spinner = spinner(&format!("starting it on {from} again"), self.request.context.screen);
+        let mut has_started = true;
+        for one in stopped {
+            has_started &= self.act_on_source(one.name(), &Action::Start).is_ok();
+        }
+        let are_ready = || {
+            let (report, _) = self.request.agent.daemon.ask(from.node, &request::Report).ok()?;
+            let is_ready =
+                |one: &&Bound<'_>| report.component(one.name()).is_some_and(ComponentReport::is_ready);
+            stopped.iter().all(is_ready).then_some(())
+        };
+        let all = names(stopped.iter().map(|one| one.group));
+        if has_started && poll(RESTART_TIMEOUT, are_ready).is_some() {
+            return format!("; {from} runs {all} again");
+        }
+        format!("; {all} may be down on {from}: see `swell status`, and use `swell component start`")
+    }
+
+    /// Whether it is certain that nothing has been handed over.
+    fn is_still_on_source(&self) -> bool {
+        let Ok(status) = self.request.agent.daemon.status() else { return false };
+        let groups = &status.node.placement.groups;
+        self.party
+            .iter()
+            .all(|one| groups.iter().any(|group| group.id == one.group.id && group.fixed == one.group.fixed))
+    }
+
+    pub(super) fn report_of_source(&self) -> Result<MachineReport, CliError> {
+        let Request { agent, what, .. } = self.request;
+        let name = self.from.to_string();
+        let (report, _) = insist(|| {
+            let answer = agent.daemon.ask(self.from.node, &request::Report);
+            answer.map_err(|error| orders::call_error_with_name(what, &error, &name))
+        })?;
+        Ok(report)
+    }
+
+    fn act_on_source(&self, component: &ComponentName, action: &Action) -> Result<ActionOutcome, CliError> {
+        insist(|| self.order(&self.from, Order::Act { component: component.clone(), action: action.clone() }))
+    }
+
+    /// Signs an order for the machine, and waits for its answer.
+    fn order<A>(&self, machine: &Machine, order: Order) -> Result<A, CliError>
+    where
+        Obey<A>: groundswell_api::calls::Request<Answer = A>,
+    {
+        let Request { context, agent, what, .. } = self.request;
+        let request = orders::command::<A>(agent.daemon, machine, order, what, context)?;
+        let answer = agent.daemon.ask(machine.node, &request);
+        answer.map_err(|error| orders::call_error_with_name(what, &error, &machine.to_string()))
+    }
+}
