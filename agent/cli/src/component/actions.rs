@@ -34,18 +34,18 @@ use crate::orders;
 pub struct Target {
     /// The component, or an application with all its processes; NAME-main is its main process alone
     #[arg(value_parser = ComponentName::new)]
-    component: ComponentName,
+    pub(super) component: ComponentName,
     /// Other members by name or id, separated by commas; or `all` for every member that has the component. This needs
     /// the operator's key
     #[arg(long, alias = "on", value_name = "MACHINE", value_delimiter = ',')]
-    machine: Vec<String>,
+    pub(super) machine: Vec<String>,
     #[command(flatten)]
-    audience: AudienceArgs,
+    pub(super) audience: AudienceArgs,
     #[command(flatten)]
-    reason: ReasonArgs,
+    pub(super) reason: ReasonArgs,
     /// Do not ask for confirmation before causing downtime on another machine
     #[arg(long)]
-    yes: bool,
+    pub(super) yes: bool,
 }
 
 impl Target {
@@ -93,7 +93,7 @@ fn is_stopped(report: &MachineReport, component: &ComponentName) -> bool {
 }
 
 /// Fails if the component has no rollout, and every one of the machines reports that it lacks it.
-fn check_exists(
+pub(super) fn check_exists(
     component: &ComponentName,
     machines: &[Machine],
     agent: &AgentStatus,

@@ -2,6 +2,7 @@
 //! [`crate::replicas`].
 
 pub(crate) mod actions;
+mod as_is;
 mod check;
 mod clean;
 mod diff;
@@ -33,9 +34,14 @@ pub enum ComponentVerb {
     List(list::ListArgs),
     /// Starts a component that was stopped or has failed
     #[command(after_help = "EXAMPLES:\n  swell component start web
+  swell component start db --as-is --machine db-2
 
-If a completed release has failed on this machine, it is also retried immediately.")]
-    Start(Target),
+If a completed release has failed on this machine, it is also retried immediately.
+
+A service stays down if its data is missing or outdated. `swell snapshot restore NAME --at now` brings the data back, \
+and --as-is does without it. That is for one machine: by default the one that the component is bound to, or the only \
+one that has it. With --machine, it may be one that has no version of it yet, and later releases then go there.")]
+    Start(StartArgs),
     /// Stops a component until it is started again
     #[command(after_help = "EXAMPLES:
   swell component stop web
@@ -58,6 +64,16 @@ It stays stopped across restarts of the agent and the machine. Its releases wait
     History(history::HistoryArgs),
     Diff(diff::DiffArgs),
     Clean(clean::CleanArgs),
+}
+
+#[derive(Args, Debug)]
+pub struct StartArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Start on whatever is in its state directories, even nothing, as the next generation of its data. Asks for
+    /// confirmation unless --yes is given
+    #[arg(long)]
+    as_is: bool,
 }
 
 /// Sets a component's number of replicas in the fleet, or of instances on one machine
@@ -123,7 +139,8 @@ pub(crate) fn run(verb: ComponentVerb, context: &Context) -> Result<ExitCode, Cl
         ComponentVerb::New(args) => new::run(&args, screen),
         ComponentVerb::Check(args) => return check::run(&args, screen),
         ComponentVerb::List(args) => list::run(&args, context),
-        ComponentVerb::Start(target) => act(&target, &Action::Start, "starting", context),
+        ComponentVerb::Start(args) if args.as_is => as_is::run(&args.target, context),
+        ComponentVerb::Start(args) => act(&args.target, &Action::Start, "starting", context),
         ComponentVerb::Stop(target) => act(&target, &Action::Stop, "stopping", context),
         ComponentVerb::Restart(target) => act(&target, &Action::Restart, "restarting", context),
         ComponentVerb::Scale(args) => scale(args, context),

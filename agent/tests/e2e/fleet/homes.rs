@@ -18,6 +18,13 @@ fn found_on(fleet: &Fleet, machine: &str) -> String {
     std::fs::read_to_string(fleet.path(&format!("{machine}/data/state/web/found"))).unwrap_or_default()
 }
 
+fn until_held_as_retired(fleet: &Fleet, machine: &str) {
+    fleet.until_status(machine, "its stop", |status| {
+        let mut notes = status.components.iter().filter_map(|view| view.note.as_ref());
+        notes.any(|note| note.contains("this machine was retired"))
+    });
+}
+
 /// Deploys to `b` through its own agent, so that `a` has no reason of its own to have the files.
 fn fleet_with_copied_state() -> Fleet {
     let fleet = Fleet::joined(&["a", "b"]);
@@ -158,7 +165,7 @@ fn a_member_takes_over_and_the_old_machine_stops_when_it_returns() {
     until("its state", || found_on(&fleet, "a") == "[one]");
 
     fleet.start("b");
-    until("its stop", || fleet.machine("b").log().contains("this machine was retired"));
+    until_held_as_retired(&fleet, "b");
     assert_eq!(fleet.read("b/data/state/web/orders"), "one");
 }
 
@@ -175,8 +182,15 @@ fn a_new_machine_takes_over_and_keeps_the_state_when_labels_change() {
     fleet.ok("fleet enrol a --labels class=db @a");
     fleet.ok(&format!("{DEPLOY} --force @a"));
     fleet.ok("fleet enrol c --labels class=other @a");
-    fleet.says(&format!("{DEPLOY} --force @a"), 6, &["swell component move"]);
+    fleet.says(&format!("{DEPLOY} --force @a"), 6, &["swell component move", "--as-is"]);
     assert_eq!(found_on(&fleet, "a"), "");
+
+    fleet.ok("component remove web --yes --plan plan.toml @a");
+    fleet.says(&format!("{DEPLOY} --class db @a"), 6, &["without its data on", "--as-is"]);
+    fleet.says("component start web --as-is --machine a @a", 2, &["--yes"]);
+    fleet.ok("component start web --as-is --machine a --yes @a");
+    fleet.ok(&format!("{DEPLOY} --class db @a"));
+    until("an empty start", || found_on(&fleet, "a") == "[]");
 }
 
 #[test]
@@ -187,7 +201,7 @@ fn a_retired_machine_starts_its_state_again_when_it_is_enrolled_even_after_a_res
     fleet.stop("b", Signal::TERM);
     fleet.ok("fleet retire b @a");
     fleet.start("b");
-    until("its stop", || fleet.machine("b").log().contains("this machine was retired"));
+    until_held_as_retired(&fleet, "b");
 
     fleet.kill("b");
     fleet.start("b");
@@ -198,7 +212,7 @@ fn a_retired_machine_starts_its_state_again_when_it_is_enrolled_even_after_a_res
 
 #[test]
 #[ignore = "long"]
-fn a_worker_stays_beside_the_state_also_after_a_removal() {
+fn a_worker_stays_beside_the_state_also_after_a_move_or_a_removal() {
     let mut fleet = Fleet::founded();
     fleet.join("a", "--component web-jobs");
     fleet.admit(&["a"]);
@@ -222,6 +236,21 @@ fn a_worker_stays_beside_the_state_also_after_a_removal() {
         until_bound(2);
     }
     assert_eq!(found_on(&fleet, "b"), "");
+
+    fleet.write("a/data/state/web/orders", "one");
+    fleet.says("component move web --to b --yes @a", 0, &["web runs on b", "web-jobs runs on b"]);
+    fleet.says("component move web-jobs --to b --yes @a", 0, &["is on b already"]);
+    until("its state", || found_on(&fleet, "b") == "[one]");
+
+    // Both machines have files now, and only the claim says whose are current.
+    fleet.ok("component remove web --yes --plan plan.toml @a");
+    until_bound(0);
+    fleet.ok("rollback web 1 --yes @a");
+    let home = Some(vec![fleet.status("b").node.node]);
+    fleet.until_status("a", "the new bindings", |status| {
+        let groups = &status.node.placement.groups;
+        groups.len() == 2 && groups.iter().all(|group| group.is_done && group.fixed == home)
+    });
 }
 
 #[test]

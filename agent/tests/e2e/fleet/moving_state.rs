@@ -32,11 +32,32 @@ fn state_moves_with_its_replica_and_no_new_one_starts_on_what_stays_behind() {
     fleet.write(&state(first, "orders"), "one");
     fleet.ok(&format!("component move web --to {second} --yes @a"));
     until("its state", || fleet.read(&state(second, "found")) == "one");
+    fleet.says(&format!("component move web --to {second} --yes @a"), 0, &["already"]);
 
-    let rotate = "fleet rotate --new operator --threshold operator=2 @a";
-    fleet.says(rotate, 6, &["deploy web once more"]);
-    fleet.ok(&format!("{DEPLOY} --force"));
-    fleet.ok(rotate);
+    // One move follows another at once, back to a machine whose replica may still be ending.
+    fleet.write(&state(second, "orders"), "later");
+    fleet.ok(&format!("component move web --to {first} --yes @a"));
+    fleet.ok(&format!("component move web --to {second} --yes @a"));
+    until("its state", || fleet.read(&state(second, "found")) == "later");
+
+    let home = Some(vec![fleet.machine(second).node()]);
+    let until_home = || {
+        fleet.until_status("a", "its replica", |status| {
+            let mut groups = status.node.placement.groups.iter();
+            groups.any(|group| group.is_done && group.fixed == home && group.is_settled())
+        });
+    };
+    let old_key = fleet.ok("fleet key fleet/keys/operator.key");
+    fleet.ok(&format!("fleet rotate --new operator --remove operator={} --agent none", old_key.trim()));
+    fleet.says("fleet sync @a", 0, &["was signed again"]);
+    fleet.ok("fleet rotate @a");
+    until_home();
+    fleet.says("fleet rotate --new operator --threshold operator=2 @a", 0, &["was signed again"]);
+    until_home();
+
+    fleet.ok("component remove web --yes --plan plan.toml @a");
+    fleet.ok(DEPLOY);
+    until_home();
     write_web(&fleet, 3, 2);
     fleet.says(&format!("{DEPLOY} --dry-run"), 0, &["has the state of an earlier replica"]);
     write_web(&fleet, 2, 2);
