@@ -16,10 +16,10 @@ use groundswell_units::formatting::count;
 use serde::Serialize;
 use serde_json::json;
 
-use super::agent;
 use super::editor::{Applicant, Editor};
 use super::enrol::describe_own_labels;
 use super::second_state::SecondStateArgs;
+use super::{agent, namesakes};
 use crate::context::Context;
 use crate::members::{find, fingerprint};
 
@@ -81,6 +81,7 @@ pub(super) fn run(args: &AdmitArgs, context: &Context) -> Result<CommandOutput, 
         editor.use_token(applicant)?;
         coming.push(args.apply_to(&mut applicant.request.machine));
     }
+    let notes = namesakes::check(&coming, &editor.members(), &editor.admitted, Some(&editor.daemon))?;
     if !chosen.is_empty() {
         args.second_state.check(&coming, &editor.daemon)?;
         editor.change(&coming, &BTreeSet::new(), &context.keys(RoleName::Enrol)?)?;
@@ -95,8 +96,10 @@ pub(super) fn run(args: &AdmitArgs, context: &Context) -> Result<CommandOutput, 
         "waiting": reports(&left),
         "census": census,
         "nodes": editor.members().len(),
+        "notes": notes,
     });
     let mut text = render(&chosen, &left, &editor, screen) + &describe_own_labels(&coming, &editor.admitted);
+    text.extend(notes.iter().map(|note| format!("note: {note}\n")));
     if editor.is_agent_a_member() {
         text += &agent::remember_first(context);
     }

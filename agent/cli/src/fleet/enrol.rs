@@ -11,10 +11,10 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::labels::{LabelChanges, own_labels, parse_label};
 use groundswell_terminal::screen::CommandOutput;
 
-use super::census_change;
 use super::handover::Handover;
 use super::min_agent::MinAgentArgs;
 use super::second_state::SecondStateArgs;
+use super::{census_change, namesakes};
 use crate::context::Context;
 use crate::members::find_nodes;
 
@@ -84,6 +84,9 @@ pub(super) fn run(args: &EnrolArgs, context: &Context) -> Result<CommandOutput, 
         details = format!("{} is now called {name}\n", names.describe(&named[0].node));
     }
 
+    for note in namesakes::check(&named, &members, &names, handover.daemon.as_ref())? {
+        details += &format!("note: {note}\n");
+    }
     if let Some(daemon) = &handover.daemon {
         args.second_state.check(&named, daemon)?;
     }

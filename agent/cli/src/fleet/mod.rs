@@ -15,6 +15,8 @@
 //! | `min_agent` | decides which agents a new document may exclude |
 //! | `ended_rollouts` | makes the signatures of removed keys void |
 //! | `second_state` | refuses members that would start a second, empty database |
+//! | `namesakes` | notices a new member with the name of an old one |
+//! | `renewal` | signs moves again for new operator keys |
 //! | `notes` | warns of what a change entails |
 //! | `arguments`, `questions` | read options about roles, and ask for those that are missing |
 
@@ -29,10 +31,12 @@ mod handover;
 mod init;
 mod key;
 mod min_agent;
+mod namesakes;
 mod notes;
 mod passphrase;
 mod questions;
 mod recovery;
+mod renewal;
 mod retire;
 mod rotate;
 mod second_state;
