@@ -1,0 +1,145 @@
+//! Tests of the choice of what to restore.
+
+use groundswell_api::snapshots::{Reason, SetAside, Snapshot};
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::state::Claim;
+
+use super::samples::{Stamp, copy, node, stamp};
+use super::*;
+
+const HOLDER: u8 = 9;
+
+fn held(machine: u8, unix_ms: u64, stamp: Stamp) -> FoundCopy {
+    FoundCopy { copy: copy(machine, unix_ms, stamp), holders: vec![node(HOLDER)] }
+}
+
+fn snapshot(machine: u8, unix_ms: u64, stamp: Stamp) -> (NodeId, Snapshot) {
+    let (dataset, position) = stamp.unzip();
+    (node(machine), Snapshot { id: unix_ms, unix_ms, dataset, position, ..Snapshot::default() })
+}
+
+fn claim(machine: u8, environment: &str, stamp: Stamp, began_from: Stamp) -> Claim {
+    let (dataset, position) = stamp.unwrap();
+    Claim {
+        dataset,
+        component: copy(machine, 1, None).head.component,
+        environment: environment.to_owned(),
+        owner: node(machine),
+        position,
+        began_from: began_from.map(|(_, position)| position),
+        is_bound: true,
+        is_purged: false,
+    }
+}
+
+/// The machines 1 to 3 are in production, and 4 is in staging.
+fn target(machine: u8) -> Target {
+    let environments = [(1, "production"), (2, "production"), (3, "production"), (4, "staging")];
+    Target {
+        node: node(machine),
+        predecessors: Default::default(),
+        environments: environments.map(|(machine, name)| (node(machine), name.to_owned())).into(),
+        others: Default::default(),
+    }
+}
+
+fn chosen(history: &History, target: &Target, at: At) -> Result<u64, NoPoint> {
+    history.choose(target, at).map(|point| point.made.unix_ms)
+}
+
+#[test]
+fn a_copy_from_a_clock_that_was_ahead_is_not_the_newest() {
+    let ahead = held(1, 9_000, stamp(1, 1, 1));
+    let later = held(1, 20, stamp(1, 1, 2));
+    assert!(is_newer(&later.copy.head, &ahead.copy.head));
+    assert!(!is_newer(&ahead.copy.head, &later.copy.head));
+    assert!(!is_newer(&later.copy.head, &later.copy.head));
+    assert_eq!(newest(vec![later.clone(), ahead.clone()]), std::slice::from_ref(&later));
+    let history = History::new(&[], &[later, ahead], &[], Vec::new());
+    assert_eq!(chosen(&history, &target(1), At::Newest), Ok(20));
+}
+
+#[test]
+fn copies_in_two_formats_keep_their_own_holders() {
+    let packed = held(1, 10, stamp(1, 1, 1));
+    let plain = FoundCopy { holders: vec![node(2)], ..held(1, 10, None) };
+    let again = FoundCopy { holders: vec![node(3)], ..packed.clone() };
+    let holders: Vec<_> = gather([packed, plain, again]).into_iter().map(|found| found.holders).collect();
+    assert_eq!(holders, [vec![node(2)], vec![node(HOLDER), node(3)]]);
+}
+
+#[test]
+fn a_predecessor_counts_only_until_its_successor_has_a_copy() {
+    let inherited = |copies: &[FoundCopy]| {
+        let state = inheritance([node(2), node(1)], &gather(copies.to_vec()));
+        (state[0].newest.copy.head.unix_ms, state[0].earlier.as_ref().map(|found| found.copy.head.unix_ms))
+    };
+    assert_eq!(inherited(&[held(1, 10, None), held(1, 20, None)]), (20, Some(10)));
+    assert_eq!(inherited(&[held(1, 90, None), held(2, 30, None)]), (30, None));
+    let stamped = [held(1, 10, stamp(1, 1, 1)), held(1, 90, stamp(1, 1, 7)), held(2, 30, stamp(1, 2, 2))];
+    assert_eq!(inherited(&stamped), (30, Some(10)));
+}
+
+#[test]
+fn a_point_has_all_its_places_the_cheapest_first() {
+    let found = held(1, 10, None);
+    let snapshots = [snapshot(1, 10, stamp(1, 1, 1))];
+    let history =
+        History::new(&snapshots, std::slice::from_ref(&found), std::slice::from_ref(&found.copy), Vec::new());
+    let [point] = &history.points[..] else { panic!("{history:?}") };
+    assert_eq!(point.made.stamp, stamp(1, 1, 1));
+    let own = Kept::Snapshot { machine: node(1), id: 10 };
+    let backup = Kept::Backup(found.copy.clone());
+    let members = Kept::Members(found);
+    assert_eq!(point.places_for(node(1)), [&own, &members, &backup]);
+    assert_eq!(point.places_for(node(2)), [&members, &backup, &own]);
+}
+
+#[test]
+fn a_time_stands_for_the_newest_point_that_was_not_replaced() {
+    let mut snapshots: Vec<_> =
+        (1..=5).map(|counter| snapshot(1, counter * 10, stamp(1, 1, counter))).collect();
+    snapshots[2].1.set_aside = Some(SetAside::RolledBack);
+    snapshots[3].1.reason = Reason::BeforeRestore;
+    snapshots[4].1.reason = Reason::Fetched;
+    let history = History::new(&snapshots, &[], &[], Vec::new());
+    assert_eq!(history.points.len(), 4);
+    assert_eq!(chosen(&history, &target(1), At::Newest), Ok(20));
+    assert_eq!(chosen(&history, &target(1), At::UnixMs(20)), Ok(20));
+    assert_eq!(chosen(&history, &target(1), At::UnixMs(19)), Ok(10));
+    assert_eq!(chosen(&history, &target(1), At::UnixMs(9)), Err(NoPoint::ThatEarly { oldest_unix_ms: 10 }));
+}
+
+#[test]
+fn what_a_replaced_machine_wrote_later_is_taken_only_if_there_is_nothing_else() {
+    let claims = vec![claim(2, "production", stamp(1, 2, 2), stamp(1, 1, 1))];
+    let copies = [held(1, 10, stamp(1, 1, 1)), held(1, 30, stamp(1, 1, 2))];
+    assert_eq!(chosen(&History::new(&[], &copies, &[], claims.clone()), &target(2), At::Newest), Ok(10));
+    assert_eq!(chosen(&History::new(&[], &copies[1..], &[], claims), &target(2), At::Newest), Ok(30));
+
+    let without_claims = History::new(&[snapshot(2, 20, stamp(1, 2, 2))], &copies, &[], Vec::new());
+    let superseded = without_claims.points.iter().filter(|point| without_claims.is_superseded(point));
+    assert_eq!(superseded.map(|point| point.made.unix_ms).collect::<Vec<_>>(), [30]);
+}
+
+#[test]
+fn a_machine_with_a_dataset_gets_no_other() {
+    let copies = [held(1, 10, stamp(1, 1, 1)), held(2, 20, stamp(2, 1, 1)), held(1, 5, None)];
+    let history = History::new(&[], &copies, &[], vec![claim(1, "production", stamp(1, 1, 1), None)]);
+    assert_eq!(chosen(&history, &target(1), At::Newest), Ok(10));
+    assert_eq!(chosen(&history, &target(1), At::UnixMs(9)), Ok(5));
+}
+
+#[test]
+fn a_machine_without_one_gets_what_was_left_behind_in_its_environment() {
+    let copies = [held(1, 10, None), held(2, 20, stamp(2, 1, 1)), held(4, 30, None), held(5, 40, None)];
+    let history = History::new(&[], &copies, &[], vec![claim(2, "production", stamp(2, 1, 1), None)]);
+    let mut target = target(3);
+    assert_eq!(chosen(&history, &target, At::Newest), Ok(20));
+    target.others.insert(node(2));
+    assert_eq!(chosen(&history, &target, At::Newest), Ok(10));
+    target.others.insert(node(1));
+    assert_eq!(chosen(&history, &target, At::Newest), Err(NoPoint::AtAll));
+    target.predecessors.insert(node(5));
+    assert_eq!(chosen(&history, &target, At::Newest), Ok(40));
+}
