@@ -12,11 +12,11 @@ use groundswell_protocol::identity::{KeyPair, NodeId, PublicKey};
 use groundswell_release::encryption::DataKey;
 use groundswell_release::encryption::sealing::{seal, unseal};
 use groundswell_release::signed::Signed;
-use groundswell_terminal::failure::{CliError, Code};
 use serde::{Deserialize, Serialize};
 
 use super::bucket::Bucket;
-use crate::fleet::recovery::folder::Contents;
+use crate::backup::{BackupError, BucketFault, Contents};
+use crate::copies::StateCopy;
 
 const MAGIC: &[u8] = b"swellb1\n";
 const SEALED_BYTES: usize = 80;
@@ -44,16 +44,23 @@ pub(super) struct Record {
     pub(super) unfinished_packs: BTreeSet<String>,
 }
 
+impl Record {
+    pub(super) fn opened_copies(&self) -> Vec<StateCopy> {
+        self.copies.iter().cloned().filter_map(StateCopy::open).collect()
+    }
+}
+
+/// Names one backup in a bucket.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct RecordName {
-    pub(super) unix_ms: u64,
+pub struct RecordName {
+    pub unix_ms: u64,
     pub(super) series: String,
     pub(super) has_gaps: bool,
 }
 
 impl RecordName {
     /// Lists the backups of all series, the oldest first.
-    pub(super) fn list(bucket: &Bucket) -> Result<Vec<Self>, CliError> {
+    pub(super) fn list(bucket: &Bucket) -> Result<Vec<Self>, BackupError> {
         let mut names: Vec<Self> =
             bucket.list(RECORDS)?.keys().filter_map(|name| Self::parse(name)).collect();
         names.sort();
@@ -71,7 +78,7 @@ impl RecordName {
     }
 }
 
-pub(crate) struct Series<'a> {
+pub struct Series<'a> {
     pub(super) bucket: &'a Bucket,
     pub(super) id: String,
     key: DataKey,
@@ -82,19 +89,18 @@ pub(crate) struct Series<'a> {
 
 impl<'a> Series<'a> {
     /// Opens the series that the holder of `sender` makes through `agent`.
-    pub(crate) fn for_writing(
+    pub fn for_writing(
         bucket: &'a Bucket,
         sender: &KeyPair,
         agent: NodeId,
         recovery_key: PublicKey,
         cache: PathBuf,
-    ) -> Result<Self, CliError> {
+    ) -> Result<Self, BackupError> {
         let secret =
             Digest::of_parts("groundswell 2026 backup secret", &[&sender.seed(), &agent.0, &recovery_key.0])
                 .0;
-        let sealed_secret = seal(&secret, &recovery_key).ok_or_else(|| {
-            bucket.error(Code::BadInput, "`recovery_key` is not a valid key", "correct agent.toml")
-        })?;
+        let sealed_secret =
+            seal(&secret, &recovery_key).ok_or_else(|| bucket.error(BucketFault::BadRecoveryKey))?;
         Ok(Self { cache: Some(cache), ..Self::new(bucket, &secret, sealed_secret) })
     }
 
@@ -103,7 +109,7 @@ impl<'a> Series<'a> {
         bucket: &'a Bucket,
         name: &RecordName,
         recovery: &KeyPair,
-    ) -> Result<Option<Self>, CliError> {
+    ) -> Result<Option<Self>, BackupError> {
         let object = bucket.get(&name.object())?.unwrap_or_default();
         let Some(sealed) = object.strip_prefix(MAGIC).and_then(|rest| rest.get(..SEALED_BYTES)) else {
             return Ok(None);
@@ -117,14 +123,14 @@ impl<'a> Series<'a> {
     }
 
     /// Lists its backups, the oldest first.
-    pub(super) fn records(&self) -> Result<Vec<RecordName>, CliError> {
+    pub(super) fn records(&self) -> Result<Vec<RecordName>, BackupError> {
         let mut names = RecordName::list(self.bucket)?;
         names.retain(|name| name.series == self.id);
         Ok(names)
     }
 
     /// Lists the packs that have their full size and an index, the oldest first.
-    pub(super) fn packs(&self) -> Result<BTreeSet<String>, CliError> {
+    pub(super) fn packs(&self) -> Result<BTreeSet<String>, BackupError> {
         let objects: BTreeMap<String, Option<u64>> = self.bucket.list(&self.id)?;
         let mut packs = BTreeSet::new();
         for (name, size) in &objects {
@@ -138,26 +144,26 @@ impl<'a> Series<'a> {
     }
 
     /// Returns `None` if the record is missing or damaged, as do the two that follow.
-    pub(super) fn read_record(&self, name: &RecordName) -> Result<Option<Record>, CliError> {
+    pub(super) fn read_record(&self, name: &RecordName) -> Result<Option<Record>, BackupError> {
         Ok(self.read_cached(&name.object())?.and_then(|json| serde_json::from_slice(&json).ok()))
     }
 
-    pub(super) fn read_index(&self, pack: &str) -> Result<Option<Vec<u8>>, CliError> {
+    pub(super) fn read_index(&self, pack: &str) -> Result<Option<Vec<u8>>, BackupError> {
         self.read_cached(&self.index_object(pack))
     }
 
-    pub(super) fn read_pack(&self, pack: &str) -> Result<Option<Vec<u8>>, CliError> {
+    pub(super) fn read_pack(&self, pack: &str) -> Result<Option<Vec<u8>>, BackupError> {
         let name = self.pack_object(pack);
         Ok(self.bucket.get(&name)?.and_then(|object| self.decrypt(&name, &object)))
     }
 
-    pub(super) fn write_record(&self, name: &RecordName, record: &Record) -> Result<(), CliError> {
+    pub(super) fn write_record(&self, name: &RecordName, record: &Record) -> Result<(), BackupError> {
         let json = serde_json::to_vec(record).expect("BUG: a record is plain data");
         self.write(&name.object(), compress(&json))
     }
 
     /// Writes a pack and its index, and returns the pack's name.
-    pub(super) fn write_pack(&self, unix_ms: u64, items: &[u8], index: &[u8]) -> Result<String, CliError> {
+    pub(super) fn write_pack(&self, unix_ms: u64, items: &[u8], index: &[u8]) -> Result<String, BackupError> {
         let compressed = compress(items);
         let overhead = self.encrypt("", Vec::new()).len();
         let pack =
@@ -191,7 +197,7 @@ impl<'a> Series<'a> {
         Some(self.cache.as_ref()?.join(Digest::of(name.as_bytes()).to_string()))
     }
 
-    fn read_cached(&self, name: &str) -> Result<Option<Vec<u8>>, CliError> {
+    fn read_cached(&self, name: &str) -> Result<Option<Vec<u8>>, BackupError> {
         let cached = self.cache_path(name).and_then(|path| fs::read(path).ok());
         if let Some(content) = cached.and_then(|object| self.decrypt(name, &object)) {
             return Ok(Some(content));
@@ -206,7 +212,7 @@ impl<'a> Series<'a> {
         Ok(self.decrypt(name, &object))
     }
 
-    fn write(&self, name: &str, compressed: Vec<u8>) -> Result<(), CliError> {
+    fn write(&self, name: &str, compressed: Vec<u8>) -> Result<(), BackupError> {
         self.bucket.put(name, &self.encrypt(name, compressed))
     }
 

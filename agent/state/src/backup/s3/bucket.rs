@@ -7,14 +7,14 @@ use groundswell_config::backup::S3Address;
 use groundswell_http::post::Endpoint;
 use groundswell_http::proxy::{self, Proxy};
 use groundswell_http::secret::Secret;
-use groundswell_terminal::failure::{CliError, Code};
-use groundswell_terminal::runtime::single_threaded;
 use hyper::header::ACCEPT;
 use hyper::{Method, StatusCode};
 use rusty_s3::actions::ListObjectsV2;
 use rusty_s3::{Credentials, S3Action as _, UrlStyle};
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
+
+use crate::backup::{BackupError, BucketFault};
 
 /// How long the storage may say nothing.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -28,7 +28,7 @@ const ANSWER_BYTES_MAX: usize = 128 << 20;
 const ERROR_CODE_BYTES_MAX: usize = 64;
 
 /// A folder in a bucket. The names of objects are relative to it.
-pub(crate) struct Bucket {
+pub struct Bucket {
     address: S3Address,
     signer: rusty_s3::Bucket,
     credentials: Credentials,
@@ -43,28 +43,30 @@ struct Reply {
 
 impl Bucket {
     /// Takes credentials from the environment, and looks for them nowhere else.
-    pub(crate) fn open(address: &S3Address) -> Result<Self, CliError> {
-        let unusable =
-            |why: String, todo: &str| CliError::new(Code::Usage, format!("cannot use {address}"), why, todo);
-        let credentials = credentials().ok_or_else(|| {
-            unusable("there is no key for it".to_owned(), "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
-        })?;
+    pub fn open(address: &S3Address) -> Result<Self, BackupError> {
+        let Some(credentials) = credentials() else {
+            return Err(BackupError::Bucket { place: address.to_string(), fault: BucketFault::NoKey });
+        };
+        Self::with_credentials(address, credentials)
+    }
+
+    pub(in crate::backup) fn with_credentials(
+        address: &S3Address,
+        credentials: Credentials,
+    ) -> Result<Self, BackupError> {
+        let unusable = |fault| BackupError::Bucket { place: address.to_string(), fault };
         let S3Address { endpoint, bucket, region, is_virtual_host, .. } = address.clone();
         let style = if is_virtual_host { UrlStyle::VirtualHost } else { UrlStyle::Path };
         let signer = rusty_s3::Bucket::new(endpoint, style, bucket, region)
-            .map_err(|error| unusable(error.to_string(), "check the bucket's name"))?;
-        let proxy = proxy_for(address).map_err(|why| unusable(why, "correct HTTPS_PROXY"))?;
-        Ok(Self {
-            address: address.clone(),
-            signer,
-            credentials,
-            proxy,
-            runtime: single_threaded("talk to the storage")?,
-        })
+            .map_err(|error| unusable(BucketFault::BadName(error.to_string())))?;
+        let proxy = proxy_for(address).map_err(|why| unusable(BucketFault::BadProxy(why)))?;
+        let runtime = Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| unusable(BucketFault::NoRuntime(error)))?;
+        Ok(Self { address: address.clone(), signer, credentials, proxy, runtime })
     }
 
     /// Returns the objects in `folder`, by their names within it, and with their sizes.
-    pub(super) fn list(&self, folder: &str) -> Result<BTreeMap<String, Option<u64>>, CliError> {
+    pub(super) fn list(&self, folder: &str) -> Result<BTreeMap<String, Option<u64>>, BackupError> {
         let prefix = self.key(&format!("{folder}/"));
         let mut objects = BTreeMap::new();
         let mut token = None::<String>;
@@ -76,8 +78,7 @@ impl Bucket {
             }
             let body =
                 self.accept("list", self.send(&Method::GET, action.sign(SIGNED_FOR).as_str(), &[])?)?;
-            let no_list =
-                || self.error(Code::BadInput, "its answer is no list of objects", "check the endpoint");
+            let no_list = || self.error(BucketFault::NoList);
             let page =
                 ListObjectsV2::parse_response(&String::from_utf8_lossy(&body)).map_err(|_| no_list())?;
             for object in page.contents {
@@ -95,7 +96,7 @@ impl Bucket {
         }
     }
 
-    pub(super) fn get(&self, name: &str) -> Result<Option<Vec<u8>>, CliError> {
+    pub(super) fn get(&self, name: &str) -> Result<Option<Vec<u8>>, BackupError> {
         let url = self.signer.get_object(Some(&self.credentials), &self.key(name)).sign(SIGNED_FOR);
         let reply = self.send(&Method::GET, url.as_str(), &[])?;
         if reply.status == StatusCode::NOT_FOUND {
@@ -104,7 +105,7 @@ impl Bucket {
         self.accept("read", reply).map(Some)
     }
 
-    pub(super) fn put(&self, name: &str, bytes: &[u8]) -> Result<(), CliError> {
+    pub(super) fn put(&self, name: &str, bytes: &[u8]) -> Result<(), BackupError> {
         let upload = |name: &str, bytes: &[u8]| {
             let url = self.signer.put_object(Some(&self.credentials), &self.key(name)).sign(SIGNED_FOR);
             self.send(&Method::PUT, url.as_str(), bytes)
@@ -119,7 +120,7 @@ impl Bucket {
         self.accept("write", sent?).map(drop)
     }
 
-    pub(super) fn delete(&self, name: &str) -> Result<(), CliError> {
+    pub(super) fn delete(&self, name: &str) -> Result<(), BackupError> {
         let url = self.signer.delete_object(Some(&self.credentials), &self.key(name)).sign(SIGNED_FOR);
         let reply = self.send(&Method::DELETE, url.as_str(), &[])?;
         if reply.status == StatusCode::NOT_FOUND {
@@ -128,46 +129,29 @@ impl Bucket {
         self.accept("delete", reply).map(drop)
     }
 
-    pub(super) fn error(&self, code: Code, why: impl Into<String>, todo: impl Into<String>) -> CliError {
-        CliError::new(
-            code,
-            format!("cannot use s3://{}/{}", self.address.bucket, self.address.prefix),
-            why,
-            todo,
-        )
+    pub(super) fn error(&self, fault: BucketFault) -> BackupError {
+        BackupError::Bucket { place: format!("s3://{}/{}", self.address.bucket, self.address.prefix), fault }
     }
 
     fn key(&self, name: &str) -> String {
         format!("{}{name}", self.address.prefix)
     }
 
-    /// Returns the body of a good reply, and words any other.
-    fn accept(&self, verb: &str, Reply { status, body }: Reply) -> Result<Vec<u8>, CliError> {
+    /// Returns the body of a good reply, and the error for any other.
+    fn accept(&self, verb: &'static str, Reply { status, body }: Reply) -> Result<Vec<u8>, BackupError> {
         if status.is_success() {
             return Ok(body);
         }
         let said = error_code(&body).map_or_else(|| status.to_string(), str::to_owned);
-        Err(match status.as_u16() {
-            401 | 403 => self.error(
-                Code::Refused,
-                format!("the storage does not let this key {verb} ({said})"),
-                "check the key, its rights, the region and this machine's clock",
-            ),
-            404 => self.error(
-                Code::NotFound,
-                format!("there is no such bucket ({said})"),
-                "create it, or check the address",
-            ),
-            _ => self.error(
-                Code::Unreachable,
-                format!("the storage failed to {verb} ({said})"),
-                "check the endpoint, the region and the storage's free space",
-            ),
-        })
+        Err(self.error(match status.as_u16() {
+            401 | 403 => BucketFault::Denied { verb, said },
+            404 => BucketFault::NoBucket { said },
+            _ => BucketFault::Failed { verb, said },
+        }))
     }
 
     /// Tries a few times, since every request here is safe to repeat.
-    fn send(&self, method: &Method, url: &str, body: &[u8]) -> Result<Reply, CliError> {
+    fn send(&self, method: &Method, url: &str, body: &[u8]) -> Result<Reply, BackupError> {
         let is_final =
             |reply: &Reply| !reply.status.is_server_error() && reply.status != StatusCode::TOO_MANY_REQUESTS;
         let mut outcome = self.runtime.block_on(self.attempt(method, url, body));
@@ -178,14 +162,8 @@ impl Bucket {
             std::thread::sleep(pause);
             outcome = self.runtime.block_on(self.attempt(method, url, body));
         }
-        outcome.map_err(|why| {
-            let why = format!("{} does not answer: {why}", self.address.endpoint.authority());
-            self.error(
-                Code::Unreachable,
-                why,
-                "check the endpoint and the network; earlier backups are unchanged",
-            )
-        })
+        let host = self.address.endpoint.authority().to_owned();
+        outcome.map_err(|why| self.error(BucketFault::Silent { host, why }))
     }
 
     async fn attempt(&self, method: &Method, url: &str, body: &[u8]) -> Result<Reply, String> {

@@ -24,52 +24,53 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::disk::{read_json, write_json, write_many};
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
-use groundswell_state::copies::{CopyStore, Head};
 use serde::{Deserialize, Serialize};
 
-use crate::copies::{FoundCopy, newest};
+use super::{BackupError, FolderFault};
+use crate::copies::{CopyStore, Head};
+use crate::restore_points::{FoundCopy, newest};
 
 const CONTENTS: &str = "backup.json";
 /// The file that marks a backup, and keeps a run from pruning a folder that is something else. It is also what is locked.
 const MARK: &str = groundswell_release::contents::BACKUP_MARK;
 
 /// An open backup, which is locked until this is dropped.
-pub(crate) struct BackupFolder {
+pub struct BackupFolder {
     path: PathBuf,
-    pub(super) copies: CopyStore,
+    pub copies: CopyStore,
     _lock: File,
 }
 
 /// What `backup.json` holds. Each digest names a blob.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Contents {
-    pub(super) unix_ms: u64,
-    pub(super) bundle: Digest,
+pub struct Contents {
+    pub unix_ms: u64,
+    pub bundle: Digest,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) inventory: Option<Digest>,
-    pub(super) releases: Vec<SavedRelease>,
+    pub inventory: Option<Digest>,
+    pub releases: Vec<SavedRelease>,
     /// The outcomes of rollouts, the newest first.
-    pub(super) history: Vec<RolloutRecord>,
-    pub(super) machines: Admitted,
+    pub history: Vec<RolloutRecord>,
+    pub machines: Admitted,
     /// The sequences of releases that only files have carried.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) exported: BTreeMap<String, ReleaseOrder>,
+    pub exported: BTreeMap<String, ReleaseOrder>,
     /// What could not be saved.
-    pub(super) gaps: Vec<String>,
+    pub gaps: Vec<String>,
     /// Components that had state, and no copy of it.
-    pub(super) uncopied: Vec<(NodeId, ComponentName)>,
+    pub uncopied: Vec<(NodeId, ComponentName)>,
     /// State that a move or a removal has left behind. It is saved, since it may be wanted back, but it only gets older.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) unused: Vec<(NodeId, ComponentName)>,
+    pub unused: Vec<(NodeId, ComponentName)>,
 }
 
 impl Contents {
-    pub(super) fn is_in_use(&self, head: &Head) -> bool {
+    pub fn is_in_use(&self, head: &Head) -> bool {
         !self.unused.iter().any(|(node, component)| *node == head.owner && *component == head.component)
     }
 
     /// Returns all its blobs but the chunks of files.
-    pub(super) fn documents(&self) -> BTreeSet<Digest> {
+    pub fn documents(&self) -> BTreeSet<Digest> {
         let mut documents = BTreeSet::from([self.bundle]);
         documents.extend(self.inventory);
         for release in &self.releases {
@@ -81,34 +82,38 @@ impl Contents {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct SavedRelease {
-    pub(super) rollout: RolloutId,
-    pub(super) component: ComponentName,
-    pub(super) version: String,
-    pub(super) order: ReleaseOrder,
+pub struct SavedRelease {
+    pub rollout: RolloutId,
+    pub component: ComponentName,
+    pub version: String,
+    pub order: ReleaseOrder,
     /// The version of the census that it pins.
-    pub(super) census: u32,
-    pub(super) facts: Digest,
+    pub census: u32,
+    pub facts: Digest,
     /// The index of its files, or `None` if its rollout was stopped.
-    pub(super) tree: Option<Digest>,
+    pub tree: Option<Digest>,
     /// Its builds for further platforms.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) other_trees: Vec<Digest>,
+    pub other_trees: Vec<Digest>,
 }
 
 impl SavedRelease {
     /// Returns its component and version, like `web 1.4`.
-    pub(super) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         format!("{} {}", self.component, self.version)
     }
 
-    pub(super) fn trees(&self) -> impl Iterator<Item = &Digest> {
+    pub fn trees(&self) -> impl Iterator<Item = &Digest> {
         self.tree.iter().chain(&self.other_trees)
     }
 
-    pub(super) fn is_completed(&self) -> bool {
+    pub fn is_completed(&self) -> bool {
         self.tree.is_some()
     }
+}
+
+fn failure(path: &Path, fault: FolderFault) -> BackupError {
+    BackupError::Folder { path: path.to_owned(), fault }
 }
 
 fn has_content(path: &Path) -> bool {
@@ -128,34 +133,23 @@ fn create_layout(path: &Path) -> std::io::Result<File> {
 
 impl BackupFolder {
     /// Opens an earlier backup, or begins one in a new or empty folder.
-    pub(super) fn for_writing(path: &Path) -> Result<Self, Problem> {
+    pub fn for_writing(path: &Path) -> Result<Self, BackupError> {
         if !path.join(MARK).exists() && has_content(path) {
-            return Err(Problem::usage(
-                format!("cannot back up to {}", path.display()),
-                "it holds something else",
-                "name a new directory, or an earlier backup",
-            ));
+            return Err(failure(path, FolderFault::Occupied));
         }
         let mark = create_layout(path).map_err(|error| Problem::writing(path, &error))?;
         Self::lock(path, mark, File::try_lock)
     }
 
     /// Opens a finished backup.
-    pub(super) fn for_reading(path: &Path) -> Result<(Self, Contents), Problem> {
-        let unusable = |why| {
-            Problem::not_found(
-                format!("cannot use the backup {}", path.display()),
-                why,
-                "name a directory that `swell fleet backup` has completed",
-            )
-        };
+    pub fn for_reading(path: &Path) -> Result<(Self, Contents), BackupError> {
         let mark = File::open(path.join(MARK)).map_err(|error| match error.kind() {
-            std::io::ErrorKind::PermissionDenied => Problem::reading(path, &error),
-            _ if !path.exists() => unusable("there is no such directory"),
-            _ => unusable("it is not a backup, or was written by a newer version"),
+            std::io::ErrorKind::PermissionDenied => Problem::reading(path, &error).into(),
+            _ if !path.exists() => failure(path, FolderFault::Missing),
+            _ => failure(path, FolderFault::Unknown),
         })?;
         let folder = Self::lock(path, mark, File::try_lock_shared)?;
-        let contents = folder.contents()?.ok_or_else(|| unusable("it was never finished"))?;
+        let contents = folder.contents()?.ok_or_else(|| failure(path, FolderFault::Unfinished))?;
         Ok((folder, contents))
     }
 
@@ -163,23 +157,19 @@ impl BackupFolder {
         path: &Path,
         mark: File,
         try_lock: fn(&File) -> Result<(), fs::TryLockError>,
-    ) -> Result<Self, Problem> {
+    ) -> Result<Self, BackupError> {
         if matches!(try_lock(&mark), Err(fs::TryLockError::WouldBlock)) {
-            return Err(Problem::local(
-                format!("cannot use the backup {}", path.display()),
-                "another swell is using it",
-                "wait until that one is done",
-            ));
+            return Err(failure(path, FolderFault::Locked));
         }
         Ok(Self { path: path.to_owned(), copies: CopyStore::new(path.join("copies"), None), _lock: mark })
     }
 
-    pub(super) fn contents(&self) -> Result<Option<Contents>, Problem> {
-        read_json(&self.path.join(CONTENTS))
+    pub fn contents(&self) -> Result<Option<Contents>, BackupError> {
+        Ok(read_json(&self.path.join(CONTENTS))?)
     }
 
     /// Writes `backup.json`, and removes the blobs that it no longer needs. Returns the size of those that it does.
-    pub(super) fn finish(&self, contents: &Contents) -> Result<u64, Problem> {
+    pub fn finish(&self, contents: &Contents) -> Result<u64, BackupError> {
         let mut needed = contents.documents();
         needed.extend(self.all_chunks(&contents.releases)?.into_keys());
         write_json(&self.path.join(CONTENTS), contents, 0o600)?;
@@ -198,19 +188,19 @@ impl BackupFolder {
         }
     }
 
-    pub(super) fn size(&self, digest: &Digest) -> Option<u64> {
+    pub fn size(&self, digest: &Digest) -> Option<u64> {
         Some(self.blob_path(digest).metadata().ok()?.len())
     }
 
-    pub(super) fn add_blob(&self, bytes: &[u8]) -> Result<Digest, Problem> {
+    pub fn add_blob(&self, bytes: &[u8]) -> Result<Digest, BackupError> {
         Ok(self.add_blobs([bytes])?[0])
     }
 
     /// Stores blobs, and returns their digests in the same order.
-    pub(super) fn add_blobs<'a>(
+    pub fn add_blobs<'a>(
         &self,
         blobs: impl IntoIterator<Item = &'a [u8]>,
-    ) -> Result<Vec<Digest>, Problem> {
+    ) -> Result<Vec<Digest>, BackupError> {
         let mut digests = Vec::new();
         let mut files = Vec::new();
         for bytes in blobs {
@@ -223,11 +213,11 @@ impl BackupFolder {
     }
 
     /// Reads and verifies a blob. A damaged one is removed, so that the next run fetches it again.
-    pub(super) fn read(&self, digest: &Digest) -> Result<Vec<u8>, Problem> {
+    pub fn read(&self, digest: &Digest) -> Result<Vec<u8>, BackupError> {
         match fs::read(self.blob_path(digest)) {
             Ok(bytes) if Digest::of(&bytes) == *digest => Ok(bytes),
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(Problem::reading(&self.blob_path(digest), &error))
+                Err(Problem::reading(&self.blob_path(digest), &error).into())
             }
             _ => {
                 let _ = fs::remove_file(self.blob_path(digest));
@@ -236,18 +226,18 @@ impl BackupFolder {
         }
     }
 
-    pub(super) fn bundle(&self, contents: &Contents) -> Result<FleetBundle, Problem> {
+    pub fn bundle(&self, contents: &Contents) -> Result<FleetBundle, BackupError> {
         let bundle = FleetBundle::decode(&self.read(&contents.bundle)?).map_err(|why| self.damage(why))?;
         let Some(inventory) = &contents.inventory else { return Ok(bundle) };
         bundle.with_inventory(&self.read(inventory)?).map_err(|why| self.damage(why))
     }
 
-    pub(super) fn facts(&self, release: &SavedRelease) -> Result<Vec<SignedFact>, Problem> {
+    pub fn facts(&self, release: &SavedRelease) -> Result<Vec<SignedFact>, BackupError> {
         codec::decode(&self.read(&release.facts)?).map_err(|why| self.damage(why.to_string()))
     }
 
     /// Returns the chunks of a tree's files, with their sizes.
-    pub(super) fn chunks(&self, tree: &Digest) -> Result<BTreeMap<Digest, u64>, Problem> {
+    pub fn chunks(&self, tree: &Digest) -> Result<BTreeMap<Digest, u64>, BackupError> {
         let tree = Tree::decode(&self.read(tree)?).map_err(|why| self.damage(why.to_string()))?;
         let mut sizes = BTreeMap::new();
         for entry in tree.entries() {
@@ -259,7 +249,7 @@ impl BackupFolder {
         Ok(sizes)
     }
 
-    pub(super) fn all_chunks(&self, releases: &[SavedRelease]) -> Result<BTreeMap<Digest, u64>, Problem> {
+    pub fn all_chunks(&self, releases: &[SavedRelease]) -> Result<BTreeMap<Digest, u64>, BackupError> {
         let mut sizes = BTreeMap::new();
         for tree in releases.iter().flat_map(SavedRelease::trees) {
             sizes.extend(self.chunks(tree)?);
@@ -268,7 +258,7 @@ impl BackupFolder {
     }
 
     /// Returns the blobs that hold a release's files: its indexes and its chunks.
-    pub(super) fn files_of(&self, release: &SavedRelease) -> Result<Vec<Digest>, Problem> {
+    pub fn files_of(&self, release: &SavedRelease) -> Result<Vec<Digest>, BackupError> {
         let mut blobs = BTreeSet::new();
         for tree in release.trees() {
             blobs.insert(*tree);
@@ -278,23 +268,23 @@ impl BackupFolder {
     }
 
     /// Returns all copies of state in the backup.
-    pub(super) fn state(&self) -> Vec<FoundCopy> {
-        self.copies.copies().into_iter().map(|copy| FoundCopy { copy, holders: Vec::new() }).collect()
+    pub fn state(&self) -> Vec<FoundCopy> {
+        self.copies.list().into_iter().map(|copy| FoundCopy { copy, holders: Vec::new() }).collect()
     }
 
     /// Returns the newest copy of each component of `members`, which must be sorted.
-    pub(super) fn newest_state_of(&self, members: &[NodeId]) -> Vec<Head> {
+    pub fn newest_state_of(&self, members: &[NodeId]) -> Vec<Head> {
         let heads = newest(self.state()).into_iter().map(|found| found.copy.head);
         heads.filter(|head| members.binary_search(&head.owner).is_ok()).collect()
     }
 
     /// Returns the error for a backup that is damaged.
-    pub(super) fn damage(&self, why: String) -> Problem {
-        Problem::bad_input(
-            format!("cannot use the backup {}", self.path.display()),
-            why,
-            "back up into it again, or use another",
-        )
+    pub fn damage(&self, why: String) -> BackupError {
+        failure(&self.path, FolderFault::Damaged(why))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
     }
 
     fn blob_path(&self, digest: &Digest) -> PathBuf {

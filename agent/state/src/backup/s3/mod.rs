@@ -13,7 +13,7 @@
 //! |---|---|
 //! | `bucket` | makes the requests |
 //! | `series` | names, encrypts and reads objects |
-//! | `writer`, `reader` | send a backup; choose one, and make a folder of it |
+//! | `writer`, `reader` | send a backup; choose one, and read a copy or all of it |
 //! | `retention` | removes old backups |
 
 mod bucket;
@@ -22,8 +22,8 @@ mod retention;
 mod series;
 mod writer;
 
-pub(super) use self::bucket::Bucket;
-pub(super) use self::reader::{Extent, download};
-pub(super) use self::retention::prune_all;
-pub(super) use self::series::Series;
-pub(super) use self::writer::Writer;
+pub use self::bucket::Bucket;
+pub use self::reader::{Extent, Reader, StoredBackup};
+pub use self::retention::prune_all;
+pub use self::series::{RecordName, Series};
+pub use self::writer::Writer;

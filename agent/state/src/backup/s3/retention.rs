@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
 
 use groundswell_protocol::identity::KeyPair;
-use groundswell_terminal::failure::{CliError, Code};
 
 use super::bucket::Bucket;
 use super::series::{RecordName, Series, time_of_pack};
+use crate::backup::{BackupError, BucketFault};
 
 const NEWEST_KEPT: usize = 24;
 const DAY_MS: u64 = 86_400_000;
@@ -33,7 +33,7 @@ pub(super) fn kept(records: &[RecordName], days_max: NonZeroU16) -> Vec<RecordNa
 }
 
 /// Returns how many backups were removed. Records go first, so an interrupted run leaves none without its packs.
-pub(super) fn prune(series: &Series<'_>, days: NonZeroU16) -> Result<u64, CliError> {
+pub(super) fn prune(series: &Series<'_>, days: NonZeroU16) -> Result<u64, BackupError> {
     let bucket = series.bucket;
     let records = series.records()?;
     let Some(newest) = records.last() else { return Ok(0) };
@@ -45,8 +45,7 @@ pub(super) fn prune(series: &Series<'_>, days: NonZeroU16) -> Result<u64, CliErr
     let mut needed = BTreeSet::new();
     for name in &kept {
         let Some(record) = series.read_record(name)? else {
-            let why = format!("{} is damaged, so it is not known which data it needs", name.object());
-            return Err(bucket.error(Code::BadInput, why, "delete that object"));
+            return Err(bucket.error(BucketFault::UnknownNeeds { object: name.object() }));
         };
         needed.extend(record.document_packs);
         needed.extend(record.data_packs);
@@ -64,7 +63,7 @@ pub(super) fn prune(series: &Series<'_>, days: NonZeroU16) -> Result<u64, CliErr
 }
 
 /// Prunes every series that `recovery` opens, for senders whose own key cannot delete.
-pub(crate) fn prune_all(bucket: &Bucket, recovery: &KeyPair, days: NonZeroU16) -> Result<u64, CliError> {
+pub fn prune_all(bucket: &Bucket, recovery: &KeyPair, days: NonZeroU16) -> Result<u64, BackupError> {
     let names = RecordName::list(bucket)?;
     let newest: BTreeMap<&String, &RecordName> = names.iter().map(|name| (&name.series, name)).collect();
     let mut opened = Vec::new();
@@ -72,11 +71,7 @@ pub(crate) fn prune_all(bucket: &Bucket, recovery: &KeyPair, days: NonZeroU16) -
         opened.extend(Series::of(bucket, name, recovery)?);
     }
     if opened.is_empty() {
-        return Err(bucket.error(
-            Code::NotFound,
-            "it has no backup for this recovery key",
-            "check the address and the key",
-        ));
+        return Err(bucket.error(BucketFault::NoneForKey));
     }
     opened.iter().map(|series| prune(series, days)).sum()
 }
