@@ -1,7 +1,6 @@
 //! Finds the copies of state that members keep, and unlocks them with the recovery key.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -12,24 +11,30 @@ use groundswell_release::encryption::sealing::{seal, unseal};
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
-use groundswell_state::copies::{Head, StateCopy};
+use groundswell_release::signed::Signed;
+use groundswell_state::copies::member::Line;
+use groundswell_state::copies::{CopyError, Head, StateCopy};
+use groundswell_state::restore_points::gather;
+pub(crate) use groundswell_state::restore_points::{FoundCopy, newest};
 
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::Machine;
 
-/// An encrypted copy of a component's state, and where it is kept.
-#[derive(Clone)]
-pub(crate) struct FoundCopy {
-    pub(crate) copy: StateCopy,
-    /// The members that keep the copy. The list is empty for a copy in a backup.
-    pub(crate) holders: Vec<NodeId>,
+impl Line for Daemon {
+    fn copies(&self, node: NodeId) -> Result<Vec<Signed>, CopyError> {
+        Ok(self.ask(node, &request::Copies)?)
+    }
+
+    fn step(&self, node: NodeId, request: request::MoveCopy) -> Result<Vec<u8>, CopyError> {
+        Ok(self.ask_for_bytes(node, &request)?)
+    }
 }
 
 /// The result of asking some members which copies they keep.
 #[derive(Default)]
 pub(crate) struct Survey {
-    /// The copies, sorted by owner, component and time.
+    /// The copies, sorted by owner and component, and then the oldest first.
     pub(crate) copies: Vec<FoundCopy>,
     /// The members that did not answer.
     pub(crate) silent: Vec<NodeId>,
@@ -38,7 +43,7 @@ pub(crate) struct Survey {
 impl Survey {
     /// Asks each of `members` for its copies.
     pub(crate) fn of(daemon: &Daemon, members: &[NodeId]) -> Self {
-        let mut found = BTreeMap::new();
+        let mut found = Vec::new();
         let mut silent = Vec::new();
         for (member, answer) in daemon.ask_each(members, &request::Copies) {
             let heads = match answer {
@@ -50,23 +55,11 @@ impl Survey {
                     continue;
                 }
             };
-            for copy in heads.into_iter().filter_map(StateCopy::open) {
-                let key = (copy.head.owner, copy.head.component.clone(), copy.head.unix_ms);
-                found.entry(key).or_insert(FoundCopy { copy, holders: Vec::new() }).holders.push(member);
-            }
+            let copies = heads.into_iter().filter_map(StateCopy::open);
+            found.extend(copies.map(|copy| FoundCopy { copy, holders: vec![member] }));
         }
-        Self { copies: found.into_values().collect(), silent }
+        Self { copies: gather(found), silent }
     }
-}
-
-/// Returns the newest copy for each owner and component. Of two with the same time, the later in `copies` wins.
-pub(crate) fn newest(mut copies: Vec<FoundCopy>) -> Vec<FoundCopy> {
-    copies.sort_by_key(|found| found.copy.head.unix_ms);
-    let mut newest = BTreeMap::new();
-    for found in copies {
-        newest.insert((found.copy.head.owner, found.copy.head.component.clone()), found);
-    }
-    newest.into_values().collect()
 }
 
 pub(crate) fn owner_of(head: &Head) -> Machine {
@@ -122,17 +115,20 @@ impl RecoveryKey<'_> {
         })
     }
 
-    /// Returns the order for `node` to fetch a copy. Only `node` can read the secret in it.
-    pub(crate) fn order(&self, found: &FoundCopy, node: &NodeId) -> Result<Order, Problem> {
-        let secret = self.secret(&found.copy.head)?;
-        let Some(sealed) = seal(&secret, node) else {
+    /// Returns the secret of a copy, so that only `node` can read it.
+    pub(crate) fn secret_for(&self, head: &Head, node: &NodeId) -> Result<Vec<u8>, Problem> {
+        seal(&self.secret(head)?, node).ok_or_else(|| {
             let why = format!("{node} is not a valid key");
-            return Err(Problem::bad_input("cannot send the state", why, "name another machine"));
-        };
+            Problem::bad_input("cannot send the state", why, "name another machine")
+        })
+    }
+
+    /// Returns the order for `node` to fetch a copy.
+    pub(crate) fn order(&self, found: &FoundCopy, node: &NodeId) -> Result<Order, Problem> {
         Ok(Order::FetchCopy {
             head: found.copy.signed.clone(),
             holders: found.holders.clone(),
-            secret: sealed,
+            secret: self.secret_for(&found.copy.head, node)?,
         })
     }
 }

@@ -36,6 +36,12 @@ fn lose_all_and_restore(fleet: &mut Fleet, to: &str) {
     fleet.write("a/s3.id", "good");
     fleet.until_prints("status @a", "last sent to S3");
     fleet.until_output("status @a", |text| !text.contains(OVERDUE));
+    says(
+        fleet,
+        &format!("restore {to} --at now --scratch . --yes @a"),
+        6,
+        "swell snapshot restore web --at now",
+    );
 
     fleet.destroy("a");
     fs::rename(fleet.path("fleet"), fleet.path("safe")).unwrap();

@@ -1,6 +1,6 @@
 //! `swell fleet backup`: collects documents, releases, history and state from the members.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
@@ -13,28 +13,32 @@ use groundswell_config::backup::DEFAULT_KEEP_DAYS;
 use groundswell_history::rollouts::file::ROLLOUTS_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, SignedFact, Statement};
-use groundswell_protocol::identity::{NodeId, PublicKey};
+use groundswell_protocol::identity::{KeyPair, NodeId, PublicKey};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
+use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
+use groundswell_state::backup::freshness::{Owner, Shortfall, shortfall};
+use groundswell_state::backup::s3::{Bucket, Series, Writer, prune_all};
+use groundswell_state::backup::{BackupError, BackupFolder, Contents, SavedRelease};
 use groundswell_state::copies::Head;
-use groundswell_state::copies::transfer::pull;
+use groundswell_state::copies::member::Member;
+use groundswell_state::copies::store::{Store, TransferError, transfer};
+use groundswell_state::restore_points::is_newer;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::{ProgressDisplay, spinner};
 use groundswell_terminal::screen::{CommandOutput, Screen};
-use groundswell_units::clock::unix_seconds;
-use groundswell_units::formatting::{bytes, count};
+use groundswell_units::clock::{unix_ms, unix_seconds};
+use groundswell_units::formatting::{bytes, count, when};
 use serde::Serialize;
 
-use super::folder::{BackupFolder, Contents, SavedRelease};
-use super::place::{Place, temporary_folder, unlock};
-use super::s3::{Bucket, Series, Writer, prune_all};
 use crate::agents::describe_members;
+use crate::backups::{Place, backup_error, copy_error, temporary_folder, unlock};
 use crate::context::Context;
 use crate::copies::{FoundCopy, RecoveryArgs, Survey, named_owner, newest};
 use crate::daemon::Daemon;
@@ -44,8 +48,9 @@ use crate::members::{Machine, members_of};
 #[derive(Args, Debug)]
 #[command(
     after_help = "Later backups to the same place fetch only what is new. Exits with 1 if something could not be \
-saved. A backup to a directory needs no key. S3 needs recovery.key, $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY; \
-with [backup] in its agent.toml, a machine sends backups to S3 automatically.
+saved, or if saved state is stale or incomplete. A backup to a directory needs no key. S3 needs recovery.key, \
+$AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY; with [backup] in its agent.toml, a machine sends backups to S3 \
+automatically.
 
 EXAMPLES:
   swell fleet backup /backup/shop --agent ssh://web-1
@@ -97,9 +102,10 @@ type Views = BTreeMap<NodeId, Vec<CopyView>>;
 struct Backup<'a> {
     daemon: &'a Daemon,
     status: Status,
+    agent_version: Option<AgentVersion>,
     folder: BackupFolder,
     /// With this, files and state go to a bucket, and the folder holds only documents.
-    writer: Option<RefCell<Writer<'a>>>,
+    writer: Option<Writer<'a>>,
     progress: ProgressDisplay,
     /// How many bytes have been fetched so far.
     fetched: Cell<u64>,
@@ -119,13 +125,14 @@ pub(crate) fn run(args: &BackupArgs, context: &Context) -> Result<CommandOutput,
             Ok(render(&report, &path.display().to_string(), context.screen))
         }
         Place::Bucket(address) if args.prune => {
-            let removed =
-                prune_all(&Bucket::open(address)?, &unlock(&args.recovery.key(context))?, keep_days)?;
+            let bucket = Bucket::open(address).map_err(backup_error)?;
+            let key = unlock(&args.recovery.key(context))?;
+            let removed = prune_all(&bucket, &key, keep_days).map_err(backup_error)?;
             let text = format!("removed {}\n", count(removed, "old backup"));
             Ok(CommandOutput::new(text, &serde_json::json!({ "removed": removed })))
         }
         Place::Bucket(address) => {
-            let report = send(&Bucket::open(address)?, keep_days, args, context)?;
+            let report = send(&Bucket::open(address).map_err(backup_error)?, keep_days, args, context)?;
             Ok(render(&report, &address.to_string(), context.screen))
         }
     }
@@ -140,27 +147,24 @@ fn send(
 ) -> Result<BackupReport, CliError> {
     let daemon = context.daemon()?;
     let agent = daemon.status()?.node.node;
+    let open_writer = |sender: &KeyPair, recovery_key: PublicKey, work: &Path| {
+        let series = Series::for_writing(bucket, sender, agent, recovery_key, work.join("cache"));
+        series.and_then(|series| Writer::open(series, keep_days)).map_err(backup_error)
+    };
     if let Some(data) = &args.agent_data
         && let Some(recovery_key) = args.encrypt_for
     {
         let work = data.join("backup");
         let identity = keys::read(&data.join("identity.key"))?;
-        let series = Series::for_writing(bucket, &identity, agent, recovery_key, work.join("cache"))?;
+        let writer = open_writer(&identity, recovery_key, &work)?;
         // An agent has no fleet directory, and this one reads as empty.
         let directory = FleetDirectory::at(&work);
-        return make(
-            &daemon,
-            &directory,
-            &work.join("documents"),
-            Some(Writer::begin(series, keep_days)?),
-            context.screen,
-        );
+        return make(&daemon, &directory, &work.join("documents"), Some(writer), context.screen);
     }
 
     let work = temporary_folder(&std::env::temp_dir())?;
     let key = unlock(&args.recovery.key(context))?;
-    let series = Series::for_writing(bucket, &key, agent, key.public(), work.path().join("cache"))?;
-    let writer = Writer::begin(series, keep_days)?;
+    let writer = open_writer(&key, key.public(), work.path())?;
     make(&daemon, &context.directory, &work.path().join("documents"), Some(writer), context.screen)
 }
 
@@ -195,13 +199,14 @@ pub(super) fn make<'a>(
     screen: Screen,
 ) -> Result<BackupReport, CliError> {
     let bundle = daemon.bundle()?;
-    let status = daemon.member_status(screen)?.node;
+    let agent = daemon.member_status(screen)?;
     let mut report = BackupReport::default();
     let backup = Backup {
         daemon,
-        status,
-        folder: BackupFolder::for_writing(path)?,
-        writer: writer.map(RefCell::new),
+        status: agent.node,
+        agent_version: agent.version.parse().ok(),
+        folder: BackupFolder::for_writing(path).map_err(backup_error)?,
+        writer,
         progress: ProgressDisplay::new(screen),
         fetched: Cell::new(0),
     };
@@ -213,9 +218,9 @@ pub(super) fn make<'a>(
     };
     backup.save_releases(&mut contents, &survey.silent, &mut report)?;
     backup.save_state(survey, &mut contents, &mut report)?;
-    report.release_bytes = backup.folder.finish(&contents)?;
+    report.release_bytes = backup.folder.finish(&contents).map_err(backup_error)?;
     if let Some(writer) = &backup.writer {
-        backup.finish_in_bucket(&mut writer.borrow_mut(), &mut contents, &mut report)?;
+        backup.finish_in_bucket(writer, &mut contents, &mut report).map_err(backup_error)?;
     }
 
     let completed = contents.releases.iter().filter(|release| release.is_completed());
@@ -237,7 +242,7 @@ impl Backup<'_> {
         let mut exported = directory.all_exported()?;
         let mut history = self.daemon.request(async |client| client.rollouts().await)?;
 
-        if let Some(before) = self.folder.contents()? {
+        if let Some(before) = self.folder.contents().map_err(backup_error)? {
             if let Ok(saved) = self.folder.bundle(&before) {
                 bundle = bundle.newer_of(&saved).map_err(|why| {
                     Problem::refused("the agent and the backup disagree", why, "name a new directory")
@@ -253,10 +258,11 @@ impl Backup<'_> {
             releases = before.releases;
         }
 
+        let inventory = bundle.encode_inventory().map(|bytes| self.folder.add_blob(&bytes)).transpose();
         Ok(Contents {
             unix_ms: unix_seconds() * 1_000,
-            bundle: self.folder.add_blob(&bundle.encode())?,
-            inventory: bundle.encode_inventory().map(|bytes| self.folder.add_blob(&bytes)).transpose()?,
+            bundle: self.folder.add_blob(&bundle.encode()).map_err(backup_error)?,
+            inventory: inventory.map_err(backup_error)?,
             releases,
             history,
             machines,
@@ -269,10 +275,10 @@ impl Backup<'_> {
 
     fn finish_in_bucket(
         &self,
-        writer: &mut Writer<'_>,
+        writer: &Writer<'_>,
         contents: &mut Contents,
         report: &mut BackupReport,
-    ) -> Result<(), CliError> {
+    ) -> Result<(), BackupError> {
         // The folder remembers releases of earlier runs, whose files this bucket may not have.
         for release in std::mem::take(&mut contents.releases) {
             let chunks = self.folder.all_chunks(std::slice::from_ref(&release))?;
@@ -295,7 +301,7 @@ impl Backup<'_> {
         writer.finish(&self.folder, contents)?;
         report.release_bytes += self.folder.all_chunks(&contents.releases)?.values().sum::<u64>();
         if let Err(error) = writer.prune() {
-            report.notes.push(format!("old backups were not removed: {}", error.why));
+            report.notes.push(format!("old backups were not removed: {error}"));
         }
         Ok(())
     }
@@ -394,7 +400,7 @@ impl Backup<'_> {
             version,
             order,
             census: census.version,
-            facts: self.folder.add_blob(&encoded)?,
+            facts: self.folder.add_blob(&encoded).map_err(backup_error)?,
             tree,
             other_trees,
         }))
@@ -418,19 +424,16 @@ impl Backup<'_> {
 
     /// Saves a tree's index and the chunks that the backup lacks. Returns whether it has them all now.
     fn save_files(&self, tree: Digest, sources: &[NodeId]) -> Result<bool, CliError> {
-        let into_folder = |batch: &[u8]| {
-            self.folder.add_blobs(batch_items(batch).map(|(_, bytes)| bytes)).map_err(CliError::from)
-        };
+        let into_folder = |batch: &[u8]| self.folder.add_blobs(batch_items(batch).map(|(_, bytes)| bytes));
         if self.folder.read(&tree).is_err() && !self.fetch(&[tree], sources, into_folder)? {
             return Ok(false);
         }
-        let mut missing = self.folder.chunks(&tree)?;
+        let mut missing = self.folder.chunks(&tree).map_err(backup_error)?;
         let Some(writer) = &self.writer else {
             missing.retain(|digest, bytes| self.folder.size(digest) != Some(*bytes));
             return self.fetch(&Vec::from_iter(missing.into_keys()), sources, into_folder);
         };
 
-        let mut writer = writer.borrow_mut();
         let wanted: Vec<Digest> = missing.into_keys().filter(|digest| writer.wants(digest)).collect();
         self.fetch(&wanted, sources, |batch| {
             batch_items(batch).map(|(_, bytes)| writer.add_blob(bytes)).collect()
@@ -444,7 +447,7 @@ impl Backup<'_> {
         &self,
         mut rest: &[Digest],
         sources: &[NodeId],
-        mut save: impl FnMut(&[u8]) -> Result<Vec<Digest>, CliError>,
+        mut save: impl FnMut(&[u8]) -> Result<Vec<Digest>, BackupError>,
     ) -> Result<bool, CliError> {
         for source in sources {
             while !rest.is_empty() {
@@ -452,7 +455,7 @@ impl Backup<'_> {
                 let Ok(batch) = self.daemon.ask_for_bytes(*source, &request) else {
                     break;
                 };
-                let saved = save(&batch)?;
+                let saved = save(&batch).map_err(backup_error)?;
                 if saved.is_empty() || !rest.starts_with(&saved) {
                     break;
                 }
@@ -487,7 +490,7 @@ impl Backup<'_> {
         }
 
         let heads = match &self.writer {
-            Some(writer) => writer.borrow_mut().complete_state(&members)?,
+            Some(writer) => writer.complete_state(&members).map_err(backup_error)?,
             None => self.folder.newest_state_of(&members),
         };
         report.copies = heads.len() as u64;
@@ -507,6 +510,11 @@ impl Backup<'_> {
             let owner = named_owner(head, &contents.machines);
             report.notes.push(format!("{owner} no longer copies {}; its last copy is kept", head.component));
         }
+        for head in &heads {
+            if contents.is_in_use(head) {
+                contents.gaps.extend(self.describe_shortfall(head, &views, &contents.machines));
+            }
+        }
         Self::report_uncopied(views, &heads, contents, report);
         if !silent.is_empty() {
             report.notes.push(format!("{} did not answer", describe_members(&silent, &contents.machines)));
@@ -523,29 +531,56 @@ impl Backup<'_> {
             other.copy.head.owner == head.owner && other.copy.head.component == head.component
         });
         match copies.last() {
-            Some(latest) if latest.copy.head.unix_ms > head.unix_ms => self.pull_copy(latest),
+            Some(latest) if is_newer(&latest.copy.head, head) => self.pull_copy(latest),
             _ => Ok(Err(error)),
         }
     }
 
     /// Fetches a copy from the first holder that delivers it. The inner error is that of the last holder.
     fn pull_copy(&self, found: &FoundCopy) -> Result<Result<(), String>, CliError> {
-        let received = |bytes: usize| self.count_fetched(bytes);
+        let store: &dyn Store = match &self.writer {
+            Some(writer) => writer,
+            None => &self.folder.copies,
+        };
         let mut outcome = Ok(());
         for holder in &found.holders {
-            outcome = if let Some(writer) = &self.writer {
-                writer.borrow_mut().add_copy(self.daemon, *holder, &found.copy, received)?
-            } else {
-                let store = &self.folder.copies;
-                let pulled =
-                    self.daemon.run(async |client| pull(client, *holder, &found.copy, store, received).await);
-                pulled.map_err(|error| error.to_string())
+            let holder = Member { line: self.daemon, node: *holder };
+            outcome = match transfer(&found.copy, &holder, store, &mut |bytes| self.count_fetched(bytes)) {
+                Ok(()) => return Ok(Ok(())),
+                // Without the bucket, not even the gap can be recorded.
+                Err(TransferError::Target(error)) if self.writer.is_some() => {
+                    return Err(copy_error("cannot send the backup", error));
+                }
+                Err(error) => Err(error.to_string()),
             };
-            if outcome.is_ok() {
-                break;
-            }
         }
         Ok(outcome)
+    }
+
+    /// Returns the gap that a saved copy leaves, if it is stale or incomplete.
+    fn describe_shortfall(&self, head: &Head, views: &Views, names: &Admitted) -> Option<String> {
+        let member = self.status.members.iter().find(|member| member.enrolment.node == head.owner)?;
+        let owner = match views.get(&head.owner) {
+            Some(own) => {
+                let view = own.iter().find(|view| view.component == head.component);
+                let is_own_agent = head.owner == self.status.node;
+                Owner::Answers { view, agent: if is_own_agent { self.agent_version } else { member.agent } }
+            }
+            None => Owner::Silent { is_device: member.enrolment.is_device() },
+        };
+
+        let state = format!("state of {} on {}", head.component, named_owner(head, names));
+        let why = match shortfall(head, owner, unix_ms())? {
+            Shortfall::Incomplete(lacks) => {
+                let lacks = lacks.as_deref().unwrap_or("its snapshot has left something out");
+                return Some(format!("a part of the {state}: {lacks}"));
+            }
+            Shortfall::Stale(problem) => problem.unwrap_or_else(|| "no newer copy was made".to_owned()),
+            Shortfall::Behind => "no member that answers has its newer copies".to_owned(),
+            Shortfall::Unconfirmed => "that machine does not answer".to_owned(),
+        };
+        let made = when(head.unix_ms / 1_000, unix_seconds());
+        Some(format!("the current {state}, whose saved copy is from {made}: {why}"))
     }
 
     /// Whether the fleet or the owner says that this state gets no more copies. Silence alone does not show that.

@@ -18,7 +18,11 @@ use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
+use groundswell_state::backup::freshness::LOSS_MAX;
+use groundswell_state::backup::s3::Extent;
+use groundswell_state::backup::{BackupFolder, Contents};
 use groundswell_state::copies::{Cipher, Head};
+use groundswell_state::restore_points::At;
 use groundswell_storage::join_record::JoinRecord;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::spinner;
@@ -28,14 +32,12 @@ use groundswell_units::formatting::{count, span};
 use serde::Serialize;
 
 use super::backup;
-use super::folder::{BackupFolder, Contents};
-use super::place::{OpenBackup, Place};
 use super::plan::Resources;
 use super::reseal;
 use super::restore::{make_plan, restore_directory};
-use super::s3::Extent;
 use super::scratch::Scratch;
 use super::upload::upload_releases;
+use crate::backups::{OpenBackup, Place, backup_error, parse_at};
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, named_owner};
 use crate::daemon::Daemon;
@@ -45,14 +47,13 @@ use crate::secrets_key::SecretsKeyArgs;
 
 const MACHINES: u32 = 3;
 const RESTORE_MAX: Duration = Duration::from_secs(2 * 3_600);
-const LOSS_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// Rehearses the loss of every machine, and measures how long a restore takes
 #[derive(Args, Debug)]
 #[command(
     after_help = "The drill uses your keys to restore the backup into three isolated agents on this machine. They \
 build the releases and fetch state, but start no program. Exits with 1 if that takes over 2 hours, if over 30 \
-minutes of data would be lost, or if the backup lacks something.
+minutes of data would be lost, or if the backup is stale or lacks something.
 
 EXAMPLES:
   swell fleet drill /backup/shop                   # is this backup good?
@@ -62,9 +63,9 @@ EXAMPLES:
 pub struct DrillArgs {
     /// A directory from `swell fleet backup`, or an s3:// address [default: a new one, from the agent]
     backup: Option<Place>,
-    /// From S3, take the newest backup up to this time, such as 2027-01-31T12:00Z
-    #[arg(long, value_name = "TIME", requires = "backup")]
-    at: Option<jiff::Timestamp>,
+    /// From S3, take the newest backup up to this time, such as "2 hours ago" or 2027-01-31T12:00Z
+    #[arg(long, value_name = "TIME", requires = "backup", value_parser = parse_at)]
+    at: Option<At>,
     /// The directory for temporary files, which need about seven times the backup's size
     #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
     scratch: PathBuf,
@@ -118,7 +119,8 @@ pub(crate) fn run(args: &DrillArgs, context: &Context) -> Result<CommandOutput, 
     let opened = place.open(args.at, Extent::All, &scratch.path, &recovery, screen)?;
     let OpenBackup { folder, contents, .. } = &opened;
 
-    let directory = scratch_directory(&scratch, &folder.bundle(contents)?, contents, real)?;
+    let bundle = folder.bundle(contents).map_err(backup_error)?;
+    let directory = scratch_directory(&scratch, &bundle, contents, real)?;
     let mut members =
         directory.read_bundle()?.census().map(|census| census.member_ids().nodes).unwrap_or_default();
     let heads = folder.newest_state_of(&members);
@@ -130,8 +132,15 @@ pub(crate) fn run(args: &DrillArgs, context: &Context) -> Result<CommandOutput, 
     let mut drill = Drill { scratch, folder, contents, resources, began, steps: Vec::new() };
     drill.verify(&heads)?;
     let mut gaps = drill.restore(directory, &members, &heads)?;
-    let mut warnings =
-        Vec::from_iter(reseal::check(folder, &folder.bundle(contents)?, &args.secrets_key, context)?);
+    // A sender before 0.5.0 passes an incomplete copy on without noting a gap.
+    if contents.gaps.is_empty() {
+        for head in in_use.iter().filter(|head| head.is_incomplete) {
+            let owner = named_owner(head, &contents.machines);
+            gaps.push(format!("a part of the state of {} on {owner}", head.component));
+        }
+    }
+    let locked = reseal::check(folder, &bundle, &args.secrets_key, context).map_err(backup_error)?;
+    let mut warnings = Vec::from_iter(locked);
     // Scheduled drills of a folder have always passed without the key for secrets.
     if matches!(place, Place::Bucket(_)) {
         gaps.append(&mut warnings);
@@ -181,7 +190,7 @@ impl DrillReport {
 
 impl Drill<'_> {
     /// Reads everything before it reports damage, so that one more backup repairs it all.
-    fn verify(&mut self, heads: &[Head]) -> Result<(), Problem> {
+    fn verify(&mut self, heads: &[Head]) -> Result<(), CliError> {
         let secrets =
             heads.iter().map(|head| self.resources.recovery.secret(head)).collect::<Result<Vec<_>, _>>()?;
         let _spinner = spinner("reading the backup", self.resources.screen);
@@ -195,14 +204,14 @@ impl Drill<'_> {
             }
         }
         for release in &self.contents.releases {
-            for digest in folder.files_of(release)? {
-                if let Err(problem) = folder.read(&digest) {
-                    first_damage.get_or_insert(problem);
+            for digest in folder.files_of(release).map_err(backup_error)? {
+                if let Err(error) = folder.read(&digest) {
+                    first_damage.get_or_insert(error);
                 }
             }
         }
         self.finish_step(format!("read the backup, and decrypted {}", count(heads.len() as u64, "snapshot")));
-        first_damage.map_or(Ok(()), Err)
+        first_damage.map(backup_error).map_or(Ok(()), Err)
     }
 
     /// Starts the agents, and lets them replace the first of `members`. Returns what is missing afterwards.
@@ -234,7 +243,11 @@ impl Drill<'_> {
             .zip(0..MACHINES)
             .map(|(node, number)| (node.to_string(), machine_name(number)))
             .collect();
-        let plan = make_plan(editor, Some(self.folder), &pairs, self.resources.screen)?;
+        let mut plan = make_plan(editor, Some(self.folder), &pairs, None, self.resources.screen)?;
+        // An error of a drill must not suggest a command that replaces a real machine.
+        for (lost, _) in &mut plan.replaced {
+            lost.earlier.clear();
+        }
         plan.carry_out(editor, &self.resources)?;
 
         let snapshots = plan.replaced.iter().map(|(lost, _)| lost.state.len() as u64).sum::<u64>();

@@ -1,11 +1,9 @@
 //! Losing machines and going on: `swell fleet replace`, `backup`, `restore` and `drill`.
 //!
-//! Each of those has a module of its name. They share these:
+//! Each of those has a module of its name. The formats are in `groundswell_state::backup`. The commands share these:
 //!
 //! | module | job |
 //! |---|---|
-//! | `folder` | reads and writes a backup on a disk |
-//! | `s3`, `place` | the same in S3-compatible storage; opens either |
 //! | `reseal` | gives new machines the keys of secrets that were sealed for lost ones |
 //! | `plan` | puts new machines in the place of lost ones, with their state |
 //! | `heirs` | gives them the replicas with state that the lost ones had |
@@ -14,13 +12,10 @@
 
 pub(super) mod backup;
 pub(super) mod drill;
-mod folder;
 mod heirs;
-mod place;
 mod plan;
 pub(super) mod replace;
 mod reseal;
 pub(super) mod restore;
-mod s3;
 mod scratch;
 mod upload;

@@ -4,8 +4,6 @@
 //! The lost one stays in the census until that is done. So the census alone says how far an interrupted run came.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use groundswell_api::calls::permit::Permit;
@@ -20,9 +18,12 @@ use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
 use groundswell_release::signed::Signed;
 use groundswell_release::signers::choose_signers;
-use groundswell_state::copies::transfer::{ReadObject, push};
-use groundswell_state::copies::{CopyStore, RESTORING_RING, StateCopy};
-use groundswell_terminal::failure::CliError;
+use groundswell_state::backup::Contents;
+use groundswell_state::copies::member::Member;
+use groundswell_state::copies::store::{TransferError, transfer};
+use groundswell_state::copies::{CopyError, CopyStore, RESTORING_RING};
+use groundswell_state::restore_points::inheritance;
+use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt::print_note;
 use groundswell_terminal::screen::Screen;
@@ -30,7 +31,7 @@ use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{bytes, when};
 use serde_json::{Value, json};
 
-use super::folder::Contents;
+use crate::backups::{copy_error, timestamp};
 use crate::copies::{FoundCopy, RecoveryKey};
 use crate::fleet::editor::{Applicant, Editor};
 use crate::members::{Machine, fingerprint};
@@ -112,27 +113,44 @@ pub(super) struct Lost {
     pub(super) enrolment: Enrolment,
     /// The newest copy of each component.
     pub(super) state: Vec<FoundCopy>,
+    /// The copies to take if those are damaged.
+    pub(super) earlier: Vec<FoundCopy>,
 }
 
 impl Lost {
-    /// Finds a member's state among `copies`, which must be sorted by owner.
+    /// Finds a member's state among `copies`, which come from `gather`.
     pub(super) fn new(enrolment: Enrolment, copies: &[FoundCopy], editor: &Editor) -> Self {
-        let mut state: Vec<FoundCopy> = Vec::new();
-        // It may have been lost before it had copied the state that it took over.
-        for owner in editor.admitted.with_predecessors(enrolment.node) {
-            let from = copies.partition_point(|found| found.copy.head.owner < owner);
-            for found in copies[from..].iter().take_while(|found| found.copy.head.owner == owner) {
-                if state.iter().all(|newer| newer.copy.head.component != found.copy.head.component) {
-                    state.push(found.clone());
-                }
-            }
+        let mut state = Vec::new();
+        let mut earlier = Vec::new();
+        for inherited in inheritance(editor.admitted.with_predecessors(enrolment.node), copies) {
+            earlier.extend(inherited.earlier);
+            state.push(inherited.newest);
         }
 
         let mut named = editor.named(enrolment.node);
         if named.name.is_none() {
             named.name = state.first().map(|found| found.copy.head.name.clone());
         }
-        Self { named, enrolment, state }
+        Self { named, enrolment, state, earlier }
+    }
+
+    /// Adds to the error of a copy that may be damaged how to take the one before it.
+    fn with_earlier_copy(&self, error: CliError, found: &FoundCopy, new: &Newcomer) -> CliError {
+        let earlier =
+            self.earlier.iter().find(|other| other.copy.head.component == found.copy.head.component);
+        let Some(earlier) = earlier else { return error };
+        if !matches!(error.code, Code::Local | Code::BadInput) {
+            return error;
+        }
+        let todo = format!(
+            "{}. If this copy is damaged, take the one before it: `swell fleet replace {} {} --at {}{}`",
+            error.todo,
+            self.named.node.short(),
+            new.named.node.short(),
+            timestamp(earlier.copy.head.unix_ms),
+            if earlier.holders.is_empty() { " --backup DIRECTORY" } else { "" }
+        );
+        CliError { todo, ..error }
     }
 
     pub(super) fn has_copy_of(&self, component: &ComponentName) -> bool {
@@ -182,11 +200,12 @@ impl Plan {
             for found in &lost.state {
                 let head = &found.copy.head;
                 lines.push(format!(
-                    "        state of {} {} from {}, {}",
+                    "        state of {} {} from {}, {}{}",
                     head.component,
                     head.version,
                     when(head.unix_ms / 1_000, unix_seconds()),
-                    bytes(head.bytes)
+                    bytes(head.bytes),
+                    if head.is_incomplete { ", incomplete" } else { "" }
                 ));
             }
         }
@@ -269,12 +288,15 @@ impl Plan {
         if self.transfers().next().is_some() || self.has_working_member() {
             editor.change(&self.interim_entries(), &BTreeSet::new(), resources.keys)?;
         }
-        for (new, found) in self.transfers() {
-            if new.is_working_member() {
-                let resources = Resources { keys: operator_keys, ..*resources };
-                send_state(editor, &new.named, found, RoleName::Operator, &resources)?;
+        for (lost, new) in &self.replaced {
+            let (role, keys) = if new.is_working_member() {
+                (RoleName::Operator, operator_keys)
             } else {
-                send_state(editor, &new.named, found, RoleName::Enrol, resources)?;
+                (RoleName::Enrol, resources.keys)
+            };
+            for found in &lost.state {
+                send_state(editor, new, found, role, &Resources { keys, ..*resources })
+                    .map_err(|error| lost.with_earlier_copy(error, found, new))?;
             }
         }
         Ok(())
@@ -343,15 +365,16 @@ impl Plan {
     }
 }
 
-/// Orders a machine to restore a copy of state. If only the backup has that copy, it is uploaded first.
+/// Orders a machine to restore a copy of state. The machine tries each member that has it, and the backup comes last.
 fn send_state(
     editor: &Editor,
-    machine: &Machine,
+    new: &Newcomer,
     found: &FoundCopy,
     role: RoleName,
     resources: &Resources<'_>,
 ) -> Result<(), CliError> {
     let component = &found.copy.head.component;
+    let machine = &new.named;
     let node = machine.node;
     let what = format!("cannot bring the state of {component} to {machine}");
     let failed = |error: CallError| transfer_error(&what, component, &error);
@@ -362,19 +385,31 @@ fn send_state(
         print_note(&label);
     }
 
-    if found.holders.is_empty()
-        && let Some(store) = resources.backup
-    {
-        wait_for_challenge(editor, node).map_err(failed)?;
-        upload(editor, node, &found.copy, store).map_err(|error| failed(error.into()))?;
+    let fetch = |found: &FoundCopy| -> Result<(), CliError> {
+        let order = resources.recovery.order(found, &node)?;
+        let permit = Permit { node, challenge: wait_for_challenge(editor, node).map_err(failed)?, order };
+        let signers = choose_signers(editor.bundle.newest_policy(), role, resources.keys, &what)?;
+        let permit = Signed::new(&permit, &signers)?;
+        editor.daemon.ask(node, &request::Obey::<u64>::permitted(permit)).map(drop).map_err(failed)
+    };
+    // A working member takes no upload.
+    let backup =
+        resources.backup.filter(|store| !new.is_working_member() && store.list().contains(&found.copy));
+    let Some(backup) = backup else { return fetch(found) };
+    if !found.holders.is_empty() {
+        match fetch(found) {
+            // The members' copies may be damaged.
+            Err(error) if error.code == Code::Local => {}
+            outcome => return outcome,
+        }
     }
 
-    let order = resources.recovery.order(found, &node)?;
-    let permit = Permit { node, challenge: wait_for_challenge(editor, node).map_err(failed)?, order };
-    let signers = choose_signers(editor.bundle.newest_policy(), role, resources.keys, &what)?;
-    let permit = Signed::new(&permit, &signers)?;
-    editor.daemon.ask(node, &request::Obey::<u64>::permitted(permit)).map_err(failed)?;
-    Ok(())
+    wait_for_challenge(editor, node).map_err(failed)?;
+    match transfer(&found.copy, backup, &Member { line: &editor.daemon, node }, &mut |_| {}) {
+        Ok(()) => fetch(&FoundCopy { copy: found.copy.clone(), holders: Vec::new() }),
+        Err(TransferError::Target(CopyError::Member(error))) => Err(failed(error)),
+        Err(TransferError::Source(error) | TransferError::Target(error)) => Err(copy_error(&what, error)),
+    }
 }
 
 fn transfer_error(what: &str, component: &ComponentName, error: &CallError) -> CliError {
@@ -398,12 +433,4 @@ pub(super) fn wait_for_challenge(editor: &Editor, node: NodeId) -> Result<Digest
             answer => return answer,
         }
     }
-}
-
-fn upload(editor: &Editor, node: NodeId, copy: &StateCopy, store: &CopyStore) -> io::Result<()> {
-    let names = store.names(&copy.head)?;
-    let store = store.clone();
-    let head = copy.head.clone();
-    let read: ReadObject = Arc::new(move |name| store.get(&head, name));
-    editor.daemon.run(async |client| push(client, node, copy, &names, &read, async |_| {}).await)
 }

@@ -1,22 +1,26 @@
 //! `swell fleet replace`: a waiting machine or a member takes the labels and the state of a dead one.
 
+use std::path::PathBuf;
+
 use clap::Args;
 use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::problem::Problem;
+use groundswell_state::backup::BackupFolder;
 use groundswell_state::copies::{RESTORING_RING, holders_for};
+use groundswell_state::restore_points::{At, gather};
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt;
 use groundswell_terminal::screen::CommandOutput;
 
-use super::folder::BackupFolder;
 use super::heirs::{check_movable, member_as_heir};
 use super::plan::{Lost, Newcomer, Plan, Resources};
 use super::reseal;
 use crate::agents::describe_members;
+use crate::backups::{Place, backup_error, parse_at};
 use crate::context::Context;
-use crate::copies::{RecoveryArgs, Survey, newest};
+use crate::copies::{RecoveryArgs, Survey};
 use crate::fleet::editor::Editor;
 use crate::members::{find, list};
 use crate::secrets_key::SecretsKeyArgs;
@@ -41,8 +45,11 @@ pub struct ReplaceArgs {
     /// only waiting machine]
     new: Option<String>,
     /// Take state from this backup, if no member has a newer copy
-    #[arg(long, value_name = "FOLDER")]
-    backup: Option<std::path::PathBuf>,
+    #[arg(long, value_name = "FOLDER", value_parser = parse_directory)]
+    backup: Option<PathBuf>,
+    /// Take the newest copies up to this time, such as "2 hours ago" or 2027-01-31T12:00Z [default: now]
+    #[arg(long, value_name = "TIME", value_parser = parse_at, conflicts_with = "without_state")]
+    at: Option<At>,
     /// Let its services start with empty state
     #[arg(long, conflicts_with = "backup")]
     without_state: bool,
@@ -55,11 +62,19 @@ pub struct ReplaceArgs {
     secrets_key: SecretsKeyArgs,
 }
 
+fn parse_directory(text: &str) -> Result<PathBuf, String> {
+    match text.parse()? {
+        Place::Folder(path) => Ok(path),
+        Place::Bucket(_) => Err("name a directory; `swell fleet restore` reads a backup in S3".to_owned()),
+    }
+}
+
 pub(crate) fn run(args: &ReplaceArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let screen = context.screen;
     let mut editor = Editor::connect(context)?;
     let keys = context.keys(RoleName::Enrol)?;
-    let backup = args.backup.as_deref().map(BackupFolder::for_reading).transpose()?.map(|(folder, _)| folder);
+    let backup = args.backup.as_deref().map(BackupFolder::for_reading).transpose().map_err(backup_error)?;
+    let backup = backup.map(|(folder, _)| folder);
 
     let plan = {
         let _spinner = spinner("asking the members", screen);
@@ -136,7 +151,17 @@ impl ReplaceArgs {
         }
         let mut known_copies = backup.map(BackupFolder::state).unwrap_or_default();
         known_copies.extend(copies);
-        let lost = Lost::new(enrolment, &newest(known_copies), editor);
+        let mut copies = gather(known_copies);
+        let at_newest = Lost::new(enrolment.clone(), &copies, editor);
+        copies.retain(|found| self.at.is_none_or(|at| at.includes(found.copy.head.unix_ms)));
+        let lost = Lost::new(enrolment, &copies, editor);
+        let mut components = at_newest.state.iter().map(|found| &found.copy.head.component);
+        if let Some(component) = components.find(|component| !lost.has_copy_of(component)) {
+            return refuse(
+                format!("no copy of {component} is that old"),
+                "name a later time; `swell snapshot copies` lists them",
+            );
+        }
 
         silent.retain(|node| holders.iter().take(2).any(|holder| holder == node));
         if lost.state.is_empty() && !silent.is_empty() {

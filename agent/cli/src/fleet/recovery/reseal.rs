@@ -23,10 +23,11 @@ use groundswell_release::problem::Problem;
 use groundswell_release::rollback::{ArchivedRelease, Past, PastRelease};
 use groundswell_release::signed::Signed;
 use groundswell_release::signers::choose_signers;
+use groundswell_state::backup::{BackupError, BackupFolder};
 use groundswell_terminal::failure::CliError;
 
-use super::folder::BackupFolder;
 use super::plan::{Plan, wait_for_challenge};
+use crate::backups::backup_error;
 use crate::catalog::Agent;
 use crate::catalog::released_files::{Holders, digest_of};
 use crate::context::Context;
@@ -134,7 +135,7 @@ pub(super) fn check(
     fleet: &FleetBundle,
     secrets_key: &SecretsKeyArgs,
     context: &Context,
-) -> Result<BTreeSet<String>, Problem> {
+) -> Result<BTreeSet<String>, BackupError> {
     let secrets_key = LazyCell::new(|| secrets_key.needed(context));
     Ok(find_in_backup(backup, fleet)?.iter().filter_map(|sealed| sealed.open(&secrets_key).err()).collect())
 }
@@ -150,8 +151,8 @@ fn deliver(editor: &Editor, node: NodeId, order: Order, keys: &[AnySigner]) -> R
 
 /// Finds the envelopes in the backup, and in the releases that members have.
 fn find_all(editor: &Editor, backup: Option<&BackupFolder>) -> Result<Vec<Sealed>, CliError> {
-    let mut found =
-        backup.map(|backup| find_in_backup(backup, &editor.bundle)).transpose()?.unwrap_or_default();
+    let in_backup = backup.map(|backup| find_in_backup(backup, &editor.bundle)).transpose();
+    let mut found = in_backup.map_err(backup_error)?.unwrap_or_default();
     let status = editor.daemon.status()?.node;
     let holders = Holders { local: &[], agent: Some(Agent { daemon: &editor.daemon, node: &status }) };
     for rollout in status.rollouts.iter().filter(|rollout| rollout.ending == Some(Ending::Done)) {
@@ -172,7 +173,7 @@ fn verified_release(editor: &Editor, rollout: &RolloutStatus) -> Option<PastRele
 }
 
 /// Takes only trees that the fleet has signed. Whoever can write to a backup could otherwise name other readers for a key.
-fn find_in_backup(backup: &BackupFolder, fleet: &FleetBundle) -> Result<Vec<Sealed>, Problem> {
+fn find_in_backup(backup: &BackupFolder, fleet: &FleetBundle) -> Result<Vec<Sealed>, BackupError> {
     let mut found = Vec::new();
     for release in backup.contents()?.map(|contents| contents.releases).unwrap_or_default() {
         let signed = backup.facts(&release)?.into_iter().find_map(|fact| PastRelease::of(fact, fleet));

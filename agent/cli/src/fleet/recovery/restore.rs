@@ -1,29 +1,33 @@
 //! `swell fleet restore`: brings a fleet back from a surviving machine, a backup, or both.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
+use groundswell_api::calls::request;
 use groundswell_protocol::node::status::Status;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::FleetDirectory;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::problem::Problem;
+use groundswell_state::backup::BackupFolder;
+use groundswell_state::backup::s3::Extent;
 use groundswell_state::copies::RESTORING_RING;
+use groundswell_state::restore_points::{At, gather};
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt;
 use groundswell_terminal::screen::{CommandOutput, Screen};
+use groundswell_units::formatting::shell_word;
 
-use super::folder::BackupFolder;
-use super::place::{OpenBackup, Place};
 use super::plan::{Lost, Newcomer, Plan, Resources};
 use super::reseal;
-use super::s3::Extent;
 use super::upload::upload_releases;
+use crate::backups::{OpenBackup, Place, at_text, backup_error, parse_at};
 use crate::context::Context;
-use crate::copies::{RecoveryArgs, Survey, newest};
+use crate::copies::{RecoveryArgs, Survey};
 use crate::fleet::agent;
 use crate::fleet::editor::Editor;
 use crate::members::{find, list};
@@ -34,6 +38,7 @@ use crate::secrets_key::SecretsKeyArgs;
 #[command(
     after_help = "Run `swell join` on the new machines first, and do not admit them. Each replaces the lost member \
 with the same name. If the fleet directory is lost too, the first run recreates it; then put your keys into it.
+It leaves the data of members that answer as it is; `swell snapshot restore` takes that back to an earlier time.
 
 EXAMPLES:
   swell fleet restore --agent ssh://survivor
@@ -44,9 +49,9 @@ EXAMPLES:
 pub struct RestoreArgs {
     /// A directory from `swell fleet backup`, or an s3:// address [default: only what the members still have]
     backup: Option<Place>,
-    /// From S3, take the newest backup up to this time, such as 2027-01-31T12:00Z
-    #[arg(long, value_name = "TIME", requires = "backup")]
-    at: Option<jiff::Timestamp>,
+    /// From S3, take the newest backup up to this time, such as "2 hours ago" or 2027-01-31T12:00Z
+    #[arg(long, value_name = "TIME", requires = "backup", value_parser = parse_at)]
+    at: Option<At>,
     /// The directory for the temporary download of a backup from S3
     #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
     scratch: PathBuf,
@@ -84,7 +89,11 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
 
     match &backup {
         Some(OpenBackup { folder, contents, .. }) => {
-            restore_directory(directory, &folder.bundle(contents)?, &contents.machines)?;
+            restore_directory(
+                directory,
+                &folder.bundle(contents).map_err(backup_error)?,
+                &contents.machines,
+            )?;
             directory.merge_exported(&contents.exported)?;
         }
         None => restore_directory(
@@ -99,7 +108,11 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
 
     let mut editor = Editor::connect(context)?;
     let folder = backup.as_ref().map(|backup| &backup.folder);
-    let plan = make_plan(&editor, folder, &args.pair, screen)?;
+    if let Some((at, place)) = args.at.zip(args.backup.as_ref()) {
+        let _spinner = spinner("asking the members", screen);
+        check_no_data_stays(&editor, folder, at, place)?;
+    }
+    let plan = make_plan(&editor, folder, &args.pair, args.at, screen)?;
     if !args.without_state {
         check_state_is_taken(&plan)?;
         if let Some(OpenBackup { contents, .. }) = &backup {
@@ -146,6 +159,51 @@ pub(crate) fn run(args: &RestoreArgs, context: &Context) -> Result<CommandOutput
         text + "done: the machines now install the completed releases; see `swell status`\n",
         &report,
     ))
+}
+
+/// Refuses to go back to a time while members that answer have state, since that would stay as it is.
+fn check_no_data_stays(
+    editor: &Editor,
+    backup: Option<&BackupFolder>,
+    at: At,
+    place: &Place,
+) -> Result<(), Problem> {
+    if !editor.agent_has_documents() {
+        return Ok(());
+    }
+    let members = editor.members().into_iter().filter(|member| member.ring != RESTORING_RING);
+    let members: Vec<_> = members.map(|member| member.node).collect();
+    let saved = backup.map(BackupFolder::state).unwrap_or_default();
+    let mut living = Vec::new();
+    let mut components = BTreeSet::new();
+    for (node, views) in editor.daemon.ask_each(&members, &request::State) {
+        let Ok(views) = views else { continue };
+        let mut own: BTreeSet<_> = views.into_iter().map(|view| view.component).collect();
+        // An agent that is starting lists nothing yet.
+        let heads = saved.iter().map(|found| &found.copy.head).filter(|head| head.owner == node);
+        own.extend(heads.map(|head| head.component.clone()));
+        if !own.is_empty() {
+            living.push(editor.named(node));
+            components.extend(own);
+        }
+    }
+    if living.is_empty() {
+        return Ok(());
+    }
+
+    let components: Vec<&str> = components.iter().map(ComponentName::as_str).collect();
+    let why = format!(
+        "this command only replaces lost machines, so the data of {} on {} would not go back to that time",
+        components.join(", "),
+        list(&living)
+    );
+    let todo = format!(
+        "run `swell snapshot restore {} --at {} --backup {}`; to replace lost machines, leave out --at",
+        if let [only] = components[..] { only } else { "NAME" },
+        at_text(at),
+        shell_word(&place.to_string())
+    );
+    Err(Problem::refused("nothing was restored", why, todo))
 }
 
 /// Fails if new machines would start empty while nobody takes the state of lost ones.
@@ -206,15 +264,17 @@ fn report_directory_only(directory: &FleetDirectory) -> Result<CommandOutput, Pr
     Ok(CommandOutput::new(text, &serde_json::json!({ "fleet": bundle.fleet(), "directory_only": true })))
 }
 
-/// Matches the silent members with the machines that wait: first as `pairs` say, and then by name.
+/// Matches the silent members with the machines that wait: first as `pairs` say, and then by name. With `at`,
+/// state comes only from the backup.
 pub(super) fn make_plan(
     editor: &Editor,
     backup: Option<&BackupFolder>,
     pairs: &[(String, String)],
+    at: Option<At>,
     screen: Screen,
 ) -> Result<Plan, CliError> {
     let _spinner = spinner("asking the members", screen);
-    let mut lost = find_lost(editor, backup);
+    let mut lost = find_lost(editor, backup, at);
     let mut new = Newcomer::all(editor)?;
     let agent_waits = new.iter().any(|machine| machine.named.node == editor.agent());
     if !editor.is_agent_a_member() && !agent_waits {
@@ -281,7 +341,7 @@ fn match_by_name(plan: &mut Plan, lost: Vec<Lost>, new: Vec<Newcomer>) -> Result
 }
 
 /// Returns the members that do not answer, with their state. If the agent has no documents yet, all others count as lost.
-fn find_lost(editor: &Editor, backup: Option<&BackupFolder>) -> Vec<Lost> {
+fn find_lost(editor: &Editor, backup: Option<&BackupFolder>, at: Option<At>) -> Vec<Lost> {
     let mut members = editor.members();
     members.retain(|member| member.ring != RESTORING_RING);
     let nodes: Vec<_> = members.iter().map(|member| member.node).collect();
@@ -293,8 +353,10 @@ fn find_lost(editor: &Editor, backup: Option<&BackupFolder>) -> Vec<Lost> {
     };
 
     let mut known_copies = backup.map(BackupFolder::state).unwrap_or_default();
-    known_copies.extend(copies);
-    let copies = newest(known_copies);
+    if at.is_none() {
+        known_copies.extend(copies);
+    }
+    let copies = gather(known_copies);
     members
         .into_iter()
         .filter(|member| silent.binary_search(&member.node).is_ok())

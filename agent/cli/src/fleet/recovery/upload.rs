@@ -3,11 +3,12 @@
 use groundswell_api::calls::{BATCH_BYTES, BATCH_ITEMS, request};
 use groundswell_protocol::digest::Digest;
 use groundswell_release::publish::BATCHED_BYTES_MAX;
+use groundswell_state::backup::{BackupFolder, Contents, SavedRelease};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::ProgressDisplay;
 use groundswell_terminal::screen::Screen;
 
-use super::folder::{BackupFolder, Contents, SavedRelease};
+use crate::backups::backup_error;
 use crate::daemon::Daemon;
 use crate::fleet::editor::Editor;
 
@@ -33,8 +34,8 @@ pub(super) fn upload_releases(
     let mut notes: Vec<String> = contents.gaps.iter().map(|gap| format!("the backup lacks {gap}")).collect();
     for release in releases {
         let name = release.name();
-        let facts = folder.facts(release)?;
-        upload_files(daemon, folder, &folder.files_of(release)?, &name, screen)?;
+        let facts = folder.facts(release).map_err(backup_error)?;
+        upload_files(daemon, folder, &folder.files_of(release).map_err(backup_error)?, &name, screen)?;
         for (index, fact) in facts.iter().enumerate() {
             let Err(error) = daemon.submit_fact(fact) else { continue };
             if error.code != Code::Refused {
@@ -65,7 +66,7 @@ fn upload_files(
     let mut batch_bytes = 0;
     let mut sent = 0;
     for digest in missing {
-        let bytes = folder.read(&digest)?;
+        let bytes = folder.read(&digest).map_err(backup_error)?;
         sent += bytes.len() as u64;
         if bytes.len() > BATCHED_BYTES_MAX {
             daemon.request(async |client| {
