@@ -1,10 +1,14 @@
 //! `swell snapshot`: lists, makes, verifies, restores and removes the snapshots of a component's state on one machine.
-//! `transfer` moves state between this computer and any machine.
+//! `transfer` moves state between this computer and any machine. `points` and `restore` list and restore state from
+//! wherever it is kept.
 
 mod copies;
 mod destination;
+mod points;
+mod restore;
 mod source;
 mod transfer;
+mod unpacking;
 
 use clap::{Args, Subcommand};
 use groundswell_api::components::Action;
@@ -13,7 +17,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::nearest::nearest;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::CliError;
+use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::spinner;
 use groundswell_terminal::prompt;
 use groundswell_terminal::screen::{CommandOutput, Screen, table};
@@ -22,19 +26,16 @@ use groundswell_units::formatting::{bytes, when};
 use serde::Serialize;
 use serde_json::json;
 
+use self::points::Points;
+use crate::backups::{Place, SavedCopies};
 use crate::context::Context;
+use crate::copies::RecoveryArgs;
 use crate::daemon::Daemon;
 
 /// Snapshots, restores, imports and exports a component's state
 #[derive(Subcommand, Debug)]
 pub enum SnapshotVerb {
-    /// Lists snapshots, the oldest first
-    #[command(after_help = "EXAMPLES:\n  swell snapshot list\n  swell snapshot list db --json")]
-    List {
-        /// The component [default: all]
-        #[arg(value_parser = ComponentName::new)]
-        component: Option<ComponentName>,
-    },
+    List(ListArgs),
     /// Creates a snapshot that is kept until it is removed
     #[command(after_help = "The service is frozen for a moment. If it cannot be, and has no backup hook,
 it is stopped instead.
@@ -54,21 +55,7 @@ EXAMPLES:
         /// The snapshot [default: all]
         id: Option<u64>,
     },
-    /// Replaces the component's state with a snapshot
-    #[command(after_help = "The service is stopped meanwhile, and its current state is snapshotted first.
-
-EXAMPLES:
-  swell snapshot restore db 7
-  swell snapshot restore db 7 --yes")]
-    Restore {
-        #[command(flatten)]
-        target: Target,
-        /// The snapshot
-        id: u64,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        yes: bool,
-    },
+    Restore(restore::RestoreArgs),
     /// Removes a snapshot, and frees the data that no other snapshot uses
     #[command(after_help = "EXAMPLES:\n  swell snapshot remove db 7")]
     Remove {
@@ -88,6 +75,33 @@ EXAMPLES:
     Export(transfer::ExportArgs),
 }
 
+/// Lists snapshots, or all restore points of a component, the oldest first
+#[derive(Args, Debug)]
+#[command(
+    after_help = "It lists the snapshots on the agent's machine. With --all it lists the component's restore \
+points on all machines and members. It also does that through the fleet's default agent, and through one whose \
+machine does not have the component.
+
+EXAMPLES:
+  swell snapshot list
+  swell snapshot list db --json
+  swell snapshot list db --all
+  swell snapshot list db --all --backup /backup/shop"
+)]
+pub struct ListArgs {
+    /// The component [default: all]
+    #[arg(value_parser = ComponentName::new)]
+    component: Option<ComponentName>,
+    /// List its restore points wherever they are: snapshots on its machines, and copies on members
+    #[arg(long, requires = "component")]
+    all: bool,
+    /// Also list those in this backup: a directory, or an s3:// address
+    #[arg(long, value_name = "PLACE", requires = "component")]
+    backup: Option<Place>,
+    #[command(flatten)]
+    recovery: RecoveryArgs,
+}
+
 #[derive(Args, Debug)]
 pub struct Target {
     /// The component
@@ -104,34 +118,68 @@ struct ListedSnapshot {
 
 pub(crate) fn run(verb: SnapshotVerb, context: &Context) -> Result<CommandOutput, CliError> {
     match verb {
-        SnapshotVerb::List { component } => {
-            list(component, &context.machine_daemon()?, &context.names(), context.screen)
-        }
+        SnapshotVerb::List(args) => list(&args, context),
         SnapshotVerb::Copies => copies::list(&context.daemon()?, context.names(), context.screen),
         SnapshotVerb::Fetch(args) => copies::fetch(&args, context),
         SnapshotVerb::Import(args) => transfer::import(&args, context),
         SnapshotVerb::Export(args) => transfer::export(&args, context),
-        SnapshotVerb::Create(target) => act(&target, &Action::Snapshot, "making a snapshot", context),
+        SnapshotVerb::Create(target) => {
+            act(&target.component, &Action::Snapshot, "making a snapshot", context)
+        }
         SnapshotVerb::Verify { target, id } => verify(&target.component, id, context),
-        SnapshotVerb::Restore { target, id, yes } => restore(&target, id, yes, context),
+        SnapshotVerb::Restore(args) => match args.id {
+            Some(id) => restore_by_id(&args.state.component, id, args.yes, context),
+            None => restore::to_time(&args, context),
+        },
         SnapshotVerb::Remove { target, id, force } => remove(&target.component, id, force, context),
     }
 }
 
-fn list(
-    component: Option<ComponentName>,
+fn list(args: &ListArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let screen = context.screen;
+    let Some(component) = &args.component else {
+        let daemon = context.machine_daemon()?;
+        return list_on_machine(components(&daemon)?, &daemon, &context.names(), screen);
+    };
+    let list_points = |daemon: &Daemon| -> Result<CommandOutput, CliError> {
+        let open = |place| SavedCopies::open(place, &args.recovery.key(context), screen);
+        let backup = args.backup.as_ref().map(open).transpose()?;
+        let points = Points::find(component, daemon, backup.as_ref(), context.names(), screen)?;
+        if !points.is_known() {
+            return Err(unknown_component(component).into());
+        }
+        Ok(points.render(component, screen))
+    };
+    if args.all || args.backup.is_some() {
+        return list_points(&context.daemon()?);
+    }
+
+    let daemon = match context.machine_daemon() {
+        Err(_) if context.uses_remembered_agent() => return list_points(&context.daemon()?),
+        daemon => daemon?,
+    };
+    match snapshots_of(&daemon, component) {
+        Ok(_) => list_on_machine(vec![component.clone()], &daemon, &context.names(), screen),
+        // If no other machine has it either, this error knows what may have been meant.
+        Err(error) if error.code == Code::NotFound => list_points(&daemon).map_err(|_| error),
+        Err(error) => Err(error),
+    }
+}
+
+fn unknown_component(component: &ComponentName) -> Problem {
+    Problem::not_found(
+        format!("there is no state of {component}"),
+        "no member that answers has it, or keeps a copy",
+        "check the name in `swell status`, or name a backup with --backup",
+    )
+}
+
+fn list_on_machine(
+    components: Vec<ComponentName>,
     daemon: &Daemon,
     names: &Admitted,
     screen: Screen,
 ) -> Result<CommandOutput, CliError> {
-    let components = match component {
-        Some(component) => {
-            // This fails for a component that the agent does not know.
-            snapshots_of(daemon, &component)?;
-            vec![component]
-        }
-        None => components(daemon)?,
-    };
     let mut listed = Vec::new();
     for component in components {
         let views = daemon.request(async |client| client.snapshots(&component).await)?;
@@ -159,6 +207,7 @@ fn row(listed: &ListedSnapshot, names: &Admitted) -> [String; 7] {
             &format!("copy of {}", snapshot.copy_of.map(|owner| names.describe(&owner)).unwrap_or_default())
         }
     };
+    let set_aside = if snapshot.set_aside.is_some() { ", set aside" } else { "" };
     [
         listed.component.to_string(),
         snapshot.id.to_string(),
@@ -170,7 +219,7 @@ fn row(listed: &ListedSnapshot, names: &Admitted) -> [String; 7] {
         },
         bytes(snapshot.bytes),
         bytes(snapshot.added_bytes),
-        format!("{reason}{}", if *pinned { ", pinned" } else { "" }),
+        format!("{reason}{set_aside}{}", if *pinned { ", pinned" } else { "" }),
     ]
 }
 
@@ -200,8 +249,12 @@ fn verify(component: &ComponentName, id: Option<u64>, context: &Context) -> Resu
     Ok(CommandOutput::new(text, &json!({ "snapshots": verdicts })).with_success(intact))
 }
 
-fn restore(target: &Target, id: u64, yes: bool, context: &Context) -> Result<CommandOutput, CliError> {
-    let component = &target.component;
+fn restore_by_id(
+    component: &ComponentName,
+    id: u64,
+    yes: bool,
+    context: &Context,
+) -> Result<CommandOutput, CliError> {
     let snapshot = find(&context.machine_daemon()?, component, id)?.snapshot;
     if !yes {
         let question = format!(
@@ -211,7 +264,7 @@ fn restore(target: &Target, id: u64, yes: bool, context: &Context) -> Result<Com
         );
         prompt::confirm(&question, "nothing was restored")?;
     }
-    act(target, &Action::Restore { snapshot: id }, "restoring", context)
+    act(component, &Action::Restore { snapshot: id }, "restoring", context)
 }
 
 fn remove(
@@ -227,10 +280,14 @@ fn remove(
     Ok(CommandOutput::new(format!("removed snapshot {id} of {component}\n"), &json!({ "removed": id })))
 }
 
-fn act(target: &Target, action: &Action, label: &str, context: &Context) -> Result<CommandOutput, CliError> {
+fn act(
+    component: &ComponentName,
+    action: &Action,
+    label: &str,
+    context: &Context,
+) -> Result<CommandOutput, CliError> {
     let _spinner = spinner(label, context.screen);
-    let outcome =
-        context.machine_daemon()?.request(async |client| client.act(&target.component, action).await)?;
+    let outcome = context.machine_daemon()?.request(async |client| client.act(component, action).await)?;
     Ok(CommandOutput::new(format!("{}\n", outcome.what), &outcome))
 }
 

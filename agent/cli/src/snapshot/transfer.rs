@@ -10,8 +10,9 @@ use groundswell_api::calls::tar::{
     Contents, ImportRules, Imported, Owners, Scope, TarFrame, TarOrder, TarStep,
 };
 use groundswell_api::calls::{CallError, CallErrorKind, Request};
+use groundswell_api::messages::AgentStatus;
 use groundswell_explain::health::components::installations;
-use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::identity::{KeyPair, NodeId};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
@@ -84,13 +85,13 @@ pub struct ExportArgs {
 }
 
 #[derive(Args, Debug)]
-struct StateArgs {
+pub(super) struct StateArgs {
     /// The component
     #[arg(value_parser = ComponentName::new)]
-    component: ComponentName,
+    pub(super) component: ComponentName,
     /// Which machine, by name or id [default: the only one that has the component]
     #[arg(long, value_name = "MACHINE")]
-    machine: Option<String>,
+    pub(super) machine: Option<String>,
     /// Only this volume of a container
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     volume: Option<String>,
@@ -153,15 +154,7 @@ pub(super) fn export(args: &ExportArgs, context: &Context) -> Result<CommandOutp
     let daemon = context.daemon()?;
     let transfer = Transfer::new(&args.state, "export", &daemon, context)?;
     let key = args.recovery.key(context).unlock(&transfer.what, "name it with --recovery-key")?;
-    let contents = {
-        let _spinner = spinner("preparing the snapshot", context.screen);
-        transfer.order::<Contents>(TarStep::Export { snapshot: args.snapshot }, &[&key])?
-    };
-    for folder in &contents.lacks {
-        prompt::print_note(&format!("this lacks {}; export that with --folder", literal(folder)));
-    }
-
-    transfer.download(destination, contents.bytes, context)?;
+    let contents = transfer.export(args.snapshot, &key, destination, context)?;
     if is_pipe {
         return Ok(CommandOutput::new(String::new(), &contents));
     }
@@ -170,8 +163,40 @@ pub(super) fn export(args: &ExportArgs, context: &Context) -> Result<CommandOutp
     Ok(CommandOutput::new(text, &contents))
 }
 
+pub(super) fn note_lacks(contents: &Contents) {
+    for folder in &contents.lacks {
+        prompt::print_note(&format!("this lacks {}; export that with --folder", literal(folder)));
+    }
+}
+
+/// Returns the members of `bundle`, with their names.
+pub(super) fn machines_in(bundle: &FleetBundle, context: &Context) -> Vec<Machine> {
+    let inventory = bundle.inventory().map(|(inventory, _)| inventory);
+    let members = bundle.census().map(|census| census.joined(inventory).enrolments()).unwrap_or_default();
+    let names = context.names().with_names_of(&members);
+    members.iter().map(|member| Machine::of(member.node, &names)).collect()
+}
+
+/// Returns the machines on which a component's state is in use.
+pub(super) fn machines_using(status: &AgentStatus, component: &ComponentName) -> Vec<NodeId> {
+    let mut machines = Vec::new();
+    for group in &status.node.placement.groups {
+        if group.component == *component {
+            machines.extend(group.fixed.iter().flatten().copied());
+        }
+    }
+    // Another environment may run it without a placement.
+    for installation in installations(status, &[]) {
+        let has_it = installation.component == component && installation.version.is_some();
+        if has_it && !is_bound_elsewhere(&status.node, component, &installation.node()) {
+            machines.push(installation.node());
+        }
+    }
+    machines
+}
+
 /// One stream to or from a machine.
-struct Transfer<'a> {
+pub(super) struct Transfer<'a> {
     daemon: &'a Daemon,
     state: &'a StateArgs,
     bundle: FleetBundle,
@@ -190,9 +215,20 @@ impl<'a> Transfer<'a> {
         daemon: &'a Daemon,
         context: &Context,
     ) -> Result<Self, CliError> {
-        // The secret is sealed for the machine's key, so an agent that could make one up could read the data.
-        let bundle = state.own.verify(daemon.bundle()?, &[], context)?;
-        let machine = state.find_machine(&bundle, daemon, context)?;
+        let bundle = state.verified_bundle(daemon, context)?;
+        let in_use = || Ok(machines_using(&daemon.fleet_status(context.screen)?, &state.component));
+        let machine = state.find_machine(&bundle, in_use, context)?;
+        Self::on(machine, bundle, state, verb, daemon)
+    }
+
+    /// `machine` must be a member of the verified `bundle`.
+    pub(super) fn on(
+        machine: Machine,
+        bundle: FleetBundle,
+        state: &'a StateArgs,
+        verb: &str,
+        daemon: &'a Daemon,
+    ) -> Result<Self, CliError> {
         let part = match state.scope() {
             Scope::Whole => "state".to_owned(),
             Scope::Volume(name) => format!("volume {name}"),
@@ -201,6 +237,23 @@ impl<'a> Transfer<'a> {
         let subject = format!("the {part} of {} on {machine}", state.component);
         let what = format!("cannot {verb} {subject}");
         Ok(Self { daemon, state, bundle, machine, secret: keys::generate()?.seed(), subject, what })
+    }
+
+    /// Writes a snapshot to `destination`, by default a new one.
+    pub(super) fn export(
+        &self,
+        snapshot: Option<u64>,
+        recovery_key: &KeyPair,
+        destination: Destination,
+        context: &Context,
+    ) -> Result<Contents, CliError> {
+        let contents = {
+            let _spinner = spinner("preparing the snapshot", context.screen);
+            self.order::<Contents>(TarStep::Export { snapshot }, &[recovery_key])?
+        };
+        note_lacks(&contents);
+        self.download(destination, contents.bytes, context)?;
+        Ok(contents)
     }
 
     fn order<A>(&self, step: TarStep, signers: &[&impl Signer]) -> Result<A, CliError>
@@ -275,54 +328,42 @@ impl<'a> Transfer<'a> {
 }
 
 impl StateArgs {
-    fn scope(&self) -> Scope {
+    pub(super) fn scope(&self) -> Scope {
         if let Some(name) = &self.volume {
             return Scope::Volume(name.clone());
         }
         self.folder.clone().map_or(Scope::Whole, Scope::Folder)
     }
 
-    /// Finds the machine among the members of `bundle`. It never chooses among several, since each has its own state.
-    fn find_machine(
+    /// Secrets are sealed for a machine's key, so an agent that could make one up could read the data.
+    pub(super) fn verified_bundle(
         &self,
-        bundle: &FleetBundle,
         daemon: &Daemon,
         context: &Context,
+    ) -> Result<FleetBundle, CliError> {
+        self.own.verify(daemon.bundle()?, &[], context)
+    }
+
+    /// Finds the machine among the members of `bundle`. It never chooses among several that have the state `in_use`,
+    /// since each has its own.
+    pub(super) fn find_machine(
+        &self,
+        bundle: &FleetBundle,
+        in_use: impl FnOnce() -> Result<Vec<NodeId>, CliError>,
+        context: &Context,
     ) -> Result<Machine, CliError> {
-        let inventory = bundle.inventory().map(|(inventory, _)| inventory);
-        let members = bundle.census().map(|census| census.joined(inventory).enrolments()).unwrap_or_default();
-        let names = context.names().with_names_of(&members);
-        let mut machines: Vec<Machine> =
-            members.iter().map(|member| Machine::of(member.node, &names)).collect();
+        let mut machines = machines_in(bundle, context);
         if let Some(text) = &self.machine {
             return Ok(find(text, machines, "member")?);
         }
 
-        let holders = self.holders(daemon, context)?;
-        machines.retain(|machine| holders.contains(&machine.node));
+        let in_use = in_use()?;
+        machines.retain(|machine| in_use.contains(&machine.node));
         let why = match &machines[..] {
             [only] => return Ok(only.clone()),
             [] => format!("none is known to have {}", self.component),
             several => format!("{} is on {}", self.component, list(several)),
         };
         Err(CliError::new(Code::Usage, "cannot choose a machine", why, "name one with --machine"))
-    }
-
-    fn holders(&self, daemon: &Daemon, context: &Context) -> Result<Vec<NodeId>, CliError> {
-        let status = daemon.fleet_status(context.screen)?;
-        let mut holders = Vec::new();
-        for group in &status.node.placement.groups {
-            if group.component == self.component {
-                holders.extend(group.fixed.iter().flatten().copied());
-            }
-        }
-        // Another environment may run it without a placement.
-        for installation in installations(&status, &[]) {
-            let has_it = *installation.component == self.component && installation.version.is_some();
-            if has_it && !is_bound_elsewhere(&status.node, &self.component, &installation.node()) {
-                holders.push(installation.node());
-            }
-        }
-        Ok(holders)
     }
 }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::release_web;
-use crate::support::Fleet;
+use crate::support::{Fleet, until};
 
 /// Prints the state that it finds at its start.
 const SERVER: &str = "echo \"found [$(cat $STATE_DIRECTORY/orders)]\"";
@@ -162,6 +162,36 @@ fn a_machine_without_copies_is_restored_from_its_predecessor_or_refused() {
     }
     fleet.join("a", "");
     fleet.says("fleet restore backup --replace e=a --dry-run @a", 2, &["lacks the state of web"]);
+}
+
+#[test]
+fn an_earlier_point_comes_back_from_a_peer() {
+    let fleet = Fleet::joined(&["a", "b"]);
+    release_web(&fleet, "1", SERVER, "[state]\nevery = '0s'\n[hooks]\nbackup = ['true']");
+    let points = || fleet.json("snapshot list web --all @b")["points"].as_array().unwrap().clone();
+    let save = |orders: &str| {
+        fleet.write("a/data/state/web/orders", orders);
+        let id = fleet.json("snapshot create web @a")["snapshot"].clone();
+        let is_copied = |point: &serde_json::Value| {
+            point["machine"]["name"] == "a"
+                && point["snapshots"][0]["id"] == id
+                && point["holders"][0].is_string()
+        };
+        until("a copy", || points().iter().any(is_copied));
+        let unix_ms = points().into_iter().find(is_copied).unwrap()["unix_ms"].as_i64().unwrap();
+        (id, jiff::Timestamp::from_millisecond(unix_ms).unwrap())
+    };
+    let (id, then) = save("three hats");
+    save("none");
+    fleet.ok(&format!("snapshot remove web {id} --force @a"));
+
+    let restore = format!("snapshot restore web --machine a --at {then}");
+    fleet.says("snapshot restore web --machine a --at 2020-01-31T12:00Z @b", 4, &["oldest restore point"]);
+    fleet.says(&format!("{restore} --to then @b"), 0, &["copy on"]);
+    assert_eq!(fleet.read("then/orders"), "three hats");
+    assert_eq!(fleet.read("a/data/state/web/orders"), "none");
+    fleet.says(&format!("{restore} --yes @b"), 0, &["copy on"]);
+    assert_eq!(fleet.read("a/data/state/web/orders"), "three hats");
 }
 
 #[test]

@@ -1,0 +1,384 @@
+//! `swell snapshot restore`: brings back a snapshot by its id, or the state of some time from wherever that is kept.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use groundswell_api::calls::permit::{Order, Permit, RestorePoint};
+use groundswell_api::calls::request::{Challenge, Obey};
+use groundswell_api::calls::tar::{Contents, Scope};
+use groundswell_api::calls::{CallError, CallErrorKind, Request};
+use groundswell_api::components::ActionOutcome;
+use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::keys::AnySigner;
+use groundswell_release::problem::Problem;
+use groundswell_release::signed::Signed;
+use groundswell_release::signers::choose_signers;
+use groundswell_state::copies::member::Member;
+use groundswell_state::copies::store::{Source, TransferError, transfer};
+use groundswell_state::copies::{Cipher, StateCopy};
+use groundswell_state::restore_points::{At, Kept, NoPoint, Point, Target};
+use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::progress::{ProgressDisplay, spinner};
+use groundswell_terminal::prompt;
+use groundswell_terminal::screen::{CommandOutput, literal};
+use groundswell_units::formatting::bytes;
+use serde_json::json;
+
+use super::destination::Destination;
+use super::points::{Points, describe_time};
+use super::transfer::{StateArgs, Transfer, machines_in, machines_using};
+use super::unpacking::Unpacking;
+use crate::backups::{Place, SavedCopies, at_text, copy_error, parse_at};
+use crate::context::Context;
+use crate::copies::{RecoveryArgs, RecoveryKey};
+use crate::daemon::Daemon;
+use crate::members::Machine;
+use crate::orders::call_error_with_name;
+
+/// Replaces the component's state with a snapshot, or with its state at an earlier time
+#[derive(Args, Debug)]
+#[command(after_help = "The service is stopped meanwhile, and its current state is snapshotted first.
+
+With --at it works through any agent, and takes the newest restore point up to that time: a snapshot, a copy on a \
+member, or one in --backup. That needs the enrol key, and for a copy the recovery key. With --to it needs only the \
+recovery key, and changes nothing on any machine.
+
+EXAMPLES:
+  swell snapshot restore db --at '2 hours ago'
+  swell snapshot restore db --at now --machine db-2
+  swell snapshot restore db --at '2027-01-31 14:00' --to ./db-then
+  swell snapshot restore db --at '9 days ago' --backup 's3://backups/shop?region=eu-west-1'
+  swell snapshot restore db 7 --yes")]
+pub struct RestoreArgs {
+    #[command(flatten)]
+    pub(super) state: StateArgs,
+    /// A snapshot on the agent's own machine
+    #[arg(required_unless_present = "at")]
+    #[arg(conflicts_with_all = ["at", "machine", "backup", "to", "volume", "folder"])]
+    pub(super) id: Option<u64>,
+    /// The time to go back to: now, "2 hours ago", a local time like "2027-01-31 14:00", or 2027-01-31T14:00Z
+    #[arg(long, value_name = "TIME", value_parser = parse_at)]
+    at: Option<At>,
+    /// Also look in this backup: a directory, or an s3:// address
+    #[arg(long, value_name = "PLACE")]
+    backup: Option<Place>,
+    /// Write it to a new directory, or a new file that ends in .tar, .tar.gz or .tar.zst, on this computer
+    #[arg(long, value_name = "PATH")]
+    to: Option<PathBuf>,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    pub(super) yes: bool,
+    #[command(flatten)]
+    recovery: RecoveryArgs,
+}
+
+/// A restore to a time, once its machine is known.
+struct Restore<'a> {
+    args: &'a RestoreArgs,
+    at: At,
+    context: &'a Context,
+    daemon: &'a Daemon,
+    recovery: &'a RecoveryKey<'a>,
+    backup: Option<SavedCopies>,
+    bundle: FleetBundle,
+    points: Points,
+    machine: Machine,
+    /// The headline of any error.
+    what: String,
+}
+
+pub(super) fn to_time(args: &RestoreArgs, context: &Context) -> Result<CommandOutput, CliError> {
+    let at = args.at.expect("BUG: without an id, --at is required");
+    let component = &args.state.component;
+    let screen = context.screen;
+    if args.to.is_none() && args.state.scope() != Scope::Whole {
+        let todo = "write that part out with --to, and put it in place with `swell snapshot import`";
+        return Err(
+            Problem::usage("nothing was restored", "in place, all of the state is restored", todo).into()
+        );
+    }
+
+    let daemon = context.daemon()?;
+    let recovery = args.recovery.key(context);
+    let bundle = args.state.verified_bundle(&daemon, context)?;
+    let backup = args.backup.as_ref().map(|place| SavedCopies::open(place, &recovery, screen)).transpose()?;
+    let points = Points::find(component, &daemon, backup.as_ref(), context.names(), screen)?;
+    if !points.is_known() {
+        return Err(super::unknown_component(component).into());
+    }
+    let machine =
+        args.state.find_machine(&bundle, || Ok(machines_using(&points.status, component)), context)?;
+    if !screen.json {
+        for warning in points.warnings() {
+            prompt::print_labelled_note(&warning);
+        }
+    }
+
+    let what = format!("cannot restore {component} on {machine}");
+    let restore = Restore {
+        args,
+        at,
+        context,
+        daemon: &daemon,
+        recovery: &recovery,
+        backup,
+        bundle,
+        points,
+        machine,
+        what,
+    };
+    let point = restore.choose()?;
+    match &args.to {
+        Some(path) => restore.write_out(point, path),
+        None => restore.put_in_place(point),
+    }
+}
+
+impl Restore<'_> {
+    fn choose(&self) -> Result<&Point, Problem> {
+        let component = &self.args.state.component;
+        let Points { status, names, history, .. } = &self.points;
+        let node = self.machine.node;
+        let members = status.node.members.iter().map(|member| &member.enrolment);
+        let target = Target {
+            node,
+            predecessors: names.with_predecessors(node).skip(1).collect(),
+            environments: members.map(|member| (member.node, member.ring.clone())).collect(),
+            others: machines_using(status, component).into_iter().filter(|other| *other != node).collect(),
+        };
+
+        history.choose(&target, self.at).map_err(|error| {
+            let (why, mut todo) = match error {
+                NoPoint::AtAll => (
+                    "its data has no restore point".to_owned(),
+                    format!("see what there is with `swell snapshot list {component} --all`"),
+                ),
+                NoPoint::ThatEarly { oldest_unix_ms } => (
+                    format!("its oldest restore point is from {}", describe_time(oldest_unix_ms)),
+                    "name that time or a later one".to_owned(),
+                ),
+            };
+            if self.backup.is_none() {
+                todo += ", or name a backup with --backup";
+            }
+            Problem::not_found(&self.what, why, todo)
+        })
+    }
+
+    /// Returns words like `the state of db 1.4 on db-1 from TIME, 3 GB`.
+    fn describe(&self, point: &Point) -> String {
+        let mut parts = vec![format!(
+            "the state of {} {} on {} from {}",
+            self.args.state.component,
+            literal(&point.version),
+            self.points.owner(point),
+            describe_time(point.made.unix_ms)
+        )];
+        parts.push(bytes(point.bytes));
+        parts.extend(self.points.remarks(point).into_iter().map(str::to_owned));
+        parts.join(", ")
+    }
+
+    fn put_in_place(&self, point: &Point) -> Result<CommandOutput, CliError> {
+        let component = &self.args.state.component;
+        let mut places = point.places_for(self.machine.node);
+        places
+            .retain(|kept| !matches!(kept, Kept::Snapshot { machine, .. } if *machine != self.machine.node));
+        if places.is_empty() {
+            let why = format!("{} is only a snapshot on another machine", self.describe(point));
+            let todo = format!(
+                "write it out with `swell snapshot restore {component} --at {} --machine {} --to FILE.tar`, and put \
+                that in place with `swell snapshot import`",
+                at_text(self.at),
+                self.machine
+            );
+            return Err(Problem::not_found(&self.what, why, todo).into());
+        }
+
+        let keys = self.context.keys(RoleName::Enrol)?;
+        choose_signers(self.bundle.newest_policy(), RoleName::Enrol, &keys, &self.what)?;
+        let state = self.describe(point);
+        if !self.args.yes {
+            let question = format!(
+                "Stop {component} on {}, snapshot its state, and replace that with {state}?",
+                self.machine
+            );
+            prompt::confirm(&question, "nothing was restored")?;
+        }
+
+        // After any other failure the machine may still be at work, or would refuse again.
+        let may_be_damage =
+            |error: &CliError| matches!(error.code, Code::Local | Code::BadInput | Code::NotFound);
+        let (kept, outcome) = self.try_each(&places, may_be_damage, |kept| self.restore_from(kept, &keys))?;
+        let from = self.points.describe_place(kept);
+        let text = format!("took {state} ({from})\n{}\n", outcome.what);
+        let mut report = json!(outcome);
+        report["machine"] = json!(self.machine);
+        report["point"] = json!(self.points.listed(point));
+        Ok(CommandOutput::new(text, &report))
+    }
+
+    /// Tries one place after another, for as long as `goes_on` allows. Returns the one that has worked.
+    fn try_each<'k, T>(
+        &self,
+        places: &[&'k Kept],
+        goes_on: impl Fn(&CliError) -> bool,
+        attempt: impl Fn(&Kept) -> Result<T, CliError>,
+    ) -> Result<(&'k Kept, T), CliError> {
+        let mut reasons = Vec::new();
+        for (index, kept) in places.iter().enumerate() {
+            let error = match attempt(kept) {
+                Ok(outcome) => return Ok((*kept, outcome)),
+                Err(error) => error,
+            };
+            let reason = format!("{}: {}", self.points.describe_place(kept), error.why);
+            if index + 1 == places.len() || !goes_on(&error) {
+                reasons.push(reason);
+                return Err(self.with_way_out(CliError { why: reasons.join("; "), ..error }));
+            }
+            if !self.context.screen.json {
+                prompt::print_labelled_note(&format!("{reason}; trying the next place"));
+            }
+            reasons.push(reason);
+        }
+        unreachable!("BUG: a point is kept somewhere")
+    }
+
+    fn with_way_out(&self, error: CliError) -> CliError {
+        if !matches!(error.code, Code::Local | Code::BadInput) {
+            return error;
+        }
+        let component = &self.args.state.component;
+        let todo = format!(
+            "{}; if this point is damaged, name an earlier time from `swell snapshot list {component} --all`",
+            error.todo
+        );
+        CliError { todo, ..error }
+    }
+
+    fn restore_from(&self, kept: &Kept, keys: &[AnySigner]) -> Result<ActionOutcome, CliError> {
+        let point = match kept {
+            Kept::Snapshot { id, .. } => RestorePoint::Snapshot { id: *id },
+            Kept::Members(found) => self.copy_point(&found.copy, &found.holders)?,
+            Kept::Backup(copy) => {
+                let point = self.copy_point(copy, &[])?;
+                self.upload(copy, keys)?;
+                point
+            }
+        };
+        let order = Order::Restore { component: self.args.state.component.clone(), point };
+        let permit = self.permit(order, keys)?;
+        let _spinner = spinner("restoring", self.context.screen);
+        self.obey(permit).map_err(|mut error| {
+            if error.code == Code::Unreachable {
+                error.todo = "the machine may still complete it: look at the service before you repeat this"
+                    .to_owned();
+            }
+            error
+        })
+    }
+
+    fn copy_point(&self, copy: &StateCopy, holders: &[NodeId]) -> Result<RestorePoint, Problem> {
+        let secret = self.recovery.secret_for(&copy.head, &self.machine.node)?;
+        Ok(RestorePoint::Copy { head: copy.signed.clone(), holders: holders.to_vec(), secret })
+    }
+
+    /// Sends the machine a copy from the backup.
+    fn upload(&self, copy: &StateCopy, keys: &[AnySigner]) -> Result<(), CliError> {
+        let source = self.source_in_backup(copy)?;
+        self.obey::<()>(self.permit(Order::ExpectCopy { head: copy.signed.clone() }, keys)?)?;
+        let progress = ProgressDisplay::new(self.context.screen);
+        let mut sent = 0;
+        let target = Member { line: self.daemon, node: self.machine.node };
+        let moved = transfer(copy, &*source, &target, &mut |bytes| {
+            sent += bytes as u64;
+            progress.set_bytes("sending", sent, None);
+        });
+        moved.map_err(|(TransferError::Source(error) | TransferError::Target(error))| {
+            copy_error(&self.what, error)
+        })
+    }
+
+    fn source_in_backup(&self, copy: &StateCopy) -> Result<Box<dyn Source + '_>, CliError> {
+        self.backup.as_ref().expect("BUG: the copy was found in the backup").source(copy)
+    }
+
+    fn permit(&self, order: Order, keys: &[AnySigner]) -> Result<Signed, CliError> {
+        let node = self.machine.node;
+        let signers = choose_signers(self.bundle.newest_policy(), RoleName::Enrol, keys, &self.what)?;
+        let challenge = self.daemon.ask(node, &Challenge).map_err(|error| self.call_error(&error))?;
+        Ok(Signed::new(&Permit { node, challenge, order }, &signers)?)
+    }
+
+    fn obey<A>(&self, permit: Signed) -> Result<A, CliError>
+    where
+        Obey<A>: Request<Answer = A>,
+    {
+        self.daemon
+            .ask(self.machine.node, &Obey::<A>::permitted(permit))
+            .map_err(|error| self.call_error(&error))
+    }
+
+    fn call_error(&self, error: &CallError) -> CliError {
+        if error.kind() == CallErrorKind::TooOld {
+            let todo =
+                "update its agent, or run `swell snapshot fetch` and `swell snapshot restore NAME ID` there";
+            return CliError::new(Code::Refused, &self.what, "this needs agent 0.5.0 there", todo);
+        }
+        call_error_with_name(&self.what, error, &self.machine.to_string())
+    }
+
+    fn write_out(&self, point: &Point, path: &Path) -> Result<CommandOutput, CliError> {
+        // Neither of these would be better with another place.
+        let is_pipe = matches!(Destination::prepare(path, self.context.screen)?, Destination::Pipe);
+        let key = self.recovery.unlock(&self.what, "name it with --recovery-key")?;
+
+        let write = |kept: &Kept| -> Result<Contents, CliError> {
+            let destination = Destination::prepare(path, self.context.screen)?;
+            match kept {
+                Kept::Snapshot { machine, id } => {
+                    self.transfer_from(*machine)?.export(Some(*id), &key, destination, self.context)
+                }
+                Kept::Members(found) => {
+                    let holders = found.holders.iter().map(|node| Member { line: self.daemon, node: *node });
+                    let holders: Vec<Member<'_>> = holders.collect();
+                    let sources: Vec<&dyn Source> =
+                        holders.iter().map(|holder| holder as &dyn Source).collect();
+                    self.unpacking(&found.copy, path)?.write(&sources, destination)
+                }
+                Kept::Backup(copy) => {
+                    self.unpacking(copy, path)?.write(&[&*self.source_in_backup(copy)?], destination)
+                }
+            }
+        };
+        // What has gone into a pipe cannot be taken back.
+        let (kept, contents) = self.try_each(&point.places_for(self.machine.node), |_| !is_pipe, write)?;
+
+        let from = self.points.describe_place(kept);
+        let text = format!("wrote {} ({from}) to {}\n", self.describe(point), path.display());
+        let mut report = json!(contents);
+        report["point"] = json!(self.points.listed(point));
+        Ok(CommandOutput::new(if is_pipe { String::new() } else { text }, &report))
+    }
+
+    fn transfer_from(&self, node: NodeId) -> Result<Transfer<'_>, CliError> {
+        let machines = machines_in(&self.bundle, self.context);
+        let Some(machine) = machines.into_iter().find(|machine| machine.node == node) else {
+            let why = "that machine is not in the member list";
+            return Err(CliError::new(Code::Refused, &self.what, why, "run `swell fleet sync`"));
+        };
+        Transfer::on(machine, self.bundle.clone(), &self.args.state, "export", self.daemon)
+    }
+
+    fn unpacking<'u>(&'u self, copy: &'u StateCopy, path: &'u Path) -> Result<Unpacking<'u>, Problem> {
+        Ok(Unpacking {
+            copy,
+            cipher: Cipher::new(&self.recovery.secret(&copy.head)?),
+            scope: self.args.state.scope(),
+            path,
+            screen: self.context.screen,
+        })
+    }
+}
