@@ -9,7 +9,22 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 pub(crate) fn parse(root: Command, words: impl Iterator<Item = OsString>) -> Result<ArgMatches, Error> {
     let words = common_options_last(&root, words);
     let shown = commands_shown_after(&root, &words);
-    with_yes(root).try_get_matches_from(words).map_err(|error| suggest_only(&shown, error))
+    with_yes(root).try_get_matches_from(words).map_err(|error| hide_keys(suggest_only(&shown, error)))
+}
+
+/// Keeps a mistake from repeating an address, into which somebody may have put a key.
+fn hide_keys(mut error: Error) -> Error {
+    for kind in [ContextKind::InvalidValue, ContextKind::InvalidArg, ContextKind::InvalidSubcommand] {
+        let Some(ContextValue::String(word)) = error.get(kind) else { continue };
+        let Some((scheme, rest)) = word.split_once(':') else { continue };
+        if scheme.to_lowercase().ends_with("s3") || (rest.starts_with("//") && rest.contains('@')) {
+            let hidden = format!("{scheme}://...");
+            error.insert(kind, ContextValue::String(hidden));
+            // Its tips quote the word too.
+            error.remove(ContextKind::Suggested);
+        }
+    }
+    error
 }
 
 /// Adds a hidden `--yes` to each command that has none, so that a script need not know which of them ask.
@@ -95,6 +110,25 @@ mod tests {
         with_yes(Cli::command()).debug_assert();
         for line in ["fleet retire web-3", "component scale web 2", "fleet admit"] {
             parse_line(&format!("swell {line} --yes")).expect(line);
+        }
+    }
+
+    #[test]
+    fn a_key_in_an_address_is_never_repeated() {
+        for command in [
+            "fleet backup",
+            "fleet restore",
+            "fleet backup here",
+            "fleet replace db-1 --backup",
+            "fleet",
+            "snapshot list db --backup",
+            "snapshot restore db --at now --backup",
+        ] {
+            for address in ["s3://id:hush@shop?region=a", "S3:/id:hush@shop", "s3://shop?key=hush"] {
+                let complaint =
+                    parse_line(&format!("swell {command} {address}")).expect_err(command).to_string();
+                assert!(complaint.contains("3://...") && !complaint.contains("hush"), "{complaint}");
+            }
         }
     }
 
