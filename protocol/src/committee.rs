@@ -18,7 +18,7 @@ pub enum Committee {
     SeatGrantors,
     /// Grants the right to do what only one machine may, such as a migration.
     DutyGrantors,
-    /// Decides which machine sends a notification.
+    /// Decides which machine sends a notification, and remembers who owns each dataset.
     Witnesses,
     /// Collects the troubles that members report.
     TroubleCollectors,

@@ -35,6 +35,7 @@
 //! | [`committee`] | the few electors that answer for the fleet in one matter |
 //! | [`lease`] | leases: for a job that one machine of the fleet does, and for a budget of machines on trial |
 //! | [`placement`] | replicas: seats that machines lease, where they go, and how many the load asks for |
+//! | [`state`] | which machine's data of a component is current, who may start on it, and which history is kept |
 //! | [`hosts`] | which component is served under a name that several claim |
 //! | [`certificates`] | which of a name's fronts orders its certificate, and when |
 //! | [`sync`] | anti-entropy between two nodes; gossip is left to the driver |
@@ -89,6 +90,7 @@
 //! | who grants, collects or witnesses | `committee.rs` |
 //! | a migration, or any job for one machine | `lease/duty/`, `node/install/migration.rs` |
 //! | a scheduled task | `lease/scheduled/` |
+//! | whether a service may start on its data; retirement | `state/` |
 //! | leases in a budget | `lease/budget/`, `node/granting.rs`, `node/leasing.rs` |
 //! | seats and their leases; a machine's replicas and installs | `placement/`, `node/placing.rs`, `node/replicas.rs` |
 //! | asking another juror for missing facts | `node/inquiry.rs` |
@@ -148,6 +150,7 @@ pub mod rollout;
 pub mod search;
 pub mod small_map;
 mod sorted;
+pub mod state;
 pub mod sync;
 pub mod time;
 pub mod transfer;

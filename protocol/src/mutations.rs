@@ -192,6 +192,20 @@ mutations! {
     InterruptedRunForgotten: ["S20"];
     /// New grantors give a scheduled run without asking the earlier ones.
     EarlierGrantorsIgnored: ["S20"];
+    /// A service starts on whatever is in its directories.
+    FilesUnchecked: ["S21"];
+    /// A machine that has lost its disk starts a new dataset, although the fleet knows of its old one.
+    LostDataForgotten: ["S21"];
+    /// A copy that was fetched for a move is used although its source has run again since.
+    ConsentNeverEnds: ["S21"];
+    /// An owner starts without asking the witnesses.
+    WitnessesUnasked: ["S22"];
+    /// A later claim of another machine holds nothing back.
+    SuccessorIgnored: ["S22", "S21"];
+    /// A machine takes a dataset over without a new generation.
+    GenerationKept: ["S22", "S21"];
+    /// A retired machine goes on with its bound state.
+    RetiredKeepsState: ["S23"];
 }
 
 #[cfg(feature = "mutations")]

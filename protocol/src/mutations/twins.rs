@@ -11,6 +11,7 @@ use crate::node::{Node, Outbox};
 use crate::rollout::quorum::Quorum;
 use crate::rollout::roster::Roster;
 use crate::rollout::view::MemberClass;
+use crate::state::hearing::Hearing;
 use crate::time::{Span, Time};
 use crate::trust::policy::Role;
 
@@ -108,6 +109,15 @@ twins! {
     abort_duty() -> () { AbortIgnored => () }
     record_interruption() -> () { InterruptedRunForgotten => () }
     add_earlier_grantors() -> () { EarlierGrantorsIgnored => () }
+
+    // State
+    obstacle_in<T>() -> Option<T> { FilesUnchecked => None }
+    is_remembered() -> bool { LostDataForgotten => false }
+    has_moved_on() -> bool { ConsentNeverEnds => false }
+    hearing() -> Hearing { WitnessesUnasked => Hearing::Enough }
+    successor_of<T>() -> Option<T> { SuccessorIgnored => None }
+    next_generation(newest: u32) -> u32 { GenerationKept => newest.max(1) }
+    stops_when_retired() -> bool { RetiredKeepsState => false }
 
     // Large fleets
     was_accepted() -> bool { LetterReplayed => false }
