@@ -27,6 +27,8 @@ pub enum Action {
     Restore {
         snapshot: u64,
     },
+    /// Starts it on whatever is in its state directories, as the next generation of its data.
+    StartAsIs,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -111,6 +111,8 @@ pub enum TroubleKind {
     Behind,
     /// Its state has no recent copy on another machine.
     Uncopied,
+    /// It keeps data that a rollback or another machine has replaced, until an operator removes that.
+    SetAside,
     /// An operator has stopped it.
     Stopped,
     /// It breaks a rule that only warns, or has not broken another for long yet.
@@ -132,6 +134,7 @@ impl TroubleKind {
                 | Self::Disk
                 | Self::Backup
                 | Self::Uncopied
+                | Self::SetAside
                 | Self::Behind
         )
     }

@@ -1,6 +1,7 @@
 //! Snapshots of a component's state, as the control API shows them.
 
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::state::{DatasetId, Position};
 use serde::{Deserialize, Serialize};
 
 /// Why a snapshot was made.
@@ -16,6 +17,18 @@ pub enum Reason {
     Fetched,
 }
 
+/// Why a snapshot has data that is nowhere else. It stays until an operator removes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SetAside {
+    /// An operator's restore, import or move has replaced it.
+    Replaced,
+    /// A rollback has replaced it.
+    RolledBack,
+    /// It has writes that the machine which took the dataset over lacks.
+    Superseded,
+}
+
 /// The summary of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
@@ -27,7 +40,7 @@ pub struct Snapshot {
     pub files: u64,
     /// The sum of the files' lengths.
     pub bytes: u64,
-    /// What no earlier snapshot held and no reflink could share.
+    /// The space that it took on the disk, beside earlier snapshots and without reflinks.
     pub added_bytes: u64,
     pub reflinked_bytes: u64,
     /// For a fetched one: whose state it is.
@@ -36,9 +49,23 @@ pub struct Snapshot {
     /// The maintenance job that made it, and that will remove it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<String>,
-    /// The first entry that could not be saved, and why. Only a switch and a restore go on without it.
+    /// The first entry that it lacks, and why.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left_out: Option<String>,
+    /// Snapshots of agents before 0.5.0 have neither a dataset nor a position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dataset: Option<DatasetId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<Position>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub set_aside: Option<SetAside>,
+}
+
+impl Snapshot {
+    /// Whether it exists only for the time of an import or export.
+    pub fn is_temporary(&self) -> bool {
+        self.reason == Reason::Fetched && self.copy_of.is_none()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 use groundswell_protocol::bounds::SIGNATURES_MAX;
 use groundswell_protocol::facts::KeySignature;
 use groundswell_protocol::identity::{KeyPair, PublicKey};
+use groundswell_protocol::state::Claim;
 use groundswell_protocol::trust::policy::Role;
 use groundswell_protocol::wire::codec;
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,10 @@ pub trait Message:
 {
     /// The name of the message's kind. It is signed along with it, so that no signature fits another kind.
     const KIND: &str;
+}
+
+impl Message for Claim {
+    const KIND: &str = "dataset claim 1";
 }
 
 /// A message with signatures that are not yet verified. In JSON it is one string.
@@ -52,6 +57,12 @@ impl Signed {
             && self.signatures.iter().all(|entry| entry.key.verify(&signed, &entry.signature));
         is_valid.then(|| (message, Signers(self.signatures.iter().map(|entry| entry.key).collect())))
     }
+}
+
+/// Decodes a claim. Returns `None` unless the owner that it names has signed it.
+pub fn open_claim(signed: &Signed) -> Option<Claim> {
+    let (claim, signers) = signed.open::<Claim>()?;
+    (signers.include(&claim.owner) && claim.is_valid()).then_some(claim)
 }
 
 impl Signers {

@@ -92,6 +92,20 @@ pub enum Order {
     TakeOver { project: Project, decision: Decision },
     /// Hands over keys that no member can pass on: each envelope's header, and its key as sealed for this machine.
     KeepKeys { keys: Vec<(String, Vec<u8>)> },
+    /// Replaces the state, after saving it. Answered with a [`crate::components::ActionOutcome`].
+    Restore { component: ComponentName, point: RestorePoint },
+    /// Lets the agent that passes this order on send the objects of this copy, for a `Restore`. Answered with `null`.
+    ExpectCopy { head: Signed },
+}
+
+/// The data that an [`Order::Restore`] brings back.
+#[derive(Clone, Debug, SchemaRead, SchemaWrite, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RestorePoint {
+    /// One of the machine's own snapshots.
+    Snapshot { id: u64 },
+    /// As in [`Order::FetchCopy`]. Without `holders`, the copy must have been sent after an [`Order::ExpectCopy`].
+    Copy { head: Signed, holders: Vec<NodeId>, secret: Vec<u8> },
 }
 
 /// The challenges that this node has given out, the newest first.

@@ -311,6 +311,37 @@ impl Request for HasState {
     }
 }
 
+/// Gives a member claims to datasets, and asks for the newest that it knows of a component.
+///
+/// Of state that is bound to no machine, the answer has only the caller's own datasets and those in `claims`.
+pub struct Datasets {
+    /// With `None`, the answer has only what supersedes one of `claims`.
+    pub component: Option<ComponentName>,
+    pub claims: Vec<Signed>,
+}
+
+impl Request for Datasets {
+    type Answer = Vec<Signed>;
+    const TIME_LIMIT: Duration = HEALTH_TIME_LIMIT;
+
+    fn to_call(&self) -> Call {
+        Call::Datasets { component: self.component.clone(), claims: self.claims.clone() }
+    }
+}
+
+/// Asks for the summaries of the member's snapshots of a component, the oldest first.
+pub struct Snapshots {
+    pub component: ComponentName,
+}
+
+impl Request for Snapshots {
+    type Answer = Vec<crate::snapshots::Snapshot>;
+
+    fn to_call(&self) -> Call {
+        Call::Snapshots { component: self.component.clone() }
+    }
+}
+
 // Replicas and discovery
 
 /// Asks what the member has free for replicas. The answer is `None` until it knows.

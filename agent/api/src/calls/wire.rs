@@ -52,6 +52,8 @@ pub enum Call {
     Compose { project: Project },
     Offer,
     HasState { component: ComponentName },
+    Datasets { component: Option<ComponentName>, claims: Vec<Signed> },
+    Snapshots { component: ComponentName },
     Placement,
     Served { components: Vec<ComponentName> },
     Backend { key: PublicKey },
@@ -99,6 +101,35 @@ pub struct CopyView {
     /// `problem` keeps copies from being made, rather than from being made often.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_failing: bool,
+    /// There is a newer snapshot that no member has taken, or snapshots are overdue.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stale: bool,
+    /// What the copy lacks of the state, and why.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lacks: Option<String>,
+    /// When the oldest snapshot on the machine was made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history_since_unix_ms: Option<u64>,
+    /// Members whose agents are older than 0.5.0. For their sake, copies have the older format.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub older_agents: Vec<NodeId>,
+}
+
+impl CopyView {
+    /// Returns the view of a component that has no copy yet.
+    pub fn new(component: ComponentName) -> Self {
+        Self {
+            component,
+            unix_ms: None,
+            holders: Vec::new(),
+            problem: None,
+            is_failing: false,
+            is_stale: false,
+            lacks: None,
+            history_since_unix_ms: None,
+            older_agents: Vec::new(),
+        }
+    }
 }
 
 /// What a build must know of a machine.
