@@ -4,6 +4,11 @@
 //! |---|---|
 //! | [`snapshots`] | a component's state folders, as they were |
 //! | [`copies`] | snapshots, encrypted, on other members |
+//! | [`backup`] | copies, releases and the fleet's documents, in a directory or a bucket |
+//! | [`restore_points`] | which snapshot or copy to restore |
+//! | [`dataset`] | this machine's record of whose data it has, and the marks by which it knows the directories |
+//! | [`order`] | the order of snapshots and copies |
+//! | [`room`] | how much of a disk history may take |
 //!
 //! # Invariants
 //! - **State leaves its machine only encrypted**, for a key that no agent has. Snapshots have their own content store.
@@ -16,5 +21,21 @@
 //!   (`snapshots/draft.rs`).
 //! - **An excluded directory never enters a restore's staging area.**
 
+pub mod backup;
+mod compression;
 pub mod copies;
+pub mod dataset;
+pub mod order;
+pub mod restore_points;
+pub mod room;
 pub mod snapshots;
+
+/// How the content of a snapshot or a copy is stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Format {
+    /// Whole chunks, uncompressed. Agents before 0.5.0 know only this.
+    Plain,
+    /// Compressed chunks, and patches on them.
+    #[default]
+    Packed,
+}

@@ -11,6 +11,8 @@ use rustix::fs::{
 use rustix::io::Errno;
 use wincode::{SchemaRead, SchemaWrite};
 
+/// Begins the names of the extended attributes by which the agent knows a state directory.
+pub(crate) const MARK_PREFIX: &str = "user.groundswell.";
 /// The kernel's limit for a value, and for the list of names.
 const XATTR_MAX: usize = 64 * 1024;
 /// The limit on one entry's extended attributes, so that its record fits into the index.
@@ -88,5 +90,7 @@ fn extended_names(path: &Path) -> io::Result<Vec<Vec<u8>>> {
         Err(Errno::NOTSUP | Errno::NOENT) => 0,
         length => length?,
     };
-    Ok(list[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(<[u8]>::to_vec).collect())
+    // A mark says which directory this is, and is no part of its data.
+    let is_data = |name: &&[u8]| !name.is_empty() && !name.starts_with(MARK_PREFIX.as_bytes());
+    Ok(list[..length].split(|byte| *byte == 0).filter(is_data).map(<[u8]>::to_vec).collect())
 }

@@ -1,8 +1,9 @@
-//! Walks state folders, and lists their entries for a draft's index. `shown` is always the path that errors name.
+//! Walks state folders, and brings a draft's tree of their entries up to date. `shown` is always the path that errors name.
+//!
+//! The last walk happens while the service is frozen. So an entry that an earlier walk has found at rest costs one system call.
 
-use std::collections::HashMap;
-use std::ffi::OsStr;
-use std::fs::Metadata;
+use std::ffi::OsString;
+use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -10,30 +11,25 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::attributes::Attributes;
 use super::error::{At, SnapshotError, optional};
-use super::files::{Files, Stored};
+use super::files::Files;
 use super::folder::{check_length, check_replaceable, state_names, unlock};
-use super::index::{Kind, Record, Stamp, to_bytes};
+use super::index::{Stamp, to_bytes};
 use super::limits::Limits;
+use super::tree::{Body, Entry, Listing, Tree, describe_lack};
 use super::{Reason, Snapshot, Snapshots};
 use groundswell_storage::beneath::{Bounds, Handle};
 
-/// How many characters of a path a message shows.
-const SHOWN_MAX: usize = 120;
+/// From this many entries on, a further thread is worth its start.
+const ENTRIES_PER_THREAD_MIN: usize = 256;
+const THREADS_MAX: usize = 8;
 /// ext4, XFS and btrfs, by their magic numbers. On others, such as tmpfs, a mapped file can change under its ctime.
 const RELIABLE_CTIME: [i128; 3] = [0xEF53, 0x5846_5342, 0x9123_683E];
-
-pub(super) enum Found {
-    Record(Record),
-    /// That of the file before it.
-    Content(Stored),
-}
 
 /// One walk through all state folders.
 pub(super) struct Walk<'a> {
     pub(super) snapshots: &'a Snapshots,
     pub(super) snapshot: &'a mut Snapshot,
     pub(super) files: &'a mut Files,
-    pub(super) found: &'a mut Vec<Found>,
     pub(super) limits: &'a Limits,
     /// The latest ctime of a file at rest, in Unix seconds.
     pub(super) settled: i64,
@@ -42,22 +38,25 @@ pub(super) struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Adds the entries of `folders` to `found`, and counts them in `snapshot`.
-    pub(super) fn run(self, folders: &[PathBuf]) -> Result<(), SnapshotError> {
-        self.snapshot.files = 0;
-        self.snapshot.bytes = 0;
-        self.snapshot.left_out = None;
+    /// Returns the trees of `folders`. It takes from the `earlier` ones what has not changed.
+    pub(super) fn run(self, folders: &[PathBuf], mut earlier: Vec<Tree>) -> Result<Vec<Tree>, SnapshotError> {
         let mut capture = Capture {
             walk: self,
             root: PathBuf::new(),
             excluded: Vec::new(),
             has_reliable_ctime: false,
-            links: HashMap::new(),
+            threads: std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX),
         };
+        let mut trees = Vec::new();
         for root in distinct_roots(&capture.walk.snapshots.bounds, folders, capture.walk.snapshot)? {
-            capture.add_root(root)?;
+            if capture.walk.snapshots.is_excluded(&root.named) {
+                continue;
+            }
+            let before = earlier.iter_mut().find(|tree| tree.named == root.named);
+            let listing = before.map(|tree| std::mem::take(&mut tree.listing)).unwrap_or_default();
+            trees.push(capture.read_root(root, listing)?);
         }
-        Ok(())
+        Ok(trees)
     }
 }
 
@@ -77,9 +76,7 @@ fn leave_out(snapshot: &mut Snapshot, path: &Path, why: String) -> Result<(), Sn
     if !matches!(snapshot.reason, Reason::Switch | Reason::BeforeRestore) {
         return Err(io::Error::other(why)).at(path);
     }
-    let shown = format!("{path:?}");
-    let more = if shown.chars().count() > SHOWN_MAX { "…" } else { "" };
-    snapshot.left_out.get_or_insert_with(|| format!("{shown:.SHOWN_MAX$}{more}: {why}"));
+    snapshot.left_out.get_or_insert_with(|| describe_lack(path, &why));
     Ok(())
 }
 
@@ -118,25 +115,25 @@ struct Capture<'a> {
     /// The paths from this root that are left out.
     excluded: Vec<PathBuf>,
     has_reliable_ctime: bool,
-    /// The first name of each file in this root that has several.
-    links: HashMap<Stamp, Vec<u8>>,
+    threads: usize,
 }
 
 impl Capture<'_> {
-    /// Records a state folder and all that is in it.
-    fn add_root(&mut self, Root { named, handle, .. }: Root) -> Result<(), SnapshotError> {
+    /// Reads a state folder and all that is in it.
+    fn read_root(&mut self, root: Root, earlier: Listing) -> Result<Tree, SnapshotError> {
+        let Root { named, real, handle } = root;
         let snapshots = self.walk.snapshots;
-        if snapshots.is_excluded(&named) {
-            return Ok(());
-        }
         self.excluded = snapshots.excluded_below(&named);
-        self.root = named;
-        self.links.clear();
-
-        let Some(folder) = handle else {
-            self.push_root(None);
-            return Ok(());
+        self.root.clone_from(&named);
+        let mut tree = Tree {
+            named,
+            real,
+            attributes: None,
+            excluded: self.excluded.clone(),
+            listing: Listing::default(),
         };
+
+        let Some(folder) = handle else { return Ok(tree) };
         check_replaceable(&folder, &snapshots.root, &self.excluded).at(&self.root)?;
         self.has_reliable_ctime =
             rustix::fs::statfs(folder.path()).is_ok_and(|disk| RELIABLE_CTIME.contains(&disk.f_type.into()));
@@ -144,100 +141,128 @@ impl Capture<'_> {
         let unlocked = unlock(&folder, &found);
         let mut attributes = Attributes::read(&folder.at("."), &found).at(&self.root)?;
         attributes.limit().or_else(|why| leave_out(self.walk.snapshot, &self.root, why))?;
-        self.push_root(Some(attributes));
+        tree.attributes = Some(attributes);
 
-        for name in state_names(&folder).at(&self.root)? {
-            self.add(&folder, Path::new(""), &name)?;
-        }
+        tree.listing = self.read_folder(&folder, &found, Path::new(""), earlier)?;
         if unlocked.is_none() {
             self.check_unwritten(&folder, &self.root)?;
         }
-        Ok(())
+        Ok(tree)
     }
 
-    fn push_root(&mut self, attributes: Option<Attributes>) {
-        // Relative, so that a data directory can be moved or copied.
-        let path = to_bytes(self.root.strip_prefix(&self.walk.snapshots.data).unwrap_or(&self.root));
-        self.walk.found.push(Found::Record(Record::Root { path, attributes }));
-        for path in &self.excluded {
-            self.walk.found.push(Found::Record(Record::Excluded { path: to_bytes(path) }));
-        }
-    }
-
-    /// Records the entry `name` of `folder`, and all below it. `above` is the folder's path from the root. An entry
-    /// that vanishes meanwhile is skipped.
-    fn add(&mut self, folder: &Handle, above: &Path, name: &OsStr) -> Result<(), SnapshotError> {
+    /// Lists the folder at `path` from the root. An entry that vanishes meanwhile is skipped.
+    fn read_folder(
+        &mut self,
+        folder: &Handle,
+        found: &Metadata,
+        path: &Path,
+        earlier: Listing,
+    ) -> Result<Listing, SnapshotError> {
         self.walk.limits.check_time()?;
-        let path = above.join(name);
+        let shown = self.root.join(path);
+        let unchanged = self.find_unchanged(folder, &earlier.entries).at(&shown)?;
+        if earlier.stamp == Some(Stamp::of(found)) && !unchanged.contains(&false) {
+            return Ok(earlier);
+        }
+
+        let names = if path == Path::new("") { state_names(folder) } else { folder.names() };
+        let names = optional(names).at(&shown)?.unwrap_or_default();
+        let mut entries = Vec::with_capacity(names.len());
+        // Both are sorted by name.
+        let mut earlier = earlier.entries.into_iter().zip(unchanged).peekable();
+        for name in names {
+            while earlier.next_if(|(entry, _)| entry.name < name).is_some() {}
+            let inner = match earlier.next_if(|(entry, _)| entry.name == name) {
+                Some((entry, true)) => {
+                    entries.push(entry);
+                    continue;
+                }
+                Some((Entry { body: Body::Folder(listing), .. }, _)) => listing,
+                _ => Listing::default(),
+            };
+            entries.extend(self.read_entry(folder, path, name, inner)?);
+        }
+        Ok(Listing { stamp: self.stamp_at_rest(found), entries })
+    }
+
+    /// Says of each entry whether it is certain to be as it was. A folder never is, since its stamp ignores its files.
+    fn find_unchanged(&self, folder: &Handle, entries: &[Entry]) -> io::Result<Vec<bool>> {
+        if entries.iter().all(|entry| entry.stamp.is_none()) {
+            return Ok(vec![false; entries.len()]);
+        }
+        let per_thread = entries.len().div_ceil(self.threads).max(ENTRIES_PER_THREAD_MIN);
+        // Each thread opens the folder for itself, since they would otherwise contend for one descriptor.
+        let check = |share: &[Entry]| Ok(are_unchanged(&folder.open()?, share));
+        let (own, others) = entries.split_at(per_thread.min(entries.len()));
+        std::thread::scope(|scope| {
+            let mut workers = Vec::new();
+            for share in others.chunks(per_thread) {
+                workers.push(std::thread::Builder::new().spawn_scoped(scope, move || check(share))?);
+            }
+            let mut unchanged: Vec<bool> = check(own)?;
+            for worker in workers {
+                let verdicts: io::Result<_> =
+                    worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+                unchanged.extend(verdicts?);
+            }
+            Ok(unchanged)
+        })
+    }
+
+    /// Reads the entry `name` of `folder`, and all below it. `above` is the folder's path from the root. Returns `None`
+    /// for what a snapshot leaves out.
+    fn read_entry(
+        &mut self,
+        folder: &Handle,
+        above: &Path,
+        name: OsString,
+        earlier: Listing,
+    ) -> Result<Option<Entry>, SnapshotError> {
+        self.walk.limits.check_time()?;
+        let path = above.join(&name);
         let shown = self.root.join(&path);
         if let Err(why) = check_length(&path) {
-            return leave_out(self.walk.snapshot, &shown, why);
+            return leave_out(self.walk.snapshot, &shown, why).map(|()| None);
         }
 
-        let Some(entry) = optional(folder.child(name)).at(&shown)? else { return Ok(()) };
+        let Some(entry) = optional(folder.child(&name)).at(&shown)? else { return Ok(None) };
         let found = entry.metadata().at(&shown)?;
         let is_excluded = self.excluded.contains(&path);
         if is_excluded && !found.is_dir() {
-            return Ok(());
+            return Ok(None);
         }
         let unlocked = unlock(&entry, &found);
-        let attributes = optional(Attributes::read(&folder.at(name), &found)).at(&shown)?;
-        let Some(mut attributes) = attributes else { return Ok(()) };
+        let attributes = optional(Attributes::read(&folder.at(&name), &found)).at(&shown)?;
+        let Some(mut attributes) = attributes else { return Ok(None) };
         attributes.limit().or_else(|why| leave_out(self.walk.snapshot, &shown, why))?;
 
-        let Some(kind) = self.classify(&entry, &found, &path).at(&shown)? else { return Ok(()) };
-        let has_content = matches!(kind, Kind::File { .. });
-        self.walk.found.push(Found::Record(Record::Entry { path: to_bytes(&path), attributes, kind }));
-        // It is recorded as an empty folder, which a service on a new machine may expect.
-        if is_excluded {
-            return Ok(());
-        }
-        if has_content {
-            self.add_content(&entry, &found, &shown)?;
-        } else if found.is_dir() {
-            for name in optional(entry.names()).at(&shown)?.unwrap_or_default() {
-                self.add(&entry, &path, &name)?;
+        let mut stamp = self.stamp_at_rest(&found).filter(|_| !found.is_dir());
+        let body = match found.file_type() {
+            // It is recorded as an empty folder, which a service on a new machine may expect.
+            _ if is_excluded => Body::Folder(Listing::default()),
+            kind if kind.is_dir() => Body::Folder(self.read_folder(&entry, &found, &path, earlier)?),
+            kind if kind.is_file() => {
+                let content = self.walk.files.store(&entry, &found, stamp, &shown)?;
+                stamp = content.stamp;
+                Body::File { length: found.len(), content }
             }
-        }
-        // Unlocking has changed the ctime itself.
-        if unlocked.is_none() {
-            self.check_unwritten(&entry, &shown)?;
-        }
-        Ok(())
-    }
-
-    /// Classifies an entry, and remembers it if it has further hard links. Returns `None` for sockets and devices.
-    fn classify(&mut self, entry: &Handle, found: &Metadata, path: &Path) -> io::Result<Option<Kind>> {
-        let stamp = Stamp::of(found);
-        if let Some(first) = self.links.get(&stamp) {
-            return Ok(Some(Kind::HardLink { first: first.clone() }));
-        }
-        let kind = match found.file_type() {
-            kind if kind.is_dir() => return Ok(Some(Kind::Folder)),
-            kind if kind.is_file() => Kind::File { length: found.len(), stamp: self.stamp_at_rest(found) },
-            kind if kind.is_symlink() => Kind::Symlink { target: to_bytes(&entry.target()?) },
-            kind if kind.is_fifo() => Kind::Pipe,
+            kind if kind.is_symlink() => Body::Symlink { target: to_bytes(&entry.target().at(&shown)?) },
+            kind if kind.is_fifo() => Body::Pipe,
             _ => return Ok(None),
         };
-        if found.nlink() > 1 {
-            self.links.insert(stamp, to_bytes(path));
+        // Unlocking has changed the ctime itself.
+        if unlocked.is_none() && !is_excluded {
+            self.check_unwritten(&entry, &shown)?;
         }
-        Ok(Some(kind))
+        let has_other_names = found.nlink() > 1 && !found.is_dir();
+        let identity = has_other_names.then(|| Box::new(Stamp::of(&found)));
+        Ok(Some(Entry { name, stamp, identity, attributes, body }))
     }
 
-    /// Returns a file's stamp if any later write is sure to change that.
+    /// Returns an entry's stamp if any later write is sure to change that.
     fn stamp_at_rest(&self, found: &Metadata) -> Option<Stamp> {
         let is_at_rest = self.has_reliable_ctime && found.ctime() <= self.walk.settled;
         is_at_rest.then(|| Stamp::of(found))
-    }
-
-    fn add_content(&mut self, entry: &Handle, found: &Metadata, shown: &Path) -> Result<(), SnapshotError> {
-        self.walk.snapshot.files += 1;
-        self.walk.snapshot.bytes = self.walk.snapshot.bytes.saturating_add(found.len());
-        let stamp = self.stamp_at_rest(found);
-        let stored = self.walk.files.store(entry, found, stamp, shown)?;
-        self.walk.found.push(Found::Content(stored));
-        Ok(())
     }
 
     /// Checks that an entry that has just been read is as it was when its writers were frozen.
@@ -252,4 +277,10 @@ impl Capture<'_> {
         }
         Ok(())
     }
+}
+
+fn are_unchanged(folder: &File, entries: &[Entry]) -> Vec<bool> {
+    let is_unchanged =
+        |entry: &Entry| entry.stamp.is_some() && Stamp::of_entry(folder, &entry.name) == entry.stamp;
+    entries.iter().map(is_unchanged).collect()
 }

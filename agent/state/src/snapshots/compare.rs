@@ -35,7 +35,7 @@ pub(super) fn is_unchanged(snapshots: &Snapshots, id: u64, deadline: Instant) ->
                     _ => false,
                 }
             }
-            Record::Part(_) => true,
+            Record::Part(_) | Record::Segment(_) => true,
             // Nothing tells what was written there.
             Record::Excluded { .. } => false,
         };

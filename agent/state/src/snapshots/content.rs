@@ -1,11 +1,11 @@
-//! The contents of a snapshot's files: chunks that snapshots share, and reflinks.
+//! The contents of a snapshot's files: pieces that snapshots share, and reflinks.
 //!
 //! A reflink is a copy-on-write clone of a whole file. It is made without reading the file, so its digest is computed
 //! later and kept beside it.
 
 use std::collections::HashSet;
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -17,28 +17,43 @@ use rustix::io::Errno;
 
 use super::error::{At, SnapshotError, optional};
 use super::flush::Flush;
-use super::index::Part;
-use super::{Snapshots, write_durably};
+use super::index::{Part, Piece, Segment};
+use super::{Snapshots, patch, write_durably};
+use crate::Format;
+use crate::compression::{compress, decompress};
 
 /// Reflinks are hashed in blocks of this size, without those of zeros, so that holes need not be read.
 const BLOCK: usize = 64 * 1024;
 static ZEROS: [u8; BLOCK] = [0; BLOCK];
+/// A segment is patched in memory. A larger one would make fewer patches, and a smaller one would need less memory.
+pub(super) const SEGMENT_MAX: usize = 8 << 20;
 
 /// Stores and reads the parts of one snapshot.
 pub(super) struct Content {
     id: u64,
     folder: PathBuf,
-    chunks: PathBuf,
+    format: Format,
+    store: PathBuf,
 }
 
 impl Content {
+    /// Opens that of a snapshot whose index exists, or will be in the plain format.
     pub(super) fn of(snapshots: &Snapshots, id: u64) -> Self {
-        Self { id, folder: snapshots.folder(id), chunks: snapshots.chunks() }
+        Self::in_format(snapshots, id, snapshots.format_of(id))
+    }
+
+    pub(super) fn in_format(snapshots: &Snapshots, id: u64, format: Format) -> Self {
+        Self { id, folder: snapshots.folder(id), format, store: snapshots.store(format) }
+    }
+
+    /// Returns the folder of its pieces.
+    pub(super) fn store(&self) -> &Path {
+        &self.store
     }
 
     fn path(&self, part: &Part) -> PathBuf {
         match part {
-            Part::Chunk { digest, .. } => self.chunks.join(digest.to_string()),
+            Part::Chunk { digest, .. } => self.store.join(digest.to_string()),
             Part::Reflink { number, .. } => self.folder.join(number.to_string()),
         }
     }
@@ -47,26 +62,42 @@ impl Content {
         self.path(reflink).with_extension("sum")
     }
 
-    /// Whether the part's file exists with the right length. Its content is not checked.
+    /// Whether the part's file exists, and its length is plausible. Its content is not checked.
     pub(super) fn has(&self, part: &Part) -> bool {
-        let (Part::Chunk { length, .. } | Part::Reflink { length, .. }) = part;
-        self.path(part).metadata().is_ok_and(|found| found.len() == *length)
+        let Ok(found) = self.path(part).metadata() else { return false };
+        match part {
+            Part::Chunk { .. } if self.format == Format::Packed => found.len() > 0,
+            Part::Chunk { length, .. } | Part::Reflink { length, .. } => found.len() == *length,
+        }
+    }
+
+    pub(super) fn has_all(&self, segment: &Segment) -> bool {
+        segment.pieces().all(|piece| self.has(&piece.at(0)))
     }
 
     pub(super) fn lacks_digest(&self, part: &Part) -> bool {
         matches!(part, Part::Reflink { .. }) && !self.digest_path(part).exists()
     }
 
+    /// Stores a piece, and returns how many bytes it takes.
     pub(super) fn add_chunk(
         &self,
         part: &Part,
         bytes: &[u8],
         flush: &mut Flush,
-    ) -> Result<(), SnapshotError> {
-        let file = File::create(self.path(part)).at(&self.chunks)?;
-        file.write_all_at(bytes, 0).at(&self.chunks)?;
+    ) -> Result<u64, SnapshotError> {
+        let stored = match self.format {
+            Format::Plain => bytes,
+            Format::Packed => &compress(bytes).at(&self.store)?,
+        };
+        let file = File::create(self.path(part)).at(&self.store)?;
+        if let Err(error) = file.write_all_at(stored, 0) {
+            // The draft may go on, and would take the half for the whole.
+            let _ = self.remove(part);
+            return Err(error).at(&self.store);
+        }
         flush.add(file);
-        Ok(())
+        Ok(stored.len() as u64)
     }
 
     /// Clones `source` into the snapshot. Returns `None` if the file system cannot do it.
@@ -86,46 +117,27 @@ impl Content {
         Ok(Some(Part::Reflink { number, length }))
     }
 
-    /// Shares a part of an earlier snapshot, if it is still there.
-    pub(super) fn adopt(&self, earlier: &Self, part: Part, number: u64) -> Option<Part> {
-        if !earlier.has(&part) {
-            return None;
-        }
-        let Part::Reflink { length, .. } = part else { return Some(part) };
-        let own = Part::Reflink { number, length };
-        fs::hard_link(earlier.path(&part), self.path(&own)).ok()?;
-        // Without it, the file is hashed again.
-        let _ = fs::hard_link(earlier.digest_path(&part), self.digest_path(&own));
-        Some(own)
-    }
-
     /// Removes a part that no snapshot names.
     pub(super) fn remove(&self, part: &Part) -> io::Result<()> {
+        if matches!(part, Part::Reflink { .. }) {
+            optional(fs::remove_file(self.digest_path(part)))?;
+        }
         optional(fs::remove_file(self.path(part))).map(drop)
     }
 
-    /// Verifies a part against its digest.
-    pub(super) fn check(&self, part: &Part) -> Result<(), SnapshotError> {
-        match part {
-            Part::Chunk { digest, .. } => self.read_chunk(part, digest).map(drop),
-            Part::Reflink { .. } => self.open_reflink(part).map(drop),
+    /// Verifies a reflink and writes it into `target`, which errors call `shown`.
+    pub(super) fn unpack_reflink(
+        &self,
+        part: &Part,
+        target: &File,
+        shown: &Path,
+    ) -> Result<(), SnapshotError> {
+        let source = self.open_reflink(part)?;
+        target.set_len(source.metadata().at(shown)?.len()).at(shown)?;
+        if ioctl_ficlone(target, &source).is_ok() {
+            return Ok(());
         }
-    }
-
-    /// Verifies a part and writes it into `target`, which errors call `shown`.
-    pub(super) fn unpack(&self, part: &Part, target: &File, shown: &Path) -> Result<(), SnapshotError> {
-        match part {
-            Part::Chunk { offset, digest, .. } => {
-                target.write_all_at(&self.read_chunk(part, digest)?, *offset)
-            }
-            Part::Reflink { length, .. } => {
-                let source = self.open_reflink(part)?;
-                target.set_len(*length).at(shown)?;
-                ioctl_ficlone(target, &source)
-                    .or_else(|_| for_each_block(&source, |offset, block| target.write_all_at(block, offset)))
-            }
-        }
-        .at(shown)
+        for_each_block(&source, |offset, block| target.write_all_at(block, offset)).at(shown)
     }
 
     /// Opens a part, and checks only its length.
@@ -138,10 +150,55 @@ impl Content {
         }
     }
 
-    pub(super) fn read_chunk(&self, part: &Part, digest: &Digest) -> Result<Vec<u8>, SnapshotError> {
-        let mut bytes = Vec::new();
-        self.open(part)?.read_to_end(&mut bytes).at(&self.chunks)?;
-        if Digest::of(&bytes) == *digest { Ok(bytes) } else { Err(self.set_aside(part)) }
+    /// Reads and verifies a piece.
+    pub(super) fn read(&self, piece: Piece) -> Result<Vec<u8>, SnapshotError> {
+        let bytes = self.read_unverified(piece)?;
+        if Digest::of(&bytes) == piece.digest { Ok(bytes) } else { Err(self.set_aside(&piece.at(0))) }
+    }
+
+    fn read_unverified(&self, piece: Piece) -> Result<Vec<u8>, SnapshotError> {
+        let path = self.path(&piece.at(0));
+        let Some(stored) = optional(fs::read(&path)).at(&path)? else {
+            return Err(SnapshotError::Damaged { id: self.id, path });
+        };
+        let bytes = match self.format {
+            Format::Plain => Some(stored),
+            Format::Packed => decompress(&stored),
+        };
+        bytes.filter(|bytes| bytes.len() as u64 == piece.length).ok_or_else(|| self.set_aside(&piece.at(0)))
+    }
+
+    /// Reads and verifies a segment.
+    pub(super) fn read_segment(&self, segment: &Segment) -> Result<Vec<u8>, SnapshotError> {
+        if let Ok(Some(bytes)) = self.assemble(segment)
+            && Digest::of(&bytes) == segment.digest
+        {
+            return Ok(bytes);
+        }
+        // This goes on after damage, so that every bad piece is set aside.
+        let mut first_error = None;
+        for piece in segment.pieces() {
+            first_error = first_error.or(self.read(piece).err());
+        }
+        Err(first_error.unwrap_or(SnapshotError::Damaged { id: self.id, path: self.folder.clone() }))
+    }
+
+    /// Returns `None` if the segment is malformed.
+    fn assemble(&self, segment: &Segment) -> Result<Option<Vec<u8>>, SnapshotError> {
+        let length = usize::try_from(segment.length()).unwrap_or(usize::MAX);
+        if length > SEGMENT_MAX {
+            return Ok(None);
+        }
+        let mut bytes = Vec::with_capacity(length);
+        for chunk in &segment.chunks {
+            bytes.extend_from_slice(&self.read_unverified(*chunk)?);
+        }
+        for piece in &segment.patches {
+            if patch::apply(&self.read_unverified(*piece)?, &mut bytes).is_none() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(bytes))
     }
 
     /// Opens and verifies a reflink. The first reader records the digest.
@@ -173,7 +230,7 @@ impl Content {
     }
 }
 
-/// Removes the chunks that are not `used`.
+/// Removes the pieces that are not `used`.
 pub(super) fn retain_chunks(chunks: &Path, used: &HashSet<Digest>) -> io::Result<()> {
     for entry in fs::read_dir(chunks)? {
         let path = entry?.path();

@@ -9,14 +9,15 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
+use groundswell_protocol::state::{DatasetId, Position};
 use groundswell_units::clock::unix_ms;
 
-use super::capture::{Found, Walk};
+use super::capture::Walk;
 use super::error::{At, SnapshotError};
 use super::files::Files;
-use super::index::{self, Record};
 use super::limits::Limits;
-use super::{Reason, Snapshot, Snapshots};
+use super::tree::{self, Tree};
+use super::{Reason, SetAside, Snapshot, Snapshots};
 
 /// The first round copies, the second catches up, and the third shows how long a capture takes.
 const ROUNDS_MAX: usize = 3;
@@ -33,8 +34,8 @@ pub struct Draft {
     folders: Vec<PathBuf>,
     snapshot: Snapshot,
     files: Files,
-    /// What the latest walk has found, in the order of the index.
-    found: Vec<Found>,
+    /// What the latest walk has found.
+    trees: Vec<Tree>,
     is_captured: bool,
     /// A file whose ctime is no later than this, in Unix seconds, cannot be written without getting another.
     settled: i64,
@@ -45,14 +46,16 @@ impl Snapshots {
     /// Begins a snapshot of `folders`.
     pub fn draft(&self, folders: &[PathBuf], version: &str, reason: Reason) -> Result<Draft, SnapshotError> {
         let lock = self.lock_to_add()?;
-        let previous = self.ids()?.pop();
-        let id = self.begin(previous).at(&self.root)?;
+        let ids = self.ids()?;
+        let previous = ids.iter().copied().rfind(|id| self.format_of(*id) == self.format);
+        let id = self.begin(ids.last().copied()).at(&self.root)?;
+        let set_aside = (reason == Reason::BeforeRestore).then_some(SetAside::Replaced);
         Ok(Draft {
             snapshots: self.clone(),
             folders: folders.to_vec(),
-            snapshot: Snapshot { id, version: version.to_owned(), reason, ..Snapshot::default() },
+            snapshot: Snapshot { id, version: version.to_owned(), reason, set_aside, ..Snapshot::default() },
             files: Files::new(self, id, previous)?,
-            found: Vec::new(),
+            trees: Vec::new(),
             is_captured: false,
             settled: unix_seconds_before(self.settle_time),
             _lock: lock,
@@ -66,6 +69,17 @@ impl Draft {
         self.snapshot.job = job;
     }
 
+    /// Gives it its place in a dataset's history.
+    pub fn set_position(&mut self, dataset: DatasetId, position: Position) {
+        self.snapshot.dataset = Some(dataset);
+        self.snapshot.position = Some(position);
+    }
+
+    /// Says why a snapshot from before a restore must stay. With `None` it is pruned like that of a switch.
+    pub fn set_aside(&mut self, why: Option<SetAside>) {
+        self.snapshot.set_aside = why;
+    }
+
     /// Stores what it can while the files are in use, and returns about how long a capture will take. After a failure
     /// the draft can still be captured.
     pub fn copy_ahead(&mut self, limits: &Limits) -> Result<Duration, SnapshotError> {
@@ -77,7 +91,7 @@ impl Draft {
             let began = Instant::now();
             self.walk(limits, None)?;
             shortest = shortest.min(began.elapsed());
-            self.files.sync()?;
+            self.files.packer.sync()?;
             if shortest < SHORT_ROUND {
                 break;
             }
@@ -119,21 +133,16 @@ impl Draft {
         self.is_captured = false;
         self.snapshot.unix_ms = unix_ms();
         self.files.set_limits(limits);
-        for found in self.found.drain(..) {
-            if let Found::Content(stored) = found {
-                self.files.remember(stored);
-            }
-        }
         let walk = Walk {
             snapshots: &self.snapshots,
             snapshot: &mut self.snapshot,
             files: &mut self.files,
-            found: &mut self.found,
             limits,
             settled: self.settled,
             frozen_at,
         };
-        walk.run(&self.folders)
+        self.trees = walk.run(&self.folders, std::mem::take(&mut self.trees))?;
+        Ok(())
     }
 
     /// Makes what was captured a durable snapshot.
@@ -142,18 +151,11 @@ impl Draft {
             return Err(SnapshotError::Interrupted);
         }
         self.files.set_limits(limits);
-        let mut index = index::Writer::create(&self.snapshots, self.snapshot.id)?;
-        for found in self.found.drain(..) {
-            match found {
-                Found::Record(record) => index.push(&record)?,
-                Found::Content(stored) => {
-                    for part in self.files.complete(stored, &mut self.snapshot)? {
-                        index.push(&Record::Part(part))?;
-                    }
-                }
-            }
+        tree::write(std::mem::take(&mut self.trees), &self.snapshots, &mut self.files, &mut self.snapshot)?;
+        self.snapshot.added_bytes = self.files.finish()?;
+        if self.snapshot.files == 0 && self.snapshot.left_out.is_none() {
+            self.snapshot.set_aside = None;
         }
-        self.files.finish(index.finish()?)?;
         self.snapshots.commit(&self.snapshot)?;
         Ok(self.snapshot.clone())
     }

@@ -10,30 +10,39 @@ use std::path::{Component, Path, PathBuf};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::NodeId;
 
-use super::content::Content;
 use super::error::{At, SnapshotError};
-use super::flush::Flush;
-use super::index::{self, Kind, Part, Record, to_path};
+use super::index::{self, Kind, Record, to_path};
+use super::packer::Packer;
 use super::{Reason, Snapshot, Snapshots};
+use crate::Format;
+use crate::order::Made;
+
+/// What a copy says of the snapshot that it was made from.
+pub(crate) struct Foreign<'a> {
+    pub(crate) owner: NodeId,
+    pub(crate) version: &'a str,
+    pub(crate) made: Made,
+    pub(crate) format: Format,
+    pub(crate) is_incomplete: bool,
+}
 
 impl Snapshots {
-    /// Makes a snapshot of `owner`'s state from the pieces of its `index`. `read` returns the piece of content with a
-    /// digest. The `allowed` folders are absolute, or relative to the agent's data.
-    pub fn import(
+    /// Makes a snapshot from the pieces of another's `index`. `read` returns the piece of content with a digest. The
+    /// `allowed` folders are absolute, or relative to the agent's data.
+    pub(crate) fn import(
         &self,
-        owner: NodeId,
-        version: &str,
-        unix_ms: u64,
+        foreign: &Foreign<'_>,
         allowed: &[PathBuf],
         index: impl Iterator<Item = io::Result<Vec<u8>>>,
         read: impl Fn(&Digest) -> io::Result<Vec<u8>>,
     ) -> Result<Snapshot, SnapshotError> {
-        self.add(version, Reason::Fetched, |_, snapshot| {
-            snapshot.copy_of = Some(owner);
-            snapshot.unix_ms = unix_ms;
-            let content = Content::of(self, snapshot.id);
-            let mut flush = Flush::default();
-            let mut writer = index::Writer::create(self, snapshot.id)?;
+        self.add(foreign.version, Reason::Fetched, |_, snapshot| {
+            snapshot.copy_of = Some(foreign.owner);
+            snapshot.unix_ms = foreign.made.unix_ms;
+            (snapshot.dataset, snapshot.position) = foreign.made.stamp.unzip();
+            snapshot.left_out = foreign.is_incomplete.then(|| "what its machine could not save".to_owned());
+            let format = if foreign.format == Format::Packed { Format::Packed } else { self.format };
+            let mut packer = Packer::new(self, snapshot.id, format)?;
             let mut folders = HashSet::new();
 
             for piece in index {
@@ -41,25 +50,23 @@ impl Snapshots {
                 while !rest.is_empty() {
                     let record = index::read_record(&mut rest).at(&self.root)?;
                     check(&record, allowed, &mut folders)?;
-                    match &record {
-                        Record::Entry { kind: Kind::File { length, .. }, .. } => {
-                            snapshot.files += 1;
-                            snapshot.bytes = snapshot.bytes.saturating_add(*length);
-                        }
-                        Record::Part(part @ Part::Chunk { digest, .. }) if !content.has(part) => {
-                            let bytes = read(digest).at(&self.root)?;
-                            content.add_chunk(part, &bytes, &mut flush)?;
-                            snapshot.added_bytes += bytes.len() as u64;
-                        }
-                        _ => {}
+                    if let Record::Entry { kind: Kind::File { length, .. }, .. } = &record {
+                        snapshot.files += 1;
+                        snapshot.bytes = snapshot.bytes.saturating_add(*length);
                     }
-                    writer.push(&record)?;
+                    if let Some(segment) = record.segment() {
+                        for piece in segment.pieces() {
+                            // What this machine has may be the damage for which the copy was fetched.
+                            if packer.content.read(piece).is_err() {
+                                packer.add_piece(&read(&piece.digest).at(&self.root)?)?;
+                            }
+                        }
+                    }
+                    packer.push(&record)?;
                 }
             }
-
-            flush.add(writer.finish()?);
-            flush.add(std::fs::File::open(self.chunks()).at(&self.root)?);
-            flush.finish().at(&self.root)
+            snapshot.added_bytes = packer.finish()?;
+            Ok(())
         })
     }
 }
@@ -91,7 +98,7 @@ fn check(record: &Record, allowed: &[PathBuf], folders: &mut HashSet<PathBuf>) -
                 folders.insert(path.to_owned());
             }
         }
-        Record::Part(_) | Record::Excluded { .. } => {}
+        Record::Part(_) | Record::Segment(_) | Record::Excluded { .. } => {}
     }
     Ok(())
 }

@@ -3,10 +3,13 @@
 //! | in `snapshots/NAME` | |
 //! |---|---|
 //! | `ID/summary.json` | written last and removed first: a folder without it is garbage |
-//! | `ID/index` | every entry, and where its content is |
+//! | `ID/pieces` | the pieces of its index, which names every entry and where its content is |
 //! | `ID/N`, `ID/N.sum` | a reflink of a large file, and its digest |
-//! | `ID/kept` | marks what an import has replaced, which is never pruned |
-//! | `chunks/DIGEST` | all other content, shared between snapshots |
+//! | `ID/kept` | marks what was set aside, for agents that do not read that in the summary |
+//! | `objects/DIGEST` | chunks, patches and pieces of indexes, compressed and shared between snapshots |
+//! | `ID/index`, `chunks/DIGEST` | the index and the chunks of a snapshot in the plain format |
+//! | `restoring` | the id of a snapshot that is only half restored |
+//! | `verified` | the id of the newest snapshot that was found intact |
 //! | `last-id` | keeps ids from repeating |
 //!
 //! Writers lock the folder. Readers do not, so that a long `verify` never keeps a stopped service waiting.
@@ -27,28 +30,37 @@ mod import;
 mod index;
 mod limits;
 pub mod mirror;
+mod packer;
+mod packing;
+mod patch;
 mod restore;
+mod retention;
 mod spans;
 mod tar_files;
 #[cfg(test)]
 mod tests;
+mod tree;
 
 use std::collections::HashSet;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use groundswell_protocol::digest::Digest;
 use groundswell_release::disk::{parent, sync_directory};
 use groundswell_units::clock::unix_ms;
 
+pub(crate) use attributes::MARK_PREFIX;
 use content::Content;
 pub use draft::Draft;
 pub use error::SnapshotError;
 use error::{At, optional};
 pub(crate) use export::Export;
-pub use groundswell_api::snapshots::{Reason, Snapshot};
+pub(crate) use folder::state_names;
+pub use groundswell_api::snapshots::{Reason, SetAside, Snapshot};
+pub(crate) use import::Foreign;
 use index::{Part, Record};
 pub use limits::Limits;
 pub use tar_files::Place;
@@ -56,8 +68,11 @@ pub use tar_files::Place;
 use groundswell_storage::beneath::Bounds;
 use groundswell_storage::listing::sorted_names;
 
+use crate::Format;
+
 const SUMMARY: &str = "summary.json";
 const KEPT: &str = "kept";
+const RESTORING: &str = "restoring";
 const LAST_ID: &str = "last-id";
 /// Writes to a mapped page leave a file's times alone until the kernel has written the page back, by default within
 /// 35 s. So only times that are much older show that a file is at rest.
@@ -71,6 +86,13 @@ pub struct Snapshots {
     settle_time: Duration,
     excluded: Vec<PathBuf>,
     bounds: Bounds,
+    format: Format,
+    spared: Vec<u64>,
+}
+
+/// Keeps a snapshot from being pruned or packed until it is dropped.
+pub struct InUse {
+    _lock: File,
 }
 
 impl Snapshots {
@@ -83,7 +105,33 @@ impl Snapshots {
             data,
             settle_time: SETTLE_TIME,
             excluded: Vec::new(),
+            format: Format::default(),
+            spared: Vec::new(),
         }
+    }
+
+    /// Makes new snapshots in this format.
+    #[must_use]
+    pub fn writing(self, format: Format) -> Self {
+        Self { format, ..self }
+    }
+
+    /// Keeps these snapshots whatever their age, and however short the disk is.
+    #[must_use]
+    pub fn sparing(self, spared: Vec<u64>) -> Self {
+        Self { spared, ..self }
+    }
+
+    pub fn hold(&self, id: u64) -> Result<InUse, SnapshotError> {
+        let path = self.folder(id);
+        let folder = optional(File::open(&path)).at(&path)?.ok_or(SnapshotError::NotFound { id })?;
+        folder.lock_shared().at(&path)?;
+        Ok(InUse { _lock: folder })
+    }
+
+    fn is_in_use(&self, id: u64) -> bool {
+        let Ok(folder) = File::open(self.folder(id)) else { return false };
+        matches!(folder.try_lock(), Err(TryLockError::WouldBlock))
     }
 
     /// Leaves these absolute paths out of new snapshots. A restore leaves them alone, like those that its snapshot
@@ -141,6 +189,7 @@ impl Snapshots {
         let lock = self.lock()?;
         // Chunks of an interrupted snapshot may be torn, and must not be shared.
         self.collect_garbage()?;
+        self.thin(None)?;
         Ok(lock)
     }
 
@@ -167,10 +216,11 @@ impl Snapshots {
 
     /// Returns how many bytes a restore writes. Neither holes nor reflinks take space.
     pub fn bytes_to_restore(&self, id: u64) -> Result<u64, SnapshotError> {
-        index::read(self, id)?.try_fold(0_u64, |sum, record| match record? {
-            Record::Part(Part::Chunk { length, .. }) => Ok(sum.saturating_add(length)),
-            _ => Ok(sum),
-        })
+        let mut bytes = 0_u64;
+        for record in index::read(self, id)? {
+            bytes = bytes.saturating_add(record?.segment().map_or(0, |segment| segment.length()));
+        }
+        Ok(bytes)
     }
 
     /// Whether nothing was written to the snapshot's folders since it was made. If that is not certain within
@@ -184,70 +234,38 @@ impl Snapshots {
 
     /// Reads all of a snapshot and compares it with its digests.
     pub fn verify(&self, id: u64) -> Result<(), SnapshotError> {
-        let checked = self.check_parts(id, |_| true);
+        let _in_use = self.hold(id)?;
+        let checked = self.check_content(id);
         // One that was removed meanwhile is not damaged.
         self.get(id).and(checked)
     }
 
     /// Replaces the contents of the snapshot's folders, once all of it is unpacked and verified. If the process dies
-    /// meanwhile, the folders may be incomplete until the call is repeated.
+    /// meanwhile, the folders may be incomplete, and [`Self::interrupted_restore`] says so until a restore succeeds.
     pub fn restore(&self, id: u64) -> Result<(), SnapshotError> {
         let _lock = self.lock()?;
         let snapshot = self.get(id)?;
-        let is_import = snapshot.reason == Reason::Fetched && snapshot.copy_of.is_none();
-        // The mark must be durable before the data goes, since nobody would add it after a power cut.
-        if is_import {
-            self.mark_replaced_by(id)?;
-        }
+        self.thin(Some(id))?;
         restore::restore(self, &snapshot)
     }
 
-    /// Of the snapshots made for switches, keeps the newest `keep` and pinned ones. Returns the ids of those removed.
-    pub fn prune(&self, keep: usize, pinned: &[u64]) -> Result<Vec<u64>, SnapshotError> {
-        let Some(_lock) = self.lock()? else { return Ok(Vec::new()) };
-        let automatic = self
-            .list()?
-            .into_iter()
-            .rev()
-            .filter(|snapshot| matches!(snapshot.reason, Reason::Switch | Reason::BeforeRestore))
-            .filter(|snapshot| !self.folder(snapshot.id).join(KEPT).exists());
-        let ids: Vec<u64> =
-            automatic.skip(keep).map(|old| old.id).filter(|id| !pinned.contains(id)).collect();
-        self.discard(&ids)?;
-        Ok(ids)
+    pub fn interrupted_restore(&self) -> Option<u64> {
+        fs::read_to_string(self.root.join(RESTORING)).ok()?.parse().ok()
     }
 
-    /// Spares from pruning what restores have set aside since the snapshot `imported`. It may be the only copy.
-    pub fn keep_replaced_by(&self, imported: u64) -> Result<(), SnapshotError> {
-        let _lock = self.lock()?;
-        self.mark_replaced_by(imported)
-    }
-
-    fn mark_replaced_by(&self, imported: u64) -> Result<(), SnapshotError> {
-        for snapshot in self.list()? {
-            if snapshot.id > imported && snapshot.reason == Reason::BeforeRestore {
-                let path = self.folder(snapshot.id).join(KEPT);
-                write_durably(&path, &[]).at(&path)?;
-            }
+    /// Durably notes which restore has begun to replace files, or that none has.
+    fn set_restoring(&self, id: Option<u64>) -> Result<(), SnapshotError> {
+        let path = self.root.join(RESTORING);
+        match id {
+            Some(id) => write_durably(&path, id.to_string().as_bytes()).at(&path),
+            None => optional(fs::remove_file(&path)).and_then(|_| sync_directory(&self.root)).at(&path),
         }
-        Ok(())
     }
 
-    /// Keeps the newest two scheduled snapshots, and any that is on its way to other members.
-    pub fn prune_scheduled(&self) -> Result<(), SnapshotError> {
-        self.prune_of_job(None, 2)
-    }
-
-    /// Keeps the newest scheduled snapshots of a maintenance job, or of none.
-    pub fn prune_of_job(&self, job: Option<&str>, keep: usize) -> Result<(), SnapshotError> {
-        let _lock = self.lock()?;
-        let is_own =
-            |snapshot: &Snapshot| snapshot.reason == Reason::Scheduled && snapshot.job.as_deref() == job;
-        let scheduled = self.list()?.into_iter().rev().filter(is_own);
-        let mut ids: Vec<u64> = scheduled.skip(keep).map(|old| old.id).collect();
-        // Otherwise state that changes faster than it travels would never get a copy.
-        ids.retain(|id| !self.is_being_sent(*id));
-        self.discard(&ids)
+    /// Forgets an interrupted restore, since an operator has accepted the files as they are.
+    pub fn abandon_restore(&self) -> Result<(), SnapshotError> {
+        let Some(_lock) = self.lock()? else { return Ok(()) };
+        self.set_restoring(None)
     }
 
     pub fn remove(&self, id: u64) -> Result<(), SnapshotError> {
@@ -260,15 +278,27 @@ impl Snapshots {
         self.root.join(id.to_string())
     }
 
-    fn chunks(&self) -> PathBuf {
-        self.root.join("chunks")
+    /// Returns the folder that has the pieces of a format.
+    fn store(&self, format: Format) -> PathBuf {
+        self.root.join(match format {
+            Format::Plain => "chunks",
+            Format::Packed => "objects",
+        })
+    }
+
+    fn format_of(&self, id: u64) -> Format {
+        if self.folder(id).join(index::PACKED_FILE).exists() { Format::Packed } else { Format::Plain }
     }
 
     fn create_root(&self) -> io::Result<()> {
-        if self.chunks().exists() {
+        let stores = [Format::Plain, Format::Packed].map(|format| self.store(format));
+        if stores.iter().all(|store| store.exists()) {
             return Ok(());
         }
-        DirBuilder::new().recursive(true).mode(0o700).create(self.chunks())?;
+        for store in stores {
+            DirBuilder::new().recursive(true).mode(0o700).create(store)?;
+        }
+        sync_directory(&self.root)?;
         sync_directory(parent(&self.root))?;
         sync_directory(&self.data)
     }
@@ -312,6 +342,10 @@ impl Snapshots {
 
     /// Writes the summary of a snapshot whose index and content are durable.
     fn commit(&self, snapshot: &Snapshot) -> Result<(), SnapshotError> {
+        if snapshot.set_aside.is_some() {
+            let path = self.folder(snapshot.id).join(KEPT);
+            write_durably(&path, &[]).at(&path)?;
+        }
         let path = self.folder(snapshot.id).join(SUMMARY);
         write_durably(&path, &serde_json::to_vec(snapshot).at(&path)?).at(&path)?;
         if snapshot.reflinked_bytes > 0 {
@@ -335,22 +369,31 @@ impl Snapshots {
     /// read.
     fn hash_reflinks_later(&self, id: u64) {
         let snapshots = self.clone();
-        let content = Content::of(self, id);
-        let _ = std::thread::Builder::new()
-            .name("snapshot-hash".to_owned())
-            .spawn(move || snapshots.check_parts(id, |part| content.lacks_digest(part)));
+        let hash = move || -> Result<(), SnapshotError> {
+            let content = Content::of(&snapshots, id);
+            for record in index::read(&snapshots, id)? {
+                if let Record::Part(part) = record?
+                    && content.lacks_digest(&part)
+                {
+                    content.open_reflink(&part)?;
+                }
+            }
+            Ok(())
+        };
+        let _ = std::thread::Builder::new().name("snapshot-hash".to_owned()).spawn(hash);
     }
 
-    /// Verifies the `wanted` parts, and returns the first error.
-    fn check_parts(&self, id: u64, wanted: impl Fn(&Part) -> bool) -> Result<(), SnapshotError> {
+    /// Verifies all content, and returns the first error.
+    fn check_content(&self, id: u64) -> Result<(), SnapshotError> {
         let content = Content::of(self, id);
         let mut outcome = Ok(());
         for record in index::read(self, id)? {
-            if let Record::Part(part) = record?
-                && wanted(&part)
-            {
-                // Goes on after damage, so that every bad part is set aside.
-                outcome = outcome.and(content.check(&part));
+            let record = record?;
+            // Goes on after damage, so that every bad part is set aside.
+            if let Some(segment) = record.segment() {
+                outcome = outcome.and(content.read_segment(&segment).map(drop));
+            } else if let Record::Part(part @ Part::Reflink { .. }) = record {
+                outcome = outcome.and(content.open_reflink(&part).map(drop));
             }
         }
         outcome
@@ -358,6 +401,9 @@ impl Snapshots {
 
     /// Removes snapshots. Needs no free space.
     fn discard(&self, ids: &[u64]) -> Result<(), SnapshotError> {
+        if ids.is_empty() {
+            return Ok(());
+        }
         for folder in ids.iter().map(|id| self.folder(*id)) {
             fs::remove_file(folder.join(SUMMARY)).and_then(|()| sync_directory(&folder)).at(&folder)?;
         }
@@ -381,19 +427,52 @@ impl Snapshots {
     }
 
     fn remove_chunks_except_of(&self, live: &[u64]) -> Result<(), SnapshotError> {
-        let mut used = HashSet::new();
-        for id in live {
-            let records = match index::read(self, *id) {
+        for format in [Format::Plain, Format::Packed] {
+            let mut used = HashSet::new();
+            let mut read = HashSet::new();
+            for id in live.iter().copied().filter(|id| self.format_of(*id) == format) {
+                match self.collect_used(id, &mut used, &mut read) {
+                    Err(SnapshotError::Damaged { .. }) => {}
+                    collected => collected?,
+                }
+            }
+            let store = self.store(format);
+            optional(content::retain_chunks(&store, &used)).at(&store)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the pieces that a snapshot names to `used`. It skips those of its index that were `read` for another.
+    fn collect_used(
+        &self,
+        id: u64,
+        used: &mut HashSet<Digest>,
+        read: &mut HashSet<Digest>,
+    ) -> Result<(), SnapshotError> {
+        let add = |used: &mut HashSet<Digest>, record: Record| {
+            if let Some(segment) = record.segment() {
+                used.extend(segment.pieces().map(|piece| piece.digest));
+            }
+        };
+        if self.format_of(id) == Format::Plain {
+            for record in index::read(self, id)? {
+                add(used, record?);
+            }
+            return Ok(());
+        }
+        let content = Content::of(self, id);
+        for piece in index::pieces(self, id)?.into_iter().filter(|piece| read.insert(piece.digest)) {
+            used.insert(piece.digest);
+            // The pieces after a damaged one may be those of intact snapshots too.
+            let records = match index::records_in(&content, piece) {
                 Err(SnapshotError::Damaged { .. }) => continue,
                 records => records?,
             };
             for record in records {
-                if let Record::Part(Part::Chunk { digest, .. }) = record? {
-                    used.insert(digest);
-                }
+                add(used, record);
             }
         }
-        optional(content::retain_chunks(&self.chunks(), &used)).map(drop).at(&self.chunks())
+        Ok(())
     }
 }
 

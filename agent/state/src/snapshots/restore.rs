@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, symlink};
 use std::path::{Component, Path, PathBuf};
 
 use groundswell_release::disk::{parent, sync_directory};
@@ -19,7 +19,7 @@ use super::content::Content;
 use super::error::{At, SnapshotError, optional};
 use super::flush::Flush;
 use super::folder::{self, FOREIGN_LINK_OWNER, STAGE, check_replaceable, remove_stage, state_names};
-use super::index::{self, Kind, Record, to_path};
+use super::index::{self, Kind, Part, Record, to_path};
 use super::{Reason, Snapshot, Snapshots};
 use groundswell_storage::beneath::Handle;
 use groundswell_storage::listing::sorted_names;
@@ -33,12 +33,20 @@ const OLD: &str = "old";
 pub(super) fn restore(snapshots: &Snapshots, snapshot: &Snapshot) -> Result<(), SnapshotError> {
     let mut stages = Vec::new();
     let mut moves = Vec::new();
+    let earlier = snapshots.interrupted_restore();
     let swapped = unpack(snapshots, snapshot, &mut stages)
+        // Without the mark, nothing would tell after a crash that the folders are half of each.
+        .and_then(|()| snapshots.set_restoring(Some(snapshot.id)))
         .and_then(|()| stages.iter_mut().try_for_each(|stage| stage.swap(&mut moves).at(&stage.shown)));
     if let Err(error) = swapped {
-        return Err(abandon(&stages, &moves, error));
+        let error = abandon(&stages, &moves, error);
+        if !matches!(error, SnapshotError::HalfRestored(_)) && snapshots.interrupted_restore() != earlier {
+            snapshots.set_restoring(earlier)?;
+        }
+        return Err(error);
     }
-    stages.iter().try_for_each(|stage| stage.finish().at(&stage.shown))
+    stages.iter().try_for_each(|stage| stage.finish().at(&stage.shown))?;
+    snapshots.set_restoring(None)
 }
 
 /// Takes back a restore that has failed, and returns the error to report.
@@ -67,6 +75,7 @@ fn undo(moves: &[(PathBuf, PathBuf)]) -> io::Result<()> {
 fn unpack(snapshots: &Snapshots, snapshot: &Snapshot, stages: &mut Vec<Stage>) -> Result<(), SnapshotError> {
     let id = snapshot.id;
     let content = Content::of(snapshots, id);
+    let damaged = || SnapshotError::Damaged { id, path: snapshots.folder(id) };
     let mut records = index::read(snapshots, id)?.peekable();
     while let Some(record) = records.next() {
         match (record?, stages.last_mut()) {
@@ -96,10 +105,14 @@ fn unpack(snapshots: &Snapshots, snapshot: &Snapshot, stages: &mut Vec<Stage>) -
                 }
                 stage.add(to_path(&path), attributes, &kind)?;
             }
-            (Record::Part(part), Some(Stage { file: Some(file), shown, .. })) => {
-                content.unpack(&part, file, shown)?;
+            (Record::Part(part @ Part::Reflink { .. }), Some(Stage { file: Some(file), shown, .. })) => {
+                content.unpack_reflink(&part, file, shown)?;
             }
-            _ => return Err(SnapshotError::Damaged { id, path: snapshots.folder(id) }),
+            (record, Some(Stage { file: Some(file), shown, .. })) => {
+                let segment = record.segment().ok_or_else(damaged)?;
+                file.write_all_at(&content.read_segment(&segment)?, segment.offset).at(shown)?;
+            }
+            _ => return Err(damaged()),
         }
     }
     stages.iter_mut().try_for_each(Stage::seal)

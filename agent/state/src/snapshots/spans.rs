@@ -1,8 +1,8 @@
-//! Follows the changes of a large file that is already stored in chunks.
+//! Follows the changes of a large file that is already stored in segments.
 //!
 //! Nothing tells which pages a database has written, so its file must be read again. Scattered writes touch most
-//! chunks, and storing those anew would make a frozen service wait for the disk. So only the blocks that differ are put
-//! aside, in the *spill*, and chunks are made of them afterwards.
+//! segments, and patching those would make a frozen service wait. So only the blocks that differ are put aside, in the
+//! *spill*, and patches are made of them afterwards.
 
 use std::fs::File;
 use std::io;
@@ -14,21 +14,22 @@ use groundswell_protocol::digest::Digest;
 
 use super::content::Content;
 use super::error::{At, SnapshotError};
-use super::index::Part;
+use super::index::Segment;
 use super::limits::Limits;
 
 /// The least that BLAKE3 hashes with all of a processor's lanes.
 const BLOCK: usize = 16 * 1024;
 const THREADS_MAX: usize = 8;
-const SPANS_PER_THREAD_MIN: usize = 16;
+/// It fits into a processor's cache.
+const READ_AT_ONCE: usize = 16 * BLOCK;
 
-/// A range of a file: a stored chunk, and the blocks in which the file has differed from it since.
+/// A range of a file: a stored segment, and the blocks in which the file has differed from it since.
 pub(super) struct Span {
-    pub(super) offset: u64,
-    pub(super) length: u64,
-    digest: Digest,
+    pub(super) segment: Segment,
     /// Empty where no change was expected.
     blocks: Vec<Block>,
+    /// The file has become too short for it.
+    is_gone: bool,
 }
 
 #[derive(Clone, Default)]
@@ -38,22 +39,25 @@ struct Block {
 }
 
 impl Span {
-    pub(super) fn new(offset: u64, length: u64, digest: Digest) -> Self {
-        Self { offset, length, digest, blocks: Vec::new() }
+    pub(super) fn new(segment: Segment) -> Self {
+        Self { segment, blocks: Vec::new(), is_gone: false }
     }
 
-    /// Remembers each block of the chunk, so that a change costs only its block.
+    /// Returns a copy that can be followed without changing what this one stands for.
+    pub(super) fn without_spill(&self) -> Self {
+        let unspilled =
+            |block: &Block| if block.spilled_at.is_some() { Block::default() } else { block.clone() };
+        Self { blocks: self.blocks.iter().map(unspilled).collect(), ..Self::new(self.segment.clone()) }
+    }
+
+    /// Remembers each block of the segment, so that a change costs only its block.
     pub(super) fn expect_changes(&mut self, bytes: &[u8]) {
         let remember = |block: &[u8]| Block { digest: Some(Digest::of(block)), spilled_at: None };
         self.blocks = bytes.chunks(BLOCK).map(remember).collect();
     }
 
     pub(super) fn end(&self) -> u64 {
-        self.offset + self.length
-    }
-
-    pub(super) fn chunk(&self) -> Part {
-        Part::Chunk { offset: self.offset, length: self.length, digest: self.digest }
+        self.segment.end()
     }
 }
 
@@ -79,7 +83,7 @@ impl Spill {
         shown: &Path,
     ) -> Result<(), SnapshotError> {
         let threads = std::thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX);
-        let per_thread = spans.len().div_ceil(threads).max(SPANS_PER_THREAD_MIN);
+        let per_thread = spans.len().div_ceil(threads).max(1);
         let shares = spans.chunks_mut(per_thread);
         std::thread::scope(|scope| -> Result<(), SnapshotError> {
             let mut workers = Vec::new();
@@ -92,7 +96,7 @@ impl Spill {
             }
             Ok(())
         })?;
-        spans.retain(|span| span.length > 0);
+        spans.retain(|span| !span.is_gone);
         Ok(())
     }
 
@@ -103,31 +107,39 @@ impl Spill {
         limits: &Limits,
         shown: &Path,
     ) -> Result<(), SnapshotError> {
-        let mut buffer = Vec::new();
+        let mut buffer = vec![0_u8; READ_AT_ONCE];
         for span in spans {
             limits.check_time()?;
             limits.check_room(&self.folder)?;
-            let length = usize::try_from(span.length).map_err(io::Error::other).at(shown)?;
-            if buffer.len() < length {
-                buffer = vec![0_u8; length];
-            }
-            match file.read_exact_at(&mut buffer[..length], span.offset) {
-                Ok(()) => self.keep_differences(span, &buffer[..length]).at(&self.folder)?,
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => span.length = 0,
-                Err(error) => return Err(error).at(shown),
+            match self.follow_span(file, span, &mut buffer) {
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => span.is_gone = true,
+                followed => followed.at(shown)?,
             }
         }
         Ok(())
     }
 
-    fn keep_differences(&self, span: &mut Span, bytes: &[u8]) -> io::Result<()> {
+    fn follow_span(&self, file: &File, span: &mut Span, buffer: &mut [u8]) -> io::Result<()> {
         if span.blocks.is_empty() {
-            if Digest::of(bytes) == span.digest {
+            let mut hasher = blake3::Hasher::new();
+            read_in_parts(file, &span.segment, buffer, |_, bytes| {
+                hasher.update(bytes);
+                Ok(())
+            })?;
+            if Digest(hasher.finalize().into()) == span.segment.digest {
                 return Ok(());
             }
-            span.blocks = vec![Block::default(); bytes.len().div_ceil(BLOCK)];
+            let length = usize::try_from(span.segment.length()).map_err(io::Error::other)?;
+            span.blocks = vec![Block::default(); length.div_ceil(BLOCK)];
         }
-        for (block, present) in span.blocks.iter_mut().zip(bytes.chunks(BLOCK)) {
+        let blocks = &mut span.blocks;
+        read_in_parts(file, &span.segment, buffer, |start, bytes| {
+            self.keep_differences(&mut blocks[start / BLOCK..], bytes)
+        })
+    }
+
+    fn keep_differences(&self, blocks: &mut [Block], bytes: &[u8]) -> io::Result<()> {
+        for (block, present) in blocks.iter_mut().zip(bytes.chunks(BLOCK)) {
             let digest = Some(Digest::of(present));
             if digest != block.digest {
                 let allocate = || self.length.fetch_add(BLOCK as u64, Ordering::Relaxed);
@@ -138,7 +150,7 @@ impl Spill {
         Ok(())
     }
 
-    /// Returns a span's bytes as they were last read, or `None` if its chunk has them.
+    /// Returns a span's bytes as they were last read, or `None` if its segment has them.
     pub(super) fn changed_bytes(
         &self,
         span: &Span,
@@ -147,7 +159,7 @@ impl Spill {
         if span.blocks.iter().all(|block| block.spilled_at.is_none()) {
             return Ok(None);
         }
-        let mut bytes = content.read_chunk(&span.chunk(), &span.digest)?;
+        let mut bytes = content.read_segment(&span.segment)?;
         for (block, target) in span.blocks.iter().zip(bytes.chunks_mut(BLOCK)) {
             if let Some(offset) = block.spilled_at {
                 self.file.read_exact_at(target, offset).at(&self.folder)?;
@@ -160,4 +172,20 @@ impl Spill {
     pub(super) fn clear(&self) -> Result<(), SnapshotError> {
         self.file.set_len(0).at(&self.folder)
     }
+}
+
+/// Reads the range of a segment from `file`, and gives `visit` each part with its distance from the start.
+fn read_in_parts(
+    file: &File,
+    segment: &Segment,
+    buffer: &mut [u8],
+    mut visit: impl FnMut(usize, &[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let length = usize::try_from(segment.length()).map_err(io::Error::other)?;
+    for start in (0..length).step_by(READ_AT_ONCE) {
+        let part = &mut buffer[..READ_AT_ONCE.min(length - start)];
+        file.read_exact_at(part, segment.offset + start as u64)?;
+        visit(start, part)?;
+    }
+    Ok(())
 }

@@ -43,7 +43,10 @@ impl Machine {
     }
 
     fn chunks(&self) -> usize {
-        fs::read_dir(self.snapshots.chunks()).unwrap().count()
+        [Format::Plain, Format::Packed]
+            .map(|format| picture(&self.snapshots.store(format)).len())
+            .iter()
+            .sum()
     }
 }
 
@@ -143,9 +146,9 @@ fn damage_is_found_changes_no_state_and_is_not_inherited() {
         let snapshot = machine.snapshot();
         machine.snapshots.verify(1).unwrap();
         let path = match victim {
-            "index" => machine.snapshots.folder(1).join("index"),
+            "index" => machine.snapshots.folder(1).join(index::PACKED_FILE),
             _ if snapshot.reflinked_bytes > 0 => machine.snapshots.folder(1).join("1"),
-            _ => picture(&machine.snapshots.chunks()).pop_first().unwrap().0,
+            _ => picture(&machine.snapshots.store(Format::Packed)).pop_first().unwrap().0,
         };
         File::options().write(true).open(path).unwrap().write_all_at(b"rot", 20).unwrap();
         machine.write("newer", "data");
@@ -167,7 +170,7 @@ fn pruning_spares_new_pinned_and_manual_ones_and_ids_do_not_repeat() {
         machine.snapshot();
     }
     assert_eq!(machine.snapshots.prune(1, &[3]).unwrap(), [4, 2]);
-    assert_eq!(machine.chunks(), 2);
+    assert_eq!(machine.chunks(), 4, "a chunk and a piece of the index for each");
     machine.snapshots.remove(5).unwrap();
     assert!(matches!(machine.snapshots.verify(5), Err(SnapshotError::NotFound { id: 5 })));
     assert_eq!(machine.snapshot().id, 6);
@@ -183,7 +186,7 @@ fn a_failed_or_interrupted_snapshot_leaves_nothing() {
 
     // As after a power cut: no summary, and a chunk of the right length that never reached the disk.
     fs::remove_file(machine.snapshots.folder(machine.create(&["a"]).unwrap().id).join(SUMMARY)).unwrap();
-    fs::write(picture(&machine.snapshots.chunks()).pop_first().unwrap().0, [0; 7]).unwrap();
+    fs::write(picture(&machine.snapshots.store(Format::Packed)).pop_first().unwrap().0, [0; 7]).unwrap();
     machine.snapshots.verify(machine.create(&["a"]).unwrap().id).unwrap();
 }
 
@@ -511,26 +514,15 @@ fn a_full_disk_is_named_and_leaves_the_state_whole() {
 }
 
 #[test]
-fn what_an_import_has_replaced_stays_until_it_is_removed() {
+fn what_a_restore_has_replaced_stays_until_it_is_removed() {
     let machine = Machine::new();
-    for reason in [Reason::BeforeRestore, Reason::Switch, Reason::Fetched, Reason::BeforeRestore] {
-        machine.snapshots.create(&[], "1.0", reason).unwrap();
-    }
-    machine.snapshots.keep_replaced_by(3).unwrap();
-    assert_eq!(machine.snapshots.prune(1, &[]).unwrap(), [1]);
-    assert_eq!(machine.snapshots.prune(0, &[]).unwrap(), [2]);
-    machine.snapshots.remove(4).unwrap();
-}
-
-#[test]
-fn what_an_import_replaces_is_kept_even_if_nothing_follows_the_restore() {
-    let machine = Machine::new();
-    for reason in [Reason::Manual, Reason::BeforeRestore, Reason::Fetched, Reason::BeforeRestore] {
-        machine.snapshots.create(&[], "1.0", reason).unwrap();
-    }
-    machine.snapshots.restore(1).unwrap();
-    machine.snapshots.restore(3).unwrap();
-    assert_eq!(machine.snapshots.prune(0, &[]).unwrap(), [2]);
+    let folders = std::slice::from_ref(&machine.state);
+    let empty = machine.snapshots.create(folders, "1.0", Reason::BeforeRestore).unwrap();
+    machine.write("rows", "only here");
+    let replaced = machine.snapshots.create(folders, "1.0", Reason::BeforeRestore).unwrap();
+    assert_eq!(replaced.set_aside, Some(SetAside::Replaced));
+    assert_eq!(machine.snapshots.prune(0, &[]).unwrap(), [empty.id]);
+    machine.snapshots.remove(replaced.id).unwrap();
 }
 
 #[test]
@@ -547,4 +539,184 @@ fn a_restore_that_fails_at_its_second_folder_takes_the_first_back() {
     assert!(error.to_string().contains("holds an excluded path"), "{error}");
     assert_eq!(fs::read(&rows).unwrap(), b"new");
     assert!(!rows.with_file_name(folder::STAGE).exists());
+}
+
+/// Overwrites a few bytes of one page in fifty, and other pages in each round.
+fn scatter(content: &mut [u8], round: usize) {
+    for page in content.chunks_mut(4096).skip(round % 50).step_by(50) {
+        page[round % 1_000..][..8].copy_from_slice(&(round as u64).to_le_bytes());
+    }
+}
+
+#[test]
+fn scattered_writes_cost_their_bytes_and_every_snapshot_outlives_the_others() {
+    let machine = Machine::new();
+    let mut content = noise(9 << 20);
+    let path = machine.write("db", &content);
+    machine.snapshot();
+    let mut kept = Vec::new();
+    for round in 1..=30 {
+        scatter(&mut content, round);
+        fs::write(&path, &content).unwrap();
+        let snapshot = machine.snapshot();
+        assert!(snapshot.added_bytes < 40_000, "round {round} added {}", snapshot.added_bytes);
+        if round % 7 == 0 {
+            kept.push((snapshot.id, blake3::hash(&content)));
+        }
+    }
+    let pinned: Vec<u64> = kept.iter().map(|(id, _)| *id).collect();
+    machine.snapshots.prune(0, &pinned).unwrap();
+    for (id, hash) in kept {
+        machine.snapshots.restore(id).unwrap();
+        assert_eq!(blake3::hash(&fs::read(&path).unwrap()), hash);
+        let mut segments =
+            index::read(&machine.snapshots, id).unwrap().filter_map(|record| record.unwrap().segment());
+        assert!(segments.all(|segment| segment.patches.len() <= 12));
+    }
+}
+
+#[test]
+fn no_patch_builds_on_a_damaged_chunk() {
+    let machine = Machine::new();
+    let mut content = noise(2 << 20);
+    machine.write("db", &content);
+    machine.snapshot();
+    let store = machine.snapshots.store(Format::Packed);
+    let largest = picture(&store).into_keys().max_by_key(|path| path.metadata().unwrap().len()).unwrap();
+    File::options().write(true).open(largest).unwrap().write_all_at(b"rot", 1_000).unwrap();
+    scatter(&mut content, 1);
+    machine.write("db", &content);
+    machine.snapshots.verify(machine.snapshot().id).unwrap();
+}
+
+#[test]
+fn the_plain_format_has_nothing_that_an_earlier_agent_lacks() {
+    let mut machine = Machine::new();
+    let mut content = noise(3 << 20);
+    machine.write("db", &content);
+    let packed = machine.snapshot();
+    machine.snapshots.format = Format::Plain;
+    for round in 1..=2 {
+        scatter(&mut content, round);
+        machine.write("db", &content);
+        let id = machine.snapshot().id;
+        assert!(machine.snapshots.folder(id).join("index").exists());
+        for record in index::read(&machine.snapshots, id).unwrap() {
+            match record.unwrap() {
+                Record::Part(Part::Chunk { digest, .. }) => {
+                    let chunk = machine.snapshots.root.join("chunks").join(digest.to_string());
+                    assert_eq!(Digest::of(&fs::read(chunk).unwrap()), digest);
+                }
+                record => assert!(!matches!(record, Record::Segment(_))),
+            }
+        }
+    }
+    machine.snapshots.prune(1, &[packed.id]).unwrap();
+    machine.snapshots.verify(packed.id).unwrap();
+}
+
+#[test]
+fn packing_turns_a_reflink_into_a_patch() {
+    let machine = Machine::new();
+    let snapshots = &machine.snapshots;
+    let mut content = noise(3 << 20);
+    let path = machine.write("db", &content);
+    let first = machine.snapshot();
+    scatter(&mut content, 1);
+
+    // A plain copy stands in for the reflink, which few file systems can make.
+    let linked = snapshots.add("1.0", Reason::Scheduled, |_, snapshot| {
+        fs::write(snapshots.folder(snapshot.id).join("1"), &content).unwrap();
+        snapshot.reflinked_bytes = content.len() as u64;
+        let mut packer = packer::Packer::new(snapshots, snapshot.id, Format::Packed)?;
+        for record in
+            index::read(snapshots, first.id)?.map(Result::unwrap).filter(|record| record.segment().is_none())
+        {
+            packer.push(&record)?;
+        }
+        packer.push(&Record::Part(Part::Reflink { number: 1, length: snapshot.reflinked_bytes }))?;
+        packer.finish().map(drop)
+    });
+    let id = linked.unwrap().id;
+    snapshots.pack(id, &Limits::default()).unwrap();
+
+    let packed = snapshots.get(id).unwrap();
+    assert!(packed.reflinked_bytes == 0 && packed.added_bytes < 10_000, "{packed:?}");
+    assert!(!snapshots.folder(id).join("1").exists());
+    snapshots.remove(first.id).unwrap();
+    snapshots.restore(id).unwrap();
+    assert!(fs::read(path).unwrap() == content);
+}
+
+#[test]
+fn a_capture_finds_every_change_among_files_at_rest() {
+    let mut machine = Machine::new();
+    machine.snapshots.settle_time = Duration::ZERO;
+    for number in 0..600 {
+        machine.write(format!("deep/many/{number}"), "same");
+    }
+    let changed = machine.state.join("deep/many/599");
+    let stamp = index::Stamp::of(&changed.metadata().unwrap());
+    let mut draft = machine.draft();
+    draft.copy_ahead(&Limits::default()).unwrap();
+    while index::Stamp::of(&changed.metadata().unwrap()) == stamp {
+        fs::write(&changed, "news").unwrap();
+    }
+    fs::set_permissions(machine.state.join("deep/many/1"), Permissions::from_mode(0o400)).unwrap();
+    fs::remove_file(machine.state.join("deep/many/2")).unwrap();
+    machine.write("deep/added", "new");
+    let captured = picture(&machine.state);
+    draft.capture(&Limits::default()).unwrap();
+    let id = draft.finish(&Limits::default()).unwrap().id;
+    machine.snapshots.restore(id).unwrap();
+    assert_eq!(picture(&machine.state), captured);
+}
+
+#[test]
+fn a_link_to_data_outside_the_state_is_named() {
+    let machine = Machine::new();
+    let elsewhere = tempfile::tempdir().unwrap();
+    machine.write("rows/1", "");
+    symlink("/var/run/mysqld/mysqld.sock", machine.state.join("mysql.sock")).unwrap();
+    symlink("../state/rows", machine.state.join("current")).unwrap();
+    assert_eq!(machine.snapshot().left_out, None);
+
+    symlink(elsewhere.path(), machine.state.join("pg_wal")).unwrap();
+    assert!(machine.snapshot().left_out.unwrap().contains("pg_wal"));
+    assert_eq!(machine.create(&["", elsewhere.path().to_str().unwrap()]).unwrap().left_out, None);
+}
+
+#[test]
+fn a_restore_that_cannot_leave_its_mark_changes_nothing() {
+    let machine = Machine::new();
+    machine.write("rows", "old");
+    let id = machine.snapshot().id;
+    let rows = machine.write("rows", "new");
+    fs::create_dir_all(machine.snapshots.root.join(RESTORING).join("in the way")).unwrap();
+    assert!(machine.snapshots.restore(id).is_err());
+    assert_eq!(fs::read(rows).unwrap(), b"new");
+}
+
+#[test]
+fn history_leaves_room_for_a_restore_and_shrinks_as_the_data_grows() {
+    if !is_on_small_disk("history_leaves_room_for_a_restore_and_shrinks_as_the_data_grows") {
+        return;
+    }
+    let machine = Machine::new();
+    let bytes = noise(12 << 20);
+    let mut ids = Vec::new();
+    for content in bytes.chunks(1 << 20) {
+        machine.write("rows", content);
+        let mut draft = machine.draft();
+        draft.capture(&Limits::default()).unwrap();
+        ids.push(draft.finish(&Limits::default()).unwrap().id);
+        machine.snapshots.prune_scheduled().unwrap();
+    }
+    let kept = machine.snapshots.ids().unwrap();
+    assert!(kept.len() >= 3 && kept[0] == ids[0], "{kept:?}");
+    machine.snapshots.restore(kept[1]).unwrap();
+
+    machine.write("more", &bytes[..3 << 19]);
+    machine.snapshots.tidy(0).unwrap();
+    assert!(machine.snapshots.ids().unwrap().len() < kept.len());
 }

@@ -54,6 +54,7 @@ impl Snapshots {
 
     /// Writes what a snapshot has of `place`, and verifies it on the way.
     pub fn export_tar(&self, id: u64, place: &Place, stream: &mut dyn Write) -> Result<(), SnapshotError> {
+        let _in_use = self.hold(id)?;
         let content = Content::of(self, id);
         let top = &place.top;
         let mut tar =
@@ -67,14 +68,15 @@ impl Snapshots {
                 Record::Entry { path, attributes, kind } => {
                     tar.begin_entry(&path, &attributes, &kind).at(top)?;
                 }
-                Record::Part(part @ Part::Chunk { offset, digest, .. }) if tar.end > 0 => {
-                    tar.write_at(offset, &content.read_chunk(&part, &digest)?).at(top)?;
-                }
                 Record::Part(part @ Part::Reflink { .. }) if tar.end > 0 => {
                     let file = content.open_reflink(&part)?;
                     for_each_block(&file, |offset, block| tar.write_at(offset, block)).at(top)?;
                 }
-                _ => {}
+                record => {
+                    if let Some(segment) = record.segment().filter(|_| tar.end > 0) {
+                        tar.write_at(segment.offset, &content.read_segment(&segment)?).at(top)?;
+                    }
+                }
             }
         }
         tar.end_entry().at(top)?;
