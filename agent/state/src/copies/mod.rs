@@ -3,71 +3,38 @@
 //! A copy is a [`Head`] that its owner signed, and objects: the snapshot's pieces, each encrypted by itself under a name
 //! that only the secret links to its content. Unchanged pieces keep their names, so only changes travel. The secret is
 //! sealed for the fleet's recovery key, which no agent has.
+//!
+//! | module | job |
+//! |---|---|
+//! | `head`, `cipher` | the format |
+//! | [`store`] | the one interface of all places that keep copies, and the transfer between two of them |
+//! | `folder`, [`member`] | that interface for a directory, and for another machine |
+//! | [`sending`], [`fetching`] | from a snapshot to a copy, and back |
+//! | [`frames`] | the encrypted stream of an import or export |
 
 mod cipher;
+mod error;
 pub mod fetching;
+mod folder;
 pub mod frames;
+mod head;
+pub mod member;
 pub mod sending;
-mod store;
+pub mod store;
 #[cfg(test)]
 mod tests;
-pub mod transfer;
 
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::identity::{NodeId, PublicKey};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Census;
-use groundswell_protocol::trust::names::{ComponentName, is_label};
-use groundswell_release::signed::{Message, Signed};
-use serde::Serialize;
-use wincode::{SchemaRead, SchemaWrite};
 
 pub use cipher::Cipher;
-pub use store::CopyStore;
+pub use error::CopyError;
+pub use folder::{Budget, CopyStore};
+pub use head::{Head, StateCopy};
 
 /// A machine in this ring waits for the state of the one that it replaces, and takes no release meanwhile.
 pub const RESTORING_RING: &str = "swell-restoring";
-
-/// Describes a copy: whose state it is, from when, and which objects belong to it.
-#[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite, Serialize)]
-pub struct Head {
-    pub owner: NodeId,
-    /// The owner's name.
-    pub name: String,
-    pub component: ComponentName,
-    pub version: String,
-    /// When the snapshot was made. It tells the copies of one component apart.
-    pub unix_ms: u64,
-    pub bytes: u64,
-    pub recovery_key: PublicKey,
-    #[serde(skip)]
-    pub sealed_secret: Vec<u8>,
-    /// The digest of the names of all objects.
-    #[serde(skip)]
-    pub list: Digest,
-    /// So many names at the start of the list are the pieces of the index.
-    #[serde(skip)]
-    index_pieces: u32,
-}
-
-impl Message for Head {
-    const KIND: &str = "copy 1";
-}
-
-/// A head whose owner has signed it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StateCopy {
-    pub head: Head,
-    pub signed: Signed,
-}
-
-impl StateCopy {
-    /// Decodes a head. Returns `None` unless its owner has signed it and its names are valid.
-    pub fn open(signed: Signed) -> Option<Self> {
-        let (head, signers) = signed.open::<Head>()?;
-        let is_valid = signers.include(&head.owner) && head.component.is_valid() && is_label(&head.name);
-        is_valid.then_some(Self { head, signed })
-    }
-}
 
 /// The other members, in the order in which `owner` offers them its copies: electors and other zones first. Few places
 /// change when members come and go.

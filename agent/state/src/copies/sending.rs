@@ -3,22 +3,20 @@
 #![cfg(target_os = "linux")]
 
 use std::collections::BTreeMap;
-use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
-use groundswell_api::calls::message::{PART_MAX, encode_names};
-use groundswell_api::calls::{Caller, CopyView};
+use groundswell_api::calls::Caller;
+use groundswell_api::calls::message::{PART_MAX, encode_names, fill_batch};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::{KeyPair, NodeId, PublicKey};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::encryption::sealing::seal;
-use groundswell_release::signed::Signed;
-use groundswell_storage::blocking;
 
-use super::transfer::{ReadObject, push};
-use super::{Cipher, Head, StateCopy};
-use crate::snapshots::{Export, Snapshot, SnapshotError, Snapshots};
+use super::member::{Member, TaskLine, with_line};
+use super::store::{Source, TransferError, transfer};
+use super::{Cipher, CopyError, Head, StateCopy};
+use crate::Format;
+use crate::snapshots::{Export, Limits, Snapshot, Snapshots};
 
 /// Members that are tried beyond the number wanted.
 const SPARE_HOLDERS: usize = 8;
@@ -31,118 +29,130 @@ pub struct Owner {
     pub recovery_key: PublicKey,
 }
 
-/// A snapshot that is ready to be sent.
-pub struct Outgoing {
-    pub(super) copy: StateCopy,
-    /// The names of its objects, beginning with the pieces of the index.
-    names: Vec<Digest>,
-    read: ReadObject,
+/// A snapshot, and where it is to go.
+pub struct Sending {
+    pub owner: Owner,
+    pub component: ComponentName,
+    pub snapshots: Snapshots,
+    pub snapshot: Snapshot,
+    /// The newest format that every member can restore. A snapshot without a position goes in the plain one anyway.
+    pub format: Format,
+    /// The first `wanted` of them that take it get it.
+    pub candidates: Vec<NodeId>,
+    pub wanted: usize,
+    pub bytes_per_second: Option<u64>,
 }
 
-impl Outgoing {
-    /// Names the snapshot's pieces and signs a head for them. Each piece is encrypted only when it is sent.
-    pub async fn new(
-        owner: Owner,
-        component: ComponentName,
-        snapshots: Snapshots,
-        snapshot: Snapshot,
-    ) -> io::Result<Self> {
-        blocking(move || {
-            let export = snapshots.export(snapshot.id).map_err(io::Error::other)?;
-            Self::from_export(&owner, component, export, snapshot)
-        })
-        .await
+/// How sending has gone.
+#[derive(Debug)]
+pub struct Sent {
+    pub copy: StateCopy,
+    pub holders: Vec<NodeId>,
+    /// Why fewer have it than were wanted, with the last member that was tried.
+    pub failure: Option<(NodeId, TransferError)>,
+}
+
+impl Sending {
+    pub async fn run(self, caller: &impl Caller) -> Result<Sent, CopyError> {
+        with_line(caller, move |line| self.run_on(line)).await?
     }
 
-    fn from_export(
-        owner: &Owner,
-        component: ComponentName,
-        export: Export,
-        snapshot: Snapshot,
-    ) -> io::Result<Self> {
-        let Owner { identity, name, recovery_key } = owner.clone();
+    fn run_on(&self, line: &TaskLine) -> Result<Sent, CopyError> {
+        let outgoing = self.prepare()?;
+        let mut throttle = |bytes: usize| {
+            if let Some(rate) = self.bytes_per_second {
+                line.pause(Duration::from_millis(bytes as u64 * 1_000 / rate.max(1)));
+            }
+        };
+
+        let mut sent = Sent { copy: outgoing.copy.clone(), holders: Vec::new(), failure: None };
+        for node in self.candidates.iter().take(self.wanted + SPARE_HOLDERS).copied() {
+            match transfer(&outgoing.copy, &outgoing, &Member { line, node }, &mut throttle) {
+                Ok(()) => sent.holders.push(node),
+                // An operator may remove this snapshot. The next resumes with the same member.
+                Err(error @ TransferError::Source(_)) => {
+                    return Ok(Sent { failure: Some((node, error)), ..sent });
+                }
+                Err(error) => sent.failure = Some((node, error)),
+            }
+            if sent.holders.len() >= self.wanted {
+                sent.failure = None;
+                break;
+            }
+        }
+        Ok(sent)
+    }
+
+    /// Names the snapshot's pieces and signs a head for them. Each piece is encrypted only when it is sent.
+    fn prepare(&self) -> Result<Outgoing, CopyError> {
+        let Owner { identity, name, recovery_key } = self.owner.clone();
+        let snapshot = &self.snapshot;
+        let stamp = snapshot.dataset.zip(snapshot.position).filter(|_| self.format == Format::Packed);
+        let format = if stamp.is_some() { Format::Packed } else { Format::Plain };
+        // A snapshot that cannot be packed is sent as it is, which only costs more.
+        let _ = self.snapshots.pack(snapshot.id, &Limits { spares_disk: true, ..Limits::default() });
+        let export = self.snapshots.export(snapshot.id, format)?;
+
         // The secret is the same for each snapshot of the component, so unchanged pieces keep their names.
-        let secret = Digest::of_parts(
-            "groundswell 2026 copy secret",
-            &[&identity.seed(), &recovery_key.0, component.as_str().as_bytes()],
-        )
-        .0;
-        let cipher = Cipher::new(&secret);
+        let parts: [&[u8]; 3] = [&identity.seed(), &recovery_key.0, self.component.as_str().as_bytes()];
+        let secret = Digest::of_parts("groundswell 2026 copy secret", &parts).0;
+        let cipher = Cipher::new(&secret).for_format(format);
 
         let digests: BTreeMap<Digest, Digest> =
             export.digests().map(|digest| (cipher.name(&digest), digest)).collect();
         let names: Vec<Digest> =
             export.index.iter().map(|digest| cipher.name(digest)).chain(digests.keys().copied()).collect();
         if size_of_val(&names[..]) > PART_MAX {
-            return Err(io::Error::other("it has more than two million files and chunks"));
+            return Err(CopyError::TooManyObjects);
         }
 
+        let (dataset, position) = stamp.unzip();
         let head = Head {
             owner: identity.public(),
             name,
-            component,
-            version: snapshot.version,
+            component: self.component.clone(),
+            version: snapshot.version.clone(),
             unix_ms: snapshot.unix_ms,
             bytes: snapshot.bytes,
             recovery_key,
-            sealed_secret: seal(&secret, &recovery_key)
-                .ok_or_else(|| io::Error::other("`recovery_key` is not a valid key"))?,
+            dataset,
+            position,
+            is_incomplete: stamp.is_some() && snapshot.left_out.is_some(),
+            sealed_secret: seal(&secret, &recovery_key).ok_or(CopyError::BadRecoveryKey)?,
             list: Digest::of(&encode_names(&names)),
-            index_pieces: u32::try_from(export.index.len()).map_err(io::Error::other)?,
+            index_pieces: u32::try_from(export.index.len()).map_err(|_| CopyError::TooManyObjects)?,
         };
-        let read = move |name: &Digest| {
-            let digest = digests.get(name).ok_or(io::ErrorKind::NotFound)?;
-            let piece = export.read(digest).map_err(io::Error::other)?;
-            cipher.encrypt(name, piece)
-        };
-        Ok(Self {
-            copy: StateCopy { signed: Signed::by(&head, &[&identity]), head },
-            names,
-            read: Arc::new(read),
-        })
+        Ok(Outgoing { copy: StateCopy::sign(head, &identity), names, digests, export, cipher })
+    }
+}
+
+/// A snapshot that is ready to be sent.
+struct Outgoing {
+    copy: StateCopy,
+    /// The names of its objects, beginning with the pieces of the index.
+    names: Vec<Digest>,
+    /// The digest of the piece behind each name.
+    digests: BTreeMap<Digest, Digest>,
+    export: Export,
+    cipher: Cipher,
+}
+
+impl Source for Outgoing {
+    fn names(&self, _: &StateCopy) -> Result<Vec<Digest>, CopyError> {
+        Ok(self.names.clone())
     }
 
-    /// Sends it to the first `wanted` candidates that take it.
-    pub async fn send(
-        &self,
-        caller: &impl Caller,
-        candidates: &[NodeId],
-        wanted: usize,
-        bytes_per_second: Option<u64>,
-    ) -> CopyView {
-        let throttle = |bytes: usize| {
-            let milliseconds = bytes_per_second.map_or(0, |rate| bytes as u64 * 1_000 / rate.max(1));
-            tokio::time::sleep(Duration::from_millis(milliseconds))
+    fn read(&self, _: &StateCopy, names: &[Digest]) -> Result<Vec<u8>, CopyError> {
+        let read = |name: &Digest| {
+            let digest = self.digests.get(name).ok_or(CopyError::DamagedObject)?;
+            self.cipher.encrypt(name, self.export.read(digest).map_err(CopyError::from)?)
         };
+        Ok(fill_batch(names, read)?.0)
+    }
 
-        let mut holders = Vec::new();
-        let mut problem = None;
-        for candidate in candidates.iter().take(wanted + SPARE_HOLDERS) {
-            match push(caller, *candidate, &self.copy, &self.names, &self.read, throttle).await {
-                Ok(()) => holders.push(*candidate),
-                Err(error) => match error.downcast::<SnapshotError>() {
-                    // Switches or an operator may remove this snapshot. The next resumes with the same member.
-                    Ok(error) => {
-                        problem =
-                            Some(format!("its snapshot was removed or damaged before it was sent: {error}"));
-                        break;
-                    }
-                    Err(error) => problem = Some(format!("{} took no copy: {error}", candidate.short())),
-                },
-            }
-            if holders.len() >= wanted {
-                problem = None;
-                break;
-            }
-        }
-
-        let Head { component, unix_ms, .. } = self.copy.head.clone();
-        CopyView {
-            component,
-            unix_ms: (!holders.is_empty()).then_some(unix_ms),
-            holders,
-            is_failing: problem.is_some(),
-            problem,
-        }
+    fn sort_for_reading(&self, names: &mut [Digest]) {
+        names.sort_by_cached_key(|name| {
+            self.digests.get(name).map(|digest| self.export.reading_order(digest))
+        });
     }
 }
