@@ -8,6 +8,7 @@ use groundswell_release::definition::Instances;
 use groundswell_state::snapshots::{Reason, SnapshotError};
 
 use crate::error::{WorkError, blocking};
+use crate::installation::Clearance;
 use crate::lifecycle::Lifecycle;
 use crate::memory::check_total;
 use crate::version::Version;
@@ -19,6 +20,9 @@ impl From<WorkError> for ActionError {
 }
 
 pub(crate) async fn act(component: &mut Lifecycle, action: Action) -> Result<ActionOutcome, ActionError> {
+    if action == Action::StartAsIs {
+        return start_as_is(component).await;
+    }
     let name = component.installed().name();
     let Some(tree) = component.installed().current() else {
         if let Action::Restore { snapshot } = action {
@@ -34,7 +38,7 @@ pub(crate) async fn act(component: &mut Lifecycle, action: Action) -> Result<Act
     }
 
     match action {
-        Action::Start => start(component, tree).await,
+        Action::Start | Action::StartAsIs => start(component, tree).await,
         Action::Stop => stop(component).await,
         Action::Restart => restart(component, tree, "restarted").await,
         Action::Scale { instances } => scale(component, tree, instances).await,
@@ -49,6 +53,40 @@ async fn start(component: &mut Lifecycle, tree: Digest) -> Result<ActionOutcome,
         return Ok(plain_outcome(format!("{} runs already", component.installed().name())));
     }
     restart(component, tree, "started").await
+}
+
+/// Accepts whatever is in the state directories, and starts the service on that if it has a version.
+async fn start_as_is(component: &mut Lifecycle) -> Result<ActionOutcome, ActionError> {
+    let installed = component.installed_mut();
+    let mut folders = Vec::new();
+    if let Some(tree) = installed.current() {
+        let version = installed.load(tree).await?;
+        if version.definition.state.is_none() && !version.definition.is_removal() {
+            installed.clearance.ignores_retirement = true;
+            return start(component, tree).await;
+        }
+        version.prepare_folders().await?;
+        folders = version.state_folders();
+    }
+    let mut custody = installed.custody(folders).await.map_err(WorkError::from)?;
+    custody.has_version &= !installed.outbox().status().is_removed;
+    let is_accepted = custody.accept().await.map_err(|error| match error.kind() {
+        std::io::ErrorKind::PermissionDenied => ActionError::Refused(error.to_string()),
+        _ => ActionError::Failed(error.to_string()),
+    })?;
+    installed.clearance = Clearance { is_cleared: !is_accepted, ignores_retirement: !is_accepted };
+    installed.set_restoring(None);
+    installed.outbox().set_held(None);
+    installed.note(ServiceStep::Command, "its data was accepted as it is by an operator".to_owned()).await;
+    installed.save_or_warn().await;
+
+    let has_process = installed.outbox().status().has_process;
+    match installed.current().filter(|_| has_process) {
+        Some(tree) => start(component, tree).await,
+        None => {
+            Ok(plain_outcome(format!("{} will start on what is in its state directories", installed.name())))
+        }
+    }
 }
 
 async fn stop(component: &mut Lifecycle) -> Result<ActionOutcome, ActionError> {
@@ -150,6 +188,8 @@ async fn snapshot(
     restore: Option<u64>,
 ) -> Result<ActionOutcome, ActionError> {
     let version = &component.installed().load(tree).await?;
+    // Making room for the snapshot of what it replaces must not remove it.
+    let _in_use = restore.and_then(|id| component.installed().snapshots().hold(id).ok());
     if let Some(id) = restore {
         component.state().verify(id).await?.map_err(|error| match error {
             SnapshotError::NotFound { .. } => ActionError::NotFound(error.to_string()),
@@ -173,7 +213,10 @@ async fn snapshot(
             format!("{name} has the state of snapshot {restored}; what it replaced is snapshot {id}")
         }
     };
-    started.map_err(|error| ActionError::Failed(format!("{what}, but {error}")))?;
+    let is_held = component.installed().outbox().status().held.is_some();
+    if restore.is_some() || !is_held {
+        started.map_err(|error| ActionError::Failed(format!("{what}, but {error}")))?;
+    }
 
     let snapshots = component.installed().snapshots();
     let snapshot = blocking(move || snapshots.get(id)).await?;
@@ -187,11 +230,14 @@ async fn restore_before_first_version(
     id: u64,
 ) -> Result<ActionOutcome, ActionError> {
     let snapshots = component.installed().snapshots();
+    let failed = |error: SnapshotError| ActionError::Failed(error.to_string());
+    let _in_use = snapshots.hold(id).map_err(failed)?;
     let replaced =
         blocking(move || snapshots.create(&snapshots.folders_of(id)?, "none", Reason::BeforeRestore)).await?;
-    let replaced = replaced.map_err(|error| ActionError::Failed(error.to_string()))?;
+    let replaced = replaced.map_err(failed)?;
 
     component.state().restore(id).await?;
+    component.state().note_consent(id, Vec::new()).await?;
     let what = format!("{} will start with the state of snapshot {id}", component.installed().name());
     Ok(ActionOutcome { what, snapshot: Some(replaced.id), snapshot_unix_ms: Some(replaced.unix_ms) })
 }

@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
+use groundswell_api::components::Action;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::Hook;
-use groundswell_state::snapshots::{Reason, Snapshot, Snapshots};
+use groundswell_state::snapshots::{Limits, Reason, Snapshot, Snapshots};
 use groundswell_units::clock::unix_ms;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::completion::may_use_state;
 use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
 use crate::jobs::{BackupOutcome, BackupRequest, Job};
@@ -26,6 +26,8 @@ const RETRY_FIRST: Duration = Duration::from_secs(60);
 const RETRY_INTERVALS_MAX: u32 = 3;
 /// How long a job waits for an interrupted snapshot, which may hang in a sync.
 const INTERRUPTION_WAIT: Duration = Duration::from_secs(5);
+/// A snapshot shares most of its content with earlier ones, and would inherit what a disk has damaged there.
+const VERIFY_EVERY_MS: u64 = 86_400_000;
 
 /// Saves the state for a maintenance job, unless an old version still runs beside the new one for its trial.
 pub(crate) async fn for_job(component: &mut Lifecycle, request: BackupRequest) -> BackupOutcome {
@@ -52,52 +54,50 @@ pub(crate) async fn for_job(component: &mut Lifecycle, request: BackupRequest) -
     }
 }
 
-/// Makes the job's snapshot and prunes its older ones. A service is stopped meanwhile, unless it has a backup hook
-/// or can be frozen.
+/// Makes the job's snapshot and prunes its older ones.
 async fn save_for_job(
     component: &mut Lifecycle,
     version: &Version,
     request: &BackupRequest,
 ) -> Result<Snapshot, WorkError> {
-    component.installed().record().check_restored()?;
-    version.check_snapshot_permitted()?;
-
-    let has_process = version.definition.has_process();
-    let uses_hook = version.has_hook(Hook::Backup) && (component.processes().is_running() || !has_process);
-    let mut must_stop = false;
-    let wanted = Wanted {
-        job: Some(request.job.clone()),
-        ..Wanted::of(component.installed(), version, Reason::Scheduled)
-    };
-    let created = if uses_hook {
-        component.state().run_backup_hook(version).await?;
-        component.state().save_after_hook(version, wanted).await
-    } else if let Some(snapshot) = component.state().try_frozen(version, &wanted).await {
-        Ok(snapshot)
-    } else {
-        must_stop = has_process
-            && component.installed().record().stopped.is_none()
-            && may_use_state(component.installed()).await;
-        let draft = component.state().copy_ahead(wanted, CancellationToken::new()).await?;
-        if must_stop {
-            component.pause().await;
-        }
-        component.state().complete_stopped(version, draft).await
-    };
-    // The service must run again even if the snapshot has failed.
-    let started = if must_stop { component.start_again().await } else { Ok(()) };
-    let snapshot = created?;
+    let mut wanted = Wanted::of(component.installed(), version, Reason::Scheduled);
+    wanted.job = Some(request.job.clone());
+    let (snapshot, started) = save_and_go_on(component, version, wanted).await?;
 
     let snapshots = component.installed().snapshots();
     let job = request.job.clone();
     let keep = request.keep.into();
-    let pruned = blocking(move || snapshots.prune_of_job(Some(&job), keep)).await?;
+    let pruned = blocking(move || snapshots.prune_of_job(&job, keep)).await?;
 
     let saved_but =
         |error: String| WorkError::Failed(format!("it has snapshot {}, but {error}", snapshot.id));
     started.map_err(|error| saved_but(error.to_string()))?;
     pruned.map_err(|error| saved_but(format!("older ones were not removed: {error}")))?;
     Ok(snapshot)
+}
+
+/// Takes a snapshot, and starts the service again if that has stopped it. Returns also how the start went.
+async fn save_and_go_on(
+    component: &mut Lifecycle,
+    version: &Version,
+    wanted: Wanted,
+) -> Result<(Snapshot, Result<(), WorkError>), WorkError> {
+    component.installed().check_restored()?;
+    version.check_snapshot_permitted()?;
+    if let Some(why) = component.installed().outbox().status().held.clone() {
+        return Err(WorkError::Blocked(why));
+    }
+
+    let may_stop = stops_for_snapshot(version) || !component.processes().is_running();
+    let may_stop =
+        may_stop && version.definition.has_process() && component.installed().record().stopped.is_none();
+    if may_stop {
+        component.stop_probes();
+    }
+    let saved = component.state().save(version, wanted, None).await;
+    // The service must run again even if the snapshot has failed.
+    let started = if may_stop { component.start_again().await } else { Ok(()) };
+    Ok((saved?, started))
 }
 
 /// Makes a component's snapshots at intervals.
@@ -124,7 +124,7 @@ impl Schedule {
     /// Interrupts a snapshot for a job that may stop the service or change its state.
     pub(crate) async fn give_way_to(&mut self, job: &Job) {
         match job {
-            Job::Activate { .. } | Job::Revert(_) | Job::EndReplica => {
+            Job::Activate { .. } | Job::Revert(_) | Job::EndReplica | Job::Act(Action::Restore { .. }, _) => {
                 self.interrupt().await;
                 // A switch makes a snapshot itself, and the new version may cure what made others fail.
                 self.retry_pause = None;
@@ -173,7 +173,8 @@ impl Schedule {
         }
         let processes = component.processes();
         let Some(version) = processes.running() else { return };
-        if version.definition.has_process() && !processes.is_running() {
+        let is_held = component.installed().outbox().status().held.is_some();
+        if is_held || (version.definition.has_process() && !processes.is_running()) {
             return;
         }
         let Some(interval) = snapshot_interval(&version.definition, self.copies) else {
@@ -190,8 +191,10 @@ impl Schedule {
         }
         if version.definition.has_live_snapshots() {
             // After an interrupted restore the state may be half of each.
-            if component.installed().record().restoring.is_none() {
-                self.under_way = Some(begin_live_snapshot(component, version, interval));
+            if component.installed().check_restored().is_ok() {
+                let wanted = Wanted::of(component.installed(), version, Reason::Scheduled);
+                let wanted = wanted.placed_in_history(component.installed()).await;
+                self.under_way = Some(begin_live_snapshot(component, version, wanted, interval));
                 self.due = Some(Instant::now() + interval);
             }
             return;
@@ -207,17 +210,21 @@ impl Schedule {
     }
 }
 
-fn begin_live_snapshot(component: &Lifecycle, version: &Version, interval: Duration) -> UnderWay {
+fn begin_live_snapshot(
+    component: &Lifecycle,
+    version: &Version,
+    wanted: Result<Wanted, WorkError>,
+    interval: Duration,
+) -> UnderWay {
     let installed = component.installed();
-    let wanted = Wanted::of(installed, version, Reason::Scheduled);
-    let live = LiveSnapshot::new(installed, component.processes(), version, wanted);
+    let live = wanted.map(|wanted| LiveSnapshot::new(installed, component.processes(), version, wanted));
     let snapshots = installed.snapshots();
     // Healing may leave the version without any job.
     let token = component.processes().until_left();
     let stop = token.clone().drop_guard();
     let task = tokio::spawn(async move {
-        live.take_after_hook(token).await?;
-        prune(snapshots).await
+        let snapshot = live?.take_after_hook(token).await?;
+        look_after_history(snapshots, snapshot).await
     });
     UnderWay { task, stop, interval }
 }
@@ -227,6 +234,11 @@ fn begin_live_snapshot(component: &Lifecycle, version: &Version, interval: Durat
 fn first_pause(installed: &Installation, interval: Duration) -> Duration {
     let snapshots = installed.snapshots().list().unwrap_or_default();
     let is_own = |snapshot: &&Snapshot| !matches!(snapshot.reason, Reason::Fetched | Reason::BeforeRestore);
+    // Until a restore has a copy, the loss of the machine would undo it.
+    let restored = snapshots.last().filter(|last| last.reason == Reason::BeforeRestore);
+    if let Some(replaced) = restored {
+        return FIRST_AFTER.min(interval).saturating_sub(time_since(replaced.unix_ms));
+    }
     if let Some(newest) = snapshots.iter().rfind(is_own) {
         return interval.saturating_sub(time_since(newest.unix_ms));
     }
@@ -245,19 +257,12 @@ fn stops_for_snapshot(version: &Version) -> bool {
 
 /// Saves the state of a release from before 0.4.0, with the service stopped if need be, and shows a failure in the status.
 async fn take_scheduled_snapshot(component: &mut Lifecycle, version: &Version) {
-    // A forbidden version could not start again, and its snapshot is refused anyway.
-    let must_stop = stops_for_snapshot(version)
-        && version.base.forbidden.is_none()
-        && may_use_state(component.installed()).await;
-    if must_stop {
-        component.pause().await;
-    }
-    let saved = save_on_schedule(component, version).await;
-    if must_stop {
-        // A failure shows in the status, and is retried.
-        let _ = component.start_again().await;
-    }
-
+    let wanted = Wanted::of(component.installed(), version, Reason::Scheduled);
+    // A start that has failed shows in the status, and is retried.
+    let saved = match save_and_go_on(component, version, wanted).await {
+        Ok((snapshot, _)) => look_after_history(component.installed().snapshots(), snapshot).await,
+        Err(error) => Err(error),
+    };
     let problem = saved.err().map(|error| format!("the scheduled snapshot failed: {error}"));
     show_problem(component.installed(), problem);
 }
@@ -269,15 +274,18 @@ fn show_problem(installed: &Installation, problem: Option<String>) {
     installed.outbox().show(|status| &mut status.snapshot_problem, problem);
 }
 
-async fn save_on_schedule(component: &mut Lifecycle, version: &Version) -> Result<(), WorkError> {
-    version.check_snapshot_permitted()?;
-    component.state().run_backup_hook(version).await?;
-    let wanted = Wanted::of(component.installed(), version, Reason::Scheduled);
-    component.state().save_after_hook(version, wanted).await?;
-    prune(component.installed().snapshots()).await
-}
-
-async fn prune(snapshots: Snapshots) -> Result<(), WorkError> {
-    let pruned = blocking(move || snapshots.prune_scheduled()).await?;
-    pruned.map_err(|error| WorkError::Failed(format!("older ones were not removed: {error}")))
+/// Packs a new scheduled snapshot, verifies it if none has been for a day, and removes those that have expired.
+async fn look_after_history(snapshots: Snapshots, new: Snapshot) -> Result<(), WorkError> {
+    let work = blocking(move || {
+        // It stays as it is if that fails, which only takes more space.
+        let _ = snapshots.pack(new.id, &Limits::beside_service(CancellationToken::new()));
+        let verified = snapshots.newest_verified().and_then(|id| snapshots.get(id).ok());
+        let is_due = verified.is_none_or(|verified| verified.unix_ms.abs_diff(new.unix_ms) > VERIFY_EVERY_MS);
+        // What is found damaged is set aside, so that the next snapshot stores it again.
+        let checked = if is_due { snapshots.verify_and_remember(new.id) } else { Ok(()) };
+        let pruned =
+            snapshots.prune_scheduled().map_err(|error| format!("older ones were not removed: {error}"));
+        checked.map_err(|error| error.to_string()).and(pruned)
+    });
+    work.await?.map_err(WorkError::Failed)
 }

@@ -10,7 +10,7 @@ use groundswell_storage::beneath::Bounds;
 
 use crate::record::ComponentRecord;
 
-pub(crate) fn bounds_of(config: &ComponentConfig, definition: Option<&Definition>, data: &Path) -> Bounds {
+pub fn bounds_of(config: &ComponentConfig, definition: Option<&Definition>, data: &Path) -> Bounds {
     let allowed = config.writable_paths();
     let mut bounds = Bounds::of_component(data, config.name.as_str()).allowing(&allowed);
     // A link outlasts the container that made it, and other components may share the path.
@@ -30,5 +30,7 @@ pub(crate) fn bounds_of(config: &ComponentConfig, definition: Option<&Definition
 /// Returns a component's snapshots, for work that reads or replaces its state.
 pub fn snapshots_of(config: &ComponentConfig, record: Option<&ComponentRecord>, data: &Path) -> Snapshots {
     let current = record.and_then(|record| record.released(record.switch?.to));
-    Snapshots::new(data, config.name.as_str()).within(bounds_of(config, current.as_ref(), data))
+    Snapshots::new(data, config.name.as_str())
+        .within(bounds_of(config, current.as_ref(), data))
+        .sparing(record.map(ComponentRecord::needed_snapshots).unwrap_or_default())
 }

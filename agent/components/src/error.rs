@@ -18,6 +18,12 @@ pub(crate) enum WorkError {
     Failed(String),
 }
 
+impl From<std::io::Error> for WorkError {
+    fn from(error: std::io::Error) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
 impl WorkError {
     pub(crate) fn rollout_stopped() -> Self {
         Self::Failed("the rollout was stopped".to_owned())

@@ -3,6 +3,7 @@
 //! Nothing here starts or stops a process. The record is changed only through these methods, and written by
 //! `Installation::save`.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,14 +12,22 @@ use groundswell_config::ComponentConfig;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_protocol::trust::limits::ReleaseLimits;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::version::AgentVersion;
 use groundswell_proxy::distribution::Distribution;
 use groundswell_release::definition::{Definition, Instances, Keep};
+use groundswell_running::self_update::channel::Launched;
 use groundswell_secrets::keyring::Keyring;
+use groundswell_state::Format;
+use groundswell_state::dataset::Directories;
 use groundswell_state::snapshots::Snapshots;
+use groundswell_storage::beneath::Bounds;
 use groundswell_storage::slots::{Component, SlotError, Slots};
 use groundswell_units::clock::unix_ms;
 use tokio::sync::watch;
 
+use crate::bounds::{bounds_of, snapshots_of};
+use crate::custody::{Custody, Fleet};
 use crate::decryption;
 use crate::error::{WorkError, blocking};
 use crate::jobs::{Release, Report};
@@ -29,7 +38,7 @@ use crate::offer::ReaderState;
 use crate::outbox::Outbox;
 use crate::permission::{Commands, Permitted, Verdict, check_version};
 use crate::record::{
-    ComponentRecord, Direction, DriverRecords, Purpose, Replacement, StoppedBy, SwitchRecord,
+    ComponentRecord, Direction, DriverRecords, Purpose, Replacement, StoppedBy, SwitchRecord, SwitchStep,
     parse_definition,
 };
 use crate::status::Statuses;
@@ -50,6 +59,30 @@ pub struct Host {
     pub keyring: Arc<Keyring>,
     /// What the fleet's newest policy allows releases to do.
     pub limits: watch::Receiver<ReleaseLimits>,
+    /// It is set once the agent's network is up.
+    pub fleet: watch::Receiver<Option<Arc<dyn Fleet>>>,
+    /// The channel to the launcher, if one has started this agent.
+    pub launcher: Option<Arc<Launched>>,
+    pub started_unix_ms: u64,
+}
+
+/// Returns the format that an agent may write: the plain one for as long as an older agent may take over again.
+pub fn format_under(launcher: Option<&Launched>) -> Format {
+    let fallback = launcher.and_then(Launched::fallback_version);
+    if fallback.is_some_and(|version| version < AgentVersion::UNRELEASED) {
+        Format::Plain
+    } else {
+        Format::Packed
+    }
+}
+
+/// What this agent has found out about the component's right to its state.
+#[derive(Default)]
+pub(crate) struct Clearance {
+    /// It has been admitted, and has not been stopped or restored since.
+    pub(crate) is_cleared: bool,
+    /// An operator has started it although the machine was retired.
+    pub(crate) ignores_retirement: bool,
 }
 
 pub(crate) struct Installation {
@@ -60,6 +93,7 @@ pub(crate) struct Installation {
     record: ComponentRecord,
     /// The record as it is on the disk.
     saved: ComponentRecord,
+    pub(crate) clearance: Clearance,
 }
 
 /// These methods leave the record as it is.
@@ -74,7 +108,15 @@ impl Installation {
                 "services/{name}/component.json cannot be read ({error}): restore or remove it"
             ))
         })?;
-        Ok(Self { config, host, outbox, slots, saved: record.clone(), record })
+        Ok(Self {
+            config,
+            host,
+            outbox,
+            slots,
+            saved: record.clone(),
+            record,
+            clearance: Clearance::default(),
+        })
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -120,7 +162,73 @@ impl Installation {
     }
 
     pub(crate) fn snapshots(&self) -> Snapshots {
-        crate::bounds::snapshots_of(&self.config, Some(&self.record), self.data())
+        snapshots_of(&self.config, Some(&self.record), self.data()).writing(self.format())
+    }
+
+    pub(crate) fn format(&self) -> Format {
+        format_under(self.host.launcher.as_deref())
+    }
+
+    pub(crate) fn started_unix_ms(&self) -> u64 {
+        self.host.started_unix_ms
+    }
+
+    /// Returns `None` until the agent's network is up.
+    pub(crate) fn fleet_revision(&self) -> Option<u64> {
+        self.host.fleet.borrow().as_ref().map(|fleet| fleet.revision())
+    }
+
+    /// Returns its dataset, which is in `folders`, or without any in all of its state directory.
+    pub(crate) async fn custody(&self, folders: Vec<PathBuf>) -> io::Result<Custody> {
+        let component = self.config.name.clone();
+        let current = self.current().and_then(|tree| self.record.released(tree));
+        let bounds = bounds_of(&self.config, current.as_ref(), self.data());
+        Ok(Custody {
+            has_version: self.current().is_some() || !folders.is_empty(),
+            directories: Directories::new(self.data(), &component, folders, bounds),
+            data: self.data().to_owned(),
+            snapshots: self.snapshots(),
+            fleet: self.fleet().await?,
+            component,
+        })
+    }
+
+    /// Returns the dataset of a component whose volume this one mounts.
+    pub(crate) async fn custody_of_other(&self, component: &ComponentName) -> io::Result<Custody> {
+        let bounds = Bounds::of_component(self.data(), component.as_str());
+        Ok(Custody {
+            component: component.clone(),
+            data: self.data().to_owned(),
+            directories: Directories::new(self.data(), component, Vec::new(), bounds),
+            snapshots: Snapshots::new(self.data(), component.as_str()),
+            fleet: self.fleet().await?,
+            has_version: true,
+        })
+    }
+
+    async fn fleet(&self) -> io::Result<Arc<dyn Fleet>> {
+        let mut fleet = self.host.fleet.clone();
+        let known = fleet.wait_for(Option::is_some).await.ok().and_then(|fleet| fleet.clone());
+        known.ok_or_else(|| io::Error::other("the agent is shutting down"))
+    }
+
+    /// Returns the snapshot whose restore must be repeated before anything uses the state.
+    pub(crate) fn interrupted_restore(&self) -> Option<u64> {
+        self.record.restoring.or_else(|| self.snapshots().interrupted_restore())
+    }
+
+    /// Fails while a restore is unfinished, or would be repeated after a crash and drop what is written now.
+    pub(crate) fn check_restored(&self) -> Result<(), WorkError> {
+        if let Some(id) = self.interrupted_restore() {
+            return Err(WorkError::Blocked(format!("snapshot {id} is only half restored")));
+        }
+        let unfinished = self.saved.switch.filter(|switch| switch.next <= SwitchStep::Restore);
+        match self.saved.restoring.or(unfinished.and_then(|switch| switch.restore)) {
+            Some(id) => Err(WorkError::Blocked(format!(
+                "it cannot be recorded that snapshot {id} is restored: free some space in the agent's data directory"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Returns the component in its role as a reader of settings.
@@ -311,6 +419,8 @@ impl Installation {
 
     pub(crate) fn set_stopped(&mut self, by: Option<StoppedBy>) {
         self.record.stopped = by;
+        // It may be moved while it is stopped.
+        self.clearance.is_cleared &= self.record.stopped.is_none();
     }
 
     pub(crate) fn set_healed(&mut self, replacement: Option<Replacement>) {
@@ -518,6 +628,9 @@ impl Host {
             statuses: Statuses::default(),
             keyring: Arc::new(keyring),
             limits: watch::Sender::default().subscribe(),
+            fleet: watch::channel(Some(Arc::new(crate::custody::Alone) as Arc<dyn Fleet>)).1,
+            launcher: None,
+            started_unix_ms: unix_ms(),
         }
     }
 }

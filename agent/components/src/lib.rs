@@ -67,7 +67,7 @@
 //! | when to act | `actions` | an operator's commands |
 //! | | `healer` | what follows when restarts do not help |
 //! | | `autoscaler`, `scaler` | the number of instances, by load |
-//! | | `backup` | routine snapshots |
+//! | | `backup`, `state_watch` | routine snapshots; looks after the state between jobs |
 //! | | `reload` | takes new settings |
 //! | | `ring_check`, `one_offs` | runs a ring's check, migrations and tasks beside the service |
 //! | | `entering`, [`entrance`] | leads `swell run` and `swell forward` to the version that runs |
@@ -76,11 +76,13 @@
 //! | | `switch`, `state` | the recorded steps; snapshots and restores |
 //! | | `live_snapshot`, [`sharers`] | freezes writers for a snapshot; stops those that share a volume for a restore |
 //! | | [`completion`] | tells whether a container has run to its end, and so needs no stop |
+//! | | `state_gate` | holds a service whose data is missing, outdated or another machine's |
 //! | what runs | `processes`, `exits`, [`memory`], `delivered_settings` | starts a version, and moves traffic to it |
 //! | | `probes`, `own_health`, `measuring_task` | judges its health, and has it measured |
 //! | kinds | `drivers` | all that differs between files, packages, settings, units, models and the others |
 //! | what is there | [`installation`], [`decryption`], `links` | slots and record; decrypted files; links to settings |
 //! | | [`takeover`] | moves the data of a Compose project in |
+//! | | [`custody`] | the record of whose data this machine has |
 //! | | `needs` | waits for other components |
 //! | | `version`, `permission` | a version's programs, and what they may do |
 //! | | [`bounds`] | which symbolic links are followed to its directories |
@@ -99,6 +101,8 @@
 //! - **Switching, healing and snapshots reach a kind only through `Driver`.** Whatever follows from the kind alone, on any
 //!   machine, is a method in `definition/kinds.rs` of `agent/release`.
 //! - **A switch is recorded before its hooks run**, so that no crash can replace the snapshot from before the switch.
+//! - **No service, hook or task touches state before `state_gate` has admitted it**, and no restore replaces data that
+//!   is in no snapshot.
 //! - **A release alone neither reads a Compose project's data nor starts empty beside it** (`takeover/`). Either needs an
 //!   order signed by the enrol role, which can name only data that the machine has found itself. The originals are only read.
 //! - **No sample mixes two versions.** Each switch restarts measuring, and a release's commands run only on machines where
@@ -146,6 +150,7 @@ mod backup;
 mod bare_system;
 pub mod bounds;
 pub mod completion;
+pub mod custody;
 pub mod decryption;
 mod delivered_settings;
 mod dependencies;
@@ -183,6 +188,8 @@ mod scaler;
 pub mod sharers;
 mod shares;
 mod state;
+mod state_gate;
+mod state_watch;
 pub mod status;
 mod summary;
 mod switch;

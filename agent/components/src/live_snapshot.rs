@@ -6,13 +6,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use groundswell_protocol::state::Claim;
 use groundswell_release::definition::{Definition, Hook, Source};
 use groundswell_running::service::freeze::{Freeze, Writers};
 use groundswell_running::service::runner::Runner;
 use groundswell_running::service::{Folders, OWN_BINARY};
-use groundswell_state::snapshots::{Draft, Limits, Reason, Snapshot, SnapshotError, Snapshots};
+use groundswell_state::snapshots::{Draft, Limits, Reason, SetAside, Snapshot, SnapshotError, Snapshots};
 use tokio_util::sync::CancellationToken;
 
+use crate::custody::Refusal;
 use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
 use crate::processes::Processes;
@@ -30,16 +32,45 @@ pub(crate) struct Wanted {
     pub(crate) version: String,
     pub(crate) reason: Reason,
     pub(crate) job: Option<String>,
+    /// Why it must stay, if it is from before a restore.
+    pub(crate) set_aside: Option<SetAside>,
+    claim: Option<Claim>,
 }
 
 impl Wanted {
     pub(crate) fn of(installed: &Installation, version: &Version, reason: Reason) -> Self {
+        let snapshots = installed.snapshots().excluding(excluded_by(installed, &version.definition));
+        Self::new(snapshots, version.state_folders_or_default(), version.name.clone(), reason)
+    }
+
+    pub(crate) fn new(snapshots: Snapshots, folders: Vec<PathBuf>, version: String, reason: Reason) -> Self {
         Self {
-            snapshots: installed.snapshots().excluding(excluded_by(installed, &version.definition)),
-            folders: version.state_folders_or_default(),
-            version: version.name.clone(),
+            snapshots,
+            folders,
+            version,
             reason,
             job: None,
+            set_aside: Some(SetAside::Replaced),
+            claim: None,
+        }
+    }
+
+    /// Gives the snapshot its place in the dataset's history. Data that is not the dataset's is set aside instead, so that
+    /// it is never copied or restored in the place of that.
+    pub(crate) async fn placed_in_history(self, installed: &Installation) -> Result<Self, WorkError> {
+        if self.reason == Reason::BeforeRestore {
+            return Ok(self);
+        }
+        let is_held = installed.outbox().status().held.is_some();
+        if is_held {
+            return Ok(Self { reason: Reason::BeforeRestore, job: None, ..self });
+        }
+        let is_stopped = installed.record().stopped.is_some();
+        match installed.custody(self.folders.clone()).await?.claim_for_snapshot(is_stopped).await {
+            Ok(claim) => Ok(Self { claim, ..self }),
+            Err(Refusal::Held(why)) if self.reason == Reason::Scheduled => Err(WorkError::Blocked(why)),
+            Err(Refusal::Held(_) | Refusal::Unheard) => Ok(Self { reason: Reason::BeforeRestore, ..self }),
+            Err(Refusal::Failed(error)) => Err(error.into()),
         }
     }
 
@@ -47,6 +78,10 @@ impl Wanted {
     pub(crate) fn draft(self) -> Result<Draft, SnapshotError> {
         let mut draft = self.snapshots.draft(&self.folders, &self.version, self.reason)?;
         draft.set_job(self.job);
+        draft.set_aside(self.set_aside.filter(|_| self.reason == Reason::BeforeRestore));
+        if let Some(claim) = self.claim {
+            draft.set_position(claim.dataset, claim.position);
+        }
         Ok(draft)
     }
 }

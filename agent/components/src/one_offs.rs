@@ -150,6 +150,7 @@ impl OneOffs {
         }
         // This fails unless its secrets are there.
         command.version.service_program()?;
+        component.check_state(&command.version).await?;
         command.version.prepare_folders().await?;
 
         // The command runs under a watcher, which ends it at its deadline even if the agent is gone.

@@ -67,6 +67,15 @@ impl Outbox {
         self.status().interest.is_recent()
     }
 
+    /// Shows why the service may not use its data, and logs a reason that is new.
+    pub(crate) fn set_held(&self, why: Option<String>) {
+        let has_changed = self.status().held != why;
+        if has_changed && let Some(why) = &why {
+            tracing::warn!(component = %self.name, "The service stays down: {why}.");
+        }
+        self.show(|status| &mut status.held, why);
+    }
+
     /// Shows why the component cannot run or switch, and logs a reason that is new.
     pub(crate) fn set_blocked(&self, why: Option<String>) {
         let has_changed = self.status().blocked_by != why;

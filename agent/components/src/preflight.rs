@@ -34,6 +34,9 @@ pub(crate) async fn check<'a>(
     }
     installed.outbox().update(|status| status.rollout_stopped = Some(release.stopped.clone()));
     takeover::before_trial(installed, release.tree).await?;
+    if installed.record().stopped != Some(StoppedBy::Operator) {
+        processes.check_state(installed, &version).await?;
+    }
 
     let is_current = installed.current() == Some(release.tree);
     if is_current && processes.running().is_none() {

@@ -14,7 +14,6 @@ use groundswell_release::definition::{Definition, Keep};
 use groundswell_release::disk::write_atomic;
 use serde::{Deserialize, Serialize};
 
-use crate::error::WorkError;
 use crate::warning::Warning;
 
 const HISTORY_MAX: usize = 200;
@@ -322,12 +321,15 @@ impl ComponentRecord {
         }
     }
 
-    /// Fails while a restore is unfinished, since nothing may use the state then.
-    pub(crate) fn check_restored(&self) -> Result<(), WorkError> {
-        match self.restoring {
-            Some(id) => Err(WorkError::Blocked(format!("snapshot {id} is only half restored"))),
-            None => Ok(()),
-        }
+    /// Returns the snapshots that an unfinished restore or the next rollback needs.
+    pub(crate) fn needed_snapshots(&self) -> Vec<u64> {
+        let mut needed = Vec::from_iter(self.restoring);
+        needed.extend(
+            self.switch.filter(|switch| switch.next <= SwitchStep::Restore).and_then(|switch| switch.restore),
+        );
+        let from = self.switch.and_then(|switch| switch.from);
+        needed.extend(from.and_then(|tree| self.version(tree)?.snapshot));
+        needed
     }
 
     /// Returns the versions whose boot hooks are still due, and the settings that a reader keeps.

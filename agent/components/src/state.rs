@@ -9,7 +9,8 @@ use std::time::Duration;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::event::ServiceStep;
 use groundswell_release::definition::{Hook, SwitchMode};
-use groundswell_state::snapshots::{Draft, Limits, Reason, Snapshot, SnapshotError};
+use groundswell_state::Format;
+use groundswell_state::snapshots::{Draft, Limits, Reason, SetAside, Snapshot, SnapshotError};
 use rustix::fs::statvfs;
 use tokio_util::sync::CancellationToken;
 
@@ -84,13 +85,14 @@ impl<'a> State<'a> {
         if restore.is_some() || to.definition.state.is_none() {
             excluded.extend(self.excluded_by_version(from));
         }
-        Wanted {
-            snapshots: self.installed.snapshots().excluding(excluded),
-            folders: state_folders_of_both(old, to),
-            version: self.installed.record().version_name(from),
-            reason: if restore.is_some() { Reason::BeforeRestore } else { Reason::Switch },
-            job: None,
-        }
+        let snapshots = self.installed.snapshots().excluding(excluded);
+        let reason = if restore.is_some() { Reason::BeforeRestore } else { Reason::Switch };
+        Wanted::new(
+            snapshots,
+            state_folders_of_both(old, to),
+            self.installed.record().version_name(from),
+            reason,
+        )
     }
 
     fn excluded_by_version(&self, tree: Digest) -> Vec<PathBuf> {
@@ -111,15 +113,13 @@ impl<'a> State<'a> {
         }
         let old = self.installed.load(from).await.ok();
         let wanted = self.wanted_for_switch(from, old.as_ref(), to, restore);
-        self.copy_ahead(wanted, stop).await.map(Some)
+        // Making room for this snapshot must not remove the one that the switch restores.
+        let _in_use = restore.map(|id| wanted.snapshots.hold(id)).transpose()?;
+        self.copy_ahead(wanted.placed_in_history(self.installed).await?, stop).await.map(Some)
     }
 
     /// Begins a snapshot, and copies the state if the service runs, so that it is stopped only for what changes.
-    pub(crate) async fn copy_ahead(
-        &self,
-        wanted: Wanted,
-        stop: CancellationToken,
-    ) -> Result<Draft, WorkError> {
+    async fn copy_ahead(&self, wanted: Wanted, stop: CancellationToken) -> Result<Draft, WorkError> {
         let is_running = self.processes.is_running();
         let copied = blocking(move || -> Result<Draft, WorkError> {
             let mut draft = wanted.draft()?;
@@ -143,31 +143,25 @@ impl<'a> State<'a> {
         from: Digest,
         to: &Version,
         restore: Option<u64>,
+        purpose: Purpose,
         ahead: Option<Draft>,
     ) -> Result<Option<u64>, WorkError> {
         // The old version may be beyond starting, and the new one its cure.
         let old = self.installed.load(from).await.ok();
         let old_state = old.as_ref().and_then(|old| old.definition.state.as_ref());
         let Some(state) = to.definition.state.as_ref().or(old_state) else { return Ok(None) };
-        let wanted = self.wanted_for_switch(from, old.as_ref(), to, restore);
+        let mut wanted = self.wanted_for_switch(from, old.as_ref(), to, restore);
         let folders = wanted.folders.clone();
+        let _in_use = restore.map(|id| wanted.snapshots.hold(id)).transpose()?;
+        if let Some(id) = restore.filter(|_| purpose == Purpose::Revert) {
+            let has_new_writes = !self.is_unchanged_since(id).await;
+            wanted.set_aside = has_new_writes.then_some(SetAside::RolledBack);
+        }
 
-        let snapshot = if let Some(draft) = ahead {
-            self.complete_stopped(to, draft).await?
-        } else if let Some(old) = &old
-            && self.uses_hook(old)
-        {
-            self.processes.site(self.installed).run_hook(old, Hook::Backup, Some(from), to.tree).await?;
-            match self.save_after_hook(old, wanted.clone()).await {
-                // A version that cannot be frozen must not keep its successor away.
-                Err(error) if old.definition.has_live_snapshots() => {
-                    self.note_stop(&error).await;
-                    self.save_stopped(to, wanted).await?
-                }
-                saved => saved?,
-            }
-        } else {
-            self.save_stopped(to, wanted).await?
+        let snapshot = match (ahead, &old) {
+            (Some(draft), _) => self.complete_stopped(to, draft).await?,
+            (None, Some(old)) if self.uses_hook(old) => self.save(old, wanted, Some(to.tree)).await?,
+            (None, _) => self.save_stopped(to, wanted.placed_in_history(self.installed).await?).await?,
         };
         let id = self.note_saved(snapshot).await;
 
@@ -210,11 +204,12 @@ impl<'a> State<'a> {
         }
 
         let id = record.version(switch.to)?.snapshot?;
+        if self.is_unchanged_since(id).await { switch.from } else { None }
+    }
+
+    async fn is_unchanged_since(&self, id: u64) -> bool {
         let snapshots = self.installed.snapshots();
-        match blocking(move || snapshots.is_unchanged_since(id, COMPARISON_MAX)).await {
-            Ok(Ok(true)) => switch.from,
-            _ => None,
-        }
+        matches!(blocking(move || snapshots.is_unchanged_since(id, COMPARISON_MAX)).await, Ok(Ok(true)))
     }
 
     /// Makes a snapshot for an operator, and then restores `restore`, if given.
@@ -227,16 +222,43 @@ impl<'a> State<'a> {
             return self.restore_for_operator(version, restore).await;
         }
         let wanted = Wanted::of(self.installed, version, Reason::Manual);
-        let snapshot = if self.uses_hook(version) {
-            let tree = version.tree;
-            self.processes.site(self.installed).run_hook(version, Hook::Backup, Some(tree), tree).await?;
-            self.save_after_hook(version, wanted).await?
-        } else if let Some(snapshot) = self.try_frozen(version, &wanted).await {
-            snapshot
-        } else {
-            self.save_stopped(version, wanted).await?
-        };
+        let snapshot = self.save(version, wanted, Some(version.tree)).await?;
         Ok(self.note_saved(snapshot).await)
+    }
+
+    /// Takes a snapshot in the gentlest way that works: after the `backup` hook, with the service frozen, or with it
+    /// stopped. A hook for which the `next` version is named gets its entry in the history; routine ones would crowd that.
+    pub(crate) async fn save(
+        &mut self,
+        version: &Version,
+        wanted: Wanted,
+        next: Option<Digest>,
+    ) -> Result<Snapshot, WorkError> {
+        // A version that cannot be frozen must not keep its successor away.
+        let is_switch = next.is_some_and(|next| next != version.tree);
+        let wanted = wanted.placed_in_history(self.installed).await?;
+        let uses_hook = self.uses_hook(version);
+        if uses_hook {
+            self.run_backup_hook(version, next).await?;
+        }
+
+        let is_live = version.definition.has_live_snapshots();
+        if uses_hook && !is_live {
+            // A release from before 0.4.0 relies on its hook, and is not frozen.
+            return complete(blocking(move || wanted.draft()).await??).await;
+        }
+        if is_live && (uses_hook || self.processes.is_running()) {
+            let live = LiveSnapshot::new(self.installed, self.processes, version, wanted.clone());
+            match live.take(CancellationToken::new()).await {
+                Ok(snapshot) => return Ok(snapshot),
+                Err(error) if uses_hook && !is_switch => return Err(error),
+                Err(error) => {
+                    let what = format!("is stopped for its snapshot, since {error}");
+                    self.installed.note(ServiceStep::Snapshot, what).await;
+                }
+            }
+        }
+        self.save_stopped(version, wanted).await
     }
 
     /// Returns the snapshot of what it has replaced, which has the last writes of those that share a volume too.
@@ -249,7 +271,21 @@ impl<'a> State<'a> {
 
         self.replace_folders(id).await?;
         self.installed.set_warning(None);
+        self.note_consent(id, version.state_folders()).await?;
         Ok(replaced)
+    }
+
+    /// Records that an operator has chosen this snapshot as the data in `folders`.
+    pub(crate) async fn note_consent(&mut self, id: u64, folders: Vec<PathBuf>) -> Result<(), WorkError> {
+        let custody = self.installed.custody(folders).await?;
+        self.installed.clearance.is_cleared = false;
+        self.installed.outbox().set_held(None);
+        if self.installed.format() == Format::Plain && !custody.read().await?.is_in_force() {
+            return Ok(());
+        }
+        let snapshots = custody.snapshots.clone();
+        let snapshot = blocking(move || snapshots.get(id)).await??;
+        Ok(custody.note_restore(&snapshot).await?)
     }
 
     /// Returns whether its backup hook spares the service a stop.
@@ -259,43 +295,16 @@ impl<'a> State<'a> {
         has_hook && (self.processes.is_running() || !version.definition.has_process())
     }
 
-    pub(crate) async fn run_backup_hook(&self, version: &Version) -> Result<(), WorkError> {
+    async fn run_backup_hook(&mut self, version: &Version, next: Option<Digest>) -> Result<(), WorkError> {
+        if let Some(next) = next {
+            return self
+                .processes
+                .site(self.installed)
+                .run_hook(version, Hook::Backup, Some(version.tree), next)
+                .await;
+        }
         let runner = self.processes.supervisor().runner(version.runner);
         run_backup_hook(&*runner, version, CancellationToken::new()).await
-    }
-
-    /// Saves the state without stopping the service. A release from before 0.4.0 relies on its hook, and is not frozen.
-    pub(crate) async fn save_after_hook(
-        &self,
-        version: &Version,
-        wanted: Wanted,
-    ) -> Result<Snapshot, WorkError> {
-        if version.definition.has_live_snapshots() {
-            let live = LiveSnapshot::new(self.installed, self.processes, version, wanted);
-            return live.take(CancellationToken::new()).await;
-        }
-        let draft = blocking(move || wanted.draft()).await??;
-        complete(draft).await
-    }
-
-    /// Spares a running service the stop for a snapshot that somebody has asked for, if it can be frozen.
-    pub(crate) async fn try_frozen(&mut self, version: &Version, wanted: &Wanted) -> Option<Snapshot> {
-        if !version.definition.has_live_snapshots() || !self.processes.is_running() {
-            return None;
-        }
-        match self.save_after_hook(version, wanted.clone()).await {
-            Ok(snapshot) => Some(snapshot),
-            Err(error) => {
-                self.note_stop(&error).await;
-                None
-            }
-        }
-    }
-
-    async fn note_stop(&mut self, cause: &WorkError) {
-        self.installed
-            .note(ServiceStep::Snapshot, format!("is stopped for its snapshot, since {cause}"))
-            .await;
     }
 
     async fn pause(&mut self) {
@@ -311,11 +320,7 @@ impl<'a> State<'a> {
     }
 
     /// Makes the draft of a stopped service a snapshot. Other components may still write to its folders.
-    pub(crate) async fn complete_stopped(
-        &mut self,
-        version: &Version,
-        draft: Draft,
-    ) -> Result<Snapshot, WorkError> {
+    async fn complete_stopped(&mut self, version: &Version, draft: Draft) -> Result<Snapshot, WorkError> {
         let wanted = Wanted::of(self.installed, version, Reason::Switch);
         let live = LiveSnapshot::new(self.installed, self.processes, version, wanted);
         if !version.definition.has_live_snapshots() || !live.has_other_writers() {
@@ -369,6 +374,21 @@ impl<'a> State<'a> {
             self.installed.warn(why).await;
         }
         self.replace_folders(id).await
+    }
+
+    /// Brings back the state as an older version left it, which begins the dataset's next generation.
+    pub(crate) async fn restore_for_rollback(&mut self, id: u64) -> Result<(), WorkError> {
+        self.restore(id).await?;
+        let snapshots = self.installed.snapshots();
+        let folders = blocking(move || snapshots.folders_of(id)).await?.unwrap_or_default();
+        if let Err(error) = self.installed.custody(folders).await?.note_rollback().await {
+            // The older version must serve again, and its snapshots are in order even so.
+            tracing::warn!(
+                component = self.installed.name(),
+                "The restore was not recorded with its data: {error}."
+            );
+        }
+        Ok(())
     }
 
     async fn stop_sharers(&self, id: u64) -> Result<StoppedSharers, WorkError> {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use groundswell_api::components::{ComponentState, ComponentView, HistoryEntry, InstanceView};
 use groundswell_api::output::WithOutput;
 use groundswell_api::reports::Traits;
+use groundswell_api::snapshots::SetAside;
 use groundswell_measuring::{Demand, Subject};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
@@ -56,6 +57,12 @@ impl Statuses {
 pub struct ComponentStatus {
     /// Why the component cannot run or switch.
     pub blocked_by: Option<String>,
+    /// Why it may not use its data, and what an operator can do.
+    pub held: Option<String>,
+    /// The snapshots with data that a rollback or another machine has replaced.
+    pub set_aside: Vec<(u64, SetAside)>,
+    /// The size of its state at the latest snapshot.
+    pub state_bytes: u64,
     pub has_process: bool,
     /// It is in a job, each of whose steps has a time limit.
     pub is_switching: bool,
@@ -182,6 +189,9 @@ impl ComponentStatus {
             Some(StoppedBy::Healing { why }) => return Some(format!("{why}; {again}")),
             None => {}
         }
+        if let Some(why) = &self.held {
+            return Some(why.clone());
+        }
 
         let service = self.service();
         let has_instances =
@@ -221,7 +231,7 @@ impl ComponentStatus {
             ComponentState::Running
         } else if service == ServiceState::Stopped && !overview.instances.is_empty() {
             ComponentState::Stopped
-        } else if self.blocked_by.is_some() || !self.is_open {
+        } else if self.blocked_by.is_some() || self.held.is_some() || !self.is_open {
             ComponentState::Waiting
         } else if self.version.is_none() || self.is_removed {
             ComponentState::Empty

@@ -232,7 +232,7 @@ impl<'a> Switch<'a> {
         self.catch_up_on_revert().await?;
 
         let restore = self.state().snapshot_to_restore(version, direction, purpose).await;
-        let restore = self.tolerate_without_snapshot(purpose, restore).await?;
+        let mut restore = self.tolerate_without_snapshot(purpose, restore).await?;
         let mut ahead = None;
         if restore.is_some() || !self.processes.can_overlap(self.drivers, version).await {
             // A version that has failed must not serve any longer.
@@ -247,7 +247,12 @@ impl<'a> Switch<'a> {
         let needs_snapshot = !is_revert || restore.is_some();
         let mut snapshot = None;
         if needs_snapshot && let Some(from) = from {
-            let saved = self.state().snapshot_for_switch(from, version, restore, ahead).await;
+            let mut saved = self.state().snapshot_for_switch(from, version, restore, purpose, ahead).await;
+            if is_revert && let Err(error) = saved {
+                // The restore would destroy what the failed version has acknowledged.
+                restore = None;
+                saved = Err(WorkError::Failed(format!("its state was not restored, since {error}")));
+            }
             snapshot = self.tolerate_without_snapshot(purpose, saved).await?;
         }
 
@@ -301,7 +306,7 @@ impl<'a> Switch<'a> {
         let mut switch = self.installed.record().switch.unwrap_or(finished_switch(version.tree));
         // An interrupted restore is repeated first, unless it is the next step anyway.
         if switch.next != SwitchStep::Restore
-            && let Some(snapshot) = self.installed.record().restoring
+            && let Some(snapshot) = self.installed.interrupted_restore()
         {
             self.state().restore(snapshot).await?;
         }
@@ -341,7 +346,7 @@ impl<'a> Switch<'a> {
         match switch.next {
             SwitchStep::BeforeRollback => self.run_rollback_hook(Hook::BeforeRollback, switch).await,
             SwitchStep::Restore => match switch.restore {
-                Some(snapshot) => self.state().restore(snapshot).await,
+                Some(snapshot) => self.state().restore_for_rollback(snapshot).await,
                 None => Ok(()),
             },
             SwitchStep::Install => self.install(version, switch).await,

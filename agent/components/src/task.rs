@@ -39,6 +39,7 @@ use crate::outbox::Outbox;
 use crate::probes::Probes;
 use crate::processes::Processes;
 use crate::ring_check::{self, RingChecks};
+use crate::state_watch::StateWatch;
 use crate::version::Copies;
 use crate::{actions, reload};
 
@@ -134,6 +135,7 @@ struct Task {
     healer: Healer,
     autoscaler: Autoscaler,
     schedule: Schedule,
+    state_watch: StateWatch,
     checks: RingChecks,
     one_offs: OneOffs,
     outbox: Outbox,
@@ -171,6 +173,7 @@ impl Task {
             healer: Healer::default(),
             autoscaler: Autoscaler::new(loads, demand.clone()),
             schedule: Schedule::new(copies),
+            state_watch: StateWatch::default(),
             checks: RingChecks::default(),
             one_offs: OneOffs::default(),
             outbox,
@@ -220,6 +223,7 @@ impl Task {
                 }
                 () = sleep_until(look_at) => {
                     self.look().await;
+                    self.state_watch.look_if_due(&mut self.component).await;
                     self.schedule.snapshot_if_due(&mut self.component).await;
                     look_at = Instant::now() + LOOK_INTERVAL;
                 }
@@ -410,6 +414,7 @@ impl Task {
     fn end_job(&mut self) {
         self.component.show_running();
         self.component.installed_mut().publish();
+        self.state_watch.look_soon();
         self.outbox.show(|status| &mut status.is_switching, false);
     }
 

@@ -16,9 +16,9 @@ pub const MARK: &str = "left";
 /// This folder has a numbered folder for each membership that has ended.
 const EARLIER: &str = "earlier";
 /// The entries that hold services' data, which outlasts a membership.
-const OF_SERVICES: [&str; 4] = ["state", "cache", "logs", "snapshots"];
+const OF_SERVICES: [&str; 5] = ["state", "cache", "logs", "snapshots", "datasets"];
 /// The entries that belong to one membership of a fleet.
-const OF_MEMBERSHIP: [&str; 36] = [
+const OF_MEMBERSHIP: [&str; 38] = [
     "agent.json",
     "agent.sock",
     "agent.sock.switching",
@@ -28,11 +28,13 @@ const OF_MEMBERSHIP: [&str; 36] = [
     "backup-sent.json",
     "blobs",
     "certificates",
+    "claims",
     "components",
     "copies",
     "disks.json",
     "egress.json",
     "fleet",
+    "former-members.json",
     "history.jsonl",
     "hubs.json",
     "identity.key",

@@ -220,6 +220,8 @@ impl Lifecycle {
         self.installed.set_healed(None);
         self.installed.set_warning(None);
         self.installed.outbox().set_blocked(None);
+        self.installed.outbox().set_held(None);
+        self.installed.clearance.is_cleared = false;
         outcome
     }
 
@@ -381,6 +383,24 @@ impl Lifecycle {
         self.processes.stop().await;
         // The start is refused, and so puts the reason into the status.
         self.processes.set_must_start(true);
+    }
+
+    /// Fails unless this version's programs may use the state.
+    pub(crate) async fn check_state(&mut self, version: &Version) -> Result<(), WorkError> {
+        self.installed.check_restored()?;
+        self.processes.check_state(&mut self.installed, version).await
+    }
+
+    /// Stops a service whose data has vanished, or belongs to another machine by now.
+    pub(crate) async fn stop_if_held(&mut self) {
+        let is_started = self.installed.record().stopped.is_none() && !self.processes.is_start_due();
+        let Some(version) = self.processes.running().filter(|_| is_started).cloned() else { return };
+        // A failure shows in the status.
+        let _ = self.processes.check_state(&mut self.installed, &version).await;
+        if self.installed.outbox().status().held.is_some() {
+            self.probes.stop();
+            self.processes.set_must_start(true);
+        }
     }
 
     /// Stops a forbidden version whose process has ended, since its runner would restart it.

@@ -33,8 +33,8 @@ use crate::outbox::Outbox;
 use crate::probes::Probes;
 use crate::record::SwitchStep;
 use crate::shares::Shares;
-use crate::takeover;
 use crate::version::Version;
+use crate::{state_gate, takeover};
 
 /// How long shutdown waits for a version to become ready.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -140,6 +140,25 @@ impl Processes {
         self.until_shutdown(wait_until_up(&needs, installed.statuses())).await?.map_err(WorkError::Blocked)
     }
 
+    /// Fails unless the version may use its state, and then stops what runs on data that is not its own.
+    pub(crate) async fn check_state(
+        &mut self,
+        installed: &mut Installation,
+        version: &Version,
+    ) -> Result<(), WorkError> {
+        let is_running = self.is_running();
+        let admitted =
+            self.until_shutdown(Box::pin(state_gate::admit(installed, version, is_running))).await?;
+        let is_held = installed.outbox().status().held.is_some();
+        if is_held && self.supervisor.current().is_some() {
+            self.begin_leaving();
+            self.shares = None;
+            self.stop().await;
+            self.must_start = true;
+        }
+        admitted
+    }
+
     /// Awaits `work`, but gives up soon after the agent begins to shut down.
     async fn until_shutdown<T>(&self, work: impl Future<Output = T>) -> Result<T, ServiceError> {
         let ended = async {
@@ -188,8 +207,11 @@ impl Processes {
             // The core retries a service that had not come up, which must not start it under the shutdown.
             return Err(WorkError::Blocked(STOPPED_FOR_REBOOT.to_owned()));
         }
-        installed.record().check_restored()?;
+        installed.check_restored()?;
         takeover::check_start(installed, version.tree)?;
+        if installed.record().stopped.is_none() {
+            self.check_state(installed, version).await?;
+        }
         let should_run = version.definition.has_process() && installed.record().stopped.is_none();
         if should_run && let Some(why) = &version.base.forbidden {
             let runs_as_wanted = self.keep_forbidden(installed, drivers, probes, version).await?;
@@ -230,7 +252,6 @@ impl Processes {
             probes.measuring().interrupt();
             version.check_program()?;
             self.supervisor.check_ports(service).await?;
-            warn_of_lost_state(installed, version).await;
             version.prepare_folders().await?;
             self.settings.record_start(installed, version).await?;
             if !self.supervisor.can_overlap(service) {
@@ -423,17 +444,6 @@ impl Processes {
         } else {
             self.stop().await;
         }
-    }
-}
-
-async fn warn_of_lost_state(installed: &mut Installation, version: &Version) {
-    let ran_before = installed.record().switch.is_some_and(|switch| switch.next == SwitchStep::Done);
-    if ran_before
-        && version.definition.state.is_some()
-        && !Folders::of(installed.data(), installed.name()).state.exists()
-    {
-        let what = "its state directory was gone, so it starts with an empty one: see `swell snapshot list`";
-        installed.warn(what.to_owned()).await;
     }
 }
 

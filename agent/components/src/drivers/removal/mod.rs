@@ -54,9 +54,10 @@ async fn purge(installed: &Installation) -> io::Result<()> {
         for snapshot in snapshots.list().map_err(io::Error::other)? {
             snapshots.remove(snapshot.id).map_err(io::Error::other)?;
         }
-        Ok(())
+        snapshots.abandon_restore().map_err(io::Error::other)
     };
-    blocking(delete).await.map_err(io::Error::other)?
+    blocking(delete).await.map_err(io::Error::other)??;
+    installed.custody(Vec::new()).await?.note_purge().await
 }
 
 impl Observer for Removal {

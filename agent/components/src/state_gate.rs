@@ -1,0 +1,100 @@
+//! What a component asks before any of its programs may touch state: its own, or a volume that it shares.
+
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_release::definition::Source;
+use groundswell_state::Format;
+
+use crate::custody::{Circumstances, Refusal};
+use crate::error::WorkError;
+use crate::installation::Installation;
+use crate::version::Version;
+
+const UNHEARD: &str = "it has no data here, and too few voters answer to tell whether it should have";
+const UNCONFIRMED: &str = "it started after a minute without hearing from enough voters, so another machine may have its data by now";
+
+/// Fails unless the version may use its state. That may take a minute if the witnesses do not answer.
+pub(crate) async fn admit(
+    installed: &mut Installation,
+    version: &Version,
+    is_running: bool,
+) -> Result<(), WorkError> {
+    if version.definition.state.is_none() && volume_owners(installed, version).is_empty() {
+        installed.outbox().set_held(None);
+        return Ok(());
+    }
+    let outcome = check(installed, version, is_running).await;
+    installed.clearance.is_cleared = outcome.is_ok();
+    let held = if let Err(Refusal::Held(why)) = &outcome { Some(why.clone()) } else { None };
+    installed.outbox().set_held(held);
+    outcome.map_err(|refusal| match refusal {
+        Refusal::Held(why) => WorkError::Blocked(why),
+        Refusal::Unheard => WorkError::Blocked(UNHEARD.to_owned()),
+        Refusal::Failed(error) => WorkError::Blocked(format!(
+            "datasets/{}.json in the agent's data directory cannot be used: {error}",
+            installed.name()
+        )),
+    })
+}
+
+async fn check(installed: &mut Installation, version: &Version, is_running: bool) -> Result<(), Refusal> {
+    let is_cleared = installed.clearance.is_cleared;
+    let circumstances = Circumstances {
+        is_running: is_running || is_cleared,
+        ignores_retirement: installed.clearance.ignores_retirement,
+    };
+    for owner in volume_owners(installed, version) {
+        let custody = installed.custody_of_other(&owner).await?;
+        if let Some(id) = custody.snapshots.interrupted_restore() {
+            return Err(Refusal::Held(format!(
+                "it shares a volume of {owner}, whose snapshot {id} is only half restored"
+            )));
+        }
+        match custody.permit(circumstances).await {
+            Err(Refusal::Held(why)) => {
+                return Err(Refusal::Held(format!("it shares a volume of {owner}, and {why}")));
+            }
+            permitted => drop(permitted?),
+        }
+    }
+    if version.definition.state.is_none() {
+        return Ok(());
+    }
+
+    let custody = installed.custody(version.state_folders()).await?;
+    let is_in_force = custody.read().await?.is_in_force();
+    // The agent that may come back would not keep the record up to date.
+    if !is_in_force && installed.format() == Format::Plain && is_running {
+        return Ok(());
+    }
+    // A purge or a version without state may have come between.
+    let circumstances =
+        Circumstances { is_running: is_running || (is_cleared && is_in_force), ..circumstances };
+    let permission = custody.permit(circumstances).await?;
+    if (is_cleared && permission.is_recorded) || (!is_in_force && installed.format() == Format::Plain) {
+        return Ok(());
+    }
+    if permission.is_unconfirmed {
+        installed.warn(UNCONFIRMED.to_owned()).await;
+    }
+    // If this fails, so does the start, with a better message.
+    let _ = version.prepare_folders().await;
+    match custody.begin_writing(permission).await {
+        // What runs already gets its record at a later look.
+        Err(_) if is_running => Ok(()),
+        begun => Ok(begun?),
+    }
+}
+
+/// Returns the other components whose volumes this version mounts.
+fn volume_owners(installed: &Installation, version: &Version) -> Vec<ComponentName> {
+    let mut owners = Vec::new();
+    for volume in version.definition.container().into_iter().flat_map(|container| &container.volumes) {
+        if let Source::Shared(owner, _) = &volume.source
+            && *owner != installed.config().name
+            && !owners.contains(owner)
+        {
+            owners.push(owner.clone());
+        }
+    }
+    owners
+}

@@ -1,0 +1,136 @@
+//! Looks after a component's state between jobs: stops a service whose data is no longer its own, sets aside what a
+//! successor lacks, and keeps the history from filling the disk.
+
+use std::time::Duration;
+
+use groundswell_protocol::node::event::ServiceStep;
+use groundswell_protocol::state::Claim;
+use groundswell_state::dataset::DatasetRecord;
+use groundswell_state::snapshots::{Limits, Reason, SetAside, Snapshot, SnapshotError, Snapshots};
+use tokio::time::Instant;
+
+use crate::error::{WorkError, blocking};
+use crate::installation::Installation;
+use crate::lifecycle::Lifecycle;
+
+const LOOK_EVERY: Duration = Duration::from_secs(15);
+/// How long the state may be compared with the snapshot that its successor began from.
+const COMPARISON_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(crate) struct StateWatch {
+    due: Option<Instant>,
+    /// What the fleet's revision was at the last look.
+    revision: u64,
+}
+
+impl StateWatch {
+    /// Makes the next call look, since a job may have changed the state.
+    pub(crate) fn look_soon(&mut self) {
+        self.due = None;
+    }
+
+    pub(crate) async fn look_if_due(&mut self, component: &mut Lifecycle) {
+        let Some(revision) = component.installed().fleet_revision() else { return };
+        let awaits_operator = !component.installed().outbox().status().set_aside.is_empty();
+        if !awaits_operator && revision == self.revision && self.due.is_some_and(|due| Instant::now() < due) {
+            return;
+        }
+        self.revision = revision;
+        self.due = Some(Instant::now() + LOOK_EVERY);
+
+        component.stop_if_held().await;
+        let is_running = component.processes().supervisor().current().is_some();
+        let installed = component.installed_mut();
+        if !is_running && let Err(error) = set_aside_if_superseded(installed).await {
+            installed.outbox().show_activity(format!("its superseded data is not saved yet: {error}"));
+        }
+        forget_hold_if_gone(installed).await;
+        tidy(installed).await;
+    }
+}
+
+/// Saves the data once another machine has taken it over, unless that has all of it.
+async fn set_aside_if_superseded(installed: &mut Installation) -> Result<(), WorkError> {
+    let custody = installed.custody(Vec::new()).await?;
+    let Some((record, successor)) = custody.find_successor().await? else { return Ok(()) };
+    let snapshots = custody.snapshots.clone();
+    let default_folders = custody.directories.folders().to_vec();
+    let saved = blocking(move || -> Result<Option<Snapshot>, SnapshotError> {
+        let mut own = snapshots.list()?;
+        own.retain(|snapshot| !snapshot.is_temporary());
+        if has_all_writes(&successor, &record, &own, &snapshots) {
+            return Ok(None);
+        }
+        let newest = own.last();
+        let folders =
+            newest.and_then(|newest| snapshots.folders_of(newest.id).ok()).unwrap_or(default_folders);
+        let mut draft = snapshots.draft(
+            &folders,
+            newest.map_or("none", |newest| &newest.version),
+            Reason::BeforeRestore,
+        )?;
+        draft.set_aside(Some(SetAside::Superseded));
+        let limits = Limits { spares_disk: true, ..Limits::default() };
+        draft.capture(&limits)?;
+        draft.finish(&limits).map(Some)
+    });
+    if let Some(snapshot) = saved.await??.filter(|snapshot| snapshot.set_aside.is_some()) {
+        let what = format!(
+            "another machine has taken its data over; what that lacks is in snapshot {}",
+            snapshot.id
+        );
+        installed.note(ServiceStep::Snapshot, what).await;
+    }
+    Ok(custody.note_settled().await?)
+}
+
+fn has_all_writes(
+    successor: &Claim,
+    record: &DatasetRecord,
+    own: &[Snapshot],
+    snapshots: &Snapshots,
+) -> bool {
+    let position = record.holding.claim.as_ref().map(|claim| claim.position);
+    // A copy in the plain format does not say which snapshot it is of.
+    if successor.is_purged
+        || (record.is_saved_whole && (successor.began_from.is_none() || successor.began_from >= position))
+    {
+        return true;
+    }
+    let taken =
+        own.iter().rfind(|snapshot| snapshot.position.is_some() && snapshot.position == successor.began_from);
+    taken.is_some_and(|taken| snapshots.is_unchanged_since(taken.id, COMPARISON_MAX).unwrap_or(false))
+}
+
+/// A release that was held back leaves no version, so nothing else would withdraw the message.
+async fn forget_hold_if_gone(installed: &Installation) {
+    let is_held = installed.outbox().status().held.is_some();
+    if !is_held || installed.current().is_some() {
+        return;
+    }
+    let Ok(custody) = installed.custody(Vec::new()).await else { return };
+    let Ok(view) = custody.fleet.view(&custody.component).await else { return };
+    if view.placed.is_some_and(|placed| !placed.contains(&view.me)) {
+        installed.outbox().set_held(None);
+    }
+}
+
+async fn tidy(installed: &Installation) {
+    let snapshots = installed.snapshots();
+    let started_unix_ms = installed.started_unix_ms();
+    let listed = blocking(move || {
+        if let Err(error) = snapshots.tidy(started_unix_ms) {
+            tracing::warn!("Old snapshots were not removed: {error}.");
+        }
+        snapshots.list()
+    });
+    let Ok(Ok(all)) = listed.await else { return };
+    // What an operator's own command has replaced was reported by that command.
+    let unasked = |snapshot: &Snapshot| {
+        Some((snapshot.id, snapshot.set_aside.filter(|why| *why != SetAside::Replaced)?))
+    };
+    installed.outbox().show(|status| &mut status.set_aside, all.iter().filter_map(unasked).collect());
+    let newest = all.last().filter(|_| installed.current().is_some());
+    installed.outbox().show(|status| &mut status.state_bytes, newest.map_or(0, |snapshot| snapshot.bytes));
+}
