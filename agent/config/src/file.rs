@@ -25,7 +25,7 @@ use crate::{
 };
 
 const DEFAULT_LINKS_MAX: u32 = 72;
-/// The default of `store_bytes_max` and of `copies_bytes_max`.
+/// The default of `store_bytes_max`.
 const DEFAULT_BYTES_MAX: u64 = 8 << 30;
 
 /// The file before validation.
@@ -70,7 +70,7 @@ pub(crate) struct ConfigFile {
     run_keys: Vec<KeyHolder>,
     /// The key for which copies of this machine's state are encrypted. Default: the one that came with the join token.
     recovery_key: Option<keys::Key>,
-    /// The maximum disk space for copies of other machines' state. Default: `"8 GiB"`.
+    /// The maximum disk space for copies of other machines' state. Default: half of the disk.
     copies_bytes_max: Option<Size>,
     /// Makes this machine send the whole fleet's backup to S3-compatible storage. Needs agent 0.4.0.
     backup: Option<Spanned<backup::BackupFile>>,
@@ -196,7 +196,7 @@ impl ConfigFile {
             log_readers: self.log_readers,
             run_keys: self.run_keys,
             recovery_key: self.recovery_key.map(|key| key.0),
-            copies_bytes_max: self.copies_bytes_max.map_or(DEFAULT_BYTES_MAX, |size| size.0),
+            copies_bytes_max: self.copies_bytes_max.map(|size| size.0),
             backup: check_section(self.backup, "[backup]", diagnostics, |backup| backup.check(base)),
             metrics: self.metrics.map(Spanned::into_inner),
             flags: self.flags,

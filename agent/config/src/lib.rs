@@ -87,8 +87,8 @@ pub struct Config {
     pub run_keys: Vec<KeyHolder>,
     /// What copies of state are encrypted for, in place of the key in the join token.
     pub recovery_key: Option<PublicKey>,
-    /// Limit on the copies that this machine keeps for others.
-    pub copies_bytes_max: u64,
+    /// Limit on the copies that this machine keeps for others. Without one, it follows the disk.
+    pub copies_bytes_max: Option<u64>,
     /// Where this machine sends the fleet's backup.
     pub backup: Option<backup::BackupConfig>,
     /// The control API's socket.

@@ -29,6 +29,7 @@ use crate::blobs::Blobs;
 use crate::certificates::Certificates;
 use crate::copies::Copies;
 use crate::datagrams::Inbox;
+use crate::datasets::Datasets;
 use crate::discovery::Discovery;
 use crate::fronts;
 use crate::health::Exchange;
@@ -65,6 +66,7 @@ pub(crate) struct CallServer {
     pub(crate) packs: Packs,
     pub(crate) certificates: Certificates,
     pub(crate) copies: Arc<Copies>,
+    pub(crate) datasets: Arc<Datasets>,
     pub(crate) discovery: Discovery,
     pub(crate) fronts: fronts::Exchange,
     pub(crate) health: Exchange,
@@ -267,6 +269,12 @@ impl CallServer {
             }
             Call::HasState { component } => {
                 request::HasState::answer(&self.copies.has_state(&component).await?)
+            }
+            Call::Datasets { component, claims } => request::Datasets::answer(
+                &self.datasets.answer(caller, request::Datasets { component, claims }).await,
+            ),
+            Call::Snapshots { component } => {
+                request::Snapshots::answer(&self.copies.snapshots(&component).await?)
             }
 
             // Replicas and discovery

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use groundswell_api::components::{Action, ActionError, ActionOutcome, ComponentView};
 use groundswell_api::messages::ServiceView;
 use groundswell_components::admission::admit;
+use groundswell_components::custody::Fleet;
 use groundswell_components::flags::Flags;
 use groundswell_components::installation::Host;
 use groundswell_components::jobs::{
@@ -66,6 +67,7 @@ pub(crate) struct Shared {
     pub(crate) flags: Arc<Flags>,
     has_recovery_key: bool,
     limits: watch::Sender<ReleaseLimits>,
+    fleet: watch::Sender<Option<Arc<dyn Fleet>>>,
     vitals: Vitals,
 }
 
@@ -106,6 +108,7 @@ impl Components {
             flags: Arc::default(),
             has_recovery_key: membership.recovery_key.is_some(),
             limits: watch::Sender::new(node.release_limits().cloned().unwrap_or_default()),
+            fleet: watch::Sender::default(),
             vitals,
         };
         let host = Host {
@@ -114,6 +117,9 @@ impl Components {
             statuses: Statuses::default(),
             keyring: Arc::clone(&membership.keyring),
             limits: shared.limits.subscribe(),
+            fleet: shared.fleet.subscribe(),
+            launcher: launched.clone(),
+            started_unix_ms: groundswell_units::clock::unix_ms(),
         };
         let (reports, receiver) = mpsc::channel(REPORTS_MAX);
         let mut components = Self {
@@ -130,6 +136,11 @@ impl Components {
         tokio::spawn(stop_unconfigured(components.statuses().clone(), config.data.clone()));
         components.shared.flags.set_kills(node.kills());
         (components, receiver)
+    }
+
+    /// Gives the tasks their way to the witnesses. No service with state starts before that.
+    pub(crate) fn set_fleet(&self, fleet: Arc<dyn Fleet>) {
+        self.shared.fleet.send_replace(Some(fleet));
     }
 
     /// Spawns a task for each component that the core has taken since.

@@ -73,7 +73,7 @@
 //! | `blobs`, `staging`, `retention` | take uploads; fetch and build versions; remove old ones |
 //! | `components`, `busy`, `platform` | a task for each component; programs that put a switch off; what a build must know |
 //! | `stopped_processes` | new processes that end when their application goes back |
-//! | `homes`, `retirement` | keep files for the successor of a machine with state; stop that state on one that was retired |
+//! | `homes`, `retirement` | keep files for the successor of a machine with state; find out whether this one was retired |
 //! | `imports` | releases that come from a file |
 //! | [`maintenance`] | routine jobs, and warnings before something runs out |
 //! | `reporting` | history, audit log, metrics, events, notifications and traces |
@@ -88,6 +88,7 @@
 //! | `certificates` | orders a name's certificate, and shares it among its fronts |
 //! | `backups` | the fleet's backup to S3-compatible storage |
 //! | `copies` | encrypted copies of state on other members |
+//! | `datasets` | which machine owns each component's data, as its witnesses remember |
 //! | `replicas`, `discovery` | room for replicas and where they are; finding instances, also by DNS |
 //! | `fronts` | the process that serves names by HTTPS, and where it sends requests |
 //! | `devices` | a device's check-ins and budget, and what a hub keeps for devices |
@@ -132,7 +133,7 @@
 //! - **Packs of compressed chunks are only an optimisation** (`staging/packs/`). No manifest names them. Each chunk is
 //!   checked against the signed index, and whatever the packs lack is fetched as chunks.
 //! - **Only a newer signed member list tells a machine that it was retired** (`joining/retirement.rs` in `agent/network`).
-//!   A refused link proves nothing. `retirement.rs` records what it stops, so that a later agent can start it again.
+//!   A refused link proves nothing. `retirement.rs` gives that list to the core, and each part then goes by `membership`.
 //! - **A migration or a scheduled run stops before its lease expires**, even if the agent has died: see `duties/`, and
 //!   `service/watcher.rs` in `agent/running`.
 //! - **Only `swell run` executes something that no release key has signed**, and only `access/permission.rs` allows it.
@@ -164,6 +165,7 @@ mod components;
 pub mod control;
 mod copies;
 mod datagrams;
+mod datasets;
 mod devices;
 mod discovery;
 mod duties;

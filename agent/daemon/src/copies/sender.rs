@@ -6,10 +6,14 @@ use std::time::Duration;
 
 use groundswell_api::calls::CopyView;
 use groundswell_components::status::ComponentStatus;
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::version::AgentVersion;
+use groundswell_state::Format;
 use groundswell_state::copies::holders_for;
-use groundswell_state::copies::sending::{Outgoing, Owner};
-use groundswell_state::snapshots::{Reason, Snapshot, Snapshots};
+use groundswell_state::copies::sending::{Owner, Sending, Sent};
+use groundswell_state::copies::store::TransferError;
+use groundswell_state::snapshots::{Reason, SetAside, Snapshot, Snapshots};
 use groundswell_storage::blocking;
 use groundswell_storage::join_record::{JoinRecord, host_name};
 use groundswell_units::clock::unix_ms;
@@ -17,12 +21,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::Copies;
-use crate::mailbox::Request;
+use crate::mailbox::{Mailbox, Request};
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 const RETRY_FIRST: Duration = Duration::from_secs(5);
 /// How often a copy is offered again, since holders lose disks too.
 const OFFER_EVERY: Duration = Duration::from_secs(900);
+/// A copy is overdue after two intervals of its schedule, and at the earliest after this time.
+const OVERDUE_MIN: Duration = Duration::from_secs(600);
 const NO_KEY: &str = "none are made: set `recovery_key` in agent.toml, or `copies = 0` in [state]";
 const NO_SCHEDULE: &str = "made only at switches and by hand: give it a `backup` hook, or `every` in [state]";
 
@@ -43,13 +49,7 @@ impl CopySender {
         Self {
             snapshots: Snapshots::new(&copies.data, component.as_str()),
             copies,
-            view: CopyView {
-                component,
-                unix_ms: None,
-                holders: Vec::new(),
-                problem: None,
-                is_failing: false,
-            },
+            view: CopyView::new(component),
             attempted: None,
             next_attempt: Instant::now(),
             retry_pause: RETRY_FIRST,
@@ -68,8 +68,12 @@ impl CopySender {
                 continue;
             }
 
+            let snapshots = self.snapshots.clone();
+            let all = blocking(move || snapshots.list().map_err(io::Error::other)).await.unwrap_or_default();
+            let scheduled = all.iter().filter(|snapshot| snapshot.reason == Reason::Scheduled);
+            self.view.history_since_unix_ms = scheduled.map(|snapshot| snapshot.unix_ms).min();
             self.publish_view(&status);
-            match newest(self.snapshots.clone()).await {
+            match newest(all) {
                 Some(snapshot) if self.is_due(&snapshot) => {
                     self.attempted = Some(snapshot.id);
                     self.send(snapshot, status.copies).await;
@@ -91,8 +95,10 @@ impl CopySender {
         };
 
         let mut view = self.view.clone();
-        view.is_failing = view.problem.is_some() || !has_key;
-        view.problem = status.snapshot_problem.clone().or(view.problem).or(config_problem);
+        view.is_failing = view.problem.is_some() || !has_key || status.held.is_some();
+        view.is_stale |= status.held.is_some() || is_overdue(&view, status);
+        view.problem =
+            status.held.clone().or(status.snapshot_problem.clone()).or(view.problem).or(config_problem);
         self.copies.lock_views().insert(view.component.clone(), view);
     }
 
@@ -129,14 +135,38 @@ impl CopySender {
             upload_cap = None;
         }
 
+        self.view.older_agents = older_agents(mailbox).await;
+        let format = if self.view.older_agents.is_empty() { self.copies.format() } else { Format::Plain };
+        let lacks = snapshot.left_out.clone();
+        let is_copied = self.view.unix_ms == Some(snapshot.unix_ms) && !self.view.holders.is_empty();
+        let component = self.view.component.clone();
+        // Packing may thin the history, which must spare what a rollback needs.
+        let snapshots =
+            self.copies.custody(&component).await.map_or(self.snapshots.clone(), |custody| custody.snapshots);
+        let sending = Sending {
+            owner,
+            component,
+            snapshots,
+            snapshot,
+            format,
+            candidates,
+            wanted: wanted.into(),
+            bytes_per_second: upload_cap,
+        };
+
         let earlier_problem = self.view.problem.take();
-        match Outgoing::new(owner, self.view.component.clone(), self.snapshots.clone(), snapshot).await {
-            Ok(outgoing) => {
-                let sent = outgoing.send(peers, &candidates, wanted.into(), upload_cap).await;
-                if sent.holders.is_empty() {
-                    self.view.problem = sent.problem;
-                } else {
-                    self.view = sent;
+        self.view.is_stale = !is_copied;
+        match sending.run(peers).await {
+            Ok(Sent { copy, holders, failure }) => {
+                self.view.problem = failure.map(|(node, error)| match error {
+                    TransferError::Source(error) => format!("its snapshot could not be read: {error}"),
+                    TransferError::Target(error) => format!("{} took no copy: {error}", node.short()),
+                });
+                if !holders.is_empty() {
+                    self.view.unix_ms = Some(copy.head.unix_ms);
+                    self.view.holders = holders;
+                    self.view.lacks = lacks;
+                    self.view.is_stale = false;
                 }
             }
             Err(error) => self.view.problem = Some(error.to_string()),
@@ -149,14 +179,29 @@ impl CopySender {
     }
 }
 
+/// Whether a service that runs has missed its snapshots for so long that its copy no longer counts.
+fn is_overdue(view: &CopyView, status: &ComponentStatus) -> bool {
+    let (Some(made_ms), Some(interval)) = (view.unix_ms, status.snapshot_interval) else { return false };
+    let age = Duration::from_millis(unix_ms().saturating_sub(made_ms));
+    status.snapshot_problem.is_some() && age > OVERDUE_MIN.max(interval.saturating_mul(2))
+}
+
+/// Returns the members that are known to be unable to restore a copy in the packed format.
+async fn older_agents(mailbox: &Mailbox) -> Vec<NodeId> {
+    let Ok(status) = mailbox.ask(Request::Status).await else { return Vec::new() };
+    let mut members = status.node.members;
+    members.retain(|member| !member.enrolment.is_device());
+    members.retain(|member| member.agent.is_some_and(|version| version < AgentVersion::UNRELEASED));
+    members.into_iter().map(|member| member.enrolment.node).collect()
+}
+
 /// Returns the newest snapshot of the component's own state.
-async fn newest(snapshots: Snapshots) -> Option<Snapshot> {
-    let oldest_first = blocking(move || snapshots.list().map_err(io::Error::other)).await.ok()?;
+fn newest(oldest_first: Vec<Snapshot>) -> Option<Snapshot> {
     let mut was_restored = false;
     for snapshot in oldest_first.into_iter().rev() {
         match snapshot.reason {
             // What a restore has set aside is not the component's state.
-            Reason::BeforeRestore => was_restored = true,
+            Reason::BeforeRestore => was_restored = snapshot.set_aside != Some(SetAside::Superseded),
             // That of an import or export may hold only one of its folders.
             Reason::Fetched if snapshot.copy_of.is_none() => was_restored = false,
             // A fetched snapshot counts only if a restore has followed it.

@@ -5,11 +5,8 @@ use std::sync::mpsc;
 
 use groundswell_api::calls::message::{self, refusal};
 use groundswell_api::calls::tar::{Contents, ImportRules, Imported, Scope, TarOrder, TarStep};
-use groundswell_api::components::{Action, ActionOutcome};
-use groundswell_components::bounds::snapshots_of;
-use groundswell_components::completion::has_completed;
+use groundswell_api::components::Action;
 use groundswell_components::record::ComponentRecord;
-use groundswell_components::sharers::StoppedSharers;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::{Policy, RoleName};
 use groundswell_release::definition::{Definition, Source};
@@ -19,8 +16,7 @@ use groundswell_running::service::Folders;
 use groundswell_running::service::image::volume_folder;
 use groundswell_state::copies::Cipher;
 use groundswell_state::copies::frames::FrameWriter;
-use groundswell_state::snapshots::{Place, Reason, SnapshotError, Snapshots};
-use groundswell_storage::blocking;
+use groundswell_state::snapshots::{Place, Reason, Snapshots};
 
 use super::Copies;
 use super::transfers::Stream;
@@ -130,50 +126,18 @@ impl Copies {
             self.with_state(name, move |snapshots| snapshots.import_tar(&mut stream, &place, rules)).await?;
 
         let id = imported.id;
-        let replaced = if self.statuses.get(name).is_some() && !is_excluded {
-            let restore = |answer| Request::Act(name.clone(), Action::Restore { snapshot: id }, answer);
-            // Without an answer the agent is ending, and needs the snapshot to complete the restore.
-            let outcome = self.mailbox.ask(restore).await?;
-            outcome.map(|outcome| outcome.snapshot).map_err(|error| without_output(&error))
+        let replaced = if is_excluded {
+            self.restore_directly(name, id).await.map(Some)
         } else {
-            self.restore_directly(name, id).await
+            self.restore_snapshot(name, id).await.map(|outcome| outcome.snapshot)
         };
-        // A service that fails to start on the new state needs the old one most.
-        let kept = self.with_snapshots(name, move |snapshots| snapshots.keep_replaced_by(id)).await;
-        warn_unless_removed(self.with_snapshots(name, move |snapshots| snapshots.remove(id)).await);
-        let replaced = replaced?;
-        kept.map_err(|error| {
-            io::Error::other(format!("it is filled, but an update may remove what it replaced: {error}"))
-        })?;
-        Ok(Imported { files: imported.files, bytes: imported.bytes, replaced })
-    }
-
-    /// Restores what no component's task would: there is none yet, or it leaves this folder alone. If the agent dies
-    /// meanwhile, the service stays stopped.
-    async fn restore_directly(&self, name: &ComponentName, id: u64) -> io::Result<Option<u64>> {
-        let folders = self.with_snapshots(name, move |snapshots| snapshots.folders_of(id)).await?;
-        let sharers = StoppedSharers::of(name, &folders, &self.data, &self.statuses).await;
-        sharers.check().map_err(io::Error::other)?;
-        let is_meant_to_run = self.statuses.get(name).is_some_and(|status| status.borrow().is_meant_to_run());
-        let must_stop = is_meant_to_run && !has_completed(name, &self.data, &self.statuses).await;
-        if must_stop {
-            self.act(name, Action::Stop).await?;
-        }
-        let restore = move |snapshots: &Snapshots| {
-            let before = snapshots.create(&folders, "none", Reason::BeforeRestore)?;
-            snapshots.restore(id).map(|()| Some(before.id))
+        // A restore that was interrupted needs the snapshot, and the component's task removes it afterwards.
+        let remove = move |snapshots: &Snapshots| match snapshots.interrupted_restore() {
+            Some(interrupted) if interrupted == id => Ok(()),
+            _ => snapshots.remove(id),
         };
-        let replaced = self.with_state(name, restore).await;
-        drop(sharers);
-        if must_stop
-            && let Err(error) = self.act(name, Action::Start).await
-            && let Ok(Some(before)) = &replaced
-        {
-            return Err(io::Error::other(format!(
-                "it is filled, and what it replaced is snapshot {before}, but {error}"
-            )));
-        }
-        replaced
+        warn_unless_removed(self.with_state(name, remove).await);
+        Ok(Imported { files: imported.files, bytes: imported.bytes, replaced: replaced? })
     }
 
     async fn export(
@@ -225,38 +189,6 @@ impl Copies {
         let outcome = self.act(name, Action::Snapshot).await?;
         outcome.snapshot.ok_or_else(|| io::Error::other("BUG: a snapshot has an id"))
     }
-
-    async fn act(&self, name: &ComponentName, action: Action) -> io::Result<ActionOutcome> {
-        let outcome = self.mailbox.ask(|answer| Request::Act(name.clone(), action, answer)).await?;
-        outcome.map_err(|error| without_output(&error))
-    }
-
-    /// Does work that reads or replaces the state itself, within the bounds that the component has now.
-    pub(super) async fn with_state<T: Send + 'static>(
-        &self,
-        name: &ComponentName,
-        work: impl FnOnce(&Snapshots) -> Result<T, SnapshotError> + Send + 'static,
-    ) -> io::Result<T> {
-        let config = self.mailbox.ask(Request::Config).await?;
-        let component = config.component(name).ok_or_else(|| not_configured(name))?;
-        let record = ComponentRecord::read(&self.data, name.as_str()).ok();
-        let snapshots = snapshots_of(&component, record.as_ref(), &self.data);
-        blocking(move || work(&snapshots).map_err(io::Error::other)).await
-    }
-
-    async fn with_snapshots<T: Send + 'static>(
-        &self,
-        name: &ComponentName,
-        work: impl FnOnce(&Snapshots) -> Result<T, SnapshotError> + Send + 'static,
-    ) -> io::Result<T> {
-        let snapshots = Snapshots::new(&self.data, name.as_str());
-        blocking(move || work(&snapshots).map_err(io::Error::other)).await
-    }
-}
-
-/// Only `log_readers` may see what a program has printed.
-fn without_output(error: &impl ToString) -> io::Error {
-    io::Error::other(groundswell_api::output::without_output(&error.to_string()))
 }
 
 fn warn_unless_removed(removal: io::Result<()>) {

@@ -1,13 +1,16 @@
 //! An owner and a holder that call each other in memory.
 
+use std::time::Duration;
+
 use groundswell_api::calls::{Call, message};
 use groundswell_components::status::ComponentStatus;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_state::snapshots::Reason;
 use tokio::sync::watch;
+use tokio::time::sleep;
 
 use super::*;
-use crate::mailbox::respond;
+use crate::mailbox::{Request, respond};
 use crate::startup::AgentOptions;
 use crate::testing::{TestMembers, fake_loop, web};
 
@@ -30,14 +33,11 @@ fn start(members: &TestMembers, number: u8, recovery_key: Option<PublicKey>) -> 
         }
     });
     let process = Process::new(None, AgentOptions::default());
-    let copies = Copies::new(
-        &config,
-        &process,
-        statuses,
-        members.membership(number, &config),
-        members.peers(number),
-        mailbox,
-    );
+    let membership = members.membership(number, &config);
+    let datasets =
+        Datasets::open(&config.data, Arc::clone(&membership), members.peers(number), mailbox.clone());
+    let copies =
+        Copies::new(&config, &process, statuses, membership, datasets, members.peers(number), mailbox);
     tokio::spawn(Arc::clone(&copies).keep_sending());
 
     let holder = Arc::clone(&copies);

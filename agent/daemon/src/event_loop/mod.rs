@@ -43,6 +43,7 @@ use crate::backups::Backups;
 use crate::busy::Busy;
 use crate::components::Components;
 use crate::copies::Copies;
+use crate::datasets::Datasets;
 use crate::devices::{Device, Hub};
 use crate::discovery::Discovery;
 use crate::fronts::Fronts;
@@ -129,6 +130,7 @@ struct SharedParts {
     membership: Arc<Membership>,
     backups: Arc<Backups>,
     copies: Arc<Copies>,
+    datasets: Arc<Datasets>,
     discovery: Discovery,
     imports: Imports,
     migrations: Migrations,

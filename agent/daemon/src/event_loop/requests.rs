@@ -135,7 +135,9 @@ impl Agent {
         }
 
         let has_version = self.node.installed(&component).is_some_and(|slots| slots.active.is_some());
-        let asks_for_retry = action == Action::Start || (action == Action::Restart && !has_version);
+        let may_lift_hold = matches!(action, Action::Restart | Action::Restore { .. });
+        let asks_for_retry =
+            matches!(action, Action::Start | Action::StartAsIs) || (may_lift_hold && !has_version);
         if asks_for_retry && let Some(version) = self.node.awaits_retry(&component) {
             let remark =
                 format!("{component} {version} is tried again now: `swell status` shows how it goes");
@@ -191,6 +193,7 @@ impl Agent {
             notices.push(self.role_notice());
         }
         notices.extend(self.shared.membership.isolation_notice());
+        notices.extend(self.shared.membership.retirement_notice());
         notices.extend(self.links.proxy_notice.clone());
         notices
     }

@@ -33,6 +33,7 @@ use crate::control::Backend as _;
 use crate::control::stored::Storage;
 use crate::copies::Copies;
 use crate::datagrams::{self, Inbox};
+use crate::datasets::Datasets;
 use crate::devices::{Device, Hub};
 use crate::discovery::Discovery;
 use crate::fronts::{self, Fronts};
@@ -133,6 +134,8 @@ pub(super) async fn start(
     // The parts that reach the loop through its mailbox
     let (migrations, migration_runner) =
         Migrations::open(data, Arc::clone(&membership), peers.clone(), mailbox.clone());
+    let datasets = Datasets::open(data, Arc::clone(&membership), peers.clone(), mailbox.clone());
+    components.set_fleet(Arc::clone(&datasets) as _);
     let shared = SharedParts {
         backups: Backups::open(&config, Arc::clone(&membership), peers.clone()),
         copies: Copies::new(
@@ -140,10 +143,12 @@ pub(super) async fn start(
             &process,
             statuses.clone(),
             Arc::clone(&membership),
+            Arc::clone(&datasets),
             peers.clone(),
             mailbox.clone(),
         ),
-        schedules: Schedules::open(data, peers.clone(), mailbox.clone()),
+        datasets,
+        schedules: Schedules::open(data, Arc::clone(&membership), peers.clone(), mailbox.clone()),
         discovery: Discovery::new(statuses.clone(), peers, mailbox.clone()),
         imports: Imports::new(data, mailbox.clone()),
         migrations,
@@ -271,6 +276,7 @@ impl Spawner<'_> {
             packs: self.agent.staging.fetcher.packs.clone(),
             certificates: self.agent.fronts.certificates.clone(),
             copies: Arc::clone(&shared.copies),
+            datasets: Arc::clone(&shared.datasets),
             discovery: shared.discovery.clone(),
             fronts: self.agent.fronts.exchange.clone(),
             health: health.exchange.clone(),
@@ -314,15 +320,15 @@ impl Spawner<'_> {
         self.keep("migrations", migration_runner.run());
         self.keep("backups", Arc::clone(&shared.backups).run());
         self.keep("copies", Arc::clone(&shared.copies).keep_sending());
-        let retirement = Retirement {
-            data: config.data.clone(),
-            link: links.link.clone(),
-            membership: Arc::clone(&shared.membership),
-            statuses: self.agent.components.statuses().clone(),
-            mailbox: self.backend.mailbox.clone(),
-        };
-        self.keep("retirement", retirement.watch());
-        self.keep("retired copies", Arc::clone(&shared.copies).keep_removing_retired());
+        // A device learns of it by its check-ins, and a drill's member list must retire no real machine.
+        if !shared.membership.is_device && !self.agent.process.is_drill {
+            let retirement = Retirement::open(&config.data, Arc::clone(&shared.membership));
+            self.keep("retirement", retirement.run(links.link.clone(), self.backend.mailbox.clone()));
+        }
+        self.keep("room for copies", Arc::clone(&shared.copies).keep_room());
+        self.keep("scrubbing", Arc::clone(&shared.copies).keep_scrubbing());
+        self.keep("claims", Arc::clone(&shared.datasets).keep_announcing());
+        self.keep("members for claims", Arc::clone(&shared.datasets).follow_members());
         if !config.import_from.is_empty() {
             let imports = shared.imports.clone();
             self.keep("imports", imports.watch_folders(config.import_from.clone(), config.socket.clone()));

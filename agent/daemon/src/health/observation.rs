@@ -8,6 +8,7 @@ use groundswell_api::maintenance::MaintenanceView;
 use groundswell_api::receivers::ReceiverView;
 use groundswell_api::reports::Traits;
 use groundswell_api::schedules::ScheduleReport;
+use groundswell_api::snapshots::SetAside;
 use groundswell_components::status::Statuses;
 use groundswell_protocol::facts::health::Health;
 use groundswell_protocol::identity::NodeId;
@@ -81,6 +82,9 @@ pub(crate) struct ObservedComponent {
     pub(crate) history: Vec<HistoryEntry>,
     pub(crate) snapshot_interval: Option<Duration>,
     pub(crate) is_with_compose: bool,
+    /// Why it may not use its data.
+    pub(crate) held: Option<String>,
+    pub(crate) set_aside: Vec<(u64, SetAside)>,
 }
 
 impl ObservedComponent {
@@ -94,6 +98,8 @@ impl ObservedComponent {
             history: task.history.clone(),
             snapshot_interval: task.snapshot_interval,
             is_with_compose: task.is_with_compose,
+            held: task.held.clone(),
+            set_aside: task.set_aside.clone(),
             status,
         })
     }

@@ -157,6 +157,7 @@ fn find_symptoms(observation: &Observation, before: &WatchList) -> Vec<Symptom> 
     for observed in &observation.components {
         let trouble = ongoing(before, observed).map(|watched| &watched.trouble);
         found.extend(symptoms::malfunction(observed, trouble));
+        found.extend(symptoms::set_aside(observed));
         found.extend(symptoms::failed_tasks(&observed.view.component, &observation.schedules));
     }
     found.extend(uncopied::find(observation));
@@ -266,6 +267,8 @@ mod tests {
             is_with_compose: false,
             needs: vec![ComponentName::new("site").unwrap()],
             history: history.iter().map(entry).collect(),
+            held: None,
+            set_aside: Vec::new(),
         }
     }
 

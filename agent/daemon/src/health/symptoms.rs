@@ -6,6 +6,7 @@ use groundswell_api::maintenance::{MaintenanceView, Resource, Warning};
 use groundswell_api::output::{pointing_to_logs, without_output};
 use groundswell_api::reports::{Trouble, TroubleKind};
 use groundswell_api::schedules::ScheduleReport;
+use groundswell_api::snapshots::SetAside;
 use groundswell_explain::behind;
 use groundswell_protocol::facts::BehindReason;
 use groundswell_protocol::facts::health::Health;
@@ -43,7 +44,7 @@ impl Symptom {
         Self { kind, component: None, why, patience_s: 0, lasted_ms: 0 }
     }
 
-    fn of_component(kind: TroubleKind, component: &ComponentName, why: &str) -> Self {
+    pub(super) fn of_component(kind: TroubleKind, component: &ComponentName, why: &str) -> Self {
         Self { component: Some(component.clone()), ..Self::of_machine(kind, without_output(why)) }
     }
 
@@ -55,6 +56,9 @@ impl Symptom {
 /// Finds what is wrong with how a component runs. `ongoing` is the trouble that it has had until now.
 pub(super) fn malfunction(observed: &ObservedComponent, ongoing: Option<&Trouble>) -> Option<Symptom> {
     let ObservedComponent { status, view, .. } = observed;
+    if let Some(why) = observed.held.as_ref().filter(|_| view.state != ComponentState::Stopped) {
+        return Some(Symptom::of_component(TroubleKind::Unhealthy, &view.component, why));
+    }
     let active = status.installed.active.as_ref()?;
     let outage = ongoing.filter(|trouble| trouble.kind == TroubleKind::Unhealthy);
     let is_on_trial = status.installed.trial.is_some();
@@ -99,6 +103,21 @@ pub(super) fn malfunction(observed: &ObservedComponent, ongoing: Option<&Trouble
         return Some(symptom(TroubleKind::Warning, &why).after(STARTING_PATIENCE_S));
     }
     rule_violation(observed, ongoing)
+}
+
+/// Reports the data that the machine has replaced without an operator asking for that.
+pub(super) fn set_aside(observed: &ObservedComponent) -> Option<Symptom> {
+    let (id, why) = observed.set_aside.first()?;
+    let component = &observed.view.component;
+    let what = match why {
+        SetAside::Superseded => "writes that the machine which took the data over lacks",
+        SetAside::RolledBack | SetAside::Replaced => "the writes that a rollback has undone",
+    };
+    let why = format!(
+        "snapshot {id} has {what}: read it with `swell snapshot export {component} FILE --snapshot {id}`, and remove it \
+         there with `swell snapshot remove {component} {id}`"
+    );
+    Some(Symptom::of_component(TroubleKind::SetAside, component, &why))
 }
 
 fn rule_violation(observed: &ObservedComponent, ongoing: Option<&Trouble>) -> Option<Symptom> {

@@ -37,7 +37,14 @@ pub(super) fn find(observation: &Observation) -> Vec<Symptom> {
     for view in &copies.views {
         let Some(observed) = observation.component(&view.component) else { continue };
         // What is stopped gets no snapshots, and needs attention already.
-        if matches!(observed.view.state, ComponentState::Empty | ComponentState::Stopped) {
+        if matches!(observed.view.state, ComponentState::Empty | ComponentState::Stopped)
+            || observed.held.is_some()
+        {
+            continue;
+        }
+        if let Some(lacks) = &view.lacks {
+            let why = format!("its copies lack {lacks}");
+            found.push(Symptom::of_component(TroubleKind::Uncopied, &view.component, &why));
             continue;
         }
         if let Some(why) = judge(view, observed.snapshot_interval, useless_holder, now_ms) {
@@ -106,7 +113,7 @@ mod tests {
 
     fn held_by(holders: &[NodeId]) -> CopyView {
         let component = ComponentName::new("db").unwrap();
-        CopyView { component, unix_ms: Some(0), holders: holders.to_vec(), problem: None, is_failing: false }
+        CopyView { unix_ms: Some(0), holders: holders.to_vec(), ..CopyView::new(component) }
     }
 
     #[test]

@@ -102,7 +102,7 @@ impl Orders {
 
     /// Carries out an order from this machine's own socket, which needs no permit.
     pub(crate) async fn obey_local(&self, order: Order, stream: &mut PieceStream) -> io::Result<Vec<u8>> {
-        if matches!(order, Order::Tar { .. }) {
+        if matches!(order, Order::Tar { .. } | Order::Restore { .. } | Order::ExpectCopy { .. }) {
             return Err(refusal("state is imported and exported only with a key"));
         }
         self.record(&order, "a user of this machine's socket", "").await?;
@@ -156,7 +156,10 @@ impl Orders {
                 }
                 Err(refusal("it needs the signatures of the operator role"))
             }
-            Order::TakeOver { .. } | Order::KeepKeys { .. } => {
+            Order::TakeOver { .. }
+            | Order::KeepKeys { .. }
+            | Order::Restore { .. }
+            | Order::ExpectCopy { .. } => {
                 if signers.satisfy(policy.role(RoleName::Enrol)) {
                     return Ok(());
                 }
@@ -241,6 +244,18 @@ impl Orders {
                 let status = self.statuses.get(&component).ok_or_else(|| not_configured(&component))?;
                 let lines = status.borrow().task_lines.get(&name).cloned().unwrap_or_default();
                 message::answer(lines, &[])
+            }
+            Order::Act { component, action: Action::StartAsIs }
+                if self.statuses.get(&component).is_none() =>
+            {
+                message::answer(self.copies.accept_before_first_release(&component).await?, &[])
+            }
+            Order::Restore { component, point } => {
+                message::answer(self.copies.restore(&component, point).await?, &[])
+            }
+            Order::ExpectCopy { head } => {
+                self.copies.expect(Some(open_copy(head)?.signed));
+                message::answer((), &[])
             }
             Order::Act { component, action } => self.act(component, action, recipient).await,
             Order::Task { component, name } => {

@@ -32,6 +32,7 @@ pub(super) fn describe(order: &Order, who: &str, reason: &str) -> Option<Note> {
         Order::TakeOver { project, .. } => {
             (None, format!("the takeover of {} from Compose", to_note(&project.name)))
         }
+        Order::Restore { component, .. } => (Some(component), "a restore of its state".to_owned()),
         Order::Vacate { component } => (Some(component), "its replica to move".to_owned()),
         Order::Clean { request } if !request.dry_run => {
             (request.component.as_ref(), "the removal of old versions".to_owned())
@@ -45,6 +46,7 @@ pub(super) fn describe(order: &Order, who: &str, reason: &str) -> Option<Note> {
 fn describe_action(action: &Action) -> String {
     match action {
         Action::Start => "a start".to_owned(),
+        Action::StartAsIs => "a start on its data as it is".to_owned(),
         Action::Stop => "a stop".to_owned(),
         Action::Restart => "a restart".to_owned(),
         Action::Scale { instances } => format!("{instances} instances"),

@@ -9,6 +9,7 @@ use groundswell_protocol::identity::KeyPair;
 use tokio::io::AsyncReadExt as _;
 
 use super::*;
+use crate::datasets::Datasets;
 use crate::mailbox::respond;
 use crate::process::Process;
 use crate::startup::AgentOptions;
@@ -18,11 +19,13 @@ fn start(members: &TestMembers, mailbox: Mailbox) -> Orders {
     let config = members.config(0, "");
     let membership = members.membership(0, &config);
     let process = Process::new(None, AgentOptions::default());
+    let datasets = Datasets::open(&config.data, Arc::clone(&membership), members.peers(0), mailbox.clone());
     let copies = Copies::new(
         &config,
         &process,
         Statuses::default(),
         Arc::clone(&membership),
+        datasets,
         members.peers(0),
         mailbox.clone(),
     );

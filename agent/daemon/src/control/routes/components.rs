@@ -43,7 +43,7 @@ pub(super) async fn act(
     let action = read_json(request, r#"{"action": "scale", "instances": 2}"#).await?;
     let component = find(&*shared.backend, &name).await?.component;
     let verb = match action {
-        Action::Start => "start",
+        Action::Start | Action::StartAsIs => "start",
         Action::Stop => "stop",
         Action::Restart => "restart",
         Action::Scale { .. } | Action::ScaleAuto => "scale",
