@@ -45,8 +45,10 @@
 //! | [`context`] | the options of every command; the fleet directory, the agent and the keys |
 //! | [`daemon`], `remote` | blocking calls to an agent, on this machine or over ssh |
 //! | `applications` | the components that an application's name stands for |
+//! | `backups`, `copies` | where backups and copies of state are, and their keys |
 //! | `catalog` | the releases that exist already: their sequences, audiences and files |
 //! | `publishing` | the one path of a release into the fleet: check, sign, publish, follow |
+//! | `datasets`, `moves` | which machines own a component's data, and which moves a new policy would undo |
 //! | `following` | a rollout's progress and outcome |
 //! | `last_lines` | the output that `status` and the page show beside a trouble |
 //! | [`members`], `agents` | machines by name, and by the version of their agent |
@@ -62,10 +64,11 @@
 //!   wording cannot differ.
 //! - **A component with state on one machine is a stateful replica, although its definition does not say so.**
 //!   `deploy/homes.rs` chooses its home machine, and later releases and rollbacks inherit that choice (`replicas/homes.rs`).
+//!   The owner of its data comes before that choice (`replicas/location.rs`).
 //!   Three grantors keep the release's files (`homes.rs` in `agent/daemon`). A release's outcome includes its move to
 //!   another machine, so backups record that too.
-//! - **Each sender of backups writes its own series, and never changes an object** (`fleet/recovery/s3/`). Retention counts
-//!   within a series, so a restored fleet expires none of the earlier backups. The agent runs `swell fleet backup` as a
+//! - **Each sender of backups writes its own series, and never changes an object** (`backup` in `agent/state`). Retention
+//!   counts within a series, so a restored fleet expires none of the earlier backups. The agent runs `swell fleet backup` as a
 //!   child process (`backups/` in `agent/daemon`).
 //! - **This crate compiles for macOS.** Files that need Linux say so at their top, and `.ci/nightly macos` checks it.
 //!
@@ -76,6 +79,7 @@
 mod access;
 mod agents;
 mod applications;
+mod backups;
 mod busy;
 mod catalog;
 mod certificates;
@@ -85,6 +89,7 @@ mod console;
 pub mod context;
 mod copies;
 pub mod daemon;
+mod datasets;
 mod deploy;
 mod doctor;
 pub mod fleet;
@@ -97,6 +102,7 @@ mod last_lines;
 mod local_bundle;
 mod maintenance;
 pub mod members;
+mod moves;
 pub mod new_file;
 mod notifications;
 mod operations;

@@ -5,9 +5,11 @@ use groundswell_api::messages::AgentStatus;
 use groundswell_api::network::JoinView;
 use groundswell_protocol::identity::NodeId;
 use groundswell_terminal::screen::Screen;
-use groundswell_units::formatting::{count, when};
+use groundswell_units::formatting::{count, truncated_join, when};
 
 use crate::members::{fingerprint, members_of};
+
+const OLDER_AGENTS_SHOWN: usize = 3;
 
 /// Returns all that there is to say of a machine without the fleet's documents.
 pub fn before_admission(agent: &AgentStatus, screen: Screen) -> String {
@@ -76,8 +78,22 @@ fn copy_line(copy: &CopyView, now_unix_ms: u64, screen: Screen) -> String {
         let time = when(unix_ms / 1_000, now_unix_ms / 1_000);
         parts.push(format!("state of {time} on {}", holders.join(", ")));
     }
+    if let Some(unix_ms) = copy.history_since_unix_ms {
+        parts.push(format!("history back to {}", when(unix_ms / 1_000, now_unix_ms / 1_000)));
+    }
     if let Some(why) = &copy.problem {
         parts.push(screen.warn(why));
+    }
+    if let Some(lacks) = &copy.lacks {
+        parts.push(screen.warn(&format!("they lack {lacks}")));
+    }
+    if !copy.older_agents.is_empty() {
+        let older: Vec<String> = copy.older_agents.iter().map(NodeId::short).collect();
+        parts.push(screen.warn(&format!(
+            "until the agents on {} are updated, copies are larger and ordered by the clock, and those machines keep \
+             a short history, do not verify it, and do not remember who owns the data",
+            truncated_join(&older, ", ", OLDER_AGENTS_SHOWN)
+        )));
     }
     if parts.is_empty() {
         parts.push("none yet".to_owned());

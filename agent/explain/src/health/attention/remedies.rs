@@ -28,6 +28,8 @@ impl Survey<'_> {
         } else if matches!(item.kind, TroubleKind::Host | TroubleKind::Certificate) {
             // No restart or rollback of the application mends a name, and the front's reason says what does.
             item.advice = Some("`swell doctor` shows each name, and what to change".to_owned());
+        } else if item.kind == TroubleKind::SetAside {
+            item.advice = Some("it stays until you remove it".to_owned());
         } else if item.kind == TroubleKind::Uncopied {
             let advice = "fix that, and check with `swell snapshot copies`; if the data may be lost, write copies \
                 = 0 in [state]";

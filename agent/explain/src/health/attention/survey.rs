@@ -77,7 +77,7 @@ impl<'a> Survey<'a> {
         items.extend(self.beacon_items());
         items.extend(self.unanswered_items());
         items.extend(self.outdated_agents());
-        for group in &status.placement.groups {
+        for group in &replicas::current_placement(status).groups {
             items.extend(self.missing_replicas(group));
         }
         for rollout in &status.rollouts {
@@ -311,10 +311,12 @@ impl<'a> Survey<'a> {
             .iter()
             .any(|group| group.fixed.iter().flatten().any(|node| *node == first));
         let command = if has_state { "replace" } else { "retire" };
-        let advice = format!(
-            "start its agent (`systemctl start groundswell`), or if it is gone for good: `swell fleet {command} {}`",
-            self.wording.names.argument(&first)
-        );
+        let removal = format!("`swell fleet {command} {}`", self.wording.names.argument(&first));
+        let advice = if self.has_namesake(&first) {
+            format!("another member has its name; if it was reinstalled as that one, run {removal}")
+        } else {
+            format!("start its agent (`systemctl start groundswell`), or if it is gone for good: {removal}")
+        };
         Item {
             since_unix_ms: Some(since),
             machines,
@@ -322,6 +324,13 @@ impl<'a> Survey<'a> {
             advice: Some(advice),
             ..Item::new(TroubleKind::Unanswered, title, why)
         }
+    }
+
+    fn has_namesake(&self, node: &NodeId) -> bool {
+        let names = &self.wording.names;
+        let Some(name) = names.name(node) else { return false };
+        let mut members = self.agent.node.members.iter().map(|member| &member.enrolment.node);
+        members.any(|other| other != node && names.name(other) == Some(name))
     }
 
     fn missing_replicas(&self, group: &GroupStatus) -> Option<Item> {
@@ -453,6 +462,7 @@ impl<'a> Survey<'a> {
             TroubleKind::Unhealthy => format!("{component} is unhealthy on {names}"),
             TroubleKind::Stopped => format!("{component} is stopped on {names}"),
             TroubleKind::Uncopied => format!("the state of {component} on {names} has no recent copy"),
+            TroubleKind::SetAside => format!("data of {component} was set aside on {names}"),
             TroubleKind::Behind => format!("{names} {is} behind with {component}"),
             TroubleKind::Task => format!("a scheduled task of {component} has failed or was missed"),
             TroubleKind::Host => format!("a host of {component} is not served on {names}"),
