@@ -15,6 +15,7 @@
 //! - `whatif` predicts a plan's effect; `spread` simulates the production transfer; `bench` measures speed.
 //! - `health` measures how well rules judge releases; `devices` plays a rollout to machines that come and go.
 //! - `schedules` plays a scheduled task under faults, while its grantors change.
+//! - `datasets` plays a database that is moved, replaced and restored while disks and machines fail.
 //!
 //! A run uses no threads, real clocks, sockets, files or hash maps. Only the checkers reimplement protocol rules. Only
 //! `report::page` writes a file, after the run.
@@ -22,6 +23,7 @@
 pub mod bench;
 pub mod checkers;
 pub mod costs;
+pub mod datasets;
 pub mod determinism;
 pub mod devices;
 #[cfg(feature = "exam")]

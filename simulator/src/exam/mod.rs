@@ -31,9 +31,22 @@ pub const SEEDS_MAX: u64 = 500;
 /// The mutations that [`crate::schedules`] must catch. No scenario has a scheduled task.
 pub const OF_SCHEDULES: [Mutation; 2] = [Mutation::InterruptedRunForgotten, Mutation::EarlierGrantorsIgnored];
 
+/// The mutations that [`crate::datasets`] must catch. No scenario has a component with state.
+pub const OF_DATASETS: [Mutation; 7] = [
+    Mutation::FilesUnchecked,
+    Mutation::LostDataForgotten,
+    Mutation::ConsentNeverEnds,
+    Mutation::WitnessesUnasked,
+    Mutation::SuccessorIgnored,
+    Mutation::GenerationKept,
+    Mutation::RetiredKeepsState,
+];
+
 /// The mutations that scenarios must catch.
 pub fn of_scenarios() -> impl Iterator<Item = &'static Mutation> {
-    Mutation::ALL.iter().filter(|mutation| !OF_SCHEDULES.contains(*mutation))
+    Mutation::ALL
+        .iter()
+        .filter(|mutation| !OF_SCHEDULES.contains(*mutation) && !OF_DATASETS.contains(*mutation))
 }
 
 /// The result for one mutation.
