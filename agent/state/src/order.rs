@@ -12,12 +12,6 @@ pub struct Made {
     pub stamp: Option<(DatasetId, Position)>,
 }
 
-impl From<&crate::copies::Head> for Made {
-    fn from(head: &crate::copies::Head) -> Self {
-        Self { unix_ms: head.unix_ms, stamp: head.dataset.zip(head.position) }
-    }
-}
-
 impl From<&groundswell_api::snapshots::Snapshot> for Made {
     fn from(snapshot: &groundswell_api::snapshots::Snapshot) -> Self {
         Self { unix_ms: snapshot.unix_ms, stamp: snapshot.dataset.zip(snapshot.position) }

@@ -14,6 +14,7 @@ use serde::Serialize;
 use wincode::{SchemaRead, SchemaWrite};
 
 use crate::Format;
+use crate::order::Made;
 
 const SEALED_BYTES: usize = 80;
 
@@ -70,6 +71,12 @@ impl Message for StoredHead {
 #[derive(SchemaRead, SchemaWrite)]
 enum Extension {
     Packed { dataset: DatasetId, position: Position, is_incomplete: bool },
+}
+
+impl From<&Head> for Made {
+    fn from(head: &Head) -> Self {
+        Self { unix_ms: head.unix_ms, stamp: head.dataset.zip(head.position) }
+    }
 }
 
 impl Head {

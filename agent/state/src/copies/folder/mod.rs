@@ -169,7 +169,8 @@ impl Store for CopyStore {
         let missing = self.missing(head, names);
         // Without this, every attempt would send all that fits.
         if let Some(average) = books.overflowed.get(&folder).copied().filter(|_| !missing.is_empty()) {
-            self.make_room(head, average.saturating_mul(missing.len() as u64), &mut books)?;
+            let estimate = average.saturating_mul(missing.len() as u64).min(head.bytes);
+            self.make_room(head, estimate, &mut books)?;
         }
         Ok(missing)
     }
