@@ -27,6 +27,7 @@ pub mod hosts;
 mod install_errors;
 mod measured;
 pub mod member_health;
+mod members;
 pub mod model;
 pub mod old_agents;
 pub mod past;

@@ -13,7 +13,7 @@ use groundswell_release::audiences;
 use groundswell_units::formatting::{count, truncated_list};
 
 use crate::Wording;
-use crate::health::member;
+use crate::members::member;
 
 const REPLICAS_SHOWN: usize = 8;
 

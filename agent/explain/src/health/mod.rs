@@ -26,12 +26,8 @@ mod tests;
 
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
-use groundswell_protocol::node::status::MemberStatus;
 
-pub fn member<'a>(status: &'a Status, node: &NodeId) -> Option<&'a MemberStatus> {
-    let index = status.members.binary_search_by_key(node, |member| member.enrolment.node).ok()?;
-    Some(&status.members[index])
-}
+pub use crate::members::member;
 
 /// Returns a machine's ring, which is empty if it has none or is no member.
 pub fn environment_of<'a>(status: &'a Status, node: &NodeId) -> &'a str {
