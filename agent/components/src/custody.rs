@@ -107,6 +107,7 @@ pub(crate) struct Circumstances {
 /// The word that a service may start.
 pub(crate) struct Permission {
     claim: Claim,
+    circumstances: Circumstances,
     /// The owner before, if the claim takes the dataset over.
     former_owner: Option<NodeId>,
     /// The witnesses could not be reached.
@@ -177,7 +178,7 @@ impl Custody {
     /// Decides whether the service may use the data. It asks the witnesses if need be, and records nothing.
     pub(crate) async fn permit(&self, circumstances: Circumstances) -> Result<Permission, Refusal> {
         let mut inquiry = Inquiry::new(None);
-        if !circumstances.is_running && !self.read().await?.is_in_force() {
+        if !self.read().await?.is_in_force() {
             inquiry = self.ask_briefly().await;
         }
         loop {
@@ -208,6 +209,7 @@ impl Custody {
                             && record.is_in_force()
                             && holding.claim.as_ref().is_some_and(is_same_line),
                         claim,
+                        circumstances,
                     });
                 }
             }
@@ -219,12 +221,12 @@ impl Custody {
     }
 
     /// Records a permission, whose directories must exist by now. A machine that takes a dataset over waits until the
-    /// witnesses know that.
-    pub(crate) async fn begin_writing(&self, permission: Permission) -> io::Result<()> {
+    /// witnesses know that, and gives way if another has taken it at the same time.
+    pub(crate) async fn begin_writing(&self, permission: Permission) -> Result<(), Refusal> {
         if let Err(error) = self.record_claim(permission.claim, false).await {
             // A full disk must not keep a service from data that is its own already.
             if !permission.is_recorded {
-                return Err(error);
+                return Err(error.into());
             }
             tracing::warn!(component = %self.component, "The start was not recorded with its data: {error}.");
         }
@@ -233,10 +235,11 @@ impl Custody {
         loop {
             let view = self.fleet.view(&self.component).await?;
             if inquiry.answers(&view).hearing(former_owner) != Hearing::Pending {
-                return Ok(());
+                break;
             }
             inquiry.pause().await;
         }
+        self.permit(Circumstances { is_running: true, ..permission.circumstances }).await.map(drop)
     }
 
     /// Returns the claim for a new snapshot, if this machine owns the data. Fails if the directories are not the data.
@@ -251,6 +254,10 @@ impl Custody {
         }
         let own = record.holding.claim.filter(|claim| claim.owner == view.me);
         let Some(claim) = own.filter(|_| record.holding.consent.is_none()) else { return Ok(None) };
+        // Nothing was written since the last one. A later position would look like news to the target of a move.
+        if is_stopped && record.is_saved_whole {
+            return Ok(Some(claim));
+        }
         // On a full disk the snapshot shares the position of the one before.
         let is_recorded = self.record_claim(claim.advanced(), is_stopped).await.is_ok();
         Ok(Some(if is_recorded { claim.advanced() } else { claim }))
@@ -457,7 +464,17 @@ impl Custody {
             }
             Obstacle::Outdated => "its data is an old copy: put the current data back".to_owned(),
             Obstacle::Superseded { by: other } | Obstacle::Elsewhere { on: other } => {
+                let is_member = view.census.as_ref().is_some_and(|census| census.member(&other).is_some());
                 let other = view.name_of(&other);
+                if !is_member {
+                    return format!(
+                        "its current data was on {other}, which has left the fleet: restore with {restore}, or start \
+                         fresh on what is here with {fresh}"
+                    );
+                }
+                if view.placed.is_none() {
+                    return format!("{other} has taken its data over: start on what is here with {fresh}");
+                }
                 format!(
                     "{other} has its current data: run it there with `swell component move {component} --to {other}`"
                 )

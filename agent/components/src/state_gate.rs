@@ -80,8 +80,8 @@ async fn check(installed: &mut Installation, version: &Version, is_running: bool
     let _ = version.prepare_folders().await;
     match custody.begin_writing(permission).await {
         // What runs already gets its record at a later look.
-        Err(_) if is_running => Ok(()),
-        begun => Ok(begun?),
+        Err(Refusal::Failed(_)) if is_running => Ok(()),
+        begun => begun,
     }
 }
 
