@@ -180,8 +180,9 @@ impl Search<'_> {
             && let Some(retired) = evidence.owners.retired.first()
         {
             warnings.push(format!(
-                "the data of {component} was on {}, which has left the fleet, so it starts empty; \
-                 `swell snapshot restore {component} --at now` brings the newest copy back",
+                "the data of {component} was on {}, which has left the fleet, so it will stay down; first run \
+                 `swell snapshot restore {component} --at now --machine MACHINE`, or start fresh with \
+                 `swell component start {component} --as-is --machine MACHINE`",
                 wording.machine(retired)
             ));
         }

@@ -49,7 +49,7 @@ EXAMPLES:
   swell snapshot restore db --at '2 hours ago'
   swell snapshot restore db --at now --machine db-2
   swell snapshot restore db --at '2027-01-31 14:00' --to ./db-then
-  swell snapshot restore db --at '9 days ago' --backup 's3://backups/shop?region=eu-west-1'
+  swell snapshot restore db --at '9 days ago' --backup s3://backups/shop
   swell snapshot restore db 7 --yes")]
 pub struct RestoreArgs {
     #[command(flatten)]

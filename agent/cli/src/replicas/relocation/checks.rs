@@ -15,7 +15,7 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::spinner;
 
 use super::party::{Bound, Whereabouts, whereabouts};
-use super::{Cargo, Relocation, Request, SILENCE_TIMEOUT, directive_for, poll};
+use super::{Cargo, POLL_INTERVAL, Relocation, Request, SILENCE_TIMEOUT, directive_for, poll};
 use crate::applications::present_releases;
 use crate::catalog::{definition_of, rollouts_of};
 use crate::datasets::Datasets;
@@ -85,6 +85,22 @@ impl Relocation<'_> {
             self.refuse_unbound_sharers()?;
         }
         Ok(cargos)
+    }
+
+    /// Waits while the old machine tries the release, as it does after an earlier move. A stop would fail that trial, and
+    /// the machine would then refuse the release.
+    pub(super) fn wait_for_trials(&self) -> Result<(), CliError> {
+        let _spinner =
+            spinner(&format!("waiting for the trial on {}", self.from), self.request.context.screen);
+        loop {
+            let report = self.report_of_source()?;
+            let is_on_trial =
+                |one: &Bound<'_>| report.component(one.name()).is_some_and(|own| own.is_on_trial);
+            if !self.party.iter().any(is_on_trial) {
+                return Ok(());
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
     }
 
     /// Fails during a rollout, and unless the release is for the new machine.

@@ -48,7 +48,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 #[command(
     after_help = "The component is down while its state is transferred. Needs the operator's key and the recovery key.
 Components that share a volume with it move too, and so do an application's processes outside containers.
-If its machine is lost, the newest copy that others keep is used. If the new machine owns the data already, none is
+If its machine is lost, the newest copy that others keep is used. If the new machine owns the data already, none is \
 transferred. An interrupted move can be repeated.
 
 EXAMPLES:

@@ -42,6 +42,7 @@ impl Relocation<'_> {
     pub(super) fn carry_out(&self, cargos: &[Cargo]) -> Result<Vec<Option<u64>>, CliError> {
         let mut stopped = Vec::new();
         if cargos.iter().any(|cargo| matches!(cargo, Cargo::Live)) {
+            self.wait_for_trials()?;
             // One that has no version there yet cannot be stopped, and writes nothing.
             let report = self.report_of_source()?;
             let runs = |one: &&Bound<'_>| one.has_process() && report.component(one.name()).is_some();
