@@ -138,6 +138,8 @@ fn a_fleet_comes_back_from_a_backup_and_its_keys() {
     fleet.machine_mut("old").command = "join --run".to_owned();
     fleet.start("old");
     fleet.ok(&format!("fleet enrol {} @a", fleet.status("old").node.node));
+    fleet.until_prints("status @old", "has taken its data over");
+    fleet.ok("component start web --as-is --yes @old");
     fleet.until_confirmed("web", "2");
     assert!(!fleet.status("a").node.conflict);
 }

@@ -183,3 +183,42 @@ fn an_application_that_uses_nothing_new_is_served_by_agents_of_both_versions() {
         released_ok(&fleet, &format!("history verify @{name}"));
     }
 }
+
+#[test]
+#[ignore = "needs a released program"]
+fn state_moves_between_agents_of_both_versions_and_either_program_backs_it_up() {
+    let mut fleet = mixed_fleet();
+    fleet.ok("fleet enrol a --labels class=db @a");
+    fleet.ok("fleet enrol b --labels class=db @a");
+    let run = "run = ['sh', '-c', 'cd $STATE_DIRECTORY; echo -n $(cat orders) >found; exec sleep 600']";
+    fleet.write("web/component.toml", format!("name = 'web'\nreplicas = 1\n{run}\n[state]\nevery = '2s'"));
+    fleet.ok(&format!("{DEPLOY} --class db @a"));
+    let state = |machine: &str, file: &str| format!("{machine}/data/state/web/{file}");
+    let is_on_a = fleet.path(&state("a", "found")).exists();
+    if is_on_a {
+        fleet.ok("component move web --to b --yes @a");
+    }
+
+    for (orders, from, to) in [("one", "b", "a"), ("two", "a", "b")] {
+        fleet.write(&state(from, "orders"), orders);
+        let now = Some(fleet.status(from).now_unix_ms);
+        fleet.until_status(from, "two copies", |status| {
+            status.membership.copies.iter().any(|copy| copy.unix_ms > now && copy.holders.len() == 2)
+        });
+        released_ok(&fleet, &format!("fleet backup old-{orders} @d"));
+        fleet.ok(&format!("fleet drill old-{orders} --scratch ."));
+        fleet.ok(&format!("snapshot restore web --at now --to {orders} @c"));
+        assert_eq!(fleet.read(&format!("{orders}/orders")), orders);
+        fleet.ok(&format!("component move web --to {to} --yes @a"));
+        until("its state", || fleet.read(&state(to, "found")) == orders);
+    }
+
+    // The upgrade gives the data its record, and the service goes on.
+    let services = fleet.status("b").services;
+    fleet.stop("b", Signal::HUP);
+    fleet.machine_mut("b").program = SWELL.into();
+    fleet.start("b");
+    until("the record", || fleet.path("b/data/datasets/web.json").exists());
+    fleet.until_status("b", "the same process", |status| status.services == services);
+    fleet.until_prints("status @b", "until the agents on");
+}

@@ -1,0 +1,66 @@
+//! A service stays down on a machine that has lost its data, until an operator restores it or accepts the loss.
+
+use std::fs;
+
+use rustix::process::Signal;
+
+use crate::support::{Fleet, until};
+
+const PLAN: &str =
+    "ladder = [{ permille = 1000 }]\nwhole_waves = true\nbeacon_ms = 500\nbake_s = 0\ntrial_s = 1";
+/// It notes outside its state what it finds at each start.
+const DEFINITION: &str = "name = 'web'
+run = ['sh', '-c', 'echo \"[$(cat $STATE_DIRECTORY/orders)]\" >> $CACHE_DIRECTORY/starts; exec sleep 600']
+[state]
+every = '1s'";
+const ORDERS: &str = "b/data/state/web/orders";
+
+fn write_and_wait_for_copy(fleet: &Fleet, orders: &str) {
+    fleet.write(ORDERS, orders);
+    let now = Some(fleet.status("b").now_unix_ms);
+    fleet.until_status("b", "a copy", |status| {
+        status.membership.copies.iter().any(|copy| copy.unix_ms > now && !copy.holders.is_empty())
+    });
+}
+
+fn lose_data(fleet: &mut Fleet) {
+    fleet.stop("b", Signal::TERM);
+    fs::remove_dir_all(fleet.path("b/data/state/web")).unwrap();
+    fs::remove_dir_all(fleet.path("b/data/snapshots/web")).unwrap();
+    fleet.start("b");
+    fleet.until_prints("status @a", "its data is missing");
+}
+
+#[track_caller]
+fn until_started_with(fleet: &Fleet, starts: &[&str]) {
+    until("the start", || fleet.read("b/data/cache/web/starts").lines().eq(starts.iter().copied()));
+}
+
+#[test]
+fn a_service_without_its_data_stays_down_until_an_operator_decides() {
+    let mut fleet = Fleet::joined(&["a", "b"]);
+    fleet.ok("fleet enrol b --labels class=db @a");
+    fleet.write("plan.toml", PLAN);
+    fleet.write("web/component.toml", DEFINITION);
+    fleet.ok("deploy web --yes --plan plan.toml --class db @a");
+    write_and_wait_for_copy(&fleet, "one");
+    let earlier = jiff::Timestamp::now();
+    write_and_wait_for_copy(&fleet, "two");
+
+    lose_data(&mut fleet);
+    fleet.ok("snapshot restore web --at now --machine b --yes @a");
+    until_started_with(&fleet, &["[]", "[two]"]);
+
+    fleet.ok(&format!("snapshot restore web --at {earlier} --to then @a"));
+    assert_eq!(fleet.read("then/orders"), "one");
+    fleet.ok(&format!("snapshot restore web --at {earlier} --yes @a"));
+    until_started_with(&fleet, &["[]", "[two]", "[one]"]);
+
+    lose_data(&mut fleet);
+    fleet.ok("component start web --as-is --machine b --yes @a");
+    until_started_with(&fleet, &["[]", "[two]", "[one]", "[]"]);
+    // The copies of the fresh start do not displace the earlier ones.
+    write_and_wait_for_copy(&fleet, "fresh");
+    fleet.ok(&format!("snapshot restore web --at {earlier} --to again @a"));
+    assert_eq!(fleet.read("again/orders"), "one");
+}
