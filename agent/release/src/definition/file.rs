@@ -166,7 +166,7 @@ struct StateFile {
     folders: Vec<PathBuf>,
     /// Rolling back from this version also restores the data that the earlier version left. Default: `false`.
     restore_on_rollback: bool,
-    /// How many automatic snapshots are kept. Default: 3.
+    /// How many snapshots from before a switch are kept. Default: 3.
     snapshots: Option<u16>,
     /// Directories within the state that snapshots leave out and a restore leaves alone, written as in `folders`. A
     /// container's volume is `"volumes/NAME"`. Needs agent 0.4.0.
@@ -177,7 +177,7 @@ struct StateFile {
     /// The time between scheduled snapshots, or `"0s"` for none. The service is frozen for a moment for each. An agent
     /// before 0.4.0 stops it instead, unless it has a `backup` hook. Default: 5 min, from agent 0.4.0 on.
     every: Option<Time>,
-    /// How many other machines keep an encrypted copy of the newest snapshot. Default: 2.
+    /// How many other machines keep encrypted copies of the snapshots. Default: 2.
     copies: Option<u8>,
 }
 
