@@ -1,8 +1,9 @@
 //! This machine's record of whose data it has, in `datasets/NAME.json`, and the marks by which it knows the directories.
 //!
 //! An application may empty its directory, and `initdb` needs it empty, so no file can tell the right directory from the
-//! mount point beneath it. An extended attribute can. It moves with `cp -a`, and its number rises with each start and
-//! snapshot, which gives an earlier copy away. Where there is none, the directory's inode and time of birth count.
+//! mount point beneath it. Its inode and time of birth can. A copy of it is another directory, since nothing shows that
+//! the copy is complete. An extended attribute, whose number rises with each start and snapshot, gives away an earlier
+//! image of its disk.
 
 #![cfg(target_os = "linux")]
 
@@ -109,12 +110,11 @@ impl DatasetRecord {
                 continue;
             }
             let Some(folder) = directories.open(&path) else { return Files::Empty };
-            match self.number_on(&folder) {
-                Some(number) if number >= mark.number => {}
-                Some(_) => return Files::Older,
-                None if is_same_directory(&folder, mark) => {}
-                None if directories.has_files(&path) => return Files::Unknown,
-                None => return Files::Empty,
+            if self.number_on(&folder).is_some_and(|number| number < mark.number) {
+                return Files::Older;
+            }
+            if !is_same_directory(&folder, mark) {
+                return if directories.has_files(&path) { Files::Unknown } else { Files::Empty };
             }
         }
         Files::Recorded
@@ -258,6 +258,10 @@ mod tests {
         fs::create_dir(&state).unwrap();
         assert_eq!(record.inspect(&directories), Files::Empty);
         fs::write(state.join("rows"), "").unwrap();
+        assert_eq!(record.inspect(&directories), Files::Unknown);
+
+        // A copy that was interrupted has the attribute already.
+        let _ = setxattr(&state, record.attribute(), &1_u64.to_le_bytes(), XattrFlags::empty());
         assert_eq!(record.inspect(&directories), Files::Unknown);
 
         // An operator accepts the new directory, and then the disk with the old one returns.
