@@ -254,6 +254,8 @@ impl Custody {
         }
         let own = record.holding.claim.filter(|claim| claim.owner == view.me);
         let Some(claim) = own.filter(|_| record.holding.consent.is_none()) else { return Ok(None) };
+        // A machine may change its environment while the service runs.
+        let claim = if is_stopped { claim } else { Claim { environment: view.environment, ..claim } };
         // Nothing was written since the last one. A later position would look like news to the target of a move.
         if is_stopped && record.is_saved_whole {
             return Ok(Some(claim));
@@ -460,7 +462,10 @@ impl Custody {
         let cause = match obstacle {
             Obstacle::Missing => "its data is missing: mount its disk".to_owned(),
             Obstacle::Unknown => {
-                "its directory does not have the data that it had: mount the right disk".to_owned()
+                return format!(
+                    "its directory is not the one that it had: mount the right disk, or restore with {restore}; if this \
+                     is a complete copy, start on it with {fresh}"
+                );
             }
             Obstacle::Outdated => "its data is an old copy: put the current data back".to_owned(),
             Obstacle::Superseded { by: other } | Obstacle::Elsewhere { on: other } => {

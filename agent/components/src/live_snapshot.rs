@@ -55,20 +55,21 @@ impl Wanted {
         }
     }
 
-    /// Gives the snapshot its place in the dataset's history. Data that is not the dataset's is set aside instead, so that
-    /// it is never copied or restored in the place of that.
+    /// Gives the snapshot its place in the dataset's history. Data that is not the dataset's gets no snapshot, so that it
+    /// is never copied, exported or restored in the place of that. Only a switch saves it, outside the history.
     pub(crate) async fn placed_in_history(self, installed: &Installation) -> Result<Self, WorkError> {
         if self.reason == Reason::BeforeRestore {
             return Ok(self);
         }
-        let is_held = installed.outbox().status().held.is_some();
-        if is_held {
-            return Ok(Self { reason: Reason::BeforeRestore, job: None, ..self });
-        }
+        let held = installed.outbox().status().held.clone();
         let is_stopped = installed.record().stopped.is_some();
-        match installed.custody(self.folders.clone()).await?.claim_for_snapshot(is_stopped).await {
+        let claim = match held {
+            Some(why) => Err(Refusal::Held(why)),
+            None => installed.custody(self.folders.clone()).await?.claim_for_snapshot(is_stopped).await,
+        };
+        match claim {
             Ok(claim) => Ok(Self { claim, ..self }),
-            Err(Refusal::Held(why)) if self.reason == Reason::Scheduled => Err(WorkError::Blocked(why)),
+            Err(Refusal::Held(why)) if self.reason != Reason::Switch => Err(WorkError::Blocked(why)),
             Err(Refusal::Held(_) | Refusal::Unheard) => Ok(Self { reason: Reason::BeforeRestore, ..self }),
             Err(Refusal::Failed(error)) => Err(error.into()),
         }

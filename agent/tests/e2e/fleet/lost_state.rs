@@ -48,6 +48,7 @@ fn a_service_without_its_data_stays_down_until_an_operator_decides() {
     write_and_wait_for_copy(&fleet, "two");
 
     lose_data(&mut fleet);
+    assert!(!fleet.run("snapshot export web empty.tar @a").status.success());
     fleet.ok("snapshot restore web --at now --machine b --yes @a");
     until_started_with(&fleet, &["[]", "[two]"]);
 
