@@ -29,7 +29,9 @@ fn parse_in(text: &str, now_unix_ms: u64, zone: &TimeZone) -> Result<At, &'stati
         return Err(FORMS);
     }
 
-    let text = text.to_uppercase().replace(" UTC", "Z");
+    // Other commands print the day of the week first, and a space before the zone.
+    let text = text.trim_start_matches(|first: char| !first.is_ascii_digit()).to_uppercase();
+    let text = text.replace(" UTC", "Z").replace(" +", "+").replace(" -", "-");
     let time = match text.parse::<Timestamp>() {
         Ok(time) => time,
         Err(_) => {
@@ -72,6 +74,8 @@ mod tests {
         assert_eq!(in_berlin(" NOW "), Ok(At::Newest));
         for (text, unix_ms) in [
             ("2 Hours Ago", NOON_MS - 2 * HOUR_MS),
+            ("Sun 2027-01-31 12:00:00 UTC", NOON_MS),
+            ("2027-01-31 17:30:00 +0530", NOON_MS),
             ("90m ago", NOON_MS - 3 * HOUR_MS / 2),
             ("3 days ago", NOON_MS - 72 * HOUR_MS),
             ("2027-01-31t12:00z", NOON_MS),

@@ -40,6 +40,8 @@ pub(super) struct Points {
     /// The machines whose agents do not tell others their snapshots.
     older_agents: Vec<NodeId>,
     unreadable_backups: u64,
+    /// The snapshots whose summary is damaged, each with its machine.
+    undated: Vec<(NodeId, u64)>,
 }
 
 #[derive(Serialize)]
@@ -117,7 +119,9 @@ impl Points {
             }
         }
 
+        let undated = snapshots.iter().filter(|(_, snapshot)| snapshot.unix_ms == 0);
         Ok(Self {
+            undated: undated.map(|(node, snapshot)| (*node, snapshot.id)).collect(),
             names: names.with_names_in(&status.node),
             history: History::new(&snapshots, &copies, &saved, claims),
             unreadable_backups: backup.map_or(0, SavedCopies::unreadable),
@@ -149,6 +153,12 @@ impl Points {
         if self.unreadable_backups > 0 {
             let backups = count(self.unreadable_backups, "backup");
             warnings.push(format!("{backups} cannot be read: damaged, or for another recovery key"));
+        }
+        for (node, id) in &self.undated {
+            warnings.push(format!(
+                "the time of snapshot {id} on {} cannot be read, so only its id restores it, and it may be the newest",
+                Machine::of(*node, &self.names)
+            ));
         }
         warnings
     }

@@ -49,7 +49,7 @@ EXAMPLES:
   swell snapshot restore db --at '2 hours ago'
   swell snapshot restore db --at now --machine db-2
   swell snapshot restore db --at '2027-01-31 14:00' --to ./db-then
-  swell snapshot restore db --at '9 days ago' --backup s3://backups/shop
+  swell snapshot restore db --at '9 days ago' --backup /backup/shop
   swell snapshot restore db 7 --yes")]
 pub struct RestoreArgs {
     #[command(flatten)]
@@ -130,6 +130,12 @@ pub(super) fn to_time(args: &RestoreArgs, context: &Context) -> Result<CommandOu
         what,
     };
     let point = restore.choose()?;
+    if at == At::Newest && restore.points.history.is_of_earlier_generation(point) && !screen.json {
+        prompt::print_labelled_note(&format!(
+            "{component} was restored or started anew after its newest restore point, so that point may have writes \
+             that were undone; `swell snapshot list {component} --all` shows the earlier ones"
+        ));
+    }
     match &args.to {
         Some(path) => restore.write_out(point, path),
         None => restore.put_in_place(point),

@@ -187,6 +187,21 @@ impl History {
         })
     }
 
+    /// Whether the dataset has been restored or accepted anew since, so that the point may have writes that were undone.
+    pub fn is_of_earlier_generation(&self, point: &Point) -> bool {
+        let Some((dataset, position)) = point.made.stamp else { return false };
+        self.claim_to(dataset).is_some_and(|claim| {
+            claim.position.generation > position.generation && claim.began_from != Some(position)
+        })
+    }
+
+    /// Whether the dataset is from another environment than the target's, which has one of its own.
+    fn is_foreign(&self, dataset: DatasetId, target: &Target) -> bool {
+        let Some(environment) = target.environments.get(&target.node) else { return false };
+        let is_of_other = self.claim_to(dataset).is_some_and(|claim| claim.environment != *environment);
+        is_of_other && self.claims.iter().any(|claim| claim.environment == *environment)
+    }
+
     fn claim_to(&self, dataset: DatasetId) -> Option<&Claim> {
         self.claims.iter().find(|claim| claim.dataset == dataset)
     }
@@ -201,7 +216,7 @@ impl History {
 
     /// Returns the points that are of the target's data, the oldest first.
     fn points_of(&self, target: &Target) -> Vec<&Point> {
-        let dataset = self.dataset_of(target.node);
+        let dataset = self.dataset_of(target.node).filter(|dataset| !self.is_foreign(*dataset, target));
         let had_dataset: BTreeSet<NodeId> = self
             .points
             .iter()
@@ -209,6 +224,9 @@ impl History {
             .map(|point| point.owner)
             .collect();
         let is_own = |point: &Point| {
+            if point.dataset().is_some_and(|dataset| self.is_foreign(dataset, target)) {
+                return false;
+            }
             if dataset.is_some() && point.dataset().is_some() {
                 return point.dataset() == dataset;
             }
@@ -226,7 +244,9 @@ impl History {
             Some(dataset) => self.claim_to(dataset),
             None => self.claims.iter().find(|claim| claim.owner == point.owner),
         };
-        if target.others.contains(&claim.map_or(point.owner, |claim| claim.owner)) {
+        let owner = claim.map_or(point.owner, |claim| claim.owner);
+        // Placement may still name an owner that was retired.
+        if target.others.contains(&owner) && target.environments.contains_key(&owner) {
             return false;
         }
         let environment = claim.map(|claim| &claim.environment).or(target.environments.get(&point.owner));

@@ -143,3 +143,31 @@ fn a_machine_without_one_gets_what_was_left_behind_in_its_environment() {
     target.predecessors.insert(node(5));
     assert_eq!(chosen(&history, &target, At::Newest), Ok(40));
 }
+
+#[test]
+fn a_machine_from_staging_gets_the_data_of_production_and_not_its_own() {
+    let claims =
+        vec![claim(1, "production", stamp(1, 1, 1), None), claim(2, "staging", stamp(2, 1, 1), None)];
+    let history =
+        History::new(&[snapshot(2, 20, stamp(2, 1, 1))], &[held(1, 10, stamp(1, 1, 1))], &[], claims);
+    assert_eq!(chosen(&history, &target(2), At::Newest), Ok(10));
+}
+
+#[test]
+fn the_data_of_a_retired_machine_is_found_while_placement_still_names_that() {
+    let claims = vec![claim(7, "production", stamp(1, 1, 1), None)];
+    let history = History::new(&[], &[held(7, 10, stamp(1, 1, 1))], &[], claims);
+    assert_eq!(chosen(&history, &Target { others: [node(7)].into(), ..target(2) }, At::Newest), Ok(10));
+}
+
+#[test]
+fn a_point_from_before_a_restore_is_told_from_the_one_that_a_move_has_taken() {
+    let is_earlier = |claim: Claim| {
+        let history = History::new(&[], &[held(1, 10, stamp(1, 1, 1))], &[], vec![claim]);
+        history.is_of_earlier_generation(&history.points[0])
+    };
+    let first = claim(1, "production", stamp(1, 1, 1), None);
+    assert!(is_earlier(first.restored()));
+    assert!(!is_earlier(first.advanced()));
+    assert!(!is_earlier(claim(2, "production", stamp(1, 2, 2), stamp(1, 1, 1))));
+}
