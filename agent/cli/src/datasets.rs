@@ -113,6 +113,11 @@ impl Datasets {
         self.claims.iter().any(|claim| claim.owner == *node && !claim.is_purged)
     }
 
+    /// Whether the machine has had data in an environment other than this one.
+    pub(crate) fn has_other_environment(&self, node: &NodeId, environment: &str) -> bool {
+        self.claims.iter().any(|claim| claim.owner == *node && claim.environment != environment)
+    }
+
     /// Whether the machine would not say so if it had the data.
     pub(crate) fn makes_no_claims(&self, node: &NodeId) -> bool {
         self.without_claims.contains(node)

@@ -111,6 +111,10 @@ impl Search<'_> {
 
         if !placed.is_empty() || datasets.has_claims_for(status, audience) {
             owners.within.extend(suspects.iter().filter(|node| datasets.makes_no_claims(node)));
+            // The data of a retired owner may have been restored already, which no claim shows before its first start.
+            if placed.is_empty() && owners.within.is_empty() && !owners.retired.is_empty() {
+                owners.within = Traces::in_audience(agent, component, audience).found;
+            }
         } else if replicas.is_some() {
             check_state_is_within(status, component, audience)?;
             owners.within = self.machines_with_files(was_released)?;

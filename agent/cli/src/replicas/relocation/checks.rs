@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use groundswell_api::calls::request;
 use groundswell_api::components::ComponentState;
-use groundswell_explain::health::member;
+use groundswell_explain::health::{environment_of, member};
 use groundswell_explain::replicas::describe_obstacle_on;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::placement::fit::{Choice, Offer};
@@ -118,7 +118,22 @@ impl Relocation<'_> {
             let why = format!("the release of {} is not for {}", one.name(), request.to);
             return Err(request.refusal(&why, "name another machine"));
         }
-        Ok(())
+        self.refuse_later_release_on_target(one)
+    }
+
+    /// A machine keeps what it got in its former environment, until a later release is for it.
+    fn refuse_later_release_on_target(&self, one: &Bound<'_>) -> Result<(), CliError> {
+        let Request { agent, to, .. } = self.request;
+        if rollouts_of(agent.node, one.name()).all(|rollout| rollout.order <= one.group.order) {
+            return Ok(());
+        }
+        let datasets = Datasets::ask(*agent, one.name(), &BTreeSet::from([to.node]))?;
+        if !datasets.has_other_environment(&to.node, environment_of(agent.node, &to.node)) {
+            return Ok(());
+        }
+        let why =
+            format!("{to} has had {} in another environment, and may keep that later release", one.name());
+        Err(self.request.refusal(&why, "deploy it again first, with --force if it has not changed"))
     }
 
     /// Fails unless all of the party fit on the new machine together.
