@@ -65,6 +65,11 @@ fn requests_have_the_json_that_released_agents_read() {
         r#"{"call":"copy","head":SIGNED,"step":"put"}"#,
     );
     assert_json(&request::State, r#"{"call":"state"}"#);
+    assert_json(
+        &request::Datasets { component: Some(web()), claims: vec![signed()] },
+        r#"{"call":"datasets","component":"web","claims":[SIGNED]}"#,
+    );
+    assert_json(&request::Snapshots { component: web() }, r#"{"call":"snapshots","component":"web"}"#);
     assert_json(&request::Receivers, r#"{"call":"receivers"}"#);
     assert_json(
         &request::Witness { step: Step::Claim, items: vec![(Item { matter: DIGEST, revision: DIGEST }, 2)] },

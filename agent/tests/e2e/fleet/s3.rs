@@ -231,8 +231,7 @@ fn the_little_that_is_needed_of_a_pack_moves_to_a_new_one() {
 
 #[test]
 fn what_has_arrived_of_an_unfinished_copy_is_neither_pruned_nor_sent_again() {
-    // It takes three objects.
-    const STATE_BYTES: usize = 20_000_000;
+    const FILE_BYTES: usize = 50_000;
     let mock = Mock::start();
     let backup = format!("backup {} @a", address(mock.address));
     let fleet = Fleet::joined(&["a"]);
@@ -240,34 +239,33 @@ fn what_has_arrived_of_an_unfinished_copy_is_neither_pruned_nor_sent_again() {
     // The release goes first, since its files would keep a pack that they share with the state.
     until("a backup", || run(&fleet, &backup).1.contains("saved in"));
 
-    let mut noise = vec![0; STATE_BYTES];
-    fs::File::open("/dev/urandom").unwrap().read_exact(&mut noise).unwrap();
-    fleet.write("a/data/state/web/noise", noise);
+    for digit in 0..10 {
+        let mut noise = vec![0; FILE_BYTES];
+        fs::File::open("/dev/urandom").unwrap().read_exact(&mut noise).unwrap();
+        fleet.write(&format!("a/data/state/web/{digit}"), noise);
+    }
     fleet.ok("snapshot create web @a");
     fleet.until_status("a", "a copy", |status| {
         status.membership.copies.iter().any(|copy| copy.unix_ms.is_some())
     });
 
-    // Content travels in the order of its names, so the copy is cut off at its last large object.
+    // Content travels in the order of its names, so the copy is cut off at its last file.
     let owner = fs::read_dir(fleet.path("a/data/copies")).unwrap().next().unwrap().unwrap().path();
     let objects = fs::read_dir(owner.join("web/objects")).unwrap().map(|entry| entry.unwrap().path());
-    let last = objects.filter(|path| fs::read(path).unwrap().len() > STATE_BYTES / 10).max().unwrap();
+    let last = objects.filter(|path| fs::read(path).unwrap().len() > FILE_BYTES).max().unwrap();
     fs::rename(&last, fleet.path("withheld")).unwrap();
     let large_packs = || {
         let mut packs = mock.names_with(".pack");
-        packs.retain(|name| mock.stored().objects[name].len() > STATE_BYTES / 10);
+        packs.retain(|name| mock.stored().objects[name].len() > 5 * FILE_BYTES);
         packs
     };
     says(&fleet, &backup, 1, "the newest state of web");
     let arrived = large_packs();
-    assert!(!arrived.is_empty());
+    assert_eq!(arrived.len(), 1);
     says(&fleet, &backup, 1, "the newest state of web");
     assert_eq!(large_packs(), arrived);
 
     fs::rename(fleet.path("withheld"), &last).unwrap();
     says(&fleet, &backup, 0, "1 snapshot");
-    let packs = large_packs();
-    assert!(arrived.iter().all(|pack| packs.contains(pack)));
-    let sent: usize = packs.iter().map(|name| mock.stored().objects[name].len()).sum();
-    assert!(sent < STATE_BYTES + STATE_BYTES / 10, "{sent}");
+    assert_eq!(large_packs(), arrived);
 }

@@ -95,7 +95,7 @@ fn snapshots_are_listed_verified_and_removed_unless_pinned() {
     assert!(run(&fleet, "snapshot restore files 1", 2).contains("--yes"));
     run(&fleet, "snapshot verify files", 0);
     run(&fleet, "snapshot verify files 2", 4);
-    fs::write(data.join("snapshots/files/1/index"), "").expect("damaged");
+    fs::write(data.join("snapshots/files/1/pieces"), "").expect("damaged");
     assert!(run(&fleet, "snapshot verify files 1", 1).contains("damaged"));
     run(&fleet, "snapshot remove files 1", 6);
     run(&fleet, "snapshot remove files 1 --force", 0);

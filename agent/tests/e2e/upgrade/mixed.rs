@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
+use groundswell_protocol::node::event::Stage;
 use groundswell_protocol::version::AgentVersion;
 use rustix::process::Signal;
 
@@ -221,4 +222,41 @@ fn state_moves_between_agents_of_both_versions_and_either_program_backs_it_up() 
     until("the record", || fleet.path("b/data/datasets/web.json").exists());
     fleet.until_status("b", "the same process", |status| status.services == services);
     fleet.until_prints("status @b", "until the agents on");
+}
+
+#[test]
+#[ignore = "needs a released program"]
+fn snapshots_from_an_update_that_fails_restore_under_the_released_agent() {
+    let mut fleet = Fleet::founded();
+    fleet.prepare("a", "");
+    fleet.machine_mut("a").program = released();
+    fleet.start("a");
+    fleet.admit(&["a"]);
+    fleet.release("web", "1", "exec sleep 600", "[state]");
+    let until_update = |fleet: &Fleet, version: &str, stage: Stage| {
+        fleet.until_status("a", version, |status| {
+            status.node.rollouts.iter().any(|one| one.version == version && one.my_stage == stage)
+        });
+    };
+    let agent = |version: &str| format!("#!/bin/sh\n# {version}\nexec {SWELL} \"$@\"\n");
+
+    fleet.plan = "bake_s = 600".to_owned();
+    fleet.publish_files("swell", "failing", &[("swell", &agent("failing"))]);
+    until_update(&fleet, "failing", Stage::Healthy);
+    fleet.write("a/data/state/web/orders", "during the update");
+    fleet.ok("snapshot create web @a");
+    let listed = fleet.json("snapshot list web @a");
+    let id = &listed["snapshots"].as_array().unwrap().last().unwrap()["id"];
+    fleet.ok("rollout abort swell --yes @a");
+    until_update(&fleet, "failing", Stage::Reverted);
+
+    fleet.write("a/data/state/web/orders", "later");
+    released_ok(&fleet, &format!("snapshot restore web {id} --yes @a"));
+    assert_eq!(fleet.read("a/data/state/web/orders"), "during the update");
+    assert!(!fleet.path("a/data/datasets/web.json").exists());
+
+    fleet.plan = String::new();
+    fleet.publish_files("swell", "good", &[("swell", &agent("good"))]);
+    until("the record", || fleet.path("a/data/datasets/web.json").exists());
+    fleet.ok("snapshot verify web @a");
 }
