@@ -13,6 +13,7 @@ use groundswell_config::{ComponentConfig, Config};
 use groundswell_history::audit::Entry;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{DriverError, InputVerdict, Refusal};
 use groundswell_protocol::placement::fit::Offer;
 use groundswell_protocol::placement::status::PlacementStatus;
@@ -48,6 +49,8 @@ pub(crate) enum Request {
     RingsFor(ComponentName, Responder<Option<Vec<String>>>),
     /// Asks whom a component's releases are for, apart from those that have replicas.
     Audiences(ComponentName, Responder<Vec<Select>>),
+    /// Asks whether a rollout of a component is for this machine and others.
+    IsOneOfSeveral(ComponentName, NodeId, Responder<bool>),
     Component(ComponentName, Responder<Option<(ComponentConfig, ComponentView)>>),
 
     /// Gives the core a fact. One that it accepts is answered once it is on disk.

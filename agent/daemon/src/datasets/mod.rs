@@ -34,6 +34,8 @@ use crate::mailbox::{Mailbox, Request};
 use crate::membership::Membership;
 use crate::peers::Peers;
 
+pub(crate) use self::view::is_one_of_several;
+
 const FOLDER: &str = "claims";
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// How many of the members that would keep this machine's copies are asked for them.
@@ -178,7 +180,10 @@ impl Fleet for Datasets {
             let me = self.peers.own_node();
             let census = self.peers.census();
             let placement = self.mailbox.ask(Request::Placement).await?;
-            let binding = view::binding(&placement.groups, component, me, census.as_deref());
+            let mut binding = view::binding(&placement.groups, component, me, census.as_deref());
+            if self.mailbox.ask(|answer| Request::IsOneOfSeveral(component.clone(), me, answer)).await? {
+                binding = binding.map(|binding| binding.widened_to(me));
+            }
             let is_guest = self.membership.guest_record().is_some();
             Ok(FleetView {
                 me,

@@ -14,6 +14,7 @@ use groundswell_units::clock::unix_ms;
 use tokio::sync::oneshot;
 
 use super::Agent;
+use crate::datasets::is_one_of_several;
 use crate::devices::Device;
 use crate::discovery::{audiences_of, rings_for};
 use crate::health::{MachineDetails, Observation, OwnCopies};
@@ -41,6 +42,9 @@ impl Agent {
             Request::Placement(answer) => respond(answer, self.node.placement(now)),
             Request::RingsFor(component, answer) => {
                 respond(answer, rings_for(&component, &self.node, &self.shared.membership, statuses));
+            }
+            Request::IsOneOfSeveral(component, me, answer) => {
+                respond(answer, is_one_of_several(&component, &self.node, me));
             }
             Request::Audiences(component, answer) => respond(answer, audiences_of(&component, &self.node)),
             Request::Component(name, answer) => respond(answer, self.components.describe(&name)),
