@@ -24,6 +24,8 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// How long a machine waits for answers that no rule requires, but that may show data which it does not know of.
 const BRIEFLY: Duration = Duration::from_secs(3);
+/// How long a machine that has just joined may need for its links.
+const LINKING_MAX: Duration = Duration::from_secs(15);
 /// How often a wait looks at what may end it without an answer, such as a retirement.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -284,7 +286,7 @@ impl Custody {
             Some(owner) => Origin::Copy { owner, stamp: snapshot.dataset.zip(snapshot.position) },
             None => Origin::Here,
         };
-        let inquiry = self.ask_briefly().await;
+        let inquiry = self.ask_for_consent().await?;
         let evidence = self.gather(false).await?;
         let consent = self.judge(&evidence, &inquiry, false, |situation| situation.consent_to(origin));
         self.update(evidence.view.random, move |record| record.holding.consent = Some(consent)).await
@@ -293,7 +295,7 @@ impl Custody {
     /// Makes whatever is in the directories the dataset's next generation, because an operator has said so. Returns
     /// whether it has: a retired machine can take nothing over.
     pub async fn accept(&self) -> io::Result<bool> {
-        let inquiry = self.ask_briefly().await;
+        let inquiry = self.ask_for_consent().await?;
         let evidence = self.gather(false).await?;
         if evidence.view.is_retired {
             return Ok(false);
@@ -404,6 +406,21 @@ impl Custody {
         let deadline = inquiry.began + BRIEFLY;
         while inquiry.next(deadline).await {}
         inquiry
+    }
+
+    /// A claim that arrives after an operator's consent would end it, so this also waits for witnesses that are slow. One
+    /// may be the lost machine. If none answers, the whole fleet is being restored.
+    async fn ask_for_consent(&self) -> io::Result<Inquiry> {
+        let mut inquiry = self.ask_briefly().await;
+        let view = self.fleet.view(&self.component).await?;
+        let others = view.witnesses.iter().filter(|witness| **witness != view.me).count();
+        let deadline = inquiry.began + LINKING_MAX;
+        while !inquiry.answered.is_empty() && inquiry.answered.len() + 1 < others {
+            if !inquiry.next(deadline).await {
+                break;
+            }
+        }
+        Ok(inquiry)
     }
 
     async fn gather(&self, has_copy: bool) -> io::Result<Evidence> {

@@ -132,7 +132,7 @@ pub async fn with_line<T: Send + 'static>(
         match errand {
             Errand::Copies(node, reply) => drop(reply.send(caller.ask(node, &request::Copies).await)),
             Errand::Step(node, request, reply) => {
-                drop(reply.send(caller.ask_for_bytes(node, &request).await))
+                drop(reply.send(caller.ask_for_bytes(node, &request).await));
             }
             Errand::Pause(time, reply) => {
                 tokio::time::sleep(time).await;
