@@ -118,6 +118,12 @@ impl Datasets {
         self.claims.iter().any(|claim| claim.owner == *node && claim.environment != environment)
     }
 
+    /// Whether the machine owns data, but none of this environment.
+    pub(crate) fn owns_only_in_other_environments(&self, node: &NodeId, environment: &str) -> bool {
+        let mut owned = self.claims.iter().filter(|claim| claim.owner == *node && !claim.is_purged);
+        self.is_owner(node) && owned.all(|claim| claim.environment != environment)
+    }
+
     /// Whether the machine would not say so if it had the data.
     pub(crate) fn makes_no_claims(&self, node: &NodeId) -> bool {
         self.without_claims.contains(node)
@@ -191,8 +197,10 @@ impl Traces {
 
     /// Returns the machine that has some, if all others have said that they have none.
     pub(crate) fn only_machine(&self) -> Option<NodeId> {
-        let is_certain = self.found.len() == 1 && self.silent.is_empty();
-        self.found.first().copied().filter(|_| is_certain)
+        if self.found.len() != 1 || !self.silent.is_empty() {
+            return None;
+        }
+        self.found.first().copied()
     }
 }
 

@@ -71,8 +71,10 @@ impl Parts<'_> {
             }
         };
         if !machines.is_empty() {
-            let new_home = only(machines.iter().copied()).filter(|_| machines != placed);
-            return Ok(new_home.map_or(Home::AsBefore, Home::Machine));
+            if machines == placed {
+                return Ok(Home::AsBefore);
+            }
+            return Ok(only(machines).map_or(Home::AsBefore, Home::Machine));
         }
 
         if has_state {

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use groundswell_explain::Wording;
+use groundswell_explain::health::environment_of;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
@@ -106,6 +107,12 @@ impl Search<'_> {
 
         let datasets = Datasets::ask(agent, component, &suspects)?;
         let mut owners = datasets.owners(status, audience);
+        // While it is placed, a machine that merely has old data gets no replica.
+        if placed.is_empty() {
+            for node in &owners.within {
+                self.refuse_other_environment(node, &datasets)?;
+            }
+        }
         let bound: BTreeSet<NodeId> = all_holders(status, component).iter().map(|(node, _)| *node).collect();
         owners.outside.retain(|node| !bound.contains(node));
 
@@ -120,6 +127,28 @@ impl Search<'_> {
             owners.within = self.machines_with_files(was_released)?;
         }
         Ok(Evidence { wanted: replicas.unwrap_or(placed.len().max(1)), placed, owners })
+    }
+
+    /// A machine keeps its data when it gets another environment, but that data is not the new environment's.
+    fn refuse_other_environment(&self, node: &NodeId, datasets: &Datasets) -> Result<(), CliError> {
+        let status = self.agent.node;
+        if !datasets.owns_only_in_other_environments(node, environment_of(status, node)) {
+            return Ok(());
+        }
+        let component = self.component;
+        let wording = Wording::of(status);
+        let why = format!("{} has kept it from its former environment", wording.machine(node));
+        let todo = format!(
+            "deploy to a label that this machine lacks; or empty its state directory if you do not want that data, run \
+             `swell component start {component} --as-is --machine {}`, and repeat this",
+            node.short()
+        );
+        Err(CliError::new(
+            Code::Refused,
+            format!("{component} would start on another environment's data"),
+            why,
+            todo,
+        ))
     }
 
     /// Finds state that was imported, or that agents without claims have left.

@@ -65,3 +65,22 @@ fn a_service_without_its_data_stays_down_until_an_operator_decides() {
     fleet.ok(&format!("snapshot restore web --at {earlier} --to again @a"));
     assert_eq!(fleet.read("again/orders"), "one");
 }
+
+#[test]
+#[ignore = "long"]
+fn a_machine_from_staging_gives_production_its_data_only_if_an_operator_says_so() {
+    let fleet = Fleet::joined(&["a", "b"]);
+    fleet.ok("fleet enrol b --labels ring=staging @a");
+    fleet.write("plan.toml", PLAN);
+    fleet.write("web/component.toml", DEFINITION);
+    fleet.ok("deploy web --yes --plan plan.toml --ring staging @a");
+    write_and_wait_for_copy(&fleet, "staging");
+    fleet.ok("component remove web --yes --plan plan.toml --ring staging @a");
+    fleet.ok("fleet enrol b --labels ring=production @a");
+
+    let deploy = "deploy web --yes --plan plan.toml --ring production @a";
+    fleet.says(deploy, 6, &["another environment's data", "--as-is"]);
+    fleet.ok("component start web --as-is --machine b --yes @a");
+    fleet.ok(deploy);
+    until("its start", || fleet.read("b/data/cache/web/starts").ends_with("[staging]\n"));
+}
