@@ -119,6 +119,8 @@ pub(super) struct SwarmTask {
     overlay: SharedOverlay,
     overlaid: OverlayState,
     reaching: Reaching,
+    /// The linked nodes that have said which agent they run.
+    identified: BTreeSet<NodeId>,
     /// Links that the overlay has given up, and that stay for their streams.
     draining: BTreeSet<NodeId>,
     /// When each node lost its link to make room for another, if that was lately.
@@ -217,6 +219,7 @@ impl SwarmTask {
             overlay,
             overlaid: OverlayState::default(),
             reaching: Reaching::default(),
+            identified: BTreeSet::new(),
             draining: BTreeSet::new(),
             evicted: BTreeMap::new(),
             refusals: Sustained::default(),
@@ -509,6 +512,9 @@ impl SwarmTask {
     fn on_identified(&mut self, node: NodeId, connection: ConnectionId, info: identify::Info) {
         let version = behaviour::version_of(&info.agent_version);
         self.note_version(node, version);
+        if self.connections.is_linked(&node) {
+            self.identified.insert(node);
+        }
         if self.is_guest(&node) {
             return;
         }
@@ -633,6 +639,7 @@ impl SwarmTask {
         self.outgoing.remove(&node);
         self.on_demand.remove(&node);
         self.draining.remove(&node);
+        self.identified.remove(&node);
         self.queries.unlinked(&node);
         self.overlaid.versions.remove(&node);
         self.overlay.tell(|overlay, now| overlay.link_down(now, node));

@@ -1,5 +1,6 @@
 //! Several links in one process, over loopback, as the driver sees them.
 
+mod bare;
 mod overlay;
 mod peer_exchange;
 mod starting;

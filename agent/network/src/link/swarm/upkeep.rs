@@ -27,6 +27,9 @@ const STARVED_DIALS_MAX: usize = 2;
 /// A peer that has not subscribed by then is reconnected: its subscription was lost with a connection, and gossipsub
 /// never resends it.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(8);
+/// A peer that has not identified itself by then is reconnected too. libp2p repeats a failed request only after its whole
+/// interval, and until then the peer would count as the oldest agent.
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Idle time after which an on-demand link beyond the target is closed.
 const ON_DEMAND_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many of a node's addresses from mDNS are added to a dial.
@@ -61,6 +64,7 @@ impl SwarmTask {
             None
         };
         self.relink_unsubscribed(now);
+        self.relink_unidentified(now);
         self.maintain_peer_cache(now);
         self.run_diagnostics(now);
 
@@ -264,6 +268,19 @@ impl SwarmTask {
         let surplus = self.mesh_links() - self.links_target;
         let idle: Vec<_> = self.connections.nodes().filter(is_unneeded).take(surplus).collect();
         for node in idle {
+            self.disconnect(node);
+        }
+    }
+
+    /// Disconnects the peers that have not identified themselves within [`IDENTIFY_TIMEOUT`].
+    fn relink_unidentified(&mut self, now: Instant) {
+        let timeout = self.starvation.scale_timeout(IDENTIFY_TIMEOUT);
+        let is_overdue = |node: &NodeId| {
+            !self.identified.contains(node) && self.connections.all_older_than(node, timeout, now)
+        };
+        let unidentified: Vec<_> = self.connections.nodes().filter(is_overdue).collect();
+        for node in unidentified {
+            tracing::debug!(node = %node.short(), "the peer never identified itself: reconnecting");
             self.disconnect(node);
         }
     }

@@ -2,16 +2,11 @@
 
 use futures::{AsyncWriteExt as _, StreamExt as _};
 use groundswell_protocol::wire::codec;
-use libp2p::{Swarm, swarm};
 use tokio::task::JoinHandle;
 
-use super::super::behaviour::Behaviour;
-use super::super::gate::Gate;
-use super::super::identity::keypair;
-use super::super::listeners::Listeners;
 use super::super::peers::NodeAddresses;
-use super::super::topics::Topics;
-use super::super::{peers, streams, transport};
+use super::super::{peers, streams};
+use super::bare::bare_swarm;
 use super::*;
 
 /// Longer than any gap between the initial queries on a new link.
@@ -109,25 +104,7 @@ async fn start_scripted_peer(
     members: &BTreeSet<NodeId>,
     answer: Vec<u8>,
 ) -> (String, JoinHandle<()>) {
-    let keypair = keypair(seed(number));
-    let gate = Gate::new(node(number), members.clone());
-    let topics = Topics::new(FLEET);
-    let mut registry = Registry::default();
-    let (circuits, relayed) = libp2p::relay::client::new(keypair.public().to_peer_id());
-    let screening = strangers::Screening::new(None, watch::channel(None).1, mpsc::channel(1).0, false);
-    let behaviour =
-        Behaviour::new(&keypair, gate, &topics, &LinkSettings::new([0; 32], ""), relayed, &mut registry)
-            .unwrap();
-    let mut swarm = Swarm::new(
-        transport::build(&keypair, &LinkSettings::new([0; 32], ""), circuits, screening, &mut registry)
-            .unwrap(),
-        behaviour,
-        keypair.public().to_peer_id(),
-        swarm::Config::with_tokio_executor().with_idle_connection_timeout(SOON),
-    );
-    let listen = ["/ip4/127.0.0.1/udp/0/quic-v1".parse().unwrap()];
-    Listeners::open(&mut swarm, &listen).await.unwrap();
-    let address = swarm.listeners().next().unwrap().to_string();
+    let (address, mut swarm) = bare_swarm(number, members, |all| all).await;
     let mut asks = swarm.behaviour().streams.new_control().accept(peers::PROTOCOL).unwrap();
     let running = tokio::spawn(async move {
         loop {

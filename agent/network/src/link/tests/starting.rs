@@ -3,6 +3,9 @@
 use groundswell_api::network::NoticeKind;
 use std::net::{TcpListener, UdpSocket};
 
+use futures::StreamExt as _;
+
+use super::bare::bare_swarm;
 use super::*;
 
 /// A port that is free for both UDP and TCP.
@@ -213,4 +216,19 @@ async fn gossip_goes_on_after_more_messages_than_fit_one_announcement() {
     for peer in listening {
         peer.await.expect("it hears the last one");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_whose_version_does_not_arrive_is_linked_anew() {
+    let members = nodes([1, 2]);
+    let (address, mut swarm) = bare_swarm(2, &members, |all| all.gossip).await;
+    let peer = tokio::spawn(async move { while swarm.next().await.is_some() {} });
+    let mut one = start(1, &members).await;
+    one.link.learn_addresses(node(2), &[address]);
+
+    for link in ["the first link", "the second link"] {
+        let is_up = async { while one.events.recv().await != Some(LinkEvent::Up { node: node(2) }) {} };
+        timeout(10 * SOON, is_up).await.expect(link);
+    }
+    peer.abort();
 }
