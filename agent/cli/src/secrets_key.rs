@@ -1,8 +1,10 @@
 //! The option that says which key protects secrets, and the keys of encrypted releases.
 
 use std::path::Path;
+use std::sync::{Arc, OnceLock};
 
 use clap::Args;
+use groundswell_protocol::identity::KeyPair;
 use groundswell_release::encryption::source::{FileSource, KeySource, ProgramSource};
 use groundswell_release::keys;
 use groundswell_release::problem::Problem;
@@ -18,6 +20,9 @@ pub(crate) struct SecretsKeyArgs {
     /// secrets.key in the fleet directory]
     #[arg(long, value_name = "KEY")]
     secrets_key: Option<String>,
+    /// A dry run keeps a new key here, and writes it nowhere.
+    #[arg(skip)]
+    unsaved: Option<Arc<OnceLock<KeyPair>>>,
 }
 
 /// Opens a key as the operator wrote it: a file's path, or `command:PROGRAM`.
@@ -36,6 +41,11 @@ pub(crate) fn make(path: &Path) -> Result<(), Problem> {
 }
 
 impl SecretsKeyArgs {
+    /// Returns the option for one run of a command that has `--dry-run`.
+    pub(crate) fn for_run(&self, is_dry: bool) -> Self {
+        Self { secrets_key: self.secrets_key.clone(), unsaved: is_dry.then(Arc::default) }
+    }
+
     /// Opens the key that the option or the variable names, else that of the fleet directory, if there is one.
     pub(crate) fn existing(&self, context: &Context) -> Result<Option<Box<dyn KeySource>>, Problem> {
         if let Some(named) = &self.secrets_key {
@@ -47,6 +57,9 @@ impl SecretsKeyArgs {
             return open(&named, context).map(Some);
         }
 
+        if let Some(key) = self.unsaved.as_ref().and_then(|unsaved| unsaved.get()) {
+            return Ok(Some(Box::new(FileSource::of_key(key.clone()))));
+        }
         let path = context.directory.secrets_key_path();
         if !path.exists() {
             return Ok(None);
@@ -66,18 +79,15 @@ impl SecretsKeyArgs {
         })
     }
 
-    /// Opens the key for a dry run. If there is none, returns one that can only encrypt, and is written nowhere.
-    pub(crate) fn existing_or_unsaved(&self, context: &Context) -> Result<Box<dyn KeySource>, Problem> {
-        if let Some(source) = self.existing(context)? {
-            return Ok(source);
-        }
-        Ok(Box::new(FileSource::of_public(keys::generate()?.public())))
-    }
-
     /// Opens the key, and first makes one in the fleet directory if there is none.
     pub(crate) fn existing_or_new(&self, context: &Context) -> Result<Box<dyn KeySource>, Problem> {
         if let Some(source) = self.existing(context)? {
             return Ok(source);
+        }
+        if let Some(unsaved) = &self.unsaved {
+            let key = keys::generate()?;
+            unsaved.get_or_init(|| key);
+            return self.needed(context);
         }
         // No key must be made in a folder that only happens to have a fleet directory's name.
         context.directory.read_bundle()?;

@@ -63,7 +63,7 @@ pub(super) struct Part {
 pub(super) struct Parts<'a> {
     pub(super) session: &'a Session,
     pub(super) args: &'a FleetArgs,
-    pub(super) secrets_key: &'a SecretsKeyArgs,
+    pub(super) secrets_key: SecretsKeyArgs,
     /// The next part is for these machines.
     pub(super) audience: Select,
     /// Where the services of a Compose project run, which is decided for all of them together.
@@ -80,13 +80,13 @@ impl<'a> Parts<'a> {
     pub(super) fn new(
         session: &'a Session,
         args: &'a FleetArgs,
-        secrets_key: &'a SecretsKeyArgs,
+        secrets_key: &SecretsKeyArgs,
         audience: Select,
     ) -> Self {
         Self {
             session,
             args,
-            secrets_key,
+            secrets_key: secrets_key.for_run(args.dry_run),
             audience,
             homes: BTreeMap::new(),
             built: Vec::new(),

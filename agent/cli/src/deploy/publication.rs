@@ -65,7 +65,7 @@ pub(super) fn roll_out(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliErr
     }
 
     parts.takeover.give_orders(session)?;
-    send_ahead(publication.set(), parts.secrets_key, session)?;
+    send_ahead(publication.set(), &parts.secrets_key, session)?;
     if let Signatures::Lacking(signatures) = publication.sign(&publisher.keys()?)? {
         return save_for_signers(publication.set(), &signatures, report, screen);
     }

@@ -55,6 +55,23 @@ impl FileSource {
     pub fn of_public(public: PublicKey) -> Self {
         Self { public, file: None, unlocked: OnceCell::new() }
     }
+
+    /// Makes a source of a key that has not been written to its file.
+    pub fn of_key(key: KeyPair) -> Self {
+        Self { public: key.public(), file: None, unlocked: OnceCell::from(key) }
+    }
+
+    fn unlock(&self) -> Result<&KeyPair, Problem> {
+        if let Some(key) = self.unlocked.get() {
+            return Ok(key);
+        }
+        let Some((path, passphrases)) = &self.file else {
+            let why = format!("only the public half of the key {} is here", self.public.short());
+            return Err(Problem::not_found("cannot decrypt", why, "name its file with --secrets-key"));
+        };
+        let key = keys::unlock(path, passphrases)?;
+        Ok(self.unlocked.get_or_init(|| key))
+    }
 }
 
 fn wrong_key_problem(wrapped: &WrappedKey, own: &str) -> Problem {
@@ -85,14 +102,7 @@ impl KeySource for FileSource {
         if wrapped.by != self.id() {
             return Err(wrong_key_problem(wrapped, &self.id()));
         }
-        let Some((path, passphrases)) = &self.file else {
-            let why = format!("only the public half of the key {} is here", self.public.short());
-            return Err(Problem::not_found("cannot decrypt", why, "name its file with --secrets-key"));
-        };
-        let key = match self.unlocked.get() {
-            Some(key) => key,
-            None => keys::unlock(path, passphrases).map(|key| self.unlocked.get_or_init(|| key))?,
-        };
+        let key = self.unlock()?;
         let sealed = BASE64.decode(wrapped.text.as_bytes()).unwrap_or_default();
         let damaged = || Problem::bad_input("cannot decrypt", "its key is damaged", "set the secret again");
         unseal_for(&sealed, key, PURPOSE).map(DataKey).ok_or_else(damaged)

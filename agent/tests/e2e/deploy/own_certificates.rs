@@ -52,6 +52,7 @@ fn an_own_root_is_made_once_and_never_replaced_by_mistake() {
     let fleet = named_project(1, "https.authority = 'own'");
     let root = fleet.directory().path().join("roots/shop.test.crt");
     fleet.exits(&format!("{DEPLOY} --dry-run"), 0);
+    assert!(!fleet.directory().secrets_key_path().exists());
     assert!(!root.exists());
 
     fleet.says(DEPLOY, 0, &["must trust", "roots/shop.test.crt"]);

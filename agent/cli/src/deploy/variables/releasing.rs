@@ -53,10 +53,7 @@ pub(super) struct ReleaseArgs {
 impl ReleaseArgs {
     /// Opens the key that protects secrets. A missing one is created, but a dry run does not save it.
     fn key_for_first_secret(&self, context: &Context) -> Result<Box<dyn KeySource>, Problem> {
-        if self.dry_run {
-            return self.secrets_key.existing_or_unsaved(context);
-        }
-        self.secrets_key.existing_or_new(context)
+        self.secrets_key.for_run(self.dry_run).existing_or_new(context)
     }
 }
 
