@@ -220,6 +220,7 @@ pub(crate) mod tests {
             owner: node(owner),
             position: Position::default(),
             began_from: None,
+            restored_from: None,
             is_bound: true,
             is_purged: false,
         }

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::state::hearing::{Answers, Hearing, PATIENCE};
 use groundswell_protocol::state::ownership::{Files, Obstacle, Origin, Situation, Verdict};
-use groundswell_protocol::state::{Claim, DatasetId};
+use groundswell_protocol::state::{Claim, DatasetId, Position};
 use groundswell_protocol::time::Span;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::names::ComponentName;
@@ -114,7 +114,7 @@ pub(crate) struct Permission {
     former_owner: Option<NodeId>,
     /// The witnesses could not be reached.
     pub(crate) is_unconfirmed: bool,
-    /// The record says that this machine owns the data already.
+    /// The record says that this machine owns the data already, in its present environment.
     pub(crate) is_recorded: bool,
 }
 
@@ -199,7 +199,11 @@ impl Custody {
                 Verdict::Wait => {}
                 Verdict::Start(claim) => {
                     let Evidence { view, record, .. } = &evidence;
-                    let is_same_line = |own: &Claim| own.owner == view.me && own.dataset == claim.dataset;
+                    let is_same_line = |own: &Claim| {
+                        own.owner == view.me
+                            && own.dataset == claim.dataset
+                            && own.environment == claim.environment
+                    };
                     let holding = &record.holding;
                     return Ok(Permission {
                         former_owner: (last_owner != view.me && view.placed.is_some()).then_some(last_owner),
@@ -256,8 +260,6 @@ impl Custody {
         }
         let own = record.holding.claim.filter(|claim| claim.owner == view.me);
         let Some(claim) = own.filter(|_| record.holding.consent.is_none()) else { return Ok(None) };
-        // A machine may change its environment while the service runs.
-        let claim = if is_stopped { claim } else { Claim { environment: view.environment, ..claim } };
         // Nothing was written since the last one. A later position would look like news to the target of a move.
         if is_stopped && record.is_saved_whole {
             return Ok(Some(claim));
@@ -267,14 +269,14 @@ impl Custody {
         Ok(Some(if is_recorded { claim.advanced() } else { claim }))
     }
 
-    /// Begins the next generation after a rollback has restored a snapshot.
-    pub(crate) async fn note_rollback(&self) -> io::Result<()> {
+    /// Begins the next generation after a rollback has restored the snapshot at this position.
+    pub(crate) async fn note_rollback(&self, from: Option<Position>) -> io::Result<()> {
         let Evidence { view, record, files, .. } = self.gather(false).await?;
         match record.holding.claim {
             Some(claim)
                 if claim.owner == view.me && files == Files::Recorded && record.holding.consent.is_none() =>
             {
-                self.record_claim(claim.restored(), false).await
+                self.record_claim(claim.restored(from), false).await
             }
             _ => Ok(()),
         }
@@ -282,9 +284,10 @@ impl Custody {
 
     /// Records that an operator has had this snapshot restored. It counts once the service starts.
     pub async fn note_restore(&self, snapshot: &Snapshot) -> io::Result<()> {
-        let origin = match snapshot.copy_of {
-            Some(owner) => Origin::Copy { owner, stamp: snapshot.dataset.zip(snapshot.position) },
-            None => Origin::Here,
+        let origin = match (snapshot.copy_of, snapshot.dataset.zip(snapshot.position)) {
+            (Some(owner), stamp) => Origin::Copy { owner, stamp },
+            (None, Some(stamp)) => Origin::Snapshot { stamp },
+            (None, None) => Origin::Here,
         };
         let inquiry = self.ask_for_consent().await?;
         let evidence = self.gather(false).await?;
@@ -500,6 +503,12 @@ impl Custody {
                 format!(
                     "{other} has its current data: run it there with `swell component move {component} --to {other}`"
                 )
+            }
+            Obstacle::OtherEnvironment => {
+                return format!(
+                    "its data is from another environment: put this machine back there; or empty its directory if you \
+                     do not want that data, and start on what is there with {fresh}"
+                );
             }
             Obstacle::Retired => {
                 return format!(

@@ -380,8 +380,10 @@ impl<'a> State<'a> {
     pub(crate) async fn restore_for_rollback(&mut self, id: u64) -> Result<(), WorkError> {
         self.restore(id).await?;
         let snapshots = self.installed.snapshots();
-        let folders = blocking(move || snapshots.folders_of(id)).await?.unwrap_or_default();
-        if let Err(error) = self.installed.custody(folders).await?.note_rollback().await {
+        let (folders, snapshot) = blocking(move || (snapshots.folders_of(id), snapshots.get(id))).await?;
+        let position = snapshot.ok().and_then(|snapshot| snapshot.position);
+        let custody = self.installed.custody(folders.unwrap_or_default()).await?;
+        if let Err(error) = custody.note_rollback(position).await {
             // The older version must serve again, and its snapshots are in order even so.
             tracing::warn!(
                 component = self.installed.name(),

@@ -19,6 +19,8 @@ pub(crate) async fn admit(
     is_running: bool,
 ) -> Result<(), WorkError> {
     if version.definition.state.is_none() && volume_owners(installed, version).is_empty() {
+        // The data is out of use now, so a later version with state must ask again.
+        installed.clearance.is_cleared = false;
         installed.outbox().set_held(None);
         return Ok(());
     }
@@ -66,7 +68,7 @@ async fn check(installed: &mut Installation, version: &Version, is_running: bool
     if !is_in_force && installed.format() == Format::Plain && is_running {
         return Ok(());
     }
-    // A purge or a version without state may have come between.
+    // A purge may have come between.
     let circumstances =
         Circumstances { is_running: is_running || (is_cleared && is_in_force), ..circumstances };
     let permission = custody.permit(circumstances).await?;

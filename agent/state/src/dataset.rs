@@ -244,8 +244,12 @@ mod tests {
         fs::create_dir_all(state.join("volumes/rows")).unwrap();
         assert_eq!(record.inspect(&directories), Files::Empty);
 
-        record.holding.consent =
-            Some(Consent { dataset: DatasetId(1), began_from: None, replaces: Position::default() });
+        record.holding.consent = Some(Consent {
+            dataset: DatasetId(1),
+            began_from: None,
+            restored_from: None,
+            replaces: Position::default(),
+        });
         record.mark(&directories, 7).unwrap();
         record.write(data.path(), &name).unwrap();
         let record = DatasetRecord::read(data.path(), &name).unwrap();

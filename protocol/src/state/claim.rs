@@ -67,6 +67,8 @@ pub struct Claim {
     pub position: Position,
     /// The snapshot from which the owner took the data over, if it did.
     pub began_from: Option<Position>,
+    /// The snapshot that this generation began with, if it was one of this dataset's.
+    pub restored_from: Option<Position>,
     /// Placement binds the component to its machines. Otherwise each machine has data of its own.
     pub is_bound: bool,
     /// An operator has had the data deleted.
@@ -92,8 +94,9 @@ impl Claim {
 
     /// Returns the claim for data that its owner has replaced with an earlier snapshot.
     #[must_use]
-    pub fn restored(&self) -> Self {
+    pub fn restored(&self, from: Option<Position>) -> Self {
         let mut claim = self.advanced();
+        claim.restored_from = from;
         claim.position.generation = claim.position.generation.saturating_add(1);
         claim
     }

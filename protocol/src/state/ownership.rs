@@ -24,7 +24,9 @@ pub struct Holding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Consent {
     pub dataset: DatasetId,
+    /// These two are as in [`Claim`].
     pub began_from: Option<Position>,
+    pub restored_from: Option<Position>,
     /// The newest position that was known then. The operator has not agreed to lose what came later.
     pub replaces: Position,
 }
@@ -32,8 +34,10 @@ pub struct Consent {
 /// Where the data is from that an operator has put on a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// An import, a snapshot of this machine, or whatever is in the directories.
+    /// An import, a snapshot without a position, or whatever is in the directories.
     Here,
+    /// A snapshot of this machine.
+    Snapshot { stamp: (DatasetId, Position) },
     /// A copy of that machine's data. One that an agent before 0.5.0 has made has no `stamp`.
     Copy { owner: NodeId, stamp: Option<(DatasetId, Position)> },
 }
@@ -60,6 +64,8 @@ pub enum Obstacle {
     Unknown,
     /// It has an earlier state of its own data.
     Outdated,
+    /// It was written while this machine was in another environment.
+    OtherEnvironment,
     /// Another machine has later data.
     Superseded {
         by: NodeId,
@@ -126,12 +132,14 @@ impl Situation<'_> {
         let (copied, stamp) = match origin {
             Origin::Copy { stamp: Some(stamp), .. } => (Some(stamp.0), Some(stamp)),
             Origin::Copy { owner, stamp: None } => (self.owned_by(owner).map(|claim| claim.dataset), None),
+            Origin::Snapshot { stamp } => (None, Some(stamp)),
             Origin::Here => (None, None),
         };
         let dataset = self.dataset_to_continue(copied).unwrap_or(self.unused_id);
-        let began_from = stamp.filter(|(stamped, _)| *stamped == dataset).map(|(_, position)| position);
+        let restored_from = stamp.filter(|(stamped, _)| *stamped == dataset).map(|(_, position)| position);
+        let began_from = if matches!(origin, Origin::Copy { .. }) { restored_from } else { None };
         let replaces = self.positions_in(dataset).chain(began_from).max().unwrap_or_default();
-        Consent { dataset, began_from, replaces }
+        Consent { dataset, began_from, restored_from, replaces }
     }
 
     /// Returns the machine on which the component runs instead, if it is bound to others only.
@@ -149,7 +157,7 @@ impl Situation<'_> {
             && own.dataset == consent.dataset
             && own.position >= consent.replaces
         {
-            return self.as_of_now(own.restored());
+            return self.as_of_now(own.restored(consent.restored_from));
         }
         let newest = self.newest_of(consent.dataset);
         if newest.is_some_and(|newest| self.runs_beside(newest)) {
@@ -163,6 +171,7 @@ impl Situation<'_> {
             dataset: consent.dataset,
             position: Position { tenure: generation, generation, counter },
             began_from: consent.began_from,
+            restored_from: consent.restored_from,
             ..self.first_claim()
         }
     }
@@ -209,6 +218,9 @@ impl Situation<'_> {
         if let Some(obstacle) = obstacle_in(self.files) {
             return Verdict::Hold(obstacle);
         }
+        if self.is_from_other_environment(own) {
+            return Verdict::Hold(Obstacle::OtherEnvironment);
+        }
         if self.must_wait(self.me()) {
             return Verdict::Wait;
         }
@@ -225,7 +237,19 @@ impl Situation<'_> {
         if !is_separate || self.owned_by(self.me()).is_some() {
             return Verdict::Hold(Obstacle::Unknown);
         }
+        if self.is_from_other_environment(cloned) {
+            return Verdict::Hold(Obstacle::OtherEnvironment);
+        }
         Verdict::Start(self.first_claim())
+    }
+
+    /// Data that is in use goes with its machine, so that an environment can be renamed. A machine outside the member
+    /// list has no environment to compare.
+    fn is_from_other_environment(&self, claim: &Claim) -> bool {
+        if self.is_running || self.environment.is_empty() || claim.environment.is_empty() {
+            return false;
+        }
+        claim.environment != self.environment
     }
 
     /// The data is in use, so it counts as accepted. It must not displace a machine that is to run instead.
@@ -368,6 +392,7 @@ impl Situation<'_> {
             owner: self.me(),
             position: Position { tenure: 1, generation: 1, counter: 1 },
             began_from: None,
+            restored_from: None,
             is_bound: self.placed.is_some(),
             is_purged: false,
         }

@@ -191,6 +191,6 @@ impl World {
         machine.stop();
         self.checker.accounted_for.insert(machine.disk.directory.data);
         machine.disk.directory.data = data;
-        self.record(index, own.restored(), None);
+        self.record(index, own.restored(Some(own.position)), None);
     }
 }

@@ -167,8 +167,19 @@ impl History {
         points.retain(|point| point.is_reached_by_time());
         let oldest_unix_ms = points.iter().map(|point| point.made.unix_ms).min().ok_or(NoPoint::AtAll)?;
         points.retain(|point| at.includes(point.made.unix_ms));
-        let current = points.iter().rfind(|point| !self.is_superseded(point));
+        // What a restore has undone was the state at its own time, but is no part of the state now.
+        let is_left =
+            |point: &Point| self.is_superseded(point) || (at == At::Newest && self.is_undone(point));
+        let current = points.iter().rfind(|point| !is_left(point));
         current.or(points.last()).copied().ok_or(NoPoint::ThatEarly { oldest_unix_ms })
+    }
+
+    /// Whether the dataset's present generation was restored from a point before this one.
+    fn is_undone(&self, point: &Point) -> bool {
+        let Some((dataset, position)) = point.made.stamp else { return false };
+        let Some(claim) = self.claim_to(dataset) else { return false };
+        position.generation < claim.position.generation
+            && claim.restored_from.is_some_and(|from| from < position)
     }
 
     /// Whether its owner made it after another machine had taken the dataset over.
@@ -191,7 +202,7 @@ impl History {
     pub fn is_of_earlier_generation(&self, point: &Point) -> bool {
         let Some((dataset, position)) = point.made.stamp else { return false };
         self.claim_to(dataset).is_some_and(|claim| {
-            claim.position.generation > position.generation && claim.began_from != Some(position)
+            claim.position.generation > position.generation && claim.restored_from != Some(position)
         })
     }
 

@@ -27,6 +27,7 @@ fn claim(machine: u8, environment: &str, stamp: Stamp, began_from: Stamp) -> Cla
         owner: node(machine),
         position,
         began_from: began_from.map(|(_, position)| position),
+        restored_from: began_from.map(|(_, position)| position),
         is_bound: true,
         is_purged: false,
     }
@@ -167,7 +168,20 @@ fn a_point_from_before_a_restore_is_told_from_the_one_that_a_move_has_taken() {
         history.is_of_earlier_generation(&history.points[0])
     };
     let first = claim(1, "production", stamp(1, 1, 1), None);
-    assert!(is_earlier(first.restored()));
+    assert!(is_earlier(first.restored(None)));
     assert!(!is_earlier(first.advanced()));
     assert!(!is_earlier(claim(2, "production", stamp(1, 2, 2), stamp(1, 1, 1))));
+}
+
+#[test]
+fn the_newest_point_is_none_that_a_restore_has_undone() {
+    let mut copies = vec![held(1, 10, stamp(1, 1, 1)), held(1, 20, stamp(1, 1, 2))];
+    let restored = claim(1, "production", stamp(1, 1, 2), None).restored(copies[0].copy.head.position);
+    let history = History::new(&[], &copies, &[], vec![restored.clone()]);
+    assert_eq!(chosen(&history, &target(1), At::Newest), Ok(10));
+    assert_eq!(chosen(&history, &target(1), At::UnixMs(25)), Ok(20));
+
+    copies.push(held(1, 30, Some((restored.dataset, restored.advanced().position))));
+    let history = History::new(&[], &copies, &[], vec![restored]);
+    assert_eq!(chosen(&history, &target(1), At::Newest), Ok(30));
 }

@@ -21,6 +21,7 @@ fn claim(owner: NodeId, tenure: u32, counter: u64) -> Claim {
         owner,
         position: Position { tenure, generation: tenure, counter },
         began_from: None,
+        restored_from: None,
         is_bound: true,
         is_purged: false,
     }
@@ -34,6 +35,7 @@ struct Case {
     answered: Vec<NodeId>,
     waited: Span,
     is_retired: bool,
+    is_running: bool,
 }
 
 impl Case {
@@ -46,6 +48,7 @@ impl Case {
             answered: vec![WITNESS],
             waited: Span(0),
             is_retired: false,
+            is_running: false,
         }
     }
 
@@ -62,7 +65,7 @@ impl Case {
             holding: &self.holding,
             files: self.files,
             had_data: false,
-            is_running: false,
+            is_running: self.is_running,
             unused_id: UNUSED,
         })
     }
@@ -202,4 +205,42 @@ fn a_machine_that_knows_no_placement_takes_over_only_where_the_choice_is_clear()
     assert_eq!(started_among(&[OTHER]), (DatasetId(0), 2));
     assert_eq!(started_among(&[OTHER, RETIRED]), (DatasetId(1), 2));
     assert_eq!(started_among(&[OTHER, WITNESS]), (UNUSED, 1));
+}
+
+#[test]
+fn data_from_another_environment_needs_consent_unless_it_is_in_use() {
+    let bound = (ME, Some(vec![ME]));
+    let further_replica = (ME, Some(vec![ME, OTHER]));
+    let unbound = (ME, None);
+    let cloned_disk = (OTHER, None);
+    for (owner, placed) in [bound, further_replica, unbound, cloned_disk] {
+        let staging = Claim { environment: "staging".to_owned(), ..claim(owner, 1, 5) };
+        let mut case = Case::new(Some(staging.clone()), Some(staging), Files::Recorded);
+        case.placed = placed;
+        assert_eq!(case.decide(), Verdict::Hold(Obstacle::OtherEnvironment));
+
+        case.is_running = true;
+        assert!(matches!(case.decide(), Verdict::Start(claim) if claim.environment == "production"));
+
+        case.is_running = false;
+        case.consent_to(Origin::Here);
+        assert!(matches!(case.decide(), Verdict::Start(claim) if claim.environment == "production"));
+    }
+}
+
+#[test]
+fn a_generation_names_the_snapshot_that_it_was_restored_from() {
+    let earlier = claim(ME, 1, 2);
+    let origins = [
+        (Origin::Snapshot { stamp: (DATASET, earlier.position) }, Some(earlier.position)),
+        (copy_of(&earlier), Some(earlier.position)),
+        (Origin::Snapshot { stamp: (UNUSED, earlier.position) }, None),
+        (Origin::Here, None),
+    ];
+    for (origin, wanted) in origins {
+        let own = claim(ME, 1, 5).restored(Some(Position::default()));
+        let mut case = Case::new(Some(own.clone()), Some(own), Files::Recorded);
+        case.consent_to(origin);
+        assert!(matches!(case.decide(), Verdict::Start(claim) if claim.restored_from == wanted));
+    }
 }
