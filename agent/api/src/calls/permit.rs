@@ -96,6 +96,8 @@ pub enum Order {
     Restore { component: ComponentName, point: RestorePoint },
     /// Lets the agent that passes this order on send the objects of this copy, for a `Restore`. Answered with `null`.
     ExpectCopy { head: Signed },
+    /// Lets members fetch a snapshot as a copy, for a `Restore` on another machine. Answered with the copy's head.
+    OfferCopy { component: ComponentName, snapshot: u64 },
 }
 
 /// The data that an [`Order::Restore`] brings back.

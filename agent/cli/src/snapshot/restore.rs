@@ -30,7 +30,7 @@ use super::destination::Destination;
 use super::points::{Points, describe_time};
 use super::transfer::{StateArgs, Transfer, machines_in, machines_using};
 use super::unpacking::Unpacking;
-use crate::backups::{Place, SavedCopies, at_text, copy_error, parse_at};
+use crate::backups::{Place, SavedCopies, copy_error, parse_at};
 use crate::context::Context;
 use crate::copies::{RecoveryArgs, RecoveryKey};
 use crate::daemon::Daemon;
@@ -189,20 +189,7 @@ impl Restore<'_> {
 
     fn put_in_place(&self, point: &Point) -> Result<CommandOutput, CliError> {
         let component = &self.args.state.component;
-        let mut places = point.places_for(self.machine.node);
-        places
-            .retain(|kept| !matches!(kept, Kept::Snapshot { machine, .. } if *machine != self.machine.node));
-        if places.is_empty() {
-            let why = format!("{} is only a snapshot on another machine", self.describe(point));
-            let todo = format!(
-                "write it out with `swell snapshot restore {component} --at {} --machine {} --to FILE.tar`, and put \
-                that in place with `swell snapshot import`",
-                at_text(self.at),
-                self.machine
-            );
-            return Err(Problem::not_found(&self.what, why, todo).into());
-        }
-
+        let places = point.places_for(self.machine.node);
         let keys = self.context.keys(RoleName::Enrol)?;
         choose_signers(self.bundle.newest_policy(), RoleName::Enrol, &keys, &self.what)?;
         let state = self.describe(point);
@@ -266,7 +253,12 @@ impl Restore<'_> {
 
     fn restore_from(&self, kept: &Kept, keys: &[AnySigner]) -> Result<ActionOutcome, CliError> {
         let point = match kept {
-            Kept::Snapshot { id, .. } => RestorePoint::Snapshot { id: *id },
+            Kept::Snapshot { machine, id } if *machine == self.machine.node => {
+                RestorePoint::Snapshot { id: *id }
+            }
+            Kept::Snapshot { machine, id } => {
+                self.copy_point(&self.offer(*machine, *id, keys)?, &[*machine])?
+            }
             Kept::Members(found) => self.copy_point(&found.copy, &found.holders)?,
             Kept::Backup(copy) => {
                 let point = self.copy_point(copy, &[])?;
@@ -275,9 +267,9 @@ impl Restore<'_> {
             }
         };
         let order = Order::Restore { component: self.args.state.component.clone(), point };
-        let permit = self.permit(order, keys)?;
+        let permit = self.permit(&self.machine, order, keys)?;
         let _spinner = spinner("restoring", self.context.screen);
-        self.obey(permit).map_err(|mut error| {
+        self.obey(&self.machine, permit).map_err(|mut error| {
             if error.code == Code::Unreachable {
                 error.todo = "the machine may still complete it: look at the service before you repeat this"
                     .to_owned();
@@ -291,10 +283,24 @@ impl Restore<'_> {
         Ok(RestorePoint::Copy { head: copy.signed.clone(), holders: holders.to_vec(), secret })
     }
 
+    /// Has another machine serve one of its snapshots as a copy.
+    fn offer(&self, node: NodeId, snapshot: u64, keys: &[AnySigner]) -> Result<StateCopy, CliError> {
+        let keeper = self.member(node)?;
+        let order = Order::OfferCopy { component: self.args.state.component.clone(), snapshot };
+        let permit = self.permit(&keeper, order, keys)?;
+        let _spinner = spinner(&format!("reading the snapshot on {keeper}"), self.context.screen);
+        let copy = StateCopy::open(self.obey(&keeper, permit)?);
+        copy.filter(|copy| copy.head.owner == node).ok_or_else(|| {
+            let why = format!("the copy is not signed by {keeper}");
+            CliError::new(Code::BadInput, &self.what, why, "repeat this through another agent")
+        })
+    }
+
     /// Sends the machine a copy from the backup.
     fn upload(&self, copy: &StateCopy, keys: &[AnySigner]) -> Result<(), CliError> {
         let source = self.source_in_backup(copy)?;
-        self.obey::<()>(self.permit(Order::ExpectCopy { head: copy.signed.clone() }, keys)?)?;
+        let permit = self.permit(&self.machine, Order::ExpectCopy { head: copy.signed.clone() }, keys)?;
+        self.obey::<()>(&self.machine, permit)?;
         let progress = ProgressDisplay::new(self.context.screen);
         let mut sent = 0;
         let target = Member { line: self.daemon, node: self.machine.node };
@@ -311,29 +317,30 @@ impl Restore<'_> {
         self.backup.as_ref().expect("BUG: the copy was found in the backup").source(copy)
     }
 
-    fn permit(&self, order: Order, keys: &[AnySigner]) -> Result<Signed, CliError> {
-        let node = self.machine.node;
+    fn permit(&self, machine: &Machine, order: Order, keys: &[AnySigner]) -> Result<Signed, CliError> {
+        let node = machine.node;
         let signers = choose_signers(self.bundle.newest_policy(), RoleName::Enrol, keys, &self.what)?;
-        let challenge = self.daemon.ask(node, &Challenge).map_err(|error| self.call_error(&error))?;
+        let challenge =
+            self.daemon.ask(node, &Challenge).map_err(|error| self.call_error(machine, &error))?;
         Ok(Signed::new(&Permit { node, challenge, order }, &signers)?)
     }
 
-    fn obey<A>(&self, permit: Signed) -> Result<A, CliError>
+    fn obey<A>(&self, machine: &Machine, permit: Signed) -> Result<A, CliError>
     where
         Obey<A>: Request<Answer = A>,
     {
         self.daemon
-            .ask(self.machine.node, &Obey::<A>::permitted(permit))
-            .map_err(|error| self.call_error(&error))
+            .ask(machine.node, &Obey::<A>::permitted(permit))
+            .map_err(|error| self.call_error(machine, &error))
     }
 
-    fn call_error(&self, error: &CallError) -> CliError {
+    fn call_error(&self, machine: &Machine, error: &CallError) -> CliError {
         if error.kind() == CallErrorKind::TooOld {
             let todo =
                 "update its agent, or run `swell snapshot fetch` and `swell snapshot restore NAME ID` there";
             return CliError::new(Code::Refused, &self.what, "this needs agent 0.5.0 there", todo);
         }
-        call_error_with_name(&self.what, error, &self.machine.to_string())
+        call_error_with_name(&self.what, error, &machine.to_string())
     }
 
     fn write_out(&self, point: &Point, path: &Path) -> Result<CommandOutput, CliError> {
@@ -369,13 +376,17 @@ impl Restore<'_> {
         Ok(CommandOutput::new(if is_pipe { String::new() } else { text }, &report))
     }
 
-    fn transfer_from(&self, node: NodeId) -> Result<Transfer<'_>, CliError> {
+    fn member(&self, node: NodeId) -> Result<Machine, CliError> {
         let machines = machines_in(&self.bundle, self.context);
         let Some(machine) = machines.into_iter().find(|machine| machine.node == node) else {
             let why = "that machine is not in the member list";
             return Err(CliError::new(Code::Refused, &self.what, why, "run `swell fleet sync`"));
         };
-        Transfer::on(machine, self.bundle.clone(), &self.args.state, "export", self.daemon)
+        Ok(machine)
+    }
+
+    fn transfer_from(&self, node: NodeId) -> Result<Transfer<'_>, CliError> {
+        Transfer::on(self.member(node)?, self.bundle.clone(), &self.args.state, "export", self.daemon)
     }
 
     fn unpacking<'u>(&'u self, copy: &'u StateCopy, path: &'u Path) -> Result<Unpacking<'u>, Problem> {

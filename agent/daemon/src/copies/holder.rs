@@ -30,6 +30,7 @@ impl Copies {
     pub(crate) async fn keep_room(self: Arc<Self>) {
         loop {
             sleep(CHECK_ROOM_EVERY).await;
+            self.offers.end_unread();
             let largest = self.statuses.all().values().map(|status| status.borrow().state_bytes).max();
             let store = self.store.clone();
             if let Err(error) = blocking(move || Ok(store.leave_room_for(largest.unwrap_or(0))?)).await {

@@ -5,6 +5,7 @@
 //! format and moves the bytes. `tar_orders` and `transfers` move state to and from an operator.
 
 mod holder;
+mod offers;
 mod restoring;
 mod sender;
 mod tar_orders;
@@ -29,11 +30,14 @@ use groundswell_release::signed::Signed;
 use groundswell_running::self_update::channel::Launched;
 use groundswell_running::service::Folders;
 use groundswell_state::Format;
+use groundswell_state::copies::sending::Owner;
 use groundswell_state::copies::{Budget, CopyStore, StateCopy, fetching, member};
 use groundswell_state::snapshots::{Snapshot, Snapshots};
 use groundswell_storage::blocking;
+use groundswell_storage::join_record::{JoinRecord, host_name};
 use tokio::task::JoinSet;
 
+use self::offers::Offers;
 use self::sender::CopySender;
 use self::transfers::Transfers;
 use crate::datasets::Datasets;
@@ -52,6 +56,7 @@ pub(crate) struct Copies {
     fetch_lock: tokio::sync::Mutex<()>,
     /// The copy from a backup that an operator is about to send.
     expected: Mutex<Option<Signed>>,
+    offers: Offers,
     pub(crate) transfers: Transfers,
     /// When a copy that this machine holds for itself was last read, as a backup does.
     pub(crate) own_read_unix_ms: AtomicU64,
@@ -81,6 +86,7 @@ impl Copies {
             views: Mutex::default(),
             fetch_lock: tokio::sync::Mutex::default(),
             expected: Mutex::default(),
+            offers: Offers::default(),
             transfers: Transfers::default(),
             own_read_unix_ms: AtomicU64::new(0),
             is_drill: process.is_drill,
@@ -141,6 +147,15 @@ impl Copies {
         Ok(all)
     }
 
+    /// Returns `None` without a recovery key, for which copies are encrypted.
+    fn owner(&self) -> Option<Owner> {
+        Some(Owner {
+            identity: self.membership.identity.clone(),
+            name: self.membership.join_record().map_or_else(host_name, JoinRecord::name),
+            recovery_key: self.membership.recovery_key?,
+        })
+    }
+
     fn format(&self) -> Format {
         format_under(self.launcher.as_deref())
     }
@@ -160,6 +175,13 @@ impl Copies {
     pub(crate) async fn serve(&self, caller: NodeId, request: request::MoveCopy) -> io::Result<Vec<u8>> {
         let copy = open_copy(request.head)?;
         let only_reads = matches!(request.step, CopyStep::List | CopyStep::Get);
+        if only_reads && let Some(offered) = self.offers.read(&copy.signed) {
+            return blocking(move || {
+                let outgoing = offered.lock().unwrap_or_else(PoisonError::into_inner);
+                Ok(member::serve_reading(&*outgoing, &copy, request.step, &request.bytes)?)
+            })
+            .await;
+        }
         if only_reads && copy.head.owner == self.peers.own_node() {
             self.own_read_unix_ms.store(groundswell_units::clock::unix_ms(), Ordering::Relaxed);
         }

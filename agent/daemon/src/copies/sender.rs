@@ -11,11 +11,10 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_state::Format;
 use groundswell_state::copies::holders_for;
-use groundswell_state::copies::sending::{Owner, Sending, Sent};
+use groundswell_state::copies::sending::{Sending, Sent};
 use groundswell_state::copies::store::TransferError;
 use groundswell_state::snapshots::{Reason, SetAside, Snapshot, Snapshots};
 use groundswell_storage::blocking;
-use groundswell_storage::join_record::{JoinRecord, host_name};
 use groundswell_units::clock::unix_ms;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -119,14 +118,12 @@ impl CopySender {
 
     /// Sends the snapshot to `wanted` members. If nobody takes it, the view keeps showing the copy before.
     async fn send(&mut self, snapshot: Snapshot, wanted: u8) {
-        let Copies { membership, peers, mailbox, .. } = &*self.copies;
+        let Copies { peers, mailbox, .. } = &*self.copies;
         self.view.holders.retain(|holder| peers.is_member(holder));
-        let Some(recovery_key) = membership.recovery_key else { return };
+        let Some(owner) = self.copies.owner() else { return };
         let Some(census) = peers.census() else { return };
         let Ok(config) = mailbox.ask(Request::Config).await else { return };
 
-        let name = membership.join_record().map_or_else(host_name, JoinRecord::name);
-        let owner = Owner { identity: membership.identity.clone(), name, recovery_key };
         let mut upload_cap = config.transfer.caps_at(unix_ms()).upload_bytes_per_second;
         let mut candidates = holders_for(peers.own_node(), &census);
         if candidates.is_empty() {

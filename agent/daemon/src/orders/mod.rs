@@ -102,7 +102,10 @@ impl Orders {
 
     /// Carries out an order from this machine's own socket, which needs no permit.
     pub(crate) async fn obey_local(&self, order: Order, stream: &mut PieceStream) -> io::Result<Vec<u8>> {
-        if matches!(order, Order::Tar { .. } | Order::Restore { .. } | Order::ExpectCopy { .. }) {
+        if matches!(
+            order,
+            Order::Tar { .. } | Order::Restore { .. } | Order::ExpectCopy { .. } | Order::OfferCopy { .. }
+        ) {
             return Err(refusal("state is imported and exported only with a key"));
         }
         self.record(&order, "a user of this machine's socket", "").await?;
@@ -159,7 +162,8 @@ impl Orders {
             Order::TakeOver { .. }
             | Order::KeepKeys { .. }
             | Order::Restore { .. }
-            | Order::ExpectCopy { .. } => {
+            | Order::ExpectCopy { .. }
+            | Order::OfferCopy { .. } => {
                 if signers.satisfy(policy.role(RoleName::Enrol)) {
                     return Ok(());
                 }
@@ -252,6 +256,9 @@ impl Orders {
             }
             Order::Restore { component, point } => {
                 message::answer(self.copies.restore(&component, point).await?, &[])
+            }
+            Order::OfferCopy { component, snapshot } => {
+                message::answer(self.copies.offer(component, snapshot).await?, &[])
             }
             Order::ExpectCopy { head } => {
                 self.copies.expect(Some(open_copy(head)?.signed));

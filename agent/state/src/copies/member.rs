@@ -74,8 +74,23 @@ pub fn serve(
         CopyStep::Begin => Ok(encode_names(&store.begin(copy, &decode_names(bytes))?)),
         CopyStep::Put => store.put(copy, bytes).map(|()| Vec::new()),
         CopyStep::Commit => store.commit(copy).map(|()| Vec::new()),
-        CopyStep::List => Ok(encode_names(&store.names(copy)?)),
-        CopyStep::Get => store.read(copy, &decode_names(bytes)),
+        CopyStep::List | CopyStep::Get => serve_reading(store, copy, step, bytes),
+    }
+}
+
+/// Like [`serve`], for a place that can only be read.
+pub fn serve_reading(
+    source: &dyn Source,
+    copy: &StateCopy,
+    step: CopyStep,
+    bytes: &[u8],
+) -> Result<Vec<u8>, CopyError> {
+    match step {
+        CopyStep::List => Ok(encode_names(&source.names(copy)?)),
+        CopyStep::Get => source.read(copy, &decode_names(bytes)),
+        CopyStep::Begin | CopyStep::Put | CopyStep::Commit => {
+            Err(io::Error::from(io::ErrorKind::Unsupported).into())
+        }
     }
 }
 

@@ -58,7 +58,13 @@ impl Sending {
     }
 
     fn run_on(&self, line: &TaskLine) -> Result<Sent, CopyError> {
-        let outgoing = self.prepare()?;
+        let outgoing = Outgoing::prepare(
+            self.owner.clone(),
+            &self.component,
+            &self.snapshots,
+            &self.snapshot,
+            self.format,
+        )?;
         let mut throttle = |bytes: usize| {
             if let Some(rate) = self.bytes_per_second {
                 line.pause(Duration::from_millis(bytes as u64 * 1_000 / rate.max(1)));
@@ -82,19 +88,37 @@ impl Sending {
         }
         Ok(sent)
     }
+}
 
+/// A snapshot that is ready to be sent.
+pub struct Outgoing {
+    pub copy: StateCopy,
+    /// The names of its objects, beginning with the pieces of the index.
+    names: Vec<Digest>,
+    /// The digest of the piece behind each name.
+    digests: BTreeMap<Digest, Digest>,
+    export: Export,
+    cipher: Cipher,
+}
+
+impl Outgoing {
     /// Names the snapshot's pieces and signs a head for them. Each piece is encrypted only when it is sent.
-    fn prepare(&self) -> Result<Outgoing, CopyError> {
-        let Owner { identity, name, recovery_key } = self.owner.clone();
-        let snapshot = &self.snapshot;
-        let stamp = snapshot.dataset.zip(snapshot.position).filter(|_| self.format == Format::Packed);
+    pub fn prepare(
+        owner: Owner,
+        component: &ComponentName,
+        snapshots: &Snapshots,
+        snapshot: &Snapshot,
+        format: Format,
+    ) -> Result<Self, CopyError> {
+        let Owner { identity, name, recovery_key } = owner;
+        let stamp = snapshot.dataset.zip(snapshot.position).filter(|_| format == Format::Packed);
         let format = if stamp.is_some() { Format::Packed } else { Format::Plain };
         // A snapshot that cannot be packed is sent as it is, which only costs more.
-        let _ = self.snapshots.pack(snapshot.id, &Limits { spares_disk: true, ..Limits::default() });
-        let export = self.snapshots.export(snapshot.id, format)?;
+        let _ = snapshots.pack(snapshot.id, &Limits { spares_disk: true, ..Limits::default() });
+        let export = snapshots.export(snapshot.id, format)?;
 
         // The secret is the same for each snapshot of the component, so unchanged pieces keep their names.
-        let parts: [&[u8]; 3] = [&identity.seed(), &recovery_key.0, self.component.as_str().as_bytes()];
+        let parts: [&[u8]; 3] = [&identity.seed(), &recovery_key.0, component.as_str().as_bytes()];
         let secret = Digest::of_parts("groundswell 2026 copy secret", &parts).0;
         let cipher = Cipher::new(&secret).for_format(format);
 
@@ -110,7 +134,7 @@ impl Sending {
         let head = Head {
             owner: identity.public(),
             name,
-            component: self.component.clone(),
+            component: component.clone(),
             version: snapshot.version.clone(),
             unix_ms: snapshot.unix_ms,
             bytes: snapshot.bytes,
@@ -122,19 +146,8 @@ impl Sending {
             list: Digest::of(&encode_names(&names)),
             index_pieces: u32::try_from(export.index.len()).map_err(|_| CopyError::TooManyObjects)?,
         };
-        Ok(Outgoing { copy: StateCopy::sign(head, &identity), names, digests, export, cipher })
+        Ok(Self { copy: StateCopy::sign(head, &identity), names, digests, export, cipher })
     }
-}
-
-/// A snapshot that is ready to be sent.
-struct Outgoing {
-    copy: StateCopy,
-    /// The names of its objects, beginning with the pieces of the index.
-    names: Vec<Digest>,
-    /// The digest of the piece behind each name.
-    digests: BTreeMap<Digest, Digest>,
-    export: Export,
-    cipher: Cipher,
 }
 
 impl Source for Outgoing {
