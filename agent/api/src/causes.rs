@@ -17,6 +17,8 @@ pub enum Obstacle {
     /// The machine refuses the release, or cannot fetch or build it.
     CannotInstall,
     AgentTooOld,
+    /// The service may not start on the data that its machine has.
+    DataHeld,
     /// One that a later agent has added.
     #[serde(other)]
     Other,

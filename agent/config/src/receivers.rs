@@ -66,13 +66,14 @@ pub enum EventKind {
     HostDown,
     CertificateExpires,
     BackupOverdue,
+    DataSetAside,
     /// Somebody ran `swell notifications test`.
     Test,
 }
 
 impl EventKind {
     /// The events that a receiver can choose from.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Started,
         Self::Finished,
         Self::RolledBack,
@@ -88,6 +89,7 @@ impl EventKind {
         Self::HostDown,
         Self::CertificateExpires,
         Self::BackupOverdue,
+        Self::DataSetAside,
     ];
 
     pub fn as_str(self) -> &'static str {
@@ -104,6 +106,7 @@ impl EventKind {
             Self::MachineBehind => "machine_behind",
             Self::DiskLow => "disk_low",
             Self::BackupOverdue => "backup_overdue",
+            Self::DataSetAside => "data_set_aside",
             Self::TaskFailed => "task_failed",
             Self::HostDown => "host_down",
             Self::CertificateExpires => "certificate_expires",
@@ -120,6 +123,7 @@ impl EventKind {
                 | Self::MachineBehind
                 | Self::DiskLow
                 | Self::BackupOverdue
+                | Self::DataSetAside
                 | Self::TaskFailed
                 | Self::HostDown
                 | Self::CertificateExpires
@@ -231,6 +235,7 @@ impl Receiver {
             | EventKind::MachineBehind
             | EventKind::DiskLow
             | EventKind::BackupOverdue
+            | EventKind::DataSetAside
             | EventKind::CertificateExpires
             | EventKind::TaskFailed => self.severity > Severity::Warning,
             _ => false,
@@ -313,7 +318,7 @@ pub(super) struct ReceiverFile {
     /// for PagerDuty without `events`.
     severity: Option<String>,
     /// The events that it gets: `unhealthy`, `replica_missing`, `machine_behind`, `disk_low`, `task_failed`, `machine_lost`, `started`,
-    /// `finished`, `rolled_back`, `held`, `approval_wanted`, `policy_expires`, `backup_overdue`, `host_down` or `certificate_expires`. Default: all.
+    /// `finished`, `rolled_back`, `held`, `approval_wanted`, `policy_expires`, `backup_overdue`, `data_set_aside`, `host_down` or `certificate_expires`. Default: all.
     events: Option<Texts>,
     /// It gets only the events of these components, and those that concern no component. Default: all.
     components: Option<Texts>,

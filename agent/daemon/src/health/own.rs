@@ -121,6 +121,11 @@ impl Watched {
 }
 
 fn find_obstacle(symptom: &Symptom, observation: &Observation, before: Option<Obstacle>) -> Option<Obstacle> {
+    let observed = symptom.component.as_ref().and_then(|name| observation.component(name));
+    let is_held = observed.is_some_and(|observed| observed.held.is_some());
+    if is_held && matches!(symptom.kind, TroubleKind::Unhealthy | TroubleKind::Behind) {
+        return Some(Obstacle::DataHeld);
+    }
     if symptom.kind == TroubleKind::Behind {
         let component = symptom.component.as_ref()?;
         let lacking = observation.behind.iter().find(|lacking| lacking.component == *component)?;

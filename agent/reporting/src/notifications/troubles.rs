@@ -48,6 +48,7 @@ impl Troubles {
                 TroubleKind::Backup | TroubleKind::Uncopied => {
                     (EventKind::BackupOverdue, Severity::Warning, Duration::ZERO)
                 }
+                TroubleKind::SetAside => (EventKind::DataSetAside, Severity::Warning, Duration::ZERO),
                 TroubleKind::Disk => (EventKind::DiskLow, Severity::Warning, UNHEALTHY_FOR),
                 TroubleKind::Host => (EventKind::HostDown, Severity::Critical, UNSERVED_FOR),
                 TroubleKind::Certificate => {
@@ -154,6 +155,16 @@ mod tests {
         let outage = troubles.notices(&status, LOST_AFTER, 61).remove(0);
         assert_eq!(outage.severity, Severity::Critical);
         assert_ne!(outage.key, warning.key);
+    }
+
+    #[test]
+    fn data_that_was_set_aside_is_told_at_once() {
+        let mut status = fleet();
+        fail(&mut status, 1);
+        status.health.troubles[0].kind = TroubleKind::SetAside;
+        let notice = Troubles::default().notices(&status, LOST_AFTER, 0).remove(0);
+        assert_eq!(notice.event, EventKind::DataSetAside);
+        assert_eq!(notice.title, "data of web was set aside on m1");
     }
 
     #[test]

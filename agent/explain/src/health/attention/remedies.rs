@@ -139,6 +139,10 @@ fn fit_to_obstacle(item: &mut Item, obstacle: Option<Obstacle>) {
             "give the machine what it lacks (`swell reload` there reads agent.toml again), or deploy a version \
              that it can take; it tries again by itself"
         }
+        Some(Obstacle::DataHeld) => {
+            item.remedies.clear();
+            "decide on its data, as the reason says; no restart, rollback or deployment will start it"
+        }
         Some(Obstacle::AgentTooOld) => {
             item.remedies.clear();
             "update the agent there"
