@@ -49,7 +49,14 @@ pub(super) async fn verify_snapshot(
 ) -> Result<Json<SnapshotVerdict>, ApiError> {
     let id = parse_id(&id)?;
     on_disk(&*shared.backend, &component, move |storage, component| {
-        match Snapshots::new(&storage.data, component.as_str()).verify(id) {
+        let snapshots = Snapshots::new(&storage.data, component.as_str());
+        match snapshots.verify(id).and_then(|()| snapshots.get(id)) {
+            Ok(snapshot) if snapshot.unix_ms == 0 => {
+                let why = format!(
+                    "snapshot {id} has a damaged summary: restore it by its id, since --at cannot find it"
+                );
+                Ok(SnapshotVerdict { id, damage: Some(why) })
+            }
             Ok(_) => Ok(SnapshotVerdict { id, damage: None }),
             Err(error @ SnapshotError::NotFound { .. }) => Err(error.into()),
             Err(damage) => Ok(SnapshotVerdict { id, damage: Some(damage.to_string()) }),
