@@ -119,6 +119,13 @@ async fn refuse(job: Job, error: &WorkError, outbox: &Outbox) {
     }
 }
 
+async fn next_job(postponed: &mut Option<Job>, queue: &mut mpsc::Receiver<Job>) -> Option<Job> {
+    if let Some(job) = postponed.take() {
+        return Some(job);
+    }
+    queue.recv().await
+}
+
 fn reply<T>(answer: oneshot::Sender<T>, value: T) {
     // Whoever waits for the answer may have gone.
     let _ = answer.send(value);
@@ -143,6 +150,8 @@ struct Task {
     limits: watch::Receiver<ReleaseLimits>,
     /// When the switch to the latest version began, or 0 if that is not known. Earlier output is another version's.
     switch_began_unix_ms: u64,
+    /// A job that was taken from the queue to see what it is, and whose turn is next.
+    postponed: Option<Job>,
 }
 
 impl Task {
@@ -180,6 +189,7 @@ impl Task {
             demand,
             limits: host.limits,
             switch_began_unix_ms: 0,
+            postponed: None,
         }
     }
 
@@ -194,13 +204,13 @@ impl Task {
             let drivers_at = self.component.next_look_at();
             tokio::select! {
                 biased;
-                job = queue.recv() => match job {
+                job = next_job(&mut self.postponed, &mut queue) => match job {
                     Some(Job::ShutDown { keep_running, done }) => {
                         self.shut_down(keep_running).await;
                         reply(done, ());
                         return;
                     }
-                    Some(job) => self.handle_job(job, &queue).await,
+                    Some(job) => self.handle_job(job, &mut queue).await,
                     None => return,
                 },
                 Ok(()) = self.limits.changed() => self.apply_configuration().await,
@@ -233,7 +243,7 @@ impl Task {
         }
     }
 
-    async fn handle_job(&mut self, job: Job, queue: &mpsc::Receiver<Job>) {
+    async fn handle_job(&mut self, job: Job, queue: &mut mpsc::Receiver<Job>) {
         self.begin_job(&job);
         self.schedule.give_way_to(&job).await;
         match job {
@@ -283,16 +293,14 @@ impl Task {
     }
 
     /// Tries a new release or resumes an installed one, and tells the core how that went.
-    async fn activate(&mut self, release: &Release, queue: &mpsc::Receiver<Job>) {
+    async fn activate(&mut self, release: &Release, queue: &mut mpsc::Receiver<Job>) {
         let began_unix_ms = unix_ms();
         if self.component.installed().current() != Some(release.tree) {
             self.switch_began_unix_ms = began_unix_ms;
         }
         let starts_before = self.component.processes().fresh_starts();
         let outcome = if release.is_trial {
-            // A new job ends any wait: it may be a revert.
-            let may_wait = || queue.is_empty();
-            self.component.try_release(release, &may_wait).await
+            self.try_release(release, queue).await
         } else {
             self.component.resume(release).await
         };
@@ -310,6 +318,32 @@ impl Task {
                 self.report_refusal(release.tree, &error).await;
             }
             outcome => self.report_activation(Some(release.tree), outcome).await,
+        }
+    }
+
+    /// A new job ends any wait, since it may be a revert. An operator's decision on data that is held is what the release
+    /// has waited for, so the release is tried again after that.
+    async fn try_release(
+        &mut self,
+        release: &Release,
+        queue: &mut mpsc::Receiver<Job>,
+    ) -> Result<(), WorkError> {
+        loop {
+            let may_wait = || queue.is_empty();
+            let outcome = self.component.try_release(release, &may_wait).await;
+            let is_held = self.outbox.status().held.is_some();
+            if !is_held || !outcome.as_ref().is_err_and(WorkError::is_blocked) {
+                return outcome;
+            }
+            match queue.try_recv().ok() {
+                Some(Job::Act(action @ (Action::StartAsIs | Action::Restore { .. }), answer)) => {
+                    reply(answer, Box::pin(actions::act(&mut self.component, action)).await);
+                }
+                other => {
+                    self.postponed = other;
+                    return outcome;
+                }
+            }
         }
     }
 
