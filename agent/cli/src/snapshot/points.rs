@@ -106,13 +106,14 @@ impl Points {
         let claims = claims_of(component, daemon, &asked);
         machines.extend(claims.iter().map(|claim| claim.owner));
 
-        members.retain(|node| machines.contains(node));
+        // All are asked, since nothing names a former owner once its copies are gone.
         let mut snapshots = Vec::new();
         let mut older_agents = Vec::new();
         for (node, answer) in daemon.ask_each(&members, &request::Snapshots { component: component.clone() })
         {
             match answer.map_err(|error| error.kind()) {
                 Ok(own) => snapshots.extend(own.into_iter().map(|snapshot| (node, snapshot))),
+                Err(_) if !machines.contains(&node) => {}
                 Err(CallErrorKind::TooOld) => older_agents.push(node),
                 Err(CallErrorKind::NotFound) => {}
                 Err(_) => silent.push(node),
