@@ -29,6 +29,7 @@ fn lose_data(fleet: &mut Fleet) {
     fs::remove_dir_all(fleet.path("b/data/snapshots/web")).unwrap();
     fleet.start("b");
     fleet.until_prints("status @a", "its data is missing");
+    fleet.until_prints("status @a", "decide on its data");
 }
 
 #[track_caller]
@@ -83,4 +84,91 @@ fn a_machine_from_staging_gives_production_its_data_only_if_an_operator_says_so(
     fleet.ok("component start web --as-is --machine b --yes @a");
     fleet.ok(deploy);
     until("its start", || fleet.read("b/data/cache/web/starts").ends_with("[staging]\n"));
+}
+
+#[test]
+#[ignore = "long"]
+fn an_agent_keeps_unbound_data_from_another_environment_unless_it_is_in_use() {
+    let mut fleet = Fleet::joined(&["a", "b"]);
+    fleet.ok("fleet enrol b --labels ring=test,class=db @a");
+    fleet.write("plan.toml", PLAN);
+    fleet.write("web/component.toml", format!("replicas = 'all'\n{DEFINITION}"));
+    fleet.ok("deploy web --yes --plan plan.toml --class db @a");
+    fleet.write(ORDERS, "staging");
+
+    fleet.ok("fleet enrol b --labels ring=staging,class=db @a");
+    until("its new environment", || fleet.read("b/data/datasets/web.json").contains("staging"));
+    fleet.stop("b", Signal::TERM);
+    fleet.start("b");
+    until_started_with(&fleet, &["[]", "[staging]"]);
+
+    fleet.ok("component remove web --yes --plan plan.toml --class db @a");
+    fleet.ok("fleet enrol b --labels ring=production,class=db @a");
+    fleet.ok("deploy web --yes --plan plan.toml --class db --detach @a");
+    fleet.until_prints("status @a", "its data is from another environment");
+    fs::remove_file(fleet.path(ORDERS)).unwrap();
+    fleet.ok("component start web --as-is --machine b --yes @a");
+    until_started_with(&fleet, &["[]", "[staging]", "[]"]);
+}
+
+/// Runs one replica on `b`. The machine `a` may run it too.
+fn deploy_replica_on_b(fleet: &Fleet) {
+    fleet.ok("fleet enrol b --labels class=db @a");
+    fleet.write("plan.toml", PLAN);
+    fleet.write("web/component.toml", format!("replicas = 1\n{DEFINITION}"));
+    fleet.ok("deploy web --yes --plan plan.toml --class db @a");
+    fleet.ok("fleet enrol a --labels class=db @a");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_snapshot_that_only_the_former_machine_has_is_restored_in_place() {
+    let fleet = Fleet::joined(&["a", "b"]);
+    deploy_replica_on_b(&fleet);
+    write_and_wait_for_copy(&fleet, "one");
+    let earlier = jiff::Timestamp::now();
+    write_and_wait_for_copy(&fleet, "two");
+    fleet.ok("component move web --to a --yes @a");
+    fs::remove_dir_all(fleet.path("a/data/copies")).unwrap();
+
+    fleet.ok(&format!("snapshot restore web --at {earlier} --yes @a"));
+    until("its start", || fleet.read("a/data/cache/web/starts") == "[two]\n[one]\n");
+
+    fleet.write("b/data/snapshots/web/1/summary.json", "{");
+    fleet.says("snapshot verify web 1 @b", 1, &["damaged summary"]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_deployment_goes_to_where_the_data_of_a_retired_owner_was_restored() {
+    let mut fleet = Fleet::joined(&["a", "b", "c", "d"]);
+    deploy_replica_on_b(&fleet);
+    write_and_wait_for_copy(&fleet, "one");
+    fleet.ok("component remove web --yes --plan plan.toml --class db @a");
+    fleet.ok("fleet retire b @a");
+    fleet.destroy("b");
+    for machine in ["c", "d"] {
+        fleet.ok(&format!("fleet enrol {machine} --labels class=db @a"));
+    }
+
+    fleet.ok("snapshot restore web --at now --machine d --yes @a");
+    fleet.ok("deploy web --yes --plan plan.toml --class db @a");
+    until("its start", || fleet.read("d/data/cache/web/starts") == "[one]\n");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_move_to_a_machine_with_a_later_release_from_staging_is_refused_before_anything_stops() {
+    let fleet = Fleet::joined(&["a", "b"]);
+    fleet.ok("fleet enrol a --labels ring=staging @a");
+    fleet.ok("fleet enrol b --labels ring=production @a");
+    fleet.write("plan.toml", PLAN);
+    fleet.write("web/component.toml", DEFINITION);
+    fleet.ok("deploy web --yes --plan plan.toml --ring production @a");
+    fleet.ok("deploy web --yes --plan plan.toml --ring staging @a");
+    fleet.ok("component remove web --yes --plan plan.toml --ring staging @a");
+    fleet.ok("fleet enrol a --labels ring=production @a");
+
+    fleet.says("component move web --to a --yes @a", 6, &["in another environment"]);
+    assert_eq!(fleet.read("b/data/cache/web/starts"), "[]\n");
 }

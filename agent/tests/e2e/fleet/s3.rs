@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Read;
 
 use super::release_web;
-use crate::support::s3::{Mock, Seaweed, address, command, run, says};
+use crate::support::s3::{Mock, Seaweed, address, command, run, says, send_from};
 use crate::support::{Fleet, free_address, until};
 
 /// Prints its state, and the length of its secret.
@@ -12,14 +12,6 @@ const SERVER: &str = "echo \"found [$(cat $STATE_DIRECTORY/orders)] ${#API_TOKEN
 const STATE: &str = "[state]\nevery = '2s'\n[hooks]\nbackup = ['true']";
 const JOIN: &str = "--component web.variables";
 const OVERDUE: &str = "backup is overdue";
-
-fn send_from(fleet: &Fleet, machine: &str, to: &str, key: &str) {
-    fleet.write(&format!("{machine}/s3.id"), key);
-    let section =
-        format!("\n[backup]\nto = '{to}'\naccess_key = 'file:s3.id'\nsecret_key = 'secret'\nevery = '1s'\n");
-    fleet.machine(machine).append(&section);
-    fleet.ok(&format!("reload @{machine}"));
-}
 
 /// One machine sends by itself, is lost with the fleet directory, and comes back with its state and its secret.
 fn lose_all_and_restore(fleet: &mut Fleet, to: &str) {

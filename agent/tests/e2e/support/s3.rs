@@ -185,3 +185,12 @@ impl Drop for Seaweed {
         let _ = self.server.kill().and_then(|()| self.server.wait());
     }
 }
+
+/// Gives a machine a `[backup]` section.
+pub(crate) fn send_from(fleet: &Fleet, machine: &str, to: &str, key: &str) {
+    fleet.write(&format!("{machine}/s3.id"), key);
+    let section =
+        format!("\n[backup]\nto = '{to}'\naccess_key = 'file:s3.id'\nsecret_key = 'secret'\nevery = '1s'\n");
+    fleet.machine(machine).append(&section);
+    fleet.ok(&format!("reload @{machine}"));
+}

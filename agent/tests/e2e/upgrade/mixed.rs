@@ -9,6 +9,7 @@ use rustix::process::Signal;
 
 use super::get;
 use crate::support::https::{fetch, front_section};
+use crate::support::s3;
 use crate::support::{Fleet, SWELL, component, until};
 
 const MEMBERS: [&str; 4] = ["a", "b", "c", "d"];
@@ -222,6 +223,25 @@ fn state_moves_between_agents_of_both_versions_and_either_program_backs_it_up() 
     until("the record", || fleet.path("b/data/datasets/web.json").exists());
     fleet.until_status("b", "the same process", |status| status.services == services);
     fleet.until_prints("status @b", "until the agents on");
+}
+
+#[test]
+#[ignore = "needs a released program"]
+fn the_released_agent_sends_the_state_of_a_new_one_to_s3() {
+    let bucket = s3::Mock::start();
+    let to = s3::address(bucket.address);
+    let fleet = mixed_fleet();
+    fleet.ok("fleet enrol a --labels class=db @a");
+    fleet.write("web/component.toml", "name = 'web'\nrun = ['sleep', '600']\n[state]\nevery = '2s'");
+    fleet.ok(&format!("{DEPLOY} --class db @a"));
+    fleet.write("a/data/state/web/orders", "three hats");
+    let now = Some(fleet.status("a").now_unix_ms);
+    fleet
+        .until_status("a", "a copy", |status| status.membership.copies.iter().any(|copy| copy.unix_ms > now));
+
+    s3::send_from(&fleet, "d", &to, "good");
+    until("a backup", || !bucket.names_with("-whole").is_empty());
+    s3::says(&fleet, &format!("drill {to} --scratch ."), 0, "decrypted 1 snapshot");
 }
 
 #[test]
