@@ -37,6 +37,7 @@ from statistics import mean
 from typing import Any
 
 Json = Any
+UNIT = Path(__file__).resolve().parents[2] / "deploy/groundswell.service"
 STATE = Path("owner/data/state/db")
 # Five minutes at 20 a second.
 TRANSACTIONS = 6_000
@@ -107,6 +108,12 @@ def progress(text: str) -> None:
 
 def megabytes(size: float) -> str:
     return f"{size / 1e6:,.1f} MB"
+
+
+def unit_environment() -> dict[str, str]:
+    """An installed agent runs with these variables, which decide how much memory glibc keeps."""
+    settings = " ".join(re.findall(r"^Environment=(.*)", UNIT.read_text(), re.MULTILINE))
+    return dict(setting.split("=", 1) for setting in settings.split())
 
 
 def files_in(*folders: Path) -> dict[Path, os.stat_result]:
@@ -184,7 +191,8 @@ runner = "agent"
     def start(self, name: str) -> int:
         with Path(name, "log").open("ab") as log:
             command = [self.program, "agent", "--config", f"{name}/agent.toml"]
-            return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log).pid
+            environment = os.environ | unit_environment()
+            return subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log).pid
 
     def swell(self, *words: str) -> Json:
         return json.loads(run(self.program, *words, "--json", "--agent", "owner/data/agent.sock"))
