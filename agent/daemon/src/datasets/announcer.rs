@@ -14,7 +14,7 @@ use groundswell_state::dataset::DatasetRecord;
 use groundswell_storage::blocking;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Datasets, lock};
+use super::{Datasets, concerns, lock};
 
 /// How often all claims are sent again, since witnesses lose disks too.
 const REPEAT_EVERY: Duration = Duration::from_secs(900);
@@ -87,10 +87,7 @@ impl Datasets {
             let all = || {
                 let ledger = lock(&self.ledger);
                 let claims = ledger.entries().map(|(claim, _)| claim);
-                claims
-                    .filter(|claim| claim.is_bound || claim.owner == own)
-                    .map(|claim| claim.dataset)
-                    .collect()
+                claims.filter(|claim| concerns(claim, own)).map(|claim| claim.dataset).collect()
             };
             pending.entry(witness).or_insert_with(all).extend(&unsent);
         }

@@ -89,9 +89,7 @@ impl Datasets {
     pub(crate) async fn answer(&self, caller: NodeId, request: request::Datasets) -> Vec<Signed> {
         let told = self.merge(request.claims).await;
         let is_wanted = |claim: &Claim| match &request.component {
-            Some(component) if claim.component == *component && (claim.is_bound || claim.owner == caller) => {
-                true
-            }
+            Some(component) if claim.component == *component && concerns(claim, caller) => true,
             _ => told.iter().any(|other| claim.supersedes(other)),
         };
         self.signed(is_wanted)
@@ -172,6 +170,12 @@ impl Datasets {
         let mut copies = heads.filter_map(StateCopy::open);
         copies.any(|copy| copy.head.owner == own && copy.head.component == *component && copy.head.bytes > 0)
     }
+}
+
+/// Whether a machine must know this claim. Data that each machine has for itself is no other's concern, until it changes
+/// hands: the next owner may get a copy from before that, and must still outrank the owner in between.
+fn concerns(claim: &Claim, node: NodeId) -> bool {
+    claim.is_bound || claim.owner == node || claim.position.tenure > 1
 }
 
 impl Fleet for Datasets {

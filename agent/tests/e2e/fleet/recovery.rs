@@ -157,6 +157,8 @@ fn a_machine_without_copies_is_restored_from_its_predecessor_or_refused() {
         fleet.ok(&format!("fleet replace {old} --yes --recovery-key apart.key @a"));
         assert_started_with(&fleet, new, "c");
     }
+    // With the tenure of `d`, their keys would decide which of the two owns the data.
+    assert!(fleet.read("e/data/datasets/web.json").contains("\"tenure\":3"));
     fleet.until_prints("status @e", "recovery_key");
     fleet.says("fleet backup backup @a", 1, &["copies of web on e"]);
     for name in ["a", "b", "e"] {
