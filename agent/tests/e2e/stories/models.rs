@@ -306,8 +306,8 @@ fn errors_end_a_trial_at_once_and_a_restart_skips_no_step() {
 #[test]
 fn odd_clients_and_servers_are_no_errors_and_leave_nothing_behind() {
     let mut model = Model::begin();
-    model.fleet.plan = "trial_s = 2".to_owned();
-    let ask_once = r#"exec = ['python3', '-c', 'import urllib.request as u; u.urlopen("http://${SWELL_ADDRESS_HTTP}")'], timeout = '20s'"#;
+    model.fleet.plan = "trial_s = 5".to_owned();
+    let ask_once = "exec = ['curl', '--fail', '--silent', 'http://${SWELL_ADDRESS_HTTP}'], timeout = '20s'";
     model.ports = model.ports.replace("http = '/health'", ask_once);
     model.release("1", "detaches", "");
     for _ in 0..20 {
