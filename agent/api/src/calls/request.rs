@@ -313,7 +313,8 @@ impl Request for HasState {
 
 /// Gives a member claims to datasets, and asks for the newest that it knows of a component.
 ///
-/// Of state that is bound to no machine, the answer has only the caller's own datasets and those in `claims`.
+/// Of state that is bound to no machine, the answer has only the caller's own datasets, those in `claims`, and those
+/// that have changed their owner.
 pub struct Datasets {
     /// With `None`, the answer has only what supersedes one of `claims`.
     pub component: Option<ComponentName>,
