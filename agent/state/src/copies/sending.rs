@@ -111,7 +111,10 @@ impl Outgoing {
         format: Format,
     ) -> Result<Self, CopyError> {
         let Owner { identity, name, recovery_key } = owner;
-        let stamp = snapshot.dataset.zip(snapshot.position).filter(|_| format == Format::Packed);
+        let stamp = match format {
+            Format::Packed => snapshot.dataset.zip(snapshot.position),
+            Format::Plain => None,
+        };
         let format = if stamp.is_some() { Format::Packed } else { Format::Plain };
         // A snapshot that cannot be packed is sent as it is, which only costs more.
         let _ = snapshots.pack(snapshot.id, &Limits { spares_disk: true, ..Limits::default() });
