@@ -63,6 +63,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for PieceStream<S> {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let outcome = ready!(Pin::new(&mut self.stream).poll_read(cx, buf));
+        self.in_use.mark_read();
         self.in_use.note_bytes();
         Poll::Ready(outcome)
     }
@@ -97,7 +98,7 @@ pub(super) async fn accept(
                 let Some(node) = node_of(&peer) else { continue };
                 // If the queue is full, drop the stream; the peer sees it end without a greeting.
                 let Ok(permit) = taken.clone().try_reserve_owned() else { continue };
-                let in_use = usage.begin(node);
+                let in_use = usage.accept(node);
                 greetings.spawn(async move {
                     let mut stream = stream;
                     if streams::greet(&mut stream).await.is_ok() {

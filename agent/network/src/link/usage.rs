@@ -6,12 +6,19 @@ use std::time::{Duration, Instant};
 
 use groundswell_protocol::identity::NodeId;
 
+/// A stream ends here when its last bytes are queued. Closing its connection would discard them for about this long.
+const DELIVERY_TIME: Duration = Duration::from_secs(5);
+
 struct Streams {
     open: usize,
     /// Those of the open streams whose work goes on over another if they are cut.
     resumable: usize,
     /// Those of the open streams whose work is lost if they are cut.
     irreplaceable: usize,
+    /// Those of the open streams on which the peer has yet to say what it wants.
+    unread: usize,
+    /// When the last bytes of the irreplaceable streams that have ended will have arrived.
+    delivered_at: Option<Instant>,
     last_change: Instant,
     /// When a resumable stream last carried bytes.
     last_bytes: Instant,
@@ -27,6 +34,7 @@ pub(super) struct InUse {
     node: NodeId,
     is_resumable: bool,
     is_irreplaceable: bool,
+    is_unread: bool,
 }
 
 impl Usage {
@@ -38,10 +46,28 @@ impl Usage {
     pub(super) fn begin(&self, node: NodeId) -> InUse {
         let mut by_node = self.by_node();
         let now = Instant::now();
-        let unused = Streams { open: 0, resumable: 0, irreplaceable: 0, last_change: now, last_bytes: now };
+        let unused = Streams {
+            open: 0,
+            resumable: 0,
+            irreplaceable: 0,
+            unread: 0,
+            delivered_at: None,
+            last_change: now,
+            last_bytes: now,
+        };
         let streams = by_node.entry(node).or_insert(unused);
         streams.open += 1;
-        InUse { usage: self.clone(), node, is_resumable: false, is_irreplaceable: false }
+        InUse { usage: self.clone(), node, is_resumable: false, is_irreplaceable: false, is_unread: false }
+    }
+
+    /// Like [`Self::begin`], for a stream that `node` has opened. It may turn out to be irreplaceable when it is read.
+    pub(super) fn accept(&self, node: NodeId) -> InUse {
+        let mut in_use = self.begin(node);
+        in_use.is_unread = true;
+        if let Some(streams) = self.by_node().get_mut(&node) {
+            streams.unread += 1;
+        }
+        in_use
     }
 
     /// Whether a stream with the node is open, or has ended `within` that time.
@@ -56,8 +82,12 @@ impl Usage {
         streams.open > streams.resumable || now < streams.last_bytes.max(streams.last_change) + within
     }
 
-    pub(super) fn has_irreplaceable(&self, node: &NodeId) -> bool {
-        self.by_node().get(node).is_some_and(|streams| streams.irreplaceable > 0)
+    /// Whether closing a connection with the node could lose a request or an answer that cannot be repeated.
+    pub(super) fn may_have_irreplaceable(&self, node: &NodeId, now: Instant) -> bool {
+        let by_node = self.by_node();
+        let Some(streams) = by_node.get(node) else { return false };
+        let is_delivering = streams.delivered_at.is_some_and(|delivered_at| now < delivered_at);
+        streams.irreplaceable > 0 || streams.unread > 0 || is_delivering
     }
 
     /// Returns the nodes, sorted, with a stream that is open or has ended `within` that time, and forgets the others.
@@ -90,6 +120,16 @@ impl InUse {
         }
     }
 
+    pub(super) fn mark_read(&mut self) {
+        if !self.is_unread {
+            return;
+        }
+        self.is_unread = false;
+        if let Some(streams) = self.usage.by_node().get_mut(&self.node) {
+            streams.unread -= 1;
+        }
+    }
+
     pub(super) fn note_bytes(&self) {
         if self.is_resumable
             && let Some(streams) = self.usage.by_node().get_mut(&self.node)
@@ -103,9 +143,13 @@ impl Drop for InUse {
     fn drop(&mut self) {
         if let Some(streams) = self.usage.by_node().get_mut(&self.node) {
             streams.open -= 1;
-            streams.irreplaceable -= usize::from(self.is_irreplaceable);
+            streams.unread -= usize::from(self.is_unread);
             streams.resumable -= usize::from(self.is_resumable);
             streams.last_change = Instant::now();
+            if self.is_irreplaceable {
+                streams.irreplaceable -= 1;
+                streams.delivered_at = Some(streams.last_change + DELIVERY_TIME);
+            }
         }
     }
 }
@@ -117,18 +161,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_marked_stream_is_irreplaceable() {
+    fn a_marked_stream_is_irreplaceable_until_its_last_bytes_have_arrived() {
         let node = PublicKey([1; 32]);
         let usage = Usage::default();
         let mut transfer = usage.begin(node);
         transfer.mark_resumable();
         let mut call = usage.begin(node);
-        assert!(!usage.has_irreplaceable(&node));
+        let now = Instant::now();
+        assert!(!usage.may_have_irreplaceable(&node, now));
 
         call.mark_irreplaceable();
-        assert!(usage.has_irreplaceable(&node));
+        assert!(usage.may_have_irreplaceable(&node, now));
         drop(call);
-        assert!(!usage.has_irreplaceable(&node));
+        assert!(usage.may_have_irreplaceable(&node, now));
+        assert!(!usage.may_have_irreplaceable(&node, Instant::now() + DELIVERY_TIME));
+    }
+
+    #[test]
+    fn an_accepted_stream_may_be_irreplaceable_until_it_is_read() {
+        let node = PublicKey([1; 32]);
+        let usage = Usage::default();
+        drop(usage.accept(node));
+        let mut call = usage.accept(node);
+        assert!(usage.may_have_irreplaceable(&node, Instant::now()));
+
+        call.mark_read();
+        assert!(!usage.may_have_irreplaceable(&node, Instant::now()));
     }
 
     #[test]

@@ -241,7 +241,7 @@ impl SwarmTask {
                 continue;
             }
             // libp2p does not tell which connection has a stream, and a call such as `swell run` cannot be repeated.
-            if self.usage.has_irreplaceable(&node) {
+            if self.usage.may_have_irreplaceable(&node, now) {
                 self.duplicates.insert(id, (node, now + LINGER));
             } else {
                 self.swarm.close_connection(id);
