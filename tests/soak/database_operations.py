@@ -67,7 +67,7 @@ class DatabaseOperations(Operations):
         if age_s < 1:
             return
         began = time.time()
-        # No point may be old enough after wrong clocks and full disks, or within its machine's reach after a move.
+        # No point may be old enough after wrong clocks and full disks, or after the loss of a former machine.
         answer = self._insist("restore", "snapshot", "restore", "db", "--at", f"{age_s}s ago", "--yes", final=NOT_FOUND)
         if answer is None:
             return

@@ -130,6 +130,8 @@ fn a_snapshot_that_only_the_former_machine_has_is_restored_in_place() {
     write_and_wait_for_copy(&fleet, "two");
     fleet.ok("component move web --to a --yes @a");
     fs::remove_dir_all(fleet.path("a/data/copies")).unwrap();
+    let enrol_key = fleet.ok("fleet key fleet/keys/enrol.key");
+    fleet.ok(&format!("fleet rotate --new enrol --remove enrol={} @a", enrol_key.trim()));
 
     fleet.ok(&format!("snapshot restore web --at {earlier} --yes @a"));
     until("its start", || fleet.read("a/data/cache/web/starts") == "[two]\n[one]\n");

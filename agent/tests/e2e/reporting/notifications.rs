@@ -125,6 +125,18 @@ fn another_machine_sends_when_the_sender_dies_and_tells_of_its_loss() {
 }
 
 #[test]
+#[ignore = "long"]
+fn a_receiver_hears_of_the_writes_that_a_rollback_has_set_aside() {
+    let server = HttpServer::start();
+    let mut fleet = begin(1, "", &format!("[[receiver]]\nwebhook = 'http://{}/hook'", server.address));
+    let state = "state.restore_on_rollback = true";
+    fleet.release("web", "1", SLEEPS, state);
+    fleet.plan = "trial_s = 30".to_owned();
+    fleet.publish("web", "2", "echo hats >$STATE_DIRECTORY/orders; sleep 3; exit 1", state);
+    until("the message", || titles(&server).iter().any(|title| title.contains("data of web was set aside")));
+}
+
+#[test]
 fn what_cannot_be_delivered_is_shown_outlasts_a_restart_and_comes_in_order() {
     let server = HttpServer::start();
     server.behave(Behaviour::Fails);

@@ -227,6 +227,29 @@ fn state_moves_between_agents_of_both_versions_and_either_program_backs_it_up() 
 
 #[test]
 #[ignore = "needs a released program"]
+fn a_snapshot_of_the_former_machine_is_restored_beside_released_agents() {
+    let fleet = mixed_fleet();
+    fleet.ok("fleet enrol a --labels class=db @a");
+    fleet.write("web/component.toml", "name = 'web'\nreplicas = 1\nrun = ['sleep', '600']\n[state]");
+    fleet.ok(&format!("{DEPLOY} --class db @a"));
+    fleet.ok("fleet enrol c --labels class=db @a");
+    fleet.write("a/data/state/web/orders", "one");
+    fleet.ok("snapshot create web @a");
+    let earlier = jiff::Timestamp::now();
+    fleet.write("a/data/state/web/orders", "two");
+    fleet.ok("component move web --to c --yes @a");
+    for name in MEMBERS {
+        // Not every member holds a copy.
+        let _ =
+            std::fs::rename(fleet.path(&format!("{name}/data/copies")), fleet.path(&format!("{name}/lost")));
+    }
+
+    fleet.ok(&format!("snapshot restore web --at {earlier} --yes @d"));
+    assert_eq!(fleet.read("c/data/state/web/orders"), "one");
+}
+
+#[test]
+#[ignore = "needs a released program"]
 fn the_released_agent_sends_the_state_of_a_new_one_to_s3() {
     let bucket = s3::Mock::start();
     let to = s3::address(bucket.address);
