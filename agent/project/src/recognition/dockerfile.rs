@@ -3,13 +3,14 @@
 use std::path::Path;
 
 use super::procfile::Procfile;
-use super::{Candidate, Evidence, Recognised};
+use super::{Candidate, Evidence, Recognised, python};
 use crate::files::read_or_empty;
 
 pub(super) fn candidate(folder: &Path, procfile: &Procfile) -> Option<Candidate> {
     let name =
         ["Dockerfile", "Containerfile", "dockerfile"].into_iter().find(|name| folder.join(name).is_file())?;
-    let text = read_or_empty(folder, name).to_uppercase();
+    let written = read_or_empty(folder, name);
+    let text = written.to_uppercase();
     let mut found = Recognised { image: Some(name), ..Recognised::default() };
     procfile.apply(&mut found);
     found.what = format!("a {name}");
@@ -28,6 +29,7 @@ pub(super) fn candidate(folder: &Path, procfile: &Procfile) -> Option<Candidate>
             "the {name} has no EXPOSE: see that `inside` in [ports] is where it listens, or empty [ports]"
         ));
     }
+    found.notes.extend(python::notes_for_image(folder, &written));
 
     let is_ignored = read_or_empty(folder, ".dockerignore")
         .lines()

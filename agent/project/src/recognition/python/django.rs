@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::application::{Application, Server};
+use super::django_exposure;
 use crate::files::read_or_empty;
 use crate::recognition::shell::quote;
 use crate::recognition::sources::{
@@ -22,6 +23,8 @@ pub(super) struct Django {
     pub(super) application: Application,
     /// The path of `manage.py`.
     manage: String,
+    /// The module of settings that the server takes by itself.
+    default_module: String,
     /// The module with the settings for production.
     module: String,
     /// `manage.py` and the server both take that module by themselves.
@@ -68,13 +71,21 @@ impl Django {
             root,
             name: "application".to_owned(),
         };
-        let named = named.unwrap_or_else(|| sibling(&application.module(), "settings"));
-        let module = production_module(folder, &application.root, named);
+        let default_module = named.unwrap_or_else(|| sibling(&application.module(), "settings"));
+        let module = production_module(folder, &application.root, default_module.clone());
         let files = read_settings(folder, &application.root, &module);
         let texts: Vec<&str> = files.iter().map(|file| file.text.as_str()).collect();
         let settings = texts.join("\n");
         let is_default = defaults.iter().all(|default| default.as_ref() == Some(&module));
-        Some(Self { application, manage: manage.path.clone(), module, is_default, files, settings })
+        Some(Self {
+            application,
+            manage: manage.path.clone(),
+            default_module,
+            module,
+            is_default,
+            files,
+            settings,
+        })
     }
 
     /// Adds migrations and static files, and notes on settings that will not work on the machines.
@@ -97,12 +108,7 @@ impl Django {
         } else if let Some(name) = capture(r#"["']([A-Z_]*ALLOWED_HOSTS)["']"#, &self.settings) {
             found.note(format!("it answers only to the names in {name}: give them with `swell env set`"));
         }
-        if self.value_of("DEBUG").is_some_and(|debug| debug == "True") {
-            found.note(format!(
-                "DEBUG is on in {}, so its error pages show code and settings to anyone",
-                self.module
-            ));
-        }
+        found.notes.extend(django_exposure::notes(&self.files));
         let required = captures(
             r#"(?:environ\[|\b(?:env|env\.[a-z_]+|config)\()["']([A-Z0-9_]+)["'][\])]"#,
             &self.settings,
@@ -110,6 +116,13 @@ impl Django {
         if !required.is_empty() {
             found.note(format!("its settings read {}: give them with `swell env set`", required.join(", ")));
         }
+    }
+
+    /// Returns the notes on unsafe settings for an image, which chooses its settings itself.
+    pub(super) fn notes_for_image(&self, folder: &Path, dockerfile: &str) -> Vec<String> {
+        let named = captures(r#"DJANGO_SETTINGS_MODULE[ =]+["']?([\w.]+)"#, dockerfile);
+        let module = named.last().unwrap_or(&self.default_module);
+        django_exposure::notes(&read_settings(folder, &self.application.root, module))
     }
 
     fn value_of(&self, name: &str) -> Option<String> {
@@ -234,7 +247,10 @@ fn module_file(folder: &Path, root: &str, module: &str) -> Option<String> {
 fn production_module(folder: &Path, root: &str, named: String) -> String {
     let text = module_file(folder, root, &named).map(|file| read_or_empty(folder, &file)).unwrap_or_default();
     let is_for_development = NOT_FOR_PRODUCTION.contains(&named.rsplit('.').next().unwrap_or_default());
-    if !is_for_development && mentions(&text, &["prod", "environ", "getenv"]) {
+    let imports_development = capture(r"from\s+[\w.]*\.(dev|develop|development)\s+import", &text).is_some();
+    let takes_production = text.contains("prod") && !imports_development;
+    let asks_variable = mentions(&text, &["environ", "getenv", "config("]);
+    if !is_for_development && (takes_production || asks_variable) {
         return named;
     }
     for name in ["production", "prod"] {

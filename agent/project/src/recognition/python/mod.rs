@@ -2,6 +2,7 @@
 
 mod application;
 mod django;
+mod django_exposure;
 mod listed;
 
 use std::path::Path;
@@ -66,6 +67,13 @@ pub(super) fn candidates(folder: &Path, procfile: &Procfile) -> Vec<Candidate> {
         add_missing_packages(folder, found);
     }
     candidates
+}
+
+/// Returns notes on the settings with which this Dockerfile would put a Django project online.
+pub(super) fn notes_for_image(folder: &Path, dockerfile: &str) -> Vec<String> {
+    let sources = read_sources(folder, &[".py"]);
+    let Some(django) = Django::find(folder, &sources) else { return Vec::new() };
+    django.notes_for_image(folder, dockerfile)
 }
 
 /// Returns whether a file is neither a test nor part of another project in the same repository.
