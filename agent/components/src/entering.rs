@@ -46,6 +46,7 @@ pub(crate) async fn enter(component: &mut Lifecycle) -> Result<Entrance, Failure
         data: installed.data().to_owned(),
         hold: installed.slots().hold(tree),
         runner: component.processes().supervisor().runner(version.runner),
+        overview: component.processes().supervisor().overview(),
         program: version.program(&[]),
         definition: version.definition,
     })

@@ -138,12 +138,18 @@ fn a_declared_port_is_forwarded() {
         client.set_read_timeout(Some(DEADLINE)).unwrap();
         client
     };
-    for text in ["first", "second"] {
+    let expect_echo = |text: &str| {
         let mut client = connect();
         client.write_all(text.as_bytes()).unwrap();
         client.shutdown(Shutdown::Write).unwrap();
         assert_eq!(std::io::read_to_string(client).unwrap(), text);
-    }
+    };
+    expect_echo("first");
+    expect_echo("second");
+
+    fleet.release("web", "2", ECHO, &format!("ports.echo = '{}'", free_address()));
+    until("the old port's end", || TcpStream::connect(fleet.machine("a").service()).is_err());
+    expect_echo("moved");
 
     let mut waiting = connect();
     fleet.machine("a").edit("run_keys =", "#run_keys =");
