@@ -40,12 +40,12 @@ pub(super) fn check(
     let mut objections = Vec::new();
     for (index, claim) in new.iter().enumerate() {
         objections.extend(unservable(claim, node));
-        objections.extend(of_other_environment(claim, &old));
         for other in staying.iter().copied().chain(&new[..index]) {
             if other.component != claim.component && other.site.host.name == claim.site.host.name {
                 objections.extend(rivalry(claim, other));
             }
         }
+        objections.extend(of_other_environment(claim, &old));
     }
 
     // Nothing may stand in the way back.
@@ -113,16 +113,22 @@ fn unservable(claim: &Claim, node: &Status) -> Option<Objection> {
     None
 }
 
-/// Keeps the clients of production from staging, when one definition is deployed to both.
+/// Keeps the clients of production from staging. All paths of a name share its cookies, its fronts and its TLS key, so a
+/// new path belongs to the environments that the name has.
 fn of_other_environment(claim: &Claim, old: &[Claim]) -> Option<Objection> {
-    let own = old.iter().filter(|old| old.component == claim.component && old.site.host == claim.site.host);
-    let rings: BTreeSet<&String> = own.flat_map(|old| &old.machines).map(|machine| &machine.ring).collect();
+    let host = &claim.site.host;
+    let mut earlier: Vec<&Claim> = old.iter().filter(|old| old.site.host == *host).collect();
+    if earlier.is_empty() {
+        earlier = old.iter().filter(|old| old.site.host.name == host.name).collect();
+    }
+    let rings: BTreeSet<&String> =
+        earlier.iter().flat_map(|old| &old.machines).map(|machine| &machine.ring).collect();
     let before = rings.first()?;
     let added = claim.machines.iter().find(|machine| !rings.contains(&machine.ring))?;
     Some(Objection {
         why: format!(
             "{} leads to the environment {before}, and would also lead to {}",
-            claim.site.host, added.ring
+            host.name, added.ring
         ),
         todo: "give each its own, as in host = { staging = \"staging.shop.example\", production = \"shop.example\" }; \
                with --force they share its clients",

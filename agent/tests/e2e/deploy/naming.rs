@@ -73,6 +73,11 @@ fn a_taken_port_is_reported_and_staging_gets_no_host_of_production() {
     let said = ["done", "https://shop.test does not work yet", port.as_str()];
     fleet.says(&format!("{DEPLOY} site --ring production"), Code::Waiting as i32, &said);
     fleet.says(&format!("{DEPLOY} site --ring staging"), REFUSED, &["would also lead to staging"]);
+
+    let definition = "name = 'api'\nserve = 'public'\nhost = 'shop.test/api'\nhttps.authority = 'own'";
+    fleet.write_all(&[("api/public/index.html", "the api"), ("api/component.toml", definition)]);
+    fleet.says(&format!("{DEPLOY} api --ring staging"), REFUSED, &["would also lead to staging"]);
+    fleet.ok(&format!("{DEPLOY} api --ring production --dry-run"));
 }
 
 #[test]
