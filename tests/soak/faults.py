@@ -54,12 +54,20 @@ def split(side: list[Machine], other: list[Machine], seconds: int) -> None:
         machine.ignore([])
 
 
+def wait_for_agent(machine: Machine) -> None:
+    deadline = time.time() + 30
+    while not machine.api("/v1/status") and time.time() < deadline:
+        time.sleep(0.2)
+
+
 def harm(fleet: Fleet, kind: str, machine: Machine, seconds: int) -> None:
     with machine.turn:
         if machine.number not in fleet.machines:
             return
         match kind:
             case "hup":
+                # Right after another fault, the program may not have got as far as handling signals.
+                wait_for_agent(machine)
                 machine.signal_launcher(signal.SIGHUP)
             case "crash":
                 kill_services(machine)
