@@ -437,9 +437,10 @@ def restore(fleet: Fleet, options: argparse.Namespace) -> Row:
             progress(f"{number} snapshots")
     digests[last] = database.digest()
 
-    # They take turns, so each first saves the other's files, and replaces them.
     times: dict[int, list[float]] = {first: [], last: []}
     for snapshot in [first, last] * 3:
+        # A restore first saves the files that it replaces. With those in a snapshot already, that costs both the same.
+        fleet.snapshot()
         os.sync()
         times[snapshot].append(timed(lambda: fleet.swell("snapshot", "restore", "db", str(snapshot), "--yes")))
         if database.digest() != digests[snapshot]:
