@@ -45,11 +45,13 @@ fn applications_of_the_fourth_version_are_as_they_were_and_take_the_next_deploym
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_backup_directory_of_the_fourth_version_is_restored() {
     restore_on_new_machines(unpack("b2c77f6d", &REPLACEMENTS), "backup");
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_s3_backup_of_the_fourth_version_is_restored() {
     let fleet = unpack("b2c77f6d", &REPLACEMENTS);
     let mock = Mock::start();
@@ -64,6 +66,7 @@ fn an_s3_backup_of_the_fourth_version_is_restored() {
     restore_on_new_machines(fleet, &s3::address(mock.address));
 }
 
+/// The saved files belong to root, and a restore gives each its owner back.
 fn restore_on_new_machines(mut fleet: Fleet, backup: &str) {
     for name in MEMBERS {
         fs::remove_dir_all(fleet.path(name)).expect("removed");
