@@ -5,6 +5,7 @@ import os
 import subprocess
 from collections import Counter
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 
 from figures import counted, loopback_bytes, spread
@@ -294,7 +295,7 @@ class Steps:
         Path("imported/rows").write_bytes(rows)
         fleet.swell("snapshot import store imported --yes")
         began = fleet.clock.now()
-        fleet.swell(f"snapshot create store --agent {home.socket}")
+        snapshot = json.loads(fleet.swell(f"snapshot create store --json --agent {home.socket}"))
 
         def is_copied() -> bool:
             copies = json.loads(fleet.swell("snapshot copies --json"))["copies"]
@@ -310,6 +311,19 @@ class Steps:
         fleet.swell("snapshot export store exported")
         self._expect(Path("exported/rows").read_bytes() == rows, "the state has changed on its way")
         self._bring_back("state", [home])
+        self._restore_from_former_machine(others[-2], snapshot["snapshot_unix_ms"], rows)
+
+    def _restore_from_former_machine(self, home: Machine, unix_ms: int, rows: bytes) -> None:
+        fleet = self.fleet
+        for lost in [home.data / "snapshots/store", *Path().glob("*/data/copies")]:
+            lost.rename(lost.with_name("lost"))
+        file = home.data / "state/store/rows"
+        file.write_text("dropped")
+        at = datetime.fromtimestamp((unix_ms + 1) / 1000, UTC).isoformat()
+        began = fleet.clock.now()
+        fleet.swell(f"snapshot restore store --at {at} --yes")
+        self._note_time("state: restored from its former machine", began)
+        self._expect(file.read_bytes() == rows, "the restore has brought other rows")
 
     def guest(self) -> None:
         """A guest joins by one peer, and must get the version that the members run."""
