@@ -33,13 +33,14 @@ fn assert_no_problems(problems: &[String]) {
 }
 
 /// The folders of all crates. Each may use those before it; the first two use no other.
-const LAYERS: [&str; 30] = [
+const LAYERS: [&str; 31] = [
     "protocol",
     "delta",
     "agent/units",
     "simulator",
     "agent/release",
     "agent/settings",
+    "agent/application",
     "agent/http",
     "agent/api",
     "agent/explain",

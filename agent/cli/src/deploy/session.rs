@@ -6,6 +6,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use groundswell_api::calls::{Platform, request};
+use groundswell_application::Fleet;
 use groundswell_project::Targets;
 use groundswell_project::image::{WantedPlatforms, cache};
 use groundswell_protocol::node::Status;
@@ -25,7 +26,7 @@ use tempfile::TempDir;
 
 use super::{FleetArgs, UNDEPLOYED};
 use crate::catalog::predecessors::Predecessors;
-use crate::catalog::{Agent, newest_documents};
+use crate::catalog::{Agent, model, newest_documents};
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::publishing::acceptance::machines_to_ask;
@@ -39,6 +40,8 @@ pub(super) struct Session {
     pub(super) fleet: FleetBundle,
     /// This is the agent's status at the start of the command.
     pub(super) node: Status,
+    /// These are the applications at that moment.
+    pub(super) model: Fleet,
     project: PathBuf,
     scratch: Scratch,
     /// These copies of the project lie in the scratch folder.
@@ -102,11 +105,13 @@ impl Session {
 
         let fleet = newest_documents(context.directory.read_bundle()?, &daemon)?;
         let node = daemon.settled_status()?.node;
+        let model = model::read(Agent { daemon: &daemon, node: &node })?;
         Ok(Self {
             context,
             daemon,
             fleet,
             node,
+            model,
             project: project.to_owned(),
             scratch,
             trees: RefCell::default(),

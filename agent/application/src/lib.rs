@@ -1,0 +1,22 @@
+//! Applications in their environments, and the plans that change them.
+//!
+//! Operators think of "the shop, in production". The fleet ships that as several components: a main process, further
+//! processes, variables, and a certificate for each host name. This crate is the one place that puts them together again.
+//!
+//! A [`Fleet`] holds the machines and the signed [`Release`]s. The command line fills it from an agent's answers, and an
+//! agent from its own core, so both come to the same [`Application`]s.
+//!
+//! # Invariants
+//!
+//! - Nothing here reads a clock, a disk or the network.
+//! - A component is a process of an application only if its signed definition says so: `shop-db` may be one of its own.
+
+mod application;
+mod fleet;
+mod release;
+#[cfg(test)]
+mod testing;
+
+pub use application::Application;
+pub use fleet::{Fleet, environment};
+pub use release::{Release, Role, Stage};
