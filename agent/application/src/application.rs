@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::Site;
+use groundswell_release::definition::{MAIN_PROCESS, Site};
 
 use crate::fleet::Fleet;
 use crate::release::{Release, Role};
@@ -86,10 +87,34 @@ impl<'a> Application<'a> {
     }
 }
 
+/// Returns the component that a typed name means as one process: `shop-main` is the main process of `shop`.
+pub fn single_process(name: &ComponentName, node: &Status) -> ComponentName {
+    let is_known = |name: &ComponentName| node.rollouts.iter().any(|rollout| rollout.component == *name);
+    if !is_known(name)
+        && let Some((application, MAIN_PROCESS)) = name.as_str().rsplit_once('-')
+        && let Ok(application) = ComponentName::new(application)
+        && is_known(&application)
+    {
+        return application;
+    }
+    name.clone()
+}
+
 #[cfg(test)]
 mod tests {
+    use groundswell_release::sample::{rollout, status};
+
+    use super::single_process;
     use crate::environment;
     use crate::testing::{fleet, name, release};
+
+    #[test]
+    fn main_names_the_main_process_unless_a_component_is_called_so() {
+        let node = status(vec![rollout("shop", 1), rollout("db", 2), rollout("db-main", 3)]);
+        for (typed, meant) in [("shop-main", "shop"), ("db-main", "db-main"), ("mail-main", "mail-main")] {
+            assert_eq!(single_process(&name(typed), &node).as_str(), meant);
+        }
+    }
 
     #[test]
     fn parts_are_joined_by_what_is_signed_and_only_within_an_environment() {

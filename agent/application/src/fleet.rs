@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use groundswell_protocol::node::Node;
 use groundswell_protocol::trust::census::{Census, Enrolment};
-use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 
 use crate::release::{Release, Stage};
@@ -97,6 +97,18 @@ impl Fleet {
             return self.newest(component, audience, |_| true);
         }
         present
+    }
+
+    /// Whether each of these machines has, or is getting, a release for which `is_same` holds.
+    pub fn all_have(
+        &self,
+        component: &ComponentName,
+        audience: &Select,
+        is_same: impl Fn(&Manifest) -> bool,
+    ) -> bool {
+        let present = self.present(component, audience);
+        let has_release = |machine| present.iter().any(|release| release.audience().selects(machine));
+        present.iter().all(|release| is_same(&release.manifest)) && self.machines(audience).all(has_release)
     }
 
     /// Among the releases that `counts` accepts, returns those that are the newest for one of these machines.

@@ -4,7 +4,7 @@
 //! processes, variables, and a certificate for each host name. This crate is the one place that puts them together again.
 //!
 //! A [`Fleet`] holds the machines and the signed [`Release`]s. The command line fills it from an agent's answers, and an
-//! agent from its own core, so both come to the same [`Application`]s.
+//! agent from its own core, so both come to the same [`Application`]s. A command that changes one asks for a [`plan`].
 //!
 //! # Invariants
 //!
@@ -13,10 +13,12 @@
 
 mod application;
 mod fleet;
+pub mod plan;
 mod release;
 #[cfg(test)]
 mod testing;
+pub mod volumes;
 
-pub use application::Application;
+pub use application::{Application, single_process};
 pub use fleet::{Fleet, environment};
-pub use release::{Release, Role, Stage};
+pub use release::{Release, Role, SEALED_VALUES_MARK, Stage};

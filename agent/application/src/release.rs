@@ -8,6 +8,9 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Definition;
 use groundswell_settings::{certificates, variables};
 
+/// Begins the definition of the settings that hold a Compose service's sealed values.
+pub const SEALED_VALUES_MARK: &str = "# digest: ";
+
 /// How far a release's rollout has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
@@ -75,6 +78,11 @@ impl Release {
     /// Whether it takes its component off the machines.
     pub fn is_removal(&self) -> bool {
         self.definition.is_removal()
+    }
+
+    /// Whether it holds the sealed values of a Compose service, which nothing else reads.
+    pub fn is_sealed_values(&self) -> bool {
+        self.manifest.definition.as_deref().is_some_and(|text| text.starts_with(SEALED_VALUES_MARK))
     }
 
     pub fn role(&self) -> Role {
