@@ -8,6 +8,7 @@ use clap::Args;
 use groundswell_api::Client;
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::silence::lacks_beacons;
+use groundswell_application::single_process;
 use groundswell_explain::health::components::{Installation, installations};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
@@ -19,7 +20,7 @@ use groundswell_release::keys::AnySigner;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_units::formatting::truncated_list;
 
-use crate::applications::{present_releases, single_process};
+use crate::catalog::model::present_releases;
 use crate::catalog::{Agent, is_removal};
 use crate::context::Context;
 use crate::daemon::Daemon;

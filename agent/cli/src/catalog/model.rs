@@ -1,8 +1,10 @@
 //! Reads the model of the fleet's applications from an agent.
 
-use groundswell_application::{Fleet, Release, Stage};
+use groundswell_application::{Fleet, Release, Stage, single_process};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::rollback::PastRelease;
 use groundswell_terminal::failure::{CliError, Code};
 
@@ -10,9 +12,36 @@ use super::Agent;
 
 /// Fetches and verifies the manifest of each rollout in the agent's status.
 pub(crate) fn read(agent: Agent<'_>) -> Result<Fleet, CliError> {
+    read_some(agent, |_| true)
+}
+
+/// Returns the releases of one component that these machines run or are on their way to, the newest first.
+pub(crate) fn present_releases(
+    component: &ComponentName,
+    audience: &Select,
+    agent: Agent<'_>,
+) -> Result<Vec<Release>, CliError> {
+    let fleet = read_some(agent, |other| other == component)?;
+    Ok(fleet.present(component, audience).into_iter().cloned().collect())
+}
+
+/// Returns the components that a typed name stands for on these machines, the main process first. An application's name
+/// means all its processes.
+pub(crate) fn resolve(
+    name: &ComponentName,
+    audience: &Select,
+    agent: Agent<'_>,
+) -> Result<Vec<ComponentName>, CliError> {
+    let mut components = vec![single_process(name, agent.node)];
+    let fleet = read_some(agent, |other| other != name && other.as_str().starts_with(name.as_str()))?;
+    components.extend(fleet.application(name, audience).running_processes().into_iter().cloned());
+    Ok(components)
+}
+
+fn read_some(agent: Agent<'_>, is_wanted: impl Fn(&ComponentName) -> bool) -> Result<Fleet, CliError> {
     let bundle = agent.daemon.bundle()?;
     let mut releases = Vec::new();
-    for rollout in &agent.node.rollouts {
+    for rollout in agent.node.rollouts.iter().filter(|rollout| is_wanted(&rollout.component)) {
         let facts = match agent.daemon.request(async |client| client.release(rollout.rollout).await) {
             // The agent has retired it since it reported its status.
             Err(error) if error.code == Code::NotFound => continue,
@@ -30,6 +59,7 @@ fn stage_of(rollout: &RolloutStatus) -> Stage {
     match rollout.ending {
         Some(Ending::Done) => Stage::Done,
         Some(Ending::Stopped | Ending::Superseded) => Stage::Abandoned,
+        None if rollout.stopped_why.is_some() => Stage::Abandoned,
         None if rollout.open == 0 => Stage::Waiting,
         None => Stage::UnderWay,
     }

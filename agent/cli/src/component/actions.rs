@@ -8,6 +8,7 @@ use groundswell_api::calls::request;
 use groundswell_api::components::{Action, ActionOutcome, ComponentState};
 use groundswell_api::messages::AgentStatus;
 use groundswell_api::reports::MachineReport;
+use groundswell_application::single_process;
 use groundswell_explain::health::effects::{self, Effects};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::Select;
@@ -22,8 +23,8 @@ use groundswell_terminal::screen::CommandOutput;
 use groundswell_units::formatting::count;
 use serde_json::json;
 
-use crate::applications::{resolve, single_process};
 use crate::catalog::Agent;
+use crate::catalog::model::resolve;
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::members::{self, Machine};

@@ -3,6 +3,7 @@
 use groundswell_api::calls::permit::Order;
 use groundswell_api::components::{Action, ActionOutcome};
 use groundswell_api::messages::AgentStatus;
+use groundswell_application::single_process;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_terminal::failure::{CliError, Code};
@@ -11,7 +12,6 @@ use groundswell_terminal::prompt;
 use groundswell_terminal::screen::CommandOutput;
 
 use super::actions::{Target, check_exists};
-use crate::applications::single_process;
 use crate::context::Context;
 use crate::members::{self, Machine};
 use crate::orders;

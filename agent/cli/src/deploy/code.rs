@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use groundswell_application::plan::{ProcessChanges, deploy, listed_processes};
 use groundswell_delta::Tree;
 use groundswell_project::image::CachedImage;
 use groundswell_project::image::cache::Cache;
 use groundswell_project::{BuildOutput, git};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::node::record::Ending;
-use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::{ComponentName, is_label};
 use groundswell_release::build::{PlatformTree, ScratchTree, scan_tree};
-use groundswell_release::definition::{Definition, Source, read_text};
+use groundswell_release::definition::{Definition, read_text};
 use groundswell_release::image::{CONFIG_FILE, FOLDER, ImageConfig};
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_terminal::failure::CliError;
@@ -22,7 +23,6 @@ use groundswell_terminal::progress::ProgressDisplay;
 use super::changes::Changes;
 use super::parts::{Part, Parts};
 use super::processes::Processes;
-use crate::applications::listed_processes;
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::released_files::{LocalFiles, ReleasedFiles, chunks_of, digest_of, files_by_digest};
 use crate::release::build::report::report_progress;
@@ -40,6 +40,7 @@ pub(super) struct ChangedCode<'a> {
     indexes: Vec<Tree>,
     before: Predecessors<'a>,
     processes: Processes,
+    process_changes: ProcessChanges,
 }
 
 impl ChangedCode<'_> {
@@ -71,8 +72,6 @@ impl<'a> Parts<'a> {
         let text = read_text(&trees[0].path.join(DEFINITION_FILE))?;
         // The build says what is wrong with one that cannot be read.
         let definition = Definition::parse(&text).unwrap_or_default();
-        self.refuse_taken(component, &definition)?;
-        self.warn_of_unmounted(component, &definition);
         let Some(mut code) = self.scan_code(component, &definition, trees)? else {
             // A file that was left out may be the reason that nothing has changed.
             if image.is_none() {
@@ -138,15 +137,13 @@ impl<'a> Parts<'a> {
         })
     }
 
-    /// Warns of each volume that is no longer mounted, since its data would seem to be gone.
-    fn warn_of_unmounted(&mut self, component: &ComponentName, definition: &Definition) {
-        let earlier = self.definitions_in_force(component);
-        let mounted_before: BTreeSet<&str> = earlier.iter().flat_map(own_volumes).collect();
-        for name in mounted_before.difference(&own_volumes(definition)) {
-            self.warnings.push(format!(
-                "{component} no longer mounts its volume {name}: that stays on its machines, and a new one starts empty"
-            ));
-        }
+    fn request<'r>(&'r self, name: &'r ComponentName, definition: &'r Definition) -> deploy::Request<'r> {
+        deploy::Request { name, audience: &self.audience, definition, force: self.args.force }
+    }
+
+    /// Refuses a name or a port that is another component's, before time is spent on a build.
+    pub(super) fn refuse_taken(&self, name: &ComponentName, definition: &Definition) -> Result<(), CliError> {
+        Ok(deploy::check(&self.session.model, self.request(name, definition))?)
     }
 
     /// Indexes the trees. If the fleet has them already, marks the component as unchanged and returns `None`.
@@ -172,36 +169,40 @@ impl<'a> Parts<'a> {
             trees[0].platform.clear();
         }
 
-        let before = session.predecessors(component, &self.audience);
-        let has_all_builds = |manifest: &Manifest| {
-            trees.iter().zip(&indexes).all(|(tree, index)| has_build(manifest, &tree.platform, index))
-        };
         let processes = listed_processes(component, definition)?;
-        // A rollback finds the processes of a version in its bundle, so all are released or none.
-        let has_processes = processes.keys().all(|process| {
-            self.fleet_already_has(process, &session.predecessors(process, &self.audience), has_all_builds)
-        });
+        let mut due: BTreeSet<_> =
+            processes.keys().chain([component]).filter(|part| self.is_due(part)).collect();
         let home = self.choose_home(component, definition)?;
         let binds_process = self.share_home(component, definition, home)?;
-        let is_due = self.args.force || binds_process || self.changes_home(component, home);
-        if !is_due && has_processes && self.fleet_already_has(component, &before, has_all_builds) {
+        if binds_process || self.changes_home(component, home) {
+            due.insert(component);
+        }
+        let mut builds = Vec::new();
+        for (tree, index) in trees.iter().zip(&indexes) {
+            builds.push(deploy::Build { platform: &tree.platform, tree: tree_digest(index) });
+        }
+
+        let plan = deploy::plan(&session.model, self.request(component, definition), &builds, &due)?;
+        self.warnings.extend(plan.warnings);
+        if !plan.has_changed {
             self.mark_unchanged(component);
             for process in processes.keys() {
                 self.mark_unchanged(process);
             }
-            self.end_dropped(component, &processes)?;
+            self.end_dropped(component, &plan.processes)?;
             return Ok(None);
         }
 
+        let before = session.predecessors(component, &self.audience);
         let mut args = self.build_args(component, String::new(), &trees[0].path, &before);
         args.trees = trees;
         args.home = home;
-        Ok(Some(ChangedCode { args, indexes, before, processes }))
+        Ok(Some(ChangedCode { args, indexes, before, processes, process_changes: plan.processes }))
     }
 
     /// Fetches the version before as the base of a delta, where that pays, and builds the release.
     pub(super) fn build_code(&mut self, code: ChangedCode<'_>) -> Result<&mut Part, CliError> {
-        let ChangedCode { mut args, indexes, before, processes } = code;
+        let ChangedCode { mut args, indexes, before, processes, process_changes } = code;
         // An encrypted release is built from other files than those that were indexed.
         if !args.encrypt {
             for (tree, index) in args.trees.iter().zip(&indexes) {
@@ -246,7 +247,7 @@ impl<'a> Parts<'a> {
 
         let position = self.built.len();
         self.build(&args, &before)?;
-        self.add_processes(&args, &processes)?;
+        self.add_processes(&args, &processes, &process_changes)?;
         let part = &mut self.built[position];
         part.changes = changes;
         part.new_bytes = new_bytes;
@@ -331,28 +332,10 @@ fn is_image(tree: &PlatformTree) -> bool {
     tree.path.join(FOLDER).exists()
 }
 
-/// Whether a release has these files for the platform. Files without a platform may be any of its builds.
-fn has_build(manifest: &Manifest, platform: &str, index: &Tree) -> bool {
-    let digest = tree_digest(index);
-    if platform.is_empty() {
-        return manifest.trees().any(|tree| tree == digest);
-    }
-    manifest.for_platform(platform).is_some_and(|build| build.tree == digest)
-}
-
 /// Lets an image's tag name the version as a commit would, if it is fit for that.
 fn tag_as_commit(image: &CachedImage) -> Option<git::Commit> {
     let version = image.tag.clone().filter(|tag| is_label(tag) && tag.len() <= TAG_BYTES_MAX)?;
     Some(git::Commit { version, subject: String::new(), has_changes: false })
-}
-
-fn own_volumes(definition: &Definition) -> BTreeSet<&str> {
-    let Some(container) = definition.container() else { return BTreeSet::new() };
-    let names = container.volumes.iter().filter_map(|volume| match &volume.source {
-        Source::Own(name) => Some(name.as_str()),
-        _ => None,
-    });
-    names.collect()
 }
 
 /// Returns the layers of an earlier image that this machine still has.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use groundswell_application::volumes::{borrowed, how_to_move};
 use groundswell_project::BuildOutput;
 use groundswell_project::compose::{Compose, Fleet, Mark, Service, Translated, placement};
 use groundswell_project::container::{TreeContents, write_trees};
@@ -24,7 +25,7 @@ use super::parts::Parts;
 use super::present_images::PresentImage;
 use super::publication::roll_out;
 use super::session::{ScratchLocation, Session, several_audiences};
-use super::shared_volumes::{borrowed, how_to_move, lasting_owner};
+use super::shared_volumes::lasting_owner;
 use super::takeover::Candidate;
 use super::{DeployArgs, FleetArgs, UNDEPLOYED};
 use crate::catalog::{definition_of, is_removal};

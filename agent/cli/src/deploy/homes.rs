@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use groundswell_application::plan::listed_processes;
 use groundswell_explain::health::member;
 use groundswell_project::compose::{Service, Translated};
 use groundswell_protocol::identity::NodeId;
@@ -18,7 +19,6 @@ use super::UNDEPLOYED;
 use super::parts::Parts;
 use super::session::Session;
 use crate::agents::OutdatedAgents;
-use crate::applications::listed_processes;
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::{definition_of, is_removal};
 use crate::datasets::{Datasets, Traces};

@@ -29,6 +29,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use groundswell_application::plan::deploy::UNDEPLOYED;
 use groundswell_project::{Project, Targets};
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_protocol::trust::names::ComponentName;
@@ -44,8 +45,6 @@ use crate::options::{AudienceArgs, parse_note};
 use crate::release::build_args::{parse_lane, parse_version};
 use crate::secrets_key::SecretsKeyArgs;
 use crate::settings::folder::FolderArgs;
-
-const UNDEPLOYED: &str = "nothing was deployed";
 
 /// Builds a project, rolls it out, and waits for the result
 #[derive(Args, Debug)]

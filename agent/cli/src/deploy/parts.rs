@@ -4,7 +4,6 @@
 //! `removal.rs` each add one kind of part.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use groundswell_protocol::facts::RolloutId;
@@ -108,8 +107,13 @@ impl<'a> Parts<'a> {
             |member| before.in_force.iter().any(|release| release.manifest.select.selects(member));
         before.in_force.iter().all(|release| is_same(&release.manifest))
             && audiences::members(&self.session.node, &self.audience).all(has_release)
-            && !self.present(component).iter().any(|rollout| self.is_stuck(rollout))
-            && !self.takeover.involves(component)
+            && !self.is_due(component)
+    }
+
+    /// Whether the component needs a release even if its files are the same.
+    pub(super) fn is_due(&self, component: &ComponentName) -> bool {
+        self.takeover.involves(component)
+            || self.present(component).iter().any(|rollout| self.is_stuck(rollout))
     }
 
     pub(super) fn mark_unchanged(&mut self, component: &ComponentName) {
@@ -194,44 +198,6 @@ impl<'a> Parts<'a> {
         Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo))
     }
 
-    /// Refuses a new port that another component has. A machine would refuse it only after the signing, and could not say
-    /// whose the port is.
-    pub(super) fn refuse_taken_port(
-        &self,
-        component: &ComponentName,
-        definition: &Definition,
-    ) -> Result<(), CliError> {
-        if self.args.force {
-            return Ok(());
-        }
-        let current = self.ports_in_force(component);
-        let added: Vec<_> = definition
-            .ports
-            .iter()
-            .map(|port| port.address)
-            .filter(|address| address.port() > 0 && !current.contains(address))
-            .collect();
-        if added.is_empty() {
-            return Ok(());
-        }
-
-        for other in self.session.components().into_iter().filter(|other| *other != component) {
-            for taken in self.ports_in_force(other) {
-                if added.iter().any(|address| addresses_clash(*address, taken)) {
-                    let why = format!("{other} has the port {} on these machines", taken.port());
-                    let todo = "give it another port, or a `host` and no address; or add --force, if each machine's agent.toml moves one of them";
-                    return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn ports_in_force(&self, component: &ComponentName) -> Vec<SocketAddr> {
-        let definitions = self.definitions_in_force(component);
-        definitions.iter().flat_map(|definition| &definition.ports).map(|port| port.address).collect()
-    }
-
     pub(super) fn definitions_in_force(&self, component: &ComponentName) -> Vec<Definition> {
         let in_force = self.session.predecessors(component, &self.audience).in_force;
         in_force.iter().filter_map(|release| definition_of(&release.manifest)).collect()
@@ -279,10 +245,4 @@ impl<'a> Parts<'a> {
             rollout.gates.bundle.iter().filter_map(|part| tracked_rollout(&self.session.node, part.rollout?));
         rollout.ending.is_none() && bundled.any(is_failing)
     }
-}
-
-fn addresses_clash(first: SocketAddr, second: SocketAddr) -> bool {
-    let share_interface =
-        first.ip() == second.ip() || first.ip().is_unspecified() || second.ip().is_unspecified();
-    first.port() == second.port() && share_interface
 }

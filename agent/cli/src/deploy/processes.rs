@@ -6,73 +6,43 @@
 
 use std::collections::BTreeMap;
 
+use groundswell_application::plan::ProcessChanges;
+use groundswell_application::plan::removal::Removal;
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::{Definition, Process};
+use groundswell_release::definition::Process;
 use groundswell_release::problem::Problem;
-use groundswell_terminal::failure::{CliError, Code};
+use groundswell_terminal::failure::CliError;
 
-use super::UNDEPLOYED;
 use super::parts::Parts;
-use super::removal::Removal;
-use crate::applications::{is_taken, listed_processes, running_processes};
 use crate::release::build_args::BuildArgs;
 
 pub(super) type Processes = BTreeMap<ComponentName, Process>;
 
 impl Parts<'_> {
-    /// Refuses a name or a port that is another component's, for any process of the definition.
-    pub(super) fn refuse_taken(&self, name: &ComponentName, definition: &Definition) -> Result<(), CliError> {
-        if self.args.force {
-            return Ok(());
-        }
-        for present in self.definitions_in_force(name) {
-            if !present.is_removal()
-                && let Some(application) = &present.application
-            {
-                let why = format!("{name} is a process of {application}");
-                let todo = format!("deploy {application}, or choose another name");
-                return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
-            }
-        }
-        self.refuse_taken_port(name, definition)?;
-
-        for (component, process) in listed_processes(name, definition)? {
-            if is_taken(&component, name, &self.audience, self.session.agent())? {
-                let why = format!("the fleet has a component {component} that is not a process of {name}");
-                let todo = "give the process another name, or replace that component with --force";
-                return Err(CliError::new(Code::Refused, UNDEPLOYED, why, todo));
-            }
-            self.refuse_taken_port(&component, &process.definition)?;
-        }
-        Ok(())
-    }
-
     /// Adds the removal of each process that the fleet has, and that is no longer listed.
     pub(super) fn end_dropped(
         &mut self,
         application: &ComponentName,
-        listed: &Processes,
+        changes: &ProcessChanges,
     ) -> Result<(), CliError> {
-        for component in running_processes(application, &self.audience, self.session.agent())? {
-            if !listed.contains_key(&component) {
-                self.add_removal(&Removal::of_process(&component, application))?;
-            }
+        for component in &changes.ending {
+            self.add_removal(&Removal::of_process(component, application, &self.audience))?;
         }
         Ok(())
     }
 
     /// Adds the processes, after the main one that was built with `main`.
-    pub(super) fn add_processes(&mut self, main: &BuildArgs, listed: &Processes) -> Result<(), CliError> {
-        let session = self.session;
-        let running = running_processes(&main.component, &self.audience, session.agent())?;
-        let (kept, added): (Vec<_>, Vec<_>) =
-            listed.keys().partition(|component| running.contains(component));
-        for component in kept {
+    pub(super) fn add_processes(
+        &mut self,
+        main: &BuildArgs,
+        listed: &Processes,
+        changes: &ProcessChanges,
+    ) -> Result<(), CliError> {
+        for component in &changes.kept {
             self.add_process(main, component, &listed[component])?;
         }
-        // A process that was renamed must not run twice. A new one goes last, since it has no version to go back to.
-        self.end_dropped(&main.component, listed)?;
-        for component in added {
+        self.end_dropped(&main.component, changes)?;
+        for component in &changes.added {
             self.add_process(main, component, &listed[component])?;
         }
         Ok(())

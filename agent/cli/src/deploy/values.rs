@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use groundswell_application::SEALED_VALUES_MARK;
 use groundswell_project::compose::Sealed;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::manifest::Manifest;
@@ -22,8 +23,6 @@ use groundswell_units::clock::unix_seconds;
 use super::UNDEPLOYED;
 use super::parts::Parts;
 use crate::settings::folder::FolderArgs;
-
-const DIGEST_MARK: &str = "# digest: ";
 
 impl Parts<'_> {
     /// Adds a service's sealed values as the settings `component`, if they have changed.
@@ -67,7 +66,8 @@ fn digest_of_values(values: &BTreeMap<String, Sealed>) -> Digest {
 
 /// Decrypts the digest in the definition of released values.
 fn digest_in(manifest: &Manifest, key: &dyn KeySource) -> Option<Vec<u8>> {
-    let line = manifest.definition.as_deref()?.lines().find_map(|line| line.strip_prefix(DIGEST_MARK))?;
+    let line =
+        manifest.definition.as_deref()?.lines().find_map(|line| line.strip_prefix(SEALED_VALUES_MARK))?;
     let stored: Stored = serde_json::from_str(line).ok()?;
     stored.value("", key).ok()
 }
@@ -81,7 +81,7 @@ fn write_settings(
 ) -> Result<(), Problem> {
     let stored_digest = Stored::new(digest.0.to_vec(), new_metadata()?, key)?;
     let line = serde_json::to_string(&stored_digest).expect("BUG: a secret is plain data");
-    let definition = format!("{DIGEST_MARK}{line}\nkind = \"config\"\n");
+    let definition = format!("{SEALED_VALUES_MARK}{line}\nkind = \"config\"\n");
     write_file(&folder.join(DEFINITION_FILE), definition.as_bytes())?;
 
     for (name, sealed) in values {

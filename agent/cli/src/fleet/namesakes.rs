@@ -11,7 +11,7 @@ use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_terminal::failure::{CliError, Code};
 
-use crate::applications::present_releases;
+use crate::catalog::model::present_releases;
 use crate::catalog::{Agent, is_removal};
 use crate::daemon::Daemon;
 use crate::datasets::Datasets;

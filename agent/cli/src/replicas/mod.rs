@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use groundswell_api::calls::request;
+use groundswell_application::single_process;
 use groundswell_explain::replicas::{is_superseded, name, problems};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
@@ -30,7 +31,6 @@ use groundswell_release::nearest::nearest;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::spinner;
 
-use crate::applications::single_process;
 use crate::context::Context;
 use crate::daemon::Daemon;
 use crate::options::AudienceArgs;

@@ -1,9 +1,8 @@
 //! `swell rollback`: releases an earlier version again, from the machines that still have it.
 //!
-//! `component.rs` finds the version to go back to, and `step.rs` writes its release. That then takes the path in
+//! [`rollback::plan`] decides what goes back, and `step.rs` writes each release. They then take the path in
 //! [`crate::publishing`].
 
-mod bundled;
 mod component;
 mod processes;
 mod secrets;
@@ -15,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use groundswell_api::messages::AgentStatus;
+use groundswell_application::plan::rollback::{self, Archive, UNSIGNED};
 use groundswell_explain::health::effects::Effects;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::manifest::Manifest;
@@ -27,20 +27,18 @@ use groundswell_release::losses::Loss;
 use groundswell_release::problem::Problem;
 use groundswell_release::release_set::{ReleaseSet, combine};
 use groundswell_release::review::{Review, SignatureReview, review};
-use groundswell_release::rollback::PastRelease;
-use groundswell_terminal::failure::CliError;
+use groundswell_release::rollback::{Past, PastRelease};
+use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt;
 use groundswell_terminal::screen::{CommandOutput, Screen};
 use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, truncated_list};
 use serde::Serialize;
 
-use self::bundled::LeftBundle;
-use self::component::Component;
 use self::processes::{Processes, draft_ending};
 use self::step::Step;
 use crate::catalog::predecessors::Predecessors;
-use crate::catalog::{Agent, check_agent_knows_all_releases};
+use crate::catalog::{Agent, check_agent_knows_all_releases, model};
 use crate::context::{Context, path_word};
 use crate::daemon::Daemon;
 use crate::local_bundle::LocalBundleArgs;
@@ -51,8 +49,6 @@ use crate::release::review::{Signers, render_reviews};
 use crate::rollout::command::{listen_for_jurors, promote_to_all};
 use crate::rollout::find::RolloutSelector;
 use crate::secrets_key::SecretsKeyArgs;
-
-const UNSIGNED: &str = "nothing was signed";
 
 /// Rolls a component back to an earlier version
 #[derive(Args, Debug)]
@@ -163,6 +159,8 @@ struct Fleet {
     /// This has the directory of the own bundle, if there is one.
     context: Context,
     status: AgentStatus,
+    model: groundswell_application::Fleet,
+    archive: Archive,
 }
 
 /// What goes back, and what does not.
@@ -174,6 +172,8 @@ struct Choice<'a> {
     steps: Vec<Step<'a>>,
     /// Their steps are among `steps` too.
     processes: Processes<'a>,
+    /// The certificates of these host names return, in the first of `steps`.
+    certified: Vec<String>,
     rest: Vec<OtherPart>,
     warnings: Vec<String>,
 }
@@ -201,7 +201,7 @@ impl Preview {
 pub(crate) fn run(args: &RollbackArgs, context: &Context) -> Result<CommandOutput, CliError> {
     let mut daemon = context.daemon()?;
     let fleet = Fleet::read(args, &daemon, context)?;
-    let mut choice = Choice::make(args, &fleet, &daemon)?;
+    let mut choice = Choice::make(args, &fleet)?;
     if let Some(present) = choice.already_there() {
         return Ok(choice.unchanged_output(present));
     }
@@ -246,48 +246,44 @@ pub(crate) fn run(args: &RollbackArgs, context: &Context) -> Result<CommandOutpu
 }
 
 impl<'a> Choice<'a> {
-    fn make(args: &'a RollbackArgs, fleet: &'a Fleet, daemon: &Daemon) -> Result<Self, CliError> {
-        let named = Component::read(&args.component, args, fleet, daemon)?.named_step()?;
-        let processes = Processes::of(&named, daemon)?;
-        let mut choice = Self {
-            args,
-            fleet,
-            steps: vec![named.clone()],
-            named,
-            processes,
-            rest: Vec::new(),
-            warnings: Vec::new(),
+    fn make(args: &'a RollbackArgs, fleet: &'a Fleet) -> Result<Self, Problem> {
+        let request = rollback::Request {
+            name: &args.component,
+            version: args.target.as_deref(),
+            scope: &args.audience.select(),
+            whole: args.whole,
+            force: args.force,
         };
-        match LeftBundle::of(&choice.named, &choice.processes.all, args, fleet, daemon)? {
-            Some(bundle) if args.whole || bundle.is_inseparable => {
-                choice.steps = bundle.steps;
-                choice.warnings = bundle.staying;
-            }
-            Some(bundle) => {
-                choice.warnings.push(bundle.describe());
-                for step in bundle.steps.into_iter().filter(|step| step.component.name != args.component) {
-                    let version = step.target.manifest.version.clone();
-                    choice.rest.push(OtherPart { component: step.component.name, version });
+        let plan = rollback::plan(&fleet.model, &fleet.archive, &request)?;
+
+        let mut warnings = plan.warnings;
+        let mut steps = Vec::new();
+        let mut certified = Vec::new();
+        for (host, planned) in plan.certificates {
+            match planned.map(|planned| Step::new(planned, args, fleet)).transpose()? {
+                Some(step) if step.check_target().is_ok() => {
+                    steps.push(step);
+                    certified.push(host);
                 }
+                _ => warnings.push(format!(
+                    "{host} has no certificate any more, and is not served until `swell deploy` of that version brings one"
+                )),
             }
-            None if args.whole
-                && choice.processes.all.is_empty()
-                && choice.named.already_there().is_none() =>
-            {
-                let why = format!(
-                    "the current release of {} did not come with a bundle, or is a rollback",
-                    args.component
-                );
-                let todo = "omit --whole, or name a component that still runs its part";
-                return Err(Problem::usage(UNSIGNED, why, todo).into());
-            }
-            None => {}
         }
-        // The main process has the clients, so it does not wait for workers to finish their jobs.
-        let main = choice.steps.iter().position(|step| step.component.name == args.component).unwrap_or(0);
-        let later = choice.steps.split_off(main + 1);
-        choice.steps.extend(choice.processes.steps.iter().cloned().chain(later));
-        Ok(choice)
+        for planned in plan.steps {
+            steps.push(Step::new(planned, args, fleet)?);
+        }
+
+        let mut rest = Vec::new();
+        for step in plan.rest {
+            rest.push(OtherPart {
+                component: step.component().clone(),
+                version: step.target.manifest.version.clone(),
+            });
+        }
+        let named = Step::new(plan.named, args, fleet)?;
+        let processes = Processes::among(&steps, plan.processes);
+        Ok(Self { args, fleet, named, steps, processes, certified, rest, warnings })
     }
 
     /// Returns the named component's present release, if there is nothing to do.
@@ -357,8 +353,8 @@ impl<'a> Choice<'a> {
             return false;
         }
         // A script that names its version needs no --yes, unless data is replaced.
-        let names_all_versions =
-            self.args.target.is_some() && self.steps.len() == 1 + self.processes.steps.len();
+        let own_steps = 1 + self.processes.steps.len() + self.certified.len();
+        let names_all_versions = self.args.target.is_some() && self.steps.len() == own_steps;
         prompt::is_interactive() || !names_all_versions || self.restores_state()
     }
 
@@ -379,13 +375,17 @@ impl<'a> Choice<'a> {
         let reviews = self.reviews(set)?;
         let mut effects = Effects::default();
         for review in &reviews {
-            if !self.processes.all.contains(&review.manifest.component)
+            let mut details = self.processes.steps.iter().chain(&self.steps[..self.certified.len()]);
+            if !details.any(|step| step.component.name == review.manifest.component)
                 && let Some(step) = self.step_of(&review.manifest)
             {
                 step.add_effects(review, &mut effects);
             }
         }
         self.processes.add_effects(&mut effects);
+        for host in &self.certified {
+            effects.lines.push(format!("{host} gets back the certificate that was removed"));
+        }
         let left_out = reviews[0].left_out.len() as u64;
         if left_out > 0 {
             effects.lines.push(format!("it leaves out {} with too old an agent", count(left_out, "machine")));
@@ -496,6 +496,24 @@ fn save_for_retry(error: PublishError, set: &ReleaseSet, directory: &Path) -> Cl
     error
 }
 
+/// Fetches the past releases of a component, and of those that may go back with it.
+fn read_archive(name: &ComponentName, daemon: &Daemon, bundle: &FleetBundle) -> Result<Archive, CliError> {
+    let read = |name: &ComponentName| -> Result<Past, CliError> {
+        let archived = match daemon.request(async |client| client.releases(name).await) {
+            Err(error) if error.code == Code::NotFound => Vec::new(),
+            archived => archived?,
+        };
+        Ok(Past::verify(name, &archived, bundle))
+    };
+    let own = read(name)?;
+    let mut archive = Archive::new();
+    for other in rollback::related(&own).iter().filter(|other| *other != name) {
+        archive.insert(other.clone(), read(other)?);
+    }
+    archive.insert(name.clone(), own);
+    Ok(archive)
+}
+
 impl Fleet {
     fn read(args: &RollbackArgs, daemon: &Daemon, context: &Context) -> Result<Self, CliError> {
         let status = daemon.settled_status()?;
@@ -512,7 +530,9 @@ impl Fleet {
             })?;
             context.directory = FleetDirectory::at(parent(&own.path));
         }
-        Ok(Self { bundle, has_local_bundle: own.is_some(), context, status })
+        let model = model::read(Agent { daemon, node: &status.node })?;
+        let archive = read_archive(&args.component, daemon, &bundle)?;
+        Ok(Self { bundle, has_local_bundle: own.is_some(), context, status, model, archive })
     }
 
     /// Says what comes next. A rollback is urgent, and would wait silently if too few jurors are heard.

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use groundswell_api::reports::Downtime;
+use groundswell_application::plan::rollback;
 use groundswell_explain::health::effects::{Effects, of_switch};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
@@ -21,8 +22,8 @@ use groundswell_terminal::failure::CliError;
 use groundswell_terminal::prompt::print_note;
 use groundswell_units::clock::unix_seconds;
 
-use super::UNSIGNED;
 use super::component::Component;
+use super::{Fleet, RollbackArgs, UNSIGNED};
 use crate::agents::OutdatedAgents;
 use crate::catalog::{Agent, definition_of, is_removal, known_releases};
 use crate::daemon::Daemon;
@@ -51,12 +52,21 @@ impl fmt::Display for Step<'_> {
     }
 }
 
-impl Step<'_> {
+impl<'a> Step<'a> {
+    pub(super) fn new(
+        planned: rollback::Step,
+        args: &'a RollbackArgs,
+        fleet: &'a Fleet,
+    ) -> Result<Self, Problem> {
+        let name = planned.component().clone();
+        let history = rollback::History::of(&name, &fleet.model, &fleet.archive)?;
+        let component = Component { name, args, fleet, node: &fleet.status.node, history };
+        Ok(Self { component, target: planned.target, audience: planned.audience })
+    }
+
     /// Returns the release that the fleet runs or is on its way to, if that is the target already.
     pub(super) fn already_there(&self) -> Option<&PastRelease> {
-        let present = self.component.present(&self.audience);
-        let all_are_target = present.iter().all(|release| release.stands_for(&self.target.manifest));
-        if all_are_target { present.first().copied() } else { None }
+        self.component.history.already_at(&self.target, &self.audience)
     }
 
     /// Returns a running release that brings back earlier state when it is left in this step.
@@ -89,7 +99,7 @@ impl Step<'_> {
 
     /// Writes the unsigned release into `out`. The whole rollback has `step_count` steps.
     pub(super) fn draft(&self, step_count: usize, out: &Path) -> Result<ReleaseDirectory, CliError> {
-        let Component { name, args, fleet, node, past } = &self.component;
+        let Component { name, args, fleet, node, history } = &self.component;
         let mut known_orders: Vec<_> = known_releases(node, name).map(|(order, _)| order).collect();
         known_orders.extend(fleet.context.directory.exported(name)?);
         let old = OutdatedAgents::for_release(node, AgentVersion::EXTENSIBLE);
@@ -98,7 +108,7 @@ impl Step<'_> {
             reason: &args.reason,
             has_old_agents: !old.older.is_empty() || !old.unknown.is_empty(),
             bundle: &fleet.bundle,
-            past,
+            past: history.past,
             target: &self.target,
             audience: &self.audience,
             leaving: &self.component.running(&self.audience),
@@ -152,7 +162,7 @@ impl Step<'_> {
         let audience = &self.audience;
         let Some(definition) = definition else { return Ok(Home::AsBefore) };
         let was_bound = self.target.manifest.placement.is_some() && !definition.has_replicas();
-        let present = self.component.present(audience);
+        let present = self.component.history.present(audience);
         let is_removed = !present.is_empty() && present.iter().all(|release| is_removal(&release.manifest));
         if !was_bound || !is_removed || !holders(node, name, audience).is_empty() {
             return Ok(Home::AsBefore);
@@ -222,7 +232,7 @@ impl Step<'_> {
         if !component.fleet.has_local_bundle {
             cautions.push("the agent's policy was taken as the newest: name your fleet directory with --dir");
         }
-        if component.past.rejected > 0 {
+        if component.history.past.rejected > 0 {
             cautions.push("the agent also offered releases that are not validly signed: check its machine");
         }
         if !target.completed {
@@ -232,8 +242,11 @@ impl Step<'_> {
         if wants_single_wave && review.targets.len() > 1 {
             cautions.push("the policy's limits do not allow a single wave");
         }
-        let selects_others =
-            component.present(audience).iter().any(|release| !release.manifest.select.is_same_as(audience));
+        let selects_others = component
+            .history
+            .present(audience)
+            .iter()
+            .any(|release| !release.manifest.select.is_same_as(audience));
         if selects_others && component.args.audience.select().is_everybody() {
             cautions.push("it selects other machines than the current release does");
         }
@@ -251,7 +264,7 @@ impl Step<'_> {
         let pace = if review.targets.len() > 1 { "in waves" } else { "all at once" };
         effects.lines.push(format!("{name} rolls back to {version} on {machines}, {pace}"));
         add_downtime(&self.target.manifest, effects);
-        if self.component.present(&self.audience).iter().any(|release| release.manifest.migrates) {
+        if self.component.history.present(&self.audience).iter().any(|release| release.manifest.migrates) {
             effects.lines.push("no migration is undone".to_owned());
         }
     }

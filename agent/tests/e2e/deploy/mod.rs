@@ -13,6 +13,7 @@ mod own_certificates;
 mod platforms;
 mod processes;
 mod project;
+mod purging;
 mod recovering;
 mod registries;
 mod replicas;

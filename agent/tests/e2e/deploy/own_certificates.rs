@@ -115,3 +115,14 @@ fn a_certificate_goes_and_returns_with_its_application() {
     fleet.ok("rollback web --yes");
     until_trusted(&fleet, 0, &fleet.directory().path().join("roots/shop.test.crt"));
 }
+
+#[test]
+fn a_rollback_to_a_former_host_brings_its_removed_certificate_back() {
+    let fleet = named_project(1, "https.authority = 'own'");
+    fleet.ok(DEPLOY);
+    fleet.write("web/component.toml", format!("{SERVER}host = 'new.shop.test'\nhttps.authority = 'own'"));
+    fleet.ok(DEPLOY);
+    fleet.ok("component remove www.shop.test.certificate --yes --plan quick.toml");
+    fleet.says("rollback web --yes", 0, &["www.shop.test gets back the certificate"]);
+    until_trusted(&fleet, 0, &fleet.directory().path().join("roots/shop.test.crt"));
+}

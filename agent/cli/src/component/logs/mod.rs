@@ -26,8 +26,8 @@ use groundswell_terminal::screen::{Screen, literal};
 use tokio::io::Interest;
 use tokio::net::unix::pipe;
 
-use crate::applications::resolve;
 use crate::catalog::Agent;
+use crate::catalog::model::resolve;
 use crate::context::Context;
 use crate::daemon::is_older_than;
 use crate::members::Machine;

@@ -16,7 +16,7 @@ use groundswell_terminal::progress::spinner;
 
 use super::party::{Bound, Whereabouts, whereabouts};
 use super::{Cargo, POLL_INTERVAL, Relocation, Request, SILENCE_TIMEOUT, directive_for, poll};
-use crate::applications::present_releases;
+use crate::catalog::model::present_releases;
 use crate::catalog::{definition_of, rollouts_of};
 use crate::datasets::Datasets;
 use crate::members::may_answer;
