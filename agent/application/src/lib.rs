@@ -17,6 +17,7 @@ pub mod plan;
 mod release;
 #[cfg(test)]
 mod testing;
+pub mod variables;
 pub mod volumes;
 
 pub use application::{Application, single_process};

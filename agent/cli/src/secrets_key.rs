@@ -25,8 +25,13 @@ pub(crate) struct SecretsKeyArgs {
     unsaved: Option<Arc<OnceLock<KeyPair>>>,
 }
 
-/// Opens a key as the operator wrote it: a file's path, or `command:PROGRAM`.
+/// Opens a key as the operator wrote it: a file's path, a public key that only encrypts, or `command:PROGRAM`.
 pub(crate) fn open(written: &str, context: &Context) -> Result<Box<dyn KeySource>, Problem> {
+    if let Ok(public) = written.parse()
+        && !Path::new(written).exists()
+    {
+        return Ok(Box::new(FileSource::of_public(public)));
+    }
     Ok(match written.strip_prefix("command:") {
         Some(command) => Box::new(ProgramSource::new(command)),
         None => Box::new(FileSource::open(Path::new(written), &context.passphrases()?)?),

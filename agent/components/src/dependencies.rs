@@ -62,6 +62,13 @@ impl Candidate<'_> {
         if is_missing {
             return self.check_installed(&Need { component: source, min_version: None, optional: false });
         }
+        let offer = self.statuses.get(&source).and_then(|status| status.borrow().offer.clone());
+        if offer.is_some_and(|offer| offer.withheld_for.is_some()) {
+            let application = self.definition.application.as_ref().unwrap_or(&self.manifest.component);
+            return Err(format!(
+                "its secrets are not here yet: `swell env set {application} --force` sends them"
+            ));
+        }
         self.label_mismatch(&source).map_or(Ok(()), Err)
     }
 

@@ -12,6 +12,7 @@ use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_settings::flags::FlagSet;
 use groundswell_settings::secrets::About;
+use groundswell_settings::variables::Readers;
 
 use crate::record::{KeptSettings, Purpose};
 
@@ -35,6 +36,8 @@ pub(crate) struct Offer {
     pub(crate) flags: Option<Arc<FlagSet>>,
     /// This is set if the settings are an application's variables.
     pub(crate) variables: Option<OfferedVariables>,
+    /// Its secrets were not opened, since they are only for these other machines.
+    pub(crate) withheld_for: Option<Readers>,
 }
 
 /// An application's variables, by name.

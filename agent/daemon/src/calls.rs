@@ -40,6 +40,7 @@ use crate::orders::Orders;
 use crate::peers::{MESSAGE_TIMEOUT, Peers, is_irreplaceable, write_message};
 use crate::platform;
 use crate::schedules::RunGrantor;
+use crate::secret_keys;
 use crate::staging::Packs;
 use crate::tunnels::Tunnels;
 
@@ -202,13 +203,9 @@ impl CallServer {
             }
             Call::Routes => request::Routes::answer(&self.peers.routes()),
             Call::Key { header, sealed } => {
-                let Some(key) = self.membership.keyring.grant(&caller, &header, sealed.as_deref()) else {
-                    return Err(refusal("this key is not for both machines"));
-                };
-                tracing::info!(
-                    node = caller.short(),
-                    "Passed a key on to a member that joined after its sealing."
-                );
+                let key =
+                    secret_keys::grant(&self.membership, &self.mailbox, caller, &header, sealed.as_deref())
+                        .await?;
                 request::Key::answer(&key)
             }
 

@@ -190,6 +190,7 @@ mod reporting;
 mod retention;
 mod retirement;
 mod schedules;
+mod secret_keys;
 mod staging;
 mod startup;
 mod stopped_processes;

@@ -41,6 +41,8 @@ pub(crate) enum Request {
     Release(RolloutId, Responder<Vec<SignedFact>>),
     /// Asks for the facts that prove how a rollout ended.
     Outcome(RolloutId, Responder<Vec<SignedFact>>),
+    /// Asks whether a member may read the secrets in an application's variables.
+    MayRead(ComponentName, NodeId, Responder<bool>),
     Report(Responder<(MachineReport, Troubles)>),
     Past(ComponentName, Period, Responder<ComponentPast>),
     Offer(Responder<Option<Offer>>),

@@ -86,8 +86,20 @@ pub struct Subject {
     /// Where HTTP probes go.
     pub probed_ports: Vec<u16>,
     pub state_folders: Vec<PathBuf>,
-    /// For settings: the service that is measured in their place, and its restarts before them.
-    pub reader: Option<(ComponentName, u32)>,
+    pub reader: Option<StandIn>,
+}
+
+/// The service that is measured in the place of settings that it reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StandIn {
+    pub name: ComponentName,
+    pub restarts_before: u32,
+    /// The requests of these other processes count too.
+    pub further: BTreeMap<ComponentName, ProxyLog>,
+    /// Only requests are reported, for the next version to be compared with. The service raises its own alerts.
+    pub is_baseline: bool,
+    /// The settings have changed nothing, so the requests from before them count too.
+    pub looks_back: bool,
 }
 
 /// The load of all instances together, as far as it is known.

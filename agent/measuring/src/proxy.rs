@@ -3,18 +3,22 @@
 //! A driver adds the proxies' counts to a [`ProxyLog`], round by round. Each measuring task has a [`ProxyReader`],
 //! which turns what was added since its last reading into samples.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use groundswell_protocol::measure::traffic::Traffic;
+use groundswell_protocol::digest::Digest;
+use groundswell_protocol::measure::traffic::{RouteId, Traffic};
 use groundswell_protocol::measure::{Metric, Missing, Sample, Value};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::wire::codec;
 use groundswell_proxy::control::Served;
 use groundswell_running::gpu::{self, Gpu};
 
+use crate::StandIn;
 use crate::source::{Findings, failure, share};
 
-/// Rounds whose routes are kept for readers, which come at least every five seconds.
+/// Rounds whose routes are kept. They are all that an application's first variables can be compared with.
 const ROUNDS_KEPT: usize = 16;
 const DRIFT: &str = "drift";
 const GPU_MEMORY: &str = "gpu_memory";
@@ -143,6 +147,38 @@ impl ProxyReader {
         samples.extend(quantiles.into_iter().map(|metric| (metric, Ok(Sample::Histogram(served.latency())))));
         Findings { samples, totals: Vec::new() }
     }
+}
+
+/// Takes from the logs of several processes the routes that have come since its last reading.
+#[derive(Default)]
+pub(super) struct RouteReader {
+    last_rounds: BTreeMap<ComponentName, u64>,
+}
+
+impl RouteReader {
+    /// `own` is the log of the stand-in itself.
+    pub(super) fn read(&mut self, stand_in: &StandIn, own: Option<&ProxyLog>) -> Traffic {
+        let mut all = Traffic::default();
+        for (name, log) in own.map(|log| (&stand_in.name, log)).into_iter().chain(&stand_in.further) {
+            let now = log.lock().rounds;
+            let start = if stand_in.looks_back { 0 } else { now };
+            let before = self.last_rounds.insert(name.clone(), now).unwrap_or(start);
+            for (route, outcomes) in log.traffic(before, now).unwrap_or_default().routes {
+                all.routes.push((route_of_process(route, name), outcomes));
+            }
+        }
+        all
+    }
+}
+
+/// Keeps the same path of two processes apart, so that a busy one cannot hide that a quiet one refuses it.
+fn route_of_process(route: RouteId, process: &ComponentName) -> RouteId {
+    if route == RouteId::OTHER {
+        return route;
+    }
+    let parts = [&codec::encode(&route)[..], process.as_str().as_bytes()];
+    let [a, b, c, d, ..] = Digest::of_parts("groundswell 2026 route of a process", &parts).0;
+    RouteId::new(u32::from_le_bytes([a, b, c, d]), route.is_pattern())
 }
 
 /// Samples the memory of the fullest GPU, and the temperature of the hottest.

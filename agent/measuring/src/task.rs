@@ -24,7 +24,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::custom::{run_command, run_query};
 use crate::endpoint::{EndpointReader, Request};
 use crate::missing::MissingMetrics;
-use crate::proxy::{self, ProxyReader};
+use crate::proxy::{self, ProxyReader, RouteReader};
 use crate::served::ServedLog;
 use crate::source::{Findings, Outcome, Source, failure, share};
 use crate::usage::{self, Usage};
@@ -115,6 +115,7 @@ struct Session {
     gpus: Source<()>,
     endpoint: Source<EndpointReader>,
     proxy: ProxyReader,
+    routes: RouteReader,
     custom: BTreeMap<Metric, Source<()>>,
     /// When the last round was due, and what it measured.
     last: Option<(Instant, BTreeSet<Metric>)>,
@@ -178,11 +179,14 @@ pub async fn run(mut channels: Channels) {
         channels.owner.show_missing(sentences);
         channels.publish_load(&subject, &loads);
 
-        let measurement = Measurement {
-            samples: samples(findings, &needs),
-            served: needs.served_over_s.map(|over_s| served.served(over_s)),
-        };
-        channels.owner.report(subject.tree, measurement, session.proxy.traffic.take()).await;
+        let mut samples = samples(findings, &needs);
+        let traffic = session.take_traffic(&subject, &samples);
+        if subject.reader.as_ref().is_some_and(|reader| reader.is_baseline) {
+            samples.clear();
+        }
+        let measurement =
+            Measurement { samples, served: needs.served_over_s.map(|over_s| served.served(over_s)) };
+        channels.owner.report(subject.tree, measurement, traffic).await;
         served.save_if_due(needs.served_over_s).await;
     }
     drop(session);
@@ -199,11 +203,23 @@ impl Session {
             gpus: Source::default(),
             endpoint: Source::default(),
             proxy: ProxyReader::default(),
+            routes: RouteReader::default(),
             custom: BTreeMap::new(),
             last: None,
             stop: stop.clone(),
             _stop_on_drop: stop.drop_guard(),
         }
+    }
+
+    /// Returns the round's requests by route.
+    fn take_traffic(&mut self, subject: &Subject, samples: &[(Metric, Sample)]) -> Option<Traffic> {
+        let counted = self.proxy.traffic.take();
+        let Some(stand_in) = &subject.reader else { return counted };
+        let mut traffic = self.routes.read(stand_in, subject.proxy.as_ref());
+        if counted.is_none() {
+            traffic.routes.extend(Traffic::of_samples(samples).routes);
+        }
+        Some(traffic)
     }
 
     /// Returns when the next round is due.
@@ -225,7 +241,7 @@ impl Session {
     ) -> Findings {
         let patience = (needs.every / 2).min(PATIENCE_MAX);
         let machine = &channels.machine;
-        let reader = subject.reader.as_ref().and_then(|(name, _)| channels.owner.overview_of(name));
+        let reader = subject.reader.as_ref().and_then(|reader| channels.owner.overview_of(&reader.name));
         let overview = reader.as_ref().unwrap_or(&channels.overview).borrow().clone();
         let restarts = count_restarts(subject, &overview);
 
@@ -258,7 +274,7 @@ fn count_restarts(subject: &Subject, overview: &Overview) -> Outcome {
     if !subject.definition.has_process() {
         return Err(failure(Missing::NoProcess, "no process of it runs"));
     }
-    let before = subject.reader.as_ref().map_or(0, |(_, before)| *before);
+    let before = subject.reader.as_ref().map_or(0, |reader| reader.restarts_before);
     let restarts = overview.status().restarts.saturating_sub(before);
     Ok(Sample::Level(share(restarts.into(), 1)))
 }

@@ -18,6 +18,16 @@ use crate::tree_files::Directory;
 /// Writes a release with the manifest of `terms` and the files in `tree` to the new directory `out`. It is unsigned and
 /// has no deltas.
 pub fn refill(terms: &ReleaseDirectory, tree: &Path, out: &Path) -> Result<ReleaseDirectory, Problem> {
+    refill_with_definition(terms, terms.manifest().definition.clone(), tree, out)
+}
+
+/// Works like [`refill`], and replaces the definition too.
+pub fn refill_with_definition(
+    terms: &ReleaseDirectory,
+    definition: Option<String>,
+    tree: &Path,
+    out: &Path,
+) -> Result<ReleaseDirectory, Problem> {
     let files = Directory::open(tree).map_err(|error| Problem::reading(tree, &error))?;
     let new = scan_with_progress(&files, BuildStep::Scan, 0, &|_| {})?;
 
@@ -31,6 +41,7 @@ pub fn refill(terms: &ReleaseDirectory, tree: &Path, out: &Path) -> Result<Relea
         bytes: new.bytes(),
         deltas: Vec::new(),
         builds: None,
+        definition,
         note: crate::notes::without_values(&terms.manifest().component, &terms.manifest().note),
         ..Manifest::clone(terms.manifest())
     };

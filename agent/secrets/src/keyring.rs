@@ -12,7 +12,7 @@ use data_encoding::BASE64;
 use futures::future::select_ok;
 use groundswell_api::calls::{Caller as _, Transport, request};
 use groundswell_protocol::identity::{KeyPair, NodeId};
-use groundswell_protocol::trust::census::Labels;
+use groundswell_protocol::trust::census::{Enrolment, Labels};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::disk::write_atomic;
 use groundswell_release::encryption::DataKey;
@@ -46,6 +46,13 @@ impl Keyring {
 
     pub fn node(&self) -> NodeId {
         self.identity.public()
+    }
+
+    /// Returns what the newest census says of this machine.
+    pub fn enrolment(&self) -> Option<Enrolment> {
+        let bundle = self.documents.borrow().clone()?;
+        let census = bundle.census()?;
+        census.enrolment(census.member(&self.node())?)
     }
 
     /// Returns this machine's labels by the newest census, or else those that it has as a guest.

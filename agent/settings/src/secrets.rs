@@ -22,7 +22,7 @@ use crate::render::render_with_doubts;
 pub use crate::secret_files::{VALUE_BYTES_MAX, name_of, path_of};
 
 /// The name under which a value is encrypted. One name serves all, since each key encrypts one value.
-const PIECE: &[u8] = b"secret";
+pub(crate) const PIECE: &[u8] = b"secret";
 const GENERATED_BYTES: usize = 24;
 
 /// What anybody may know of a secret.

@@ -56,16 +56,21 @@ impl<'a> Record<'a> {
 
     /// Fetches the variables of this environment from its machines.
     pub(crate) fn variables(&self, environment: &Select) -> Result<Variables, CliError> {
-        let Some(release) = self.current(environment) else { return Ok(Variables::new()) };
-        if is_removal(&release.manifest) {
-            return Ok(Variables::new());
-        }
+        Ok(self.contents(environment)?.0)
+    }
+
+    /// Fetches the variables of this environment, and the files that hold them.
+    pub(crate) fn contents(&self, environment: &Select) -> Result<(Variables, Folder), CliError> {
+        let Some(release) = self.current(environment).filter(|release| !is_removal(&release.manifest)) else {
+            return Ok((Variables::new(), Folder::default()));
+        };
         let title = title_of(&release.manifest);
         let folder = self.fetch(release).ok_or_else(|| unavailable(&title))?;
-        from_released(&folder).map_err(|why| {
+        let variables = from_released(&folder).map_err(|why| {
             let todo = "remove that component with `swell component remove`";
             CliError::new(Code::Refused, format!("cannot read {title}"), why, todo)
-        })
+        })?;
+        Ok((variables, folder))
     }
 
     fn fetch(&self, release: &PastRelease) -> Option<Folder> {

@@ -14,7 +14,7 @@ use groundswell_terminal::screen::{CommandOutput, Screen, render_warnings};
 
 use super::overview::{self, ReleaseReport, Report, State};
 use super::parts::{Part, Parts};
-use super::variables::deployment::send_ahead;
+use super::variables::deployment::{send_ahead, withdraw};
 use super::{UNDEPLOYED, hosts};
 use crate::catalog::{definition_of, file_stem};
 use crate::context::path_word;
@@ -74,7 +74,11 @@ pub(super) fn roll_out(parts: &Parts<'_>, name: &str) -> Result<ExitCode, CliErr
     note_published_settings(publication.set(), &report);
 
     let rollouts: Vec<RolloutId> = report.releases.iter().map(|release| release.rollout).collect();
-    follow_and_report(parts, publisher, &rollouts, String::new(), report)
+    let code = follow_and_report(parts, publisher, &rollouts, String::new(), report)?;
+    if code == ExitCode::SUCCESS {
+        withdraw(publication.set(), &parts.secrets_key, session);
+    }
+    Ok(code)
 }
 
 /// Makes a bundle of the parts, if there are several.

@@ -133,6 +133,8 @@ pub(crate) enum Purpose {
     Release,
     /// Settings that change nothing for any service that runs.
     UnreadSettings,
+    /// Other values for an application that runs. They can break it as code can.
+    Variables,
     Deploy {
         /// No machine runs a version that could be protected.
         is_first: bool,
@@ -147,7 +149,7 @@ impl Purpose {
     /// Says how this command's user ends a service on purpose.
     pub(super) fn how_to_end_service(self) -> &'static str {
         match self {
-            Self::Release | Self::UnreadSettings => END_SERVICE_OPTION,
+            Self::Release | Self::UnreadSettings | Self::Variables => END_SERVICE_OPTION,
             Self::Deploy { .. } => "use `swell component remove`",
         }
     }

@@ -19,8 +19,10 @@ use super::render_unwatched;
 use super::review::output;
 use crate::catalog::title_of;
 use crate::context::Context;
+use crate::deploy::variables::deployment::try_sending_ahead;
 use crate::publishing::obstacles::blocking_pins;
 use crate::publishing::{Publisher, UNPUBLISHED, procedure};
+use crate::secrets_key::SecretsKeyArgs;
 
 /// Uploads a signed release or bundle to an agent, which distributes it; this machine may then go offline
 #[derive(Args, Debug)]
@@ -91,6 +93,7 @@ pub(super) fn run(args: &PublishArgs, context: &Context) -> Result<CommandOutput
     if let Some(permille) = args.egress {
         publication.limit_egress(permille);
     }
+    try_sending_ahead(publication.set(), &SecretsKeyArgs::default(), &status.node, context);
     let summaries = publication.publish(&mut daemon)?;
 
     let set = publication.set();

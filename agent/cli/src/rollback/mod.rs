@@ -41,6 +41,7 @@ use crate::catalog::predecessors::Predecessors;
 use crate::catalog::{Agent, check_agent_knows_all_releases, model};
 use crate::context::{Context, path_word};
 use crate::daemon::Daemon;
+use crate::deploy::variables::deployment::try_sending_ahead;
 use crate::local_bundle::LocalBundleArgs;
 use crate::options::{AudienceArgs, parse_note};
 use crate::publishing::{PublishError, Publisher, procedure};
@@ -238,6 +239,7 @@ pub(crate) fn run(args: &RollbackArgs, context: &Context) -> Result<CommandOutpu
         return Ok(output.with_success(args.out.is_some()));
     }
 
+    try_sending_ahead(publication.set(), &args.secrets_key, &daemon.status()?.node, &fleet.context);
     publication.publish(&mut daemon).map_err(|error| save_for_retry(error, publication.set(), &directory))?;
     let set = publication.set();
     let mut text = format!("the rollback to {} is published\n", set.name());

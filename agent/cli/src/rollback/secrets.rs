@@ -14,12 +14,14 @@ use groundswell_release::encryption::envelope::{Audience, Envelope, Header};
 use groundswell_release::encryption::release::{DATA_FILE, Decrypter, Encryption, KEYS_FILE, encrypt};
 use groundswell_release::encryption::source::KeySource;
 use groundswell_release::problem::Problem;
-use groundswell_release::refill::refill;
+use groundswell_release::refill::refill_with_definition;
 use groundswell_release::rollback::PastRelease;
 use groundswell_release::tree_files::DEFINITION_FILE;
 use groundswell_settings::check::check;
 use groundswell_settings::folder::{File, Folder};
 use groundswell_settings::secrets::{carry_over, names, replaced, unreadable};
+use groundswell_settings::variables::sealing::carry_readers;
+use groundswell_settings::variables::{Readers, are_variables};
 
 use super::component::Component;
 use super::step::Step;
@@ -67,12 +69,25 @@ pub(super) fn keep_newest(
     warnings.extend(describe_returning(&folder, &newer_folders));
     let rotated =
         newer_folders.iter().map(|newer| replaced(&folder, newer)).find(|secrets| !secrets.is_empty());
-    let Some(rotated) = rotated else { return Ok(plain) };
-    let rotated = rotated.join(", ");
+    // Who may read an application's secrets follows from where it runs now, so that does not go back either.
+    let is_of_application = are_variables(&manifest.component, &folder);
+    let defining = if is_of_application { *newest } else { target };
+    if rotated.is_none() && defining.manifest.definition == target.manifest.definition {
+        return Ok(plain);
+    }
+    let rotated = rotated.unwrap_or_default().join(", ");
 
     // Put their newest values among the old files, and check the result.
     carry_over(&mut folder, &newer_folders[0]);
-    let changes_nothing = folder == newer_folders[0] && manifest.definition == newest.manifest.definition;
+    if is_of_application {
+        carry_readers(&mut folder, &newer_folders[0], &Readers::of_release(&defining.manifest));
+    }
+    let changes_nothing =
+        folder == newer_folders[0] && defining.manifest.definition == newest.manifest.definition;
+    if changes_nothing && rotated.is_empty() && !args.force {
+        let why = format!("{step} has the same values as {}", title_of(&newest.manifest));
+        return Err(Problem::refused(UNSIGNED, why, "name an earlier version"));
+    }
     if changes_nothing && !args.force {
         let why = format!(
             "{step} differs from {} only in the secrets {rotated}, and a rollback keeps the newest",
@@ -92,13 +107,16 @@ pub(super) fn keep_newest(
     // Make a release of it, which is encrypted if any that was read is.
     let mut tree = new_folder(scratch, "files")?;
     folder.write(&tree)?;
-    write_definition(&tree, target)?;
+    write_definition(&tree, defining)?;
     if let Some(source) = reader.source.as_deref() {
         tree = encrypt_tree(&tree, &plain, census, source, scratch)?;
-        write_definition(&tree, target)?;
+        write_definition(&tree, defining)?;
     }
-    warnings.push(format!("secrets keep their newest values ({rotated}); --old-secrets rolls them back too"));
-    refill(&plain, &tree, &scratch.join("release"))
+    if !rotated.is_empty() {
+        warnings
+            .push(format!("secrets keep their newest values ({rotated}); --old-secrets rolls them back too"));
+    }
+    refill_with_definition(&plain, defining.manifest.definition.clone(), &tree, &scratch.join("release"))
 }
 
 /// Warns of the target's secrets that no newer release has.

@@ -21,6 +21,7 @@ use crate::health::{MachineDetails, Observation, OwnCopies};
 use crate::mailbox::{Request, Responder, respond};
 use crate::maintenance;
 use crate::process::VERSION;
+use crate::secret_keys::may_read;
 
 impl Agent {
     pub(super) fn handle_request(&mut self, request: Request) {
@@ -32,6 +33,9 @@ impl Agent {
             Request::Trust(answer) => respond(answer, self.node.trust_facts()),
             Request::Release(rollout, answer) => respond(answer, self.node.release_facts(rollout)),
             Request::Outcome(rollout, answer) => respond(answer, self.node.outcome_facts(rollout)),
+            Request::MayRead(owner, caller, answer) => {
+                respond(answer, may_read(&owner, caller, &self.node, &self.shared.membership));
+            }
             Request::Report(answer) => {
                 respond(answer, self.health.report(self.observe_machine(), self.machine_details()));
             }

@@ -126,12 +126,22 @@ impl<'a> Envelope<'a> {
             }
             on_sealed();
         }
+        Self::encode(&binding, &recipients, content)
+    }
 
+    /// Encodes it again without the recipients that are not among `nodes`. That needs no key.
+    pub fn only_for(&self, nodes: &[NodeId]) -> Vec<u8> {
+        let mut kept = self.recipients.to_vec();
+        kept.retain(|recipient| nodes.iter().any(|node| recipient.starts_with(&node.0)));
+        Self::encode(&self.binding, kept.as_flattened(), self.content)
+    }
+
+    fn encode(binding: &Binding, recipients: &[u8], content: &[u8]) -> Vec<u8> {
         let length_prefix =
             |number: usize| u32::try_from(number).expect("BUG: a census is bounded").to_le_bytes();
         let text = binding.text.as_bytes();
         let listed = recipients.len() / RECIPIENT_BYTES;
-        [MAGIC, &length_prefix(text.len())[..], text, &length_prefix(listed), &recipients, content].concat()
+        [MAGIC, &length_prefix(text.len())[..], text, &length_prefix(listed), recipients, content].concat()
     }
 
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {

@@ -36,6 +36,11 @@ pub trait KeySource {
     fn id(&self) -> String;
     fn wrap(&self, key: &DataKey) -> Result<WrappedKey, Problem>;
     fn unwrap(&self, wrapped: &WrappedKey) -> Result<DataKey, Problem>;
+
+    /// Whether it is more than the public half of a key.
+    fn can_unwrap(&self) -> bool {
+        true
+    }
 }
 
 /// A key file like those of the roles. Wrapping needs only its public half.
@@ -89,6 +94,10 @@ fn wrong_key_problem(wrapped: &WrappedKey, own: &str) -> Problem {
 impl KeySource for FileSource {
     fn id(&self) -> String {
         self.public.to_string()
+    }
+
+    fn can_unwrap(&self) -> bool {
+        self.file.is_some() || self.unlocked.get().is_some()
     }
 
     fn wrap(&self, key: &DataKey) -> Result<WrappedKey, Problem> {

@@ -86,7 +86,7 @@ fn a_new_process_ends_when_the_application_goes_back() {
 
     write_shop(&fleet, &format!("{RUN}\nprocesses.mail.{RUN}"));
     said += &fleet.exits(&format!("{DEPLOY} --release-version 3"), 0);
-    said += &fleet.exits("env set shop COLOUR=red", 0);
+    said += &fleet.exits("env set shop COLOUR=red --plan quick.toml", 0);
     assert_eq!(all(), ["3", "3"]);
     assert_eq!(fleet.read("log").matches("start shop-mail 3").count(), 2);
     assert!(["epoch", "census", "juror", "‰"].iter().all(|word| !said.contains(word)), "{said}");

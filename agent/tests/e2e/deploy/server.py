@@ -38,7 +38,7 @@ class Handler(BaseHTTPRequestHandler):
             return 500
         if os.path.exists(OUTAGE):
             return 500
-        return 404 if TEXT == "refuses" else 200
+        return 404 if TEXT == "refuses" or "REFUSES" in os.environ else 200
 
     def log_message(self, format: str, *args: object) -> None:
         pass

@@ -2,11 +2,14 @@
 
 use std::fs::File;
 
+use data_encoding::BASE64;
+use groundswell_api::calls::{CallErrorKind, Caller, request};
 use groundswell_lab::demo::fleet::enrolment;
 use groundswell_protocol::trust::census::Enrolment;
+use groundswell_release::encryption::envelope::Envelope;
 
 use super::project::{SERVER, begin};
-use crate::support::{Fleet, until};
+use crate::support::{Fleet, block_on, until};
 
 const AWKWARD: &str = "it's \"so\" $HOME ${secret:x} ${SWELL_VERSION} \\n\nsecond line\n";
 
@@ -56,7 +59,11 @@ fn a_bad_first_one_goes_back_and_a_good_one_outlasts_changes_of_the_code() {
     fleet.exits("env set web PYTHONIOENCODING=nonsense", 1);
     fleet.says("env list web", 0, &["has no variables"]);
     until_served(&fleet, "one default");
-    let output = fleet.command("env set web --plain").arg(format!("SECRET={AWKWARD}")).output().unwrap();
+    let output = fleet
+        .command("env set web --plain --plan quick.toml")
+        .arg(format!("SECRET={AWKWARD}"))
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{output:?}");
     until_served(&fleet, &format!("one{AWKWARD}"));
     assert_eq!(clients.take_failures(), Vec::<String>::new());
@@ -69,6 +76,67 @@ fn a_bad_first_one_goes_back_and_a_good_one_outlasts_changes_of_the_code() {
     until_served(&fleet, &format!("one{AWKWARD}"));
     fleet.exits("rollback web.variables --yes", 0);
     until_served(&fleet, "one default");
+}
+
+#[test]
+fn a_first_one_with_which_a_path_is_refused_goes_back_unless_that_is_meant() {
+    let fleet = begin(1);
+    fleet.write("web/text", "one");
+    fleet.exits("deploy web --yes --plan quick.toml --release-version 1", 0);
+    let clients = fleet.clients();
+    until("requests to compare with", || clients.served() > 200);
+
+    fleet.says("env set web REFUSES=1", 1, &["used to succeed"]);
+    until("the path to be back", || fleet.get(0, "/work").is_ok());
+    fleet.exits("env set web REFUSES=1 --allow-refusals --plan quick.toml", 0);
+}
+
+fn has_open_secrets(fleet: &Fleet, machine: usize) -> bool {
+    fleet
+        .machine(machine)
+        .data("memory/web.variables")
+        .read_dir()
+        .is_ok_and(|mut entries| entries.next().is_some())
+}
+
+#[test]
+fn secrets_follow_their_application_without_the_key_that_reads_them() {
+    let fleet = begin(2);
+    let of_class = |machine: usize, class: &str| Enrolment {
+        class: class.to_owned(),
+        ..enrolment(fleet.machine(machine).node())
+    };
+    fleet.enrol(&[of_class(0, "a"), of_class(1, "b")]);
+    let open = || [0, 1].map(|machine| has_open_secrets(&fleet, machine));
+    let key = fleet.directory().secrets_key_path();
+    fleet.exits("env set web SECRET=sesame --dry-run", 0);
+    assert!(!key.exists());
+    fleet.exits("env set web SECRET=sesame", 0);
+    assert_eq!(open(), [false, false]);
+
+    std::fs::rename(&key, fleet.path("safe.key")).unwrap();
+    fleet.exits("env set web,db API_TOKEN=second", 0);
+    fleet.write("web/text", "");
+    let deploy = "deploy web --yes --plan quick.toml --release-version 1";
+    fleet.exits(&format!("{deploy} --class a"), 0);
+    assert_eq!(fleet.get(0, "/").unwrap(), "sesame");
+    assert_eq!(open(), [true, false]);
+
+    let sealed = fleet.machine(0).data("components/web.variables/active/secrets/SECRET.secret");
+    let sealed = std::fs::read(sealed).unwrap();
+    let envelope = Envelope::parse(&sealed).unwrap();
+    let holder = fleet.machine(0).node();
+    assert!(envelope.recipients().eq([holder]));
+    let sealed = envelope.sealed_for(&holder).map(|key| BASE64.encode(key));
+    let ask = request::Key { header: envelope.binding.text, sealed };
+    assert_eq!(block_on(fleet.client(1).ask(holder, &ask)).unwrap_err().kind(), CallErrorKind::Refused);
+
+    fleet.exits(&format!("{deploy} --class b"), 0);
+    until_served(&fleet, "sesame");
+    fleet.exits("component remove web --class a --yes --plan quick.toml", 0);
+    until("the secrets to leave", || open() == [false, true]);
+    assert_eq!(fleet.get(1, "/").unwrap(), "sesame");
+    assert!(!key.exists());
 }
 
 #[test]

@@ -4,16 +4,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use groundswell_application::variables::{Change, Wanted};
 use groundswell_project::compose::is_password;
 use groundswell_release::disk::read_bounded;
-use groundswell_release::notes::PLAIN;
 use groundswell_release::problem::Problem;
 use groundswell_settings::folder::FILE_BYTES_MAX;
 use groundswell_settings::formats::{decode, read_variables};
-use groundswell_settings::secrets::Stored;
-use groundswell_settings::variables::{Value, Variables, check_name, check_value};
+use groundswell_settings::variables::{check_name, check_value};
 
-use super::{SECRET, UNCHANGED};
+use super::UNCHANGED;
 use crate::settings::secret_value::ValueArgs;
 
 /// So many letters and digits in a row are more likely a token than a word.
@@ -24,7 +23,7 @@ const SWITCHES: [&str; 9] = ["", "0", "1", "true", "false", "yes", "no", "on", "
 #[derive(Args, Debug)]
 pub(super) struct InputArgs {
     /// NAME=VALUE, or the NAME of a secret
-    #[arg(value_name = "VARIABLE", required_unless_present = "env_file")]
+    #[arg(value_name = "VARIABLE", required_unless_present_any = ["env_file", "force"])]
     variables: Vec<String>,
     /// Also set the variables of this .env file
     #[arg(long, value_name = "FILE")]
@@ -37,18 +36,6 @@ pub(super) struct InputArgs {
     plain: bool,
     #[command(flatten)]
     source: ValueArgs,
-}
-
-/// What is wanted for each name.
-#[derive(Default)]
-pub(super) struct Change(BTreeMap<String, Wanted>);
-
-enum Wanted {
-    Plain(String),
-    Secret(String),
-    /// It is a secret if it looks like one, or has been one so far.
-    Either(String),
-    Removed,
 }
 
 impl InputArgs {
@@ -79,7 +66,7 @@ impl InputArgs {
             check_value(&name, &value).map_err(bad_input)?;
             let wanted = if self.plain || value.is_empty() {
                 Wanted::Plain(value)
-            } else if self.secret || bare.contains(&name) {
+            } else if self.secret || bare.contains(&name) || looks_secret(&name, &value) {
                 Wanted::Secret(value)
             } else {
                 Wanted::Either(value)
@@ -125,45 +112,6 @@ fn looks_secret(name: &str, value: &str) -> bool {
     is_password(name, value) || runs.any(|run| run.len() >= TOKEN_BYTES_MIN)
 }
 
-impl Change {
-    pub(super) fn removing(names: &[String]) -> Self {
-        Self(names.iter().map(|name| (name.clone(), Wanted::Removed)).collect())
-    }
-
-    /// Changes `variables`, and describes each difference. No description holds a value: they become the release's note,
-    /// and any value may be a password that was not recognised.
-    pub(super) fn apply(
-        &self,
-        variables: &mut Variables,
-        encrypt: &dyn Fn(&str) -> Result<Stored, Problem>,
-    ) -> Result<Vec<String>, Problem> {
-        let mut lines = Vec::new();
-        for (name, wanted) in &self.0 {
-            let before = variables.remove(name);
-            let was_secret = matches!(before, Some(Value::Secret(_)));
-            let value = match wanted {
-                Wanted::Secret(text) => Value::Secret(encrypt(text)?),
-                Wanted::Either(text) if was_secret || looks_secret(name, text) => {
-                    Value::Secret(encrypt(text)?)
-                }
-                Wanted::Plain(text) | Wanted::Either(text) => Value::Plain(text.clone()),
-                Wanted::Removed => {
-                    if before.is_some() {
-                        lines.push(format!("{name} is removed"));
-                    }
-                    continue;
-                }
-            };
-            if before.as_ref() != Some(&value) {
-                let kind = if matches!(value, Value::Secret(_)) { SECRET } else { PLAIN };
-                lines.push(format!("{name} = {kind}"));
-            }
-            variables.insert(name.clone(), value);
-        }
-        Ok(lines)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -178,16 +126,6 @@ mod tests {
             assert!(why.starts_with("line 2: "), "{line}: {why}");
         }
         assert!(read_variables("# nothing\n", check_name).is_err());
-    }
-
-    #[test]
-    fn a_change_is_described_without_values() {
-        let mut change = Change::removing(&["OLD".to_owned()]);
-        change.0.insert("COLOUR".to_owned(), Wanted::Either("green".to_owned()));
-        change.0.insert("PASSWORD".to_owned(), Wanted::Plain("hunter".to_owned()));
-        let mut variables = Variables::from([("OLD".to_owned(), Value::Plain("red".to_owned()))]);
-        let lines = change.apply(&mut variables, &|_| panic!("none is a secret")).unwrap();
-        assert_eq!(lines, ["COLOUR = (plain)", "OLD is removed", "PASSWORD = (plain)"]);
     }
 
     #[test]

@@ -1,21 +1,27 @@
 //! What `swell deploy` does about variables. It never changes their values.
 
+use std::path::Path;
+use std::sync::Arc;
+
+use groundswell_application::variables::{Goal, environments_by_size};
+use groundswell_application::{Fleet, Release, Role, Stage};
 use groundswell_project::compose::Mark;
+use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Definition;
 use groundswell_release::release_set::ReleaseSet;
-use groundswell_settings::variables::{Value, component_of, read_by};
+use groundswell_settings::variables::{Value, component_of};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt::print_note;
 
-use super::change::Change;
 use super::releasing::{Progress, ReleaseArgs, Releaser};
-use super::targets::{Target, audience_within, environments, releases_of};
+use super::targets::Target;
 use crate::catalog::variables::Record;
-use crate::catalog::{Agent, definition_of, is_removal};
-use crate::deploy::UNDEPLOYED;
-use crate::deploy::session::Session;
+use crate::catalog::{Agent, model, rollouts_of};
+use crate::context::Context;
+use crate::deploy::session::{ScratchLocation, Session};
+use crate::deploy::{FleetArgs, UNDEPLOYED};
 use crate::secrets_key::SecretsKeyArgs;
 
 /// Gives a build the plain variables on which all its environments agree. The definition's text is what is released, and
@@ -32,7 +38,7 @@ pub(in crate::deploy) fn add_to_build(
     }
     let record = Record::read(&component, session.agent(), &session.fleet)?;
     let mut sets = Vec::new();
-    for environment in environments(audience, &session.node) {
+    for environment in environments_by_size(&session.model, audience) {
         sets.push(record.variables(&environment)?);
     }
     for (name, value) in sets.pop().unwrap_or_default() {
@@ -50,56 +56,99 @@ pub(in crate::deploy) fn send_ahead(
     secrets_key: &SecretsKeyArgs,
     session: &Session,
 ) -> Result<(), CliError> {
-    let args = ReleaseArgs { secrets_key: secrets_key.clone(), ..ReleaseArgs::default() };
-    let mut releaser = Releaser::new(session, &args);
     for release in set.releases() {
         warn_of_unread(release.manifest(), session);
-        for target in uncovered(release.manifest(), set, session)? {
-            let code = match releaser.change(&target, &Change::default())? {
-                Progress::Done => continue,
-                Progress::Unsigned => Code::Waiting,
-                Progress::Halted(code) => code,
-            };
-            let why = format!("the variables of {target} have not reached its new machines");
-            return Err(CliError::new(code, UNDEPLOYED, why, "deploy again once they have"));
-        }
+    }
+    let releases = releases_in(set);
+    pursue(Goal::SendAhead(&releases), &releases, &session.model, secrets_key, session)
+}
+
+/// Sends the variables ahead of releases that no deployment has made. Those are published even if that fails, since
+/// their publisher may have no key, and machines wait for their secrets.
+pub(crate) fn try_sending_ahead(
+    set: &ReleaseSet,
+    secrets_key: &SecretsKeyArgs,
+    node: &Status,
+    context: &Context,
+) {
+    let releases = releases_in(set);
+    let mut components = releases.iter().filter_map(|release| component_of(&program_of(release)?));
+    if !components.any(|component| rollouts_of(node, &component).next().is_some()) {
+        return;
+    }
+    let Ok(session) =
+        Session::open(&FleetArgs::default(), Path::new("."), ScratchLocation::Temporary, context)
+    else {
+        return;
+    };
+    if let Err(error) = pursue(Goal::SendAhead(&releases), &releases, &session.model, secrets_key, &session) {
+        warn("some machines may lack the variables", &error);
+    }
+}
+
+/// Takes the secrets from machines that may no longer run the application, now that `set` is done.
+pub(in crate::deploy) fn withdraw(set: &ReleaseSet, secrets_key: &SecretsKeyArgs, session: &Session) {
+    let releases = releases_in(set);
+    if targets_of(&releases, &session.model).is_empty() {
+        return;
+    }
+    let daemon = &session.daemon;
+    let now = daemon.status().and_then(|status| model::read(Agent { daemon, node: &status.node }));
+    if let Err(error) = now.and_then(|now| pursue(Goal::Withdraw, &releases, &now, secrets_key, session)) {
+        warn("former machines may still have the secrets", &error);
+    }
+}
+
+fn warn(what: &str, error: &CliError) {
+    print_note(&format!("warning: {what}: {}; `swell env set APPLICATION --force` tries again", error.why));
+}
+
+fn pursue(
+    goal: Goal<'_>,
+    releases: &[Release],
+    model: &Fleet,
+    secrets_key: &SecretsKeyArgs,
+    session: &Session,
+) -> Result<(), CliError> {
+    let args = ReleaseArgs { secrets_key: secrets_key.clone(), ..ReleaseArgs::default() };
+    let mut releaser = Releaser::new(session, model, &args);
+    for target in targets_of(releases, model) {
+        let code = match releaser.pursue(&target, goal)? {
+            Progress::Done => continue,
+            Progress::Unsigned => Code::Waiting,
+            Progress::Halted(code) => code,
+        };
+        let why = format!("the variables of {target} have not reached its machines");
+        return Err(CliError::new(code, UNDEPLOYED, why, "deploy again once they have"));
     }
     Ok(())
 }
 
-/// Returns a target for each environment whose variables are not for all machines of this part of `set`.
-fn uncovered(manifest: &Manifest, set: &ReleaseSet, session: &Session) -> Result<Vec<Target>, CliError> {
-    let definition = definition_of(manifest).unwrap_or_default();
-    let Some(component) = read_by(&manifest.component, &definition) else { return Ok(Vec::new()) };
-    if !session.components().contains(&component) {
-        return Ok(Vec::new());
-    }
-    let application = definition.application.as_ref().unwrap_or(&manifest.component);
-    // An earlier part may have sent them since the session began.
-    let node = session.daemon.status()?.node;
-    let record = Record::read(&component, Agent { daemon: &session.daemon, node: &node }, &session.fleet)?;
+fn releases_in(set: &ReleaseSet) -> Vec<Release> {
+    let parts = set.releases().iter();
+    parts.map(|part| Release::new(part.rollout(), Arc::clone(part.manifest()), Stage::Waiting)).collect()
+}
 
+/// Returns the application, if the release is that of one of its processes.
+fn program_of(release: &Release) -> Option<ComponentName> {
+    release.application().filter(|_| matches!(release.role(), Role::Main | Role::ProcessOf(_)))
+}
+
+/// Returns the variables that these releases read.
+fn targets_of(releases: &[Release], model: &Fleet) -> Vec<Target> {
     let mut targets = Vec::new();
-    for environment in environments(&manifest.select, &node) {
-        let Some(current) = record.current(&environment) else { continue };
-        let needed = audience_within(&environment, &[&manifest.select]);
-        if current.manifest.select.covers(&needed) || is_removal(&current.manifest) {
-            continue;
+    for release in releases {
+        let Some(application) = program_of(release) else { continue };
+        let Some(component) = component_of(&application) else { continue };
+        for environment in environments_by_size(model, release.audience()) {
+            let target =
+                Target { application: application.clone(), component: component.clone(), environment };
+            if !model.releases(&component).is_empty() && !targets.contains(&target) {
+                targets.push(target);
+            }
         }
-        let mut audiences = vec![&current.manifest.select];
-        audiences.extend(set.releases().iter().map(|part| &part.manifest().select));
-        targets.push(Target {
-            application: application.clone(),
-            component: component.clone(),
-            audience: audience_within(&environment, &audiences),
-            readers: releases_of(application, &environment, session)?
-                .iter()
-                .map(|past| past.rollout)
-                .collect(),
-            environment,
-        });
     }
-    Ok(targets)
+    targets
 }
 
 /// Warns of variables under a Compose project's name. Before its first deployment, `swell env` cannot know it for one.

@@ -1,17 +1,20 @@
 //! `swell env`: sets, removes and lists the variables of an application.
 //!
 //! A change fetches the present variables from the fleet, and releases them again as settings. Each environment has one
-//! set of them, which goes to the machines that the application is for.
+//! set of them, which goes to the machines that the application is for. [`groundswell_application::variables`] plans
+//! the releases.
 //!
 //! | module | job |
 //! |---|---|
 //! | `change` | reads what the operator wants, and tells secrets from plain values |
-//! | `targets` | finds the environments and machines that a change is for |
-//! | `releasing` | builds, signs, publishes and follows one release |
+//! | `targets` | turns the arguments into applications and environments |
+//! | `files` | makes a release's files, and finds the keys for its secrets |
+//! | `releasing` | builds, signs, publishes and follows a plan's releases |
 //! | `deployment` | what `swell deploy` does about variables |
 
 mod change;
-pub(super) mod deployment;
+pub(crate) mod deployment;
+mod files;
 mod releasing;
 mod targets;
 
@@ -19,6 +22,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use groundswell_application::variables::{Change, Goal, SECRET, environments_by_size};
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::audiences;
@@ -27,17 +31,15 @@ use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::{CommandOutput, table};
 use serde_json::json;
 
-use self::change::{Change, InputArgs};
+use self::change::InputArgs;
 use self::releasing::{Progress, ReleaseArgs, Releaser};
-use self::targets::{Target, environments, variables_component};
+use self::targets::{Target, variables_component};
 use super::FleetArgs;
 use super::session::{ScratchLocation, Session};
 use crate::catalog::variables::Record;
 use crate::context::Context;
 
 const UNCHANGED: &str = "the variables were not changed";
-/// This stands for the value of a secret.
-const SECRET: &str = "(secret)";
 
 /// Sets, removes and lists an application's variables and secrets
 #[derive(Subcommand, Debug)]
@@ -136,11 +138,11 @@ fn apply(
     how: &ReleaseArgs,
     session: &Session,
 ) -> Result<ExitCode, CliError> {
-    let mut releaser = Releaser::new(session, how);
+    let mut releaser = Releaser::new(session, &session.model, how);
     let mut remaining = targets.iter();
     let mut failure = None;
     for target in remaining.by_ref() {
-        match releaser.change(target, change)? {
+        match releaser.pursue(target, Goal::Change { change, repeats: how.force })? {
             Progress::Done => {}
             // The others are prepared too, since a generated value exists only now.
             Progress::Unsigned => failure = Some(Code::Waiting),
@@ -183,7 +185,7 @@ fn list(args: &ListArgs, session: &Session) -> Result<CommandOutput, CliError> {
 
     let mut rows = Vec::new();
     let mut reports = Vec::new();
-    for environment in environments(&scope, &session.node) {
+    for environment in environments_by_size(&session.model, &scope) {
         let ring = environment.rings.concat();
         for (name, value) in record.variables(&environment)? {
             let plain = if let Value::Plain(text) = &value { Some(text) } else { None };

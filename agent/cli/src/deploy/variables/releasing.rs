@@ -4,28 +4,31 @@ use std::fs;
 use std::path::PathBuf;
 
 use clap::Args;
+use groundswell_application::Fleet;
+use groundswell_application::variables::{Current, Goal, Plan, Request, Step, StepKind, Value, Values, plan};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::Status;
 use groundswell_protocol::node::status::RolloutStatus;
+use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::to_note;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
-use groundswell_release::encryption::source::KeySource;
 use groundswell_release::problem::Problem;
 use groundswell_release::restores::next_sequence;
 use groundswell_release::tree_files::DEFINITION_FILE;
-use groundswell_settings::secrets::Stored;
-use groundswell_settings::variables::{Value, Variables, to_folder};
+use groundswell_settings::folder::Folder;
+use groundswell_settings::variables::{self, Variables};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::{CommandOutput, render_warnings};
 use serde::Serialize;
 
 use super::UNCHANGED;
-use super::change::Change;
+use super::files::Files;
 use super::targets::Target;
 use crate::agents::{OutdatedAgents, describe_members};
 use crate::catalog::variables::Record;
 use crate::catalog::{Agent, known_releases, rollouts_of, tracked_rollout};
-use crate::context::{Context, path_word};
+use crate::context::path_word;
 use crate::deploy::session::Session;
 use crate::following::{Followed, Outcome, has_only_failed, is_failing};
 use crate::options::AudienceArgs;
@@ -33,13 +36,15 @@ use crate::publishing::{Publisher, Signatures, procedure};
 use crate::release::build::build_release;
 use crate::release::build_args::{BuildArgs, Purpose};
 use crate::secrets_key::SecretsKeyArgs;
-use crate::settings::secret::about;
 
 #[derive(Args, Debug, Default)]
 pub(super) struct ReleaseArgs {
-    /// The rollout plan [default: short waves, within the policy's limits]
+    /// The rollout plan [default: that of a deployment]
     #[arg(long, value_name = "FILE")]
     pub(super) plan: Option<PathBuf>,
+    /// Do not stop the rollout if paths that used to succeed are now refused or not found
+    #[arg(long)]
+    pub(super) allow_refusals: bool,
     /// Only show what would change
     #[arg(long)]
     pub(super) dry_run: bool,
@@ -48,13 +53,6 @@ pub(super) struct ReleaseArgs {
     pub(super) force: bool,
     #[command(flatten)]
     pub(super) secrets_key: SecretsKeyArgs,
-}
-
-impl ReleaseArgs {
-    /// Opens the key that protects secrets. A missing one is created, but a dry run does not save it.
-    fn key_for_first_secret(&self, context: &Context) -> Result<Box<dyn KeySource>, Problem> {
-        self.secrets_key.for_run(self.dry_run).existing_or_new(context)
-    }
 }
 
 /// How far a change has come.
@@ -81,91 +79,136 @@ pub(super) struct Report {
 
 pub(super) struct Releaser<'a> {
     session: &'a Session,
+    model: &'a Fleet,
     args: &'a ReleaseArgs,
     pub(super) reports: Vec<Report>,
 }
 
 impl<'a> Releaser<'a> {
-    pub(super) fn new(session: &'a Session, args: &'a ReleaseArgs) -> Self {
-        Self { session, args, reports: Vec::new() }
+    pub(super) fn new(session: &'a Session, model: &'a Fleet, args: &'a ReleaseArgs) -> Self {
+        Self { session, model, args, reports: Vec::new() }
     }
 
-    pub(super) fn change(&mut self, target: &Target, change: &Change) -> Result<Progress, CliError> {
+    pub(super) fn pursue(&mut self, target: &Target, goal: Goal<'_>) -> Result<Progress, CliError> {
         let mut report = Report {
             application: target.application.to_string(),
             environments: target.environment.rings.clone(),
             ..Report::default()
         };
-        let progress = self.release(target, change, &mut report)?;
+        let progress = self.release(target, goal, &mut report)?;
         self.reports.push(report);
         Ok(progress)
     }
 
-    fn release(&self, target: &Target, change: &Change, report: &mut Report) -> Result<Progress, CliError> {
-        let Session { daemon, fleet, context, .. } = self.session;
+    fn release(
+        &self,
+        target: &Target,
+        mut goal: Goal<'_>,
+        report: &mut Report,
+    ) -> Result<Progress, CliError> {
+        let Session { daemon, fleet, .. } = self.session;
+        let Target { application, component, environment } = target;
         let node = daemon.live_status()?.node;
-        let record = Record::read(&target.component, Agent { daemon, node: &node }, fleet)?;
-        let current = record.current(&target.environment);
-        let unfinished: Vec<_> = rollouts_of(&node, &target.component)
-            .filter(|rollout| is_unfinished(rollout) && rollout.select.overlaps(&target.environment))
+        let unfinished: Vec<_> = rollouts_of(&node, component)
+            .filter(|rollout| is_unfinished(rollout) && rollout.select.overlaps(environment))
             .collect();
-        self.refuse_advancing(unfinished.iter().copied())?;
-        self.check_machines(target, &node)?;
+        if let Goal::Change { repeats, .. } = &mut goal {
+            *repeats |= !unfinished.is_empty();
+        }
 
-        let mut variables = record.variables(&target.environment)?;
-        let has_secrets = variables.values().any(|value| matches!(value, Value::Secret(_)));
-        report.changes = change.apply(&mut variables, &|text| self.encrypt(text, has_secrets))?;
-        let reaches_all = current.is_none_or(|release| release.manifest.select.covers(&target.audience));
-        if report.changes.is_empty() && reaches_all && unfinished.is_empty() && !self.args.force {
-            self.say(format!("nothing has changed for {target}\n"))?;
+        let record = Record::read(component, Agent { daemon, node: &node }, fleet)?;
+        let has_old_agents = !agents_before(AgentVersion::UNRELEASED, environment, &node).is_empty();
+        let plan_for = |values| {
+            let current =
+                record.current(environment).map(|release| Current { manifest: &release.manifest, values });
+            plan(self.model, &Request { application, environment, current, goal, has_old_agents })
+        };
+        // Most deployments move nothing even if there are secrets, and must not depend on a machine that has the files.
+        let any_secret = Values::from([(String::new(), Value::Sealed)]);
+        if !matches!(goal, Goal::Change { .. }) && plan_for(any_secret).steps.is_empty() {
             return Ok(Progress::Done);
         }
-        self.say(overview(target, &report.changes, &unfinished))?;
+        let (variables, before) = record.contents(environment)?;
+        let plan = plan_for(values_of(variables));
+        let Some(first) = plan.steps.first() else {
+            if matches!(goal, Goal::Change { .. }) {
+                self.say(format!("nothing has changed for {target}\n"))?;
+            }
+            return Ok(Progress::Done);
+        };
+
+        self.refuse_advancing(unfinished.iter().copied())?;
+        self.check_machines(target, &first.audience, &node)?;
+        if first.kind == StepKind::Begin {
+            // Only later releases of the application require its variables, which keeps their trials apart.
+            self.refuse_advancing(plan.restarts.iter().filter_map(|id| tracked_rollout(&node, *id)))?;
+        }
+        let folders = self.make_files(target, &plan, &before)?;
+
+        report.changes.clone_from(&plan.changes);
+        if first.kind != StepKind::Move || !unfinished.is_empty() {
+            self.say(overview(target, &plan, &unfinished))?;
+        }
         if self.args.dry_run {
             self.say("nothing was signed, since this is a dry run\n".to_owned())?;
             return Ok(Progress::Done);
         }
-
-        // It is numbered by the status that the variables were read from. So a colleague's change in between has the
-        // same number, and this one is refused instead of undoing that.
-        let mut orders: Vec<_> = known_releases(&node, &target.component).map(|(order, _)| order).collect();
-        orders.extend(context.directory.exported(&target.component)?);
-        let mut highest = orders.iter().map(|order| order.sequence).max().unwrap_or(0);
-
-        if current.is_none() && !target.readers.is_empty() {
-            // Only later releases of the application require its variables, which keeps their trials apart.
-            self.refuse_advancing(target.readers.iter().filter_map(|id| tracked_rollout(&node, *id)))?;
-            // The fleet neither stops nor takes back a component's first release.
-            self.say("an empty set goes first, so that there is one to roll back to\n".to_owned())?;
-            let empty = self.prepare(target, &Variables::new(), highest)?;
-            let empty = BuildArgs { purpose: Purpose::UnreadSettings, ..empty };
-            let progress = self.publish(&empty, report)?;
-            if progress != Progress::Done {
-                report.changes.clear();
-                self.say("nothing is set yet: repeat this command once the empty set is done\n".to_owned())?;
-                return Ok(progress);
-            }
-            highest = empty.sequence.unwrap_or(highest);
-        }
-
-        let build = BuildArgs {
-            plan: self.args.plan.clone(),
-            note: to_note(&report.changes.join("; ")),
-            purpose: if target.readers.is_empty() { Purpose::UnreadSettings } else { Purpose::Release },
-            ..self.prepare(target, &variables, highest)?
-        };
-        self.publish(&build, report)
+        self.carry_out(target, &plan, &folders, &node, report)
     }
 
-    fn encrypt(&self, text: &str, has_secrets: bool) -> Result<Stored, Problem> {
-        let context = &self.session.context;
-        // A new key would not open the other secrets, or would be lost with the scratch folder.
-        let key = if has_secrets || self.session.has_no_directory() {
-            self.args.secrets_key.needed(context)?
-        } else {
-            self.args.key_for_first_secret(context)?
-        };
-        Stored::new(text.as_bytes().to_vec(), about(None, false)?, key.as_ref())
+    /// Returns the files of each step. All are made first, so that a missing key leaves nothing half done.
+    fn make_files(&self, target: &Target, plan: &Plan, before: &Folder) -> Result<Vec<Folder>, CliError> {
+        let secrets_key = self.args.secrets_key.for_run(self.args.dry_run);
+        let files = Files { session: self.session, secrets_key: &secrets_key, target, plan };
+        let mut folders = Vec::new();
+        for step in &plan.steps {
+            folders.push(files.make(&step.values, folders.last().unwrap_or(before))?);
+        }
+        Ok(folders)
+    }
+
+    fn carry_out(
+        &self,
+        target: &Target,
+        plan: &Plan,
+        folders: &[Folder],
+        node: &Status,
+        report: &mut Report,
+    ) -> Result<Progress, CliError> {
+        // It is numbered by the status that the variables were read from. So a colleague's change in between has the
+        // same number, and this one is refused instead of undoing that.
+        let mut orders: Vec<_> = known_releases(node, &target.component).map(|(order, _)| order).collect();
+        orders.extend(self.session.context.directory.exported(&target.component)?);
+        let mut highest = orders.iter().map(|order| order.sequence).max().unwrap_or(0);
+
+        for (step, folder) in plan.steps.iter().zip(folders) {
+            let mut build = self.prepare(target, plan, step, folder, highest)?;
+            match step.kind {
+                StepKind::Begin => {
+                    self.say("an empty set goes first, so that there is one to roll back to\n".to_owned())?;
+                }
+                StepKind::Change => {
+                    build.plan.clone_from(&self.args.plan);
+                    build.note = to_note(&plan.changes.join("; "));
+                }
+                StepKind::Move => {
+                    self.say(format!("the variables of {target} move to the machines that may run it\n"))?;
+                }
+            }
+
+            let progress = self.publish(&build, step.kind, report)?;
+            if progress != Progress::Done {
+                if step.kind == StepKind::Begin {
+                    report.changes.clear();
+                    self.say(
+                        "nothing is set yet: repeat this command once the empty set is done\n".to_owned(),
+                    )?;
+                }
+                return Ok(progress);
+            }
+            highest = build.sequence.unwrap_or(highest);
+        }
+        Ok(Progress::Done)
     }
 
     fn refuse_advancing<'r>(
@@ -184,12 +227,11 @@ impl<'a> Releaser<'a> {
     }
 
     /// Refuses a change that would be done although the application has not got it.
-    fn check_machines(&self, target: &Target, node: &Status) -> Result<(), CliError> {
+    fn check_machines(&self, target: &Target, audience: &Select, node: &Status) -> Result<(), CliError> {
         if self.args.force {
             return Ok(());
         }
-        let mut older = OutdatedAgents::for_release(node, AgentVersion::VARIABLES).older;
-        older.retain(|id| audiences::members(node, &target.audience).any(|member| member.node == *id));
+        let older = agents_before(AgentVersion::VARIABLES, audience, node);
         if !older.is_empty() {
             let machines = describe_members(&older, &self.session.context.names());
             let why = format!("they need agent {}, and {machines} run an older one", AgentVersion::VARIABLES);
@@ -206,26 +248,39 @@ impl<'a> Releaser<'a> {
     }
 
     /// Writes a folder of settings, and returns the arguments that build it as the release after `highest`.
-    fn prepare(&self, target: &Target, variables: &Variables, highest: u64) -> Result<BuildArgs, Problem> {
+    fn prepare(
+        &self,
+        target: &Target,
+        plan: &Plan,
+        step: &Step,
+        folder: &Folder,
+        highest: u64,
+    ) -> Result<BuildArgs, Problem> {
         let tree = self.session.new_tree();
-        to_folder(variables).write(&tree)?;
+        folder.write(&tree)?;
         let path = tree.join(DEFINITION_FILE);
-        fs::write(&path, "kind = \"config\"\n").map_err(|error| Problem::writing(&path, &error))?;
+        fs::write(&path, plan.readers.definition()).map_err(|error| Problem::writing(&path, &error))?;
 
+        let purpose = match step.kind {
+            StepKind::Change if !plan.restarts.is_empty() => Purpose::Variables,
+            StepKind::Move if !plan.restarts.is_empty() => Purpose::Release,
+            _ => Purpose::UnreadSettings,
+        };
         let sequence = next_sequence(highest, &self.session.fleet);
         Ok(BuildArgs {
             sequence,
-            audience: AudienceArgs::of(target.audience.clone()),
+            audience: AudienceArgs::of(step.audience.clone()),
             out: Some(tree.with_extension("release")),
             // An older agent would install them, give them to nobody, and vote for them.
             needs_agent: Some(AgentVersion::VARIABLES),
             force: self.args.force,
-            secrets_key: self.args.secrets_key.clone(),
+            allow_refusals: self.args.allow_refusals,
+            purpose,
             ..BuildArgs::new(target.component.clone(), sequence.unwrap_or(0).to_string(), tree)
         })
     }
 
-    fn publish(&self, build: &BuildArgs, report: &mut Report) -> Result<Progress, CliError> {
+    fn publish(&self, build: &BuildArgs, kind: StepKind, report: &mut Report) -> Result<Progress, CliError> {
         let Session { daemon, fleet, context, .. } = self.session;
         let built = build_release(build, Some(daemon), context)?;
         let rollout = built.output.release.rollout();
@@ -255,7 +310,8 @@ impl<'a> Releaser<'a> {
         if matches!(build.purpose, Purpose::UnreadSettings) {
             followed = followed.without_rules();
         }
-        if !context.screen.json {
+        let is_worth_telling = kind != StepKind::Move || !matches!(followed.outcome, Outcome::Done);
+        if is_worth_telling && !context.screen.json {
             followed.print(String::new(), &(), context)?;
         }
         let progress = match followed.outcome {
@@ -277,6 +333,21 @@ impl<'a> Releaser<'a> {
     }
 }
 
+fn values_of(variables: Variables) -> Values {
+    let value_of = |value| match value {
+        variables::Value::Plain(text) => Value::Plain(text),
+        variables::Value::Secret(_) => Value::Sealed,
+    };
+    variables.into_iter().map(|(name, value)| (name, value_of(value))).collect()
+}
+
+/// Returns the machines of the audience that are known to run an older agent.
+fn agents_before(version: AgentVersion, audience: &Select, node: &Status) -> Vec<NodeId> {
+    let mut older = OutdatedAgents::for_release(node, version).older;
+    older.retain(|id| audiences::members(node, audience).any(|member| member.node == *id));
+    older
+}
+
 fn is_unfinished(rollout: &RolloutStatus) -> bool {
     rollout.ending.is_none() && rollout.stopped_why.is_none()
 }
@@ -285,35 +356,16 @@ fn is_advancing(rollout: &RolloutStatus) -> bool {
     is_unfinished(rollout) && !is_failing(rollout) && !has_only_failed(rollout)
 }
 
-fn overview(target: &Target, changes: &[String], overtaken: &[&RolloutStatus]) -> String {
+fn overview(target: &Target, plan: &Plan, overtaken: &[&RolloutStatus]) -> String {
     let mut text = format!("variables of {target}");
-    if target.readers.is_empty() {
+    if plan.restarts.is_empty() {
         text += ", which is not deployed yet";
     }
-    for change in changes {
+    for change in &plan.changes {
         text += &format!("\n  {change}");
     }
     for rollout in overtaken {
         text += &format!("\nversion {} has not completed, and its changes are dropped", rollout.version);
     }
     text + "\n"
-}
-
-#[cfg(test)]
-mod tests {
-    use groundswell_release::fleet::FleetDirectory;
-
-    use super::*;
-    use crate::context::CommonArgs;
-
-    #[test]
-    fn a_dry_run_encrypts_a_first_secret_and_writes_no_key() {
-        let fleet = tempfile::tempdir().unwrap();
-        let context = Context::new(CommonArgs::default()).with_directory(FleetDirectory::at(fleet.path()));
-        let args = ReleaseArgs { dry_run: true, ..ReleaseArgs::default() };
-
-        let key = args.key_for_first_secret(&context).unwrap();
-        Stored::new(b"sesame".to_vec(), about(None, false).unwrap(), key.as_ref()).unwrap();
-        assert_eq!(fs::read_dir(fleet.path()).unwrap().count(), 0);
-    }
 }

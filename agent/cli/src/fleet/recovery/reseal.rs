@@ -4,9 +4,12 @@
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use groundswell_api::calls::permit::{Order, Permit};
 use groundswell_api::calls::{CallError, request};
+use groundswell_application::variables::may_read;
+use groundswell_application::{Fleet, Release, Stage};
 use groundswell_delta::{ChunkRef, EntryKind, Tree};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::record::Ending;
@@ -23,6 +26,7 @@ use groundswell_release::problem::Problem;
 use groundswell_release::rollback::{ArchivedRelease, Past, PastRelease};
 use groundswell_release::signed::Signed;
 use groundswell_release::signers::choose_signers;
+use groundswell_settings::variables::sealing::owner_of;
 use groundswell_state::backup::{BackupError, BackupFolder};
 use groundswell_terminal::failure::CliError;
 
@@ -39,15 +43,17 @@ type SecretsKey = Result<Box<dyn KeySource>, Problem>;
 /// One envelope of a completed release.
 struct Sealed {
     release: String,
+    source: Release,
     binding: Binding,
     recipients: BTreeSet<NodeId>,
 }
 
 impl Sealed {
-    fn parse(release: String, file: &[u8]) -> Option<Self> {
+    fn parse(release: String, signed: &PastRelease, file: &[u8]) -> Option<Self> {
         let envelope = Envelope::parse(file)?;
         let recipients = envelope.recipients().collect();
-        Some(Self { release, binding: envelope.binding, recipients })
+        let source = Release::new(signed.rollout, Arc::clone(&signed.manifest), Stage::Done);
+        Some(Self { release, source, binding: envelope.binding, recipients })
     }
 
     /// The error is a note for the operator.
@@ -82,6 +88,8 @@ pub(super) fn hand_over(
     };
     let secrets_key = LazyCell::new(|| secrets_key.needed(context));
     let is_present = |node: &NodeId| plan.kept.iter().all(|lost| lost.named.node != *node);
+    let machines = census.enrolments();
+    let model = Fleet::new(machines.clone(), envelopes.iter().map(|sealed| sealed.source.clone()));
 
     let mut notes = BTreeSet::new();
     let mut deliveries = BTreeMap::<NodeId, Vec<(String, Vec<u8>)>>::new();
@@ -96,7 +104,12 @@ pub(super) fn hand_over(
                 sealed.release
             ));
         }
-        let readers: Vec<NodeId> = audience.members(census).filter(is_present).collect();
+        let mut readers: Vec<NodeId> = audience.members(census).filter(is_present).collect();
+        if let Some(owner) = owner_of(&sealed.binding.header) {
+            readers.retain(|node| {
+                machines.iter().any(|machine| machine.node == *node && may_read(&model, &owner, machine))
+            });
+        }
         if readers.is_empty() || readers.iter().any(|node| sealed.recipients.contains(node)) {
             continue;
         }
@@ -159,7 +172,11 @@ fn find_all(editor: &Editor, backup: Option<&BackupFolder>) -> Result<Vec<Sealed
         let Some(release) = verified_release(editor, rollout) else { continue };
         let Some(files) = holders.open(&release) else { continue };
         for file in sealed_files(&files.tree).filter_map(|chunks| files.read_chunks(chunks)) {
-            found.extend(Sealed::parse(format!("{} {}", rollout.component, rollout.version), &file));
+            found.extend(Sealed::parse(
+                format!("{} {}", rollout.component, rollout.version),
+                &release,
+                &file,
+            ));
         }
     }
     Ok(found)
@@ -182,7 +199,11 @@ fn find_in_backup(backup: &BackupFolder, fleet: &FleetBundle) -> Result<Vec<Seal
             let tree = Tree::decode(&backup.read(tree)?).map_err(|why| backup.damage(why.to_string()))?;
             for chunks in sealed_files(&tree) {
                 let parts = chunks.iter().map(|chunk| backup.read(&digest_of(chunk)));
-                found.extend(Sealed::parse(release.name(), &parts.collect::<Result<Vec<_>, _>>()?.concat()));
+                found.extend(Sealed::parse(
+                    release.name(),
+                    &signed,
+                    &parts.collect::<Result<Vec<_>, _>>()?.concat(),
+                ));
             }
         }
     }

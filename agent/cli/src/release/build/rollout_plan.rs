@@ -93,6 +93,7 @@ fn written_or_default(inputs: &Inputs<'_>, members: &Fleet) -> Plan {
             plan_file::default_removal_plan(members)
         }
         Purpose::Deploy { is_first } => plan_file::default_deploy_plan(members, is_first),
+        Purpose::Variables => plan_file::default_deploy_plan(members, false),
         Purpose::UnreadSettings => plan_file::unread_settings_plan(members),
         Purpose::Release if inputs.is_settings() => plan_file::default_settings_plan(members),
         Purpose::Release => plan_file::default_plan(members, is_measured),
@@ -153,6 +154,10 @@ fn allow_time_for_readers(
         }
         if reader.application.is_some() {
             plan_file::allow_for_grace(plan, reader.grace());
+            if inputs.plan_file.is_none() {
+                // The main process's requests say nothing of a worker, so they do not end the trial early.
+                plan.lengthen_trial(plan.trial_s);
+            }
         }
     }
 }

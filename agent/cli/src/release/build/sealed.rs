@@ -19,6 +19,8 @@ use groundswell_settings::check::{Findings, check};
 use groundswell_settings::folder::Folder;
 use groundswell_settings::overlay;
 use groundswell_settings::secrets::{self, Sealing};
+use groundswell_settings::variables::are_variables;
+use groundswell_settings::variables::sealing::is_sealed;
 use groundswell_terminal::failure::CliError;
 use groundswell_terminal::progress::ProgressDisplay;
 use tempfile::TempDir;
@@ -104,7 +106,9 @@ impl Sealer<'_> {
         let findings = check(&folder, definition, Some((self.census, select)));
         self.warnings.extend(refuse_findings(&findings, UNBUILT, args.force)?);
 
-        if folder.files().any(|(_, name, _)| secrets::name_of(name).is_some()) {
+        // `swell env` seals its own, since it may be unable to open them.
+        let is_ready = are_variables(&args.component, &folder) && is_sealed(&folder);
+        if !is_ready && folder.files().any(|(_, name, _)| secrets::name_of(name).is_some()) {
             self.seal_secrets(&mut folder)?;
         }
         let copy = Scratch::beside(out)?;

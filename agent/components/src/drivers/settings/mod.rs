@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::reader_watch::ReaderWatch;
 use self::readers::{Reader, hand_over};
-use self::rendered::{remove_rendered, render};
+use self::rendered::{needs_secrets, remove_rendered, render};
 use super::exports::Exports;
 use super::{Driver, Judgement, Observer, Request, Site};
 use crate::error::WorkError;
@@ -184,6 +184,9 @@ impl Observer for Settings {
             requests.push(Request::Start);
         }
         if let Some(offer) = delivered(site.installed()) {
+            if offer.withheld_for.as_ref().is_some_and(|readers| needs_secrets(site.installed(), readers)) {
+                requests.push(Request::Start);
+            }
             kept::follow(site, &offer);
         }
         if self.watch.is_over(site) {

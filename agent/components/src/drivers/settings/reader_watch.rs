@@ -2,12 +2,15 @@
 //!
 //! The settings' probes and measurements are aimed at one reader. Until a version is confirmed, and briefly after going
 //! back, all readers are also *watched*: if one of them crashes or fails its probes, the settings are unhealthy.
+//!
+//! An application's variables are compared with those before them, as code is. So they count the requests of all its
+//! processes, and go on counting between trials.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use groundswell_measuring::{Demand, Subject};
+use groundswell_measuring::{Demand, StandIn, Subject};
 use groundswell_protocol::facts::health::{Health, HealthReport};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::probe::{Probe, ProbeAction};
@@ -160,8 +163,41 @@ impl ReaderWatch {
         if self.went_back_within(installed, RECOVERY_TIME) {
             return None;
         }
-        let Some(reader) = self.reader_to_measure(installed, version) else { return Some(own) };
-        Some(self.subject_of(reader, &own).unwrap_or(own))
+        let reader = self.reader_to_measure(installed, version);
+        let subject = if super::delivered(installed).is_some_and(|offer| offer.variables.is_some()) {
+            self.subject_of_application(installed, reader, &own)
+        } else {
+            reader.and_then(|reader| self.subject_of(reader, &own))
+        };
+        Some(subject.unwrap_or(own))
+    }
+
+    /// Returns a subject with the requests of all processes. Without a reader that is `judged`, it only keeps a baseline.
+    fn subject_of_application(
+        &self,
+        installed: &Installation,
+        judged: Option<Reader>,
+        own: &Subject,
+    ) -> Option<Subject> {
+        let is_baseline = judged.is_none();
+        let is_beginning = readers::is_empty_beginning(installed);
+        if is_beginning && self.demand.borrow().is_on_trial {
+            return None;
+        }
+        let first = judged.or_else(|| readers::meant_to_run(installed).into_iter().next())?;
+        let mut subject = self.subject_of(first, own)?;
+
+        let stand_in = subject.reader.as_mut()?;
+        stand_in.is_baseline = is_baseline;
+        stand_in.looks_back = is_beginning;
+        for Reader { name, status } in readers::meant_to_run(installed) {
+            if name != stand_in.name
+                && let Some(log) = status.subject.and_then(|other| other.proxy.clone())
+            {
+                stand_in.further.insert(name, log);
+            }
+        }
+        Some(subject)
     }
 
     /// Returns the reader that is measured in the settings' place, while they are on trial or a plan has rules of its own.
@@ -186,7 +222,13 @@ impl ReaderWatch {
         let Reader { name, status } = reader;
         let mut subject = Arc::unwrap_or_clone(status.subject.clone()?);
         let restarts = self.watched.as_ref().and_then(|watched| watched.get(&name).copied());
-        subject.reader = Some((name, restarts.unwrap_or_else(|| status.service().restarts)));
+        subject.reader = Some(StandIn {
+            name,
+            restarts_before: restarts.unwrap_or_else(|| status.service().restarts),
+            further: BTreeMap::new(),
+            is_baseline: false,
+            looks_back: false,
+        });
         subject.definition.scaling = None;
 
         // The commands come from the plan of the settings, so they get none of the reader's rights or secrets.

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
+use groundswell_application::Role;
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::trust::manifest::ComponentKind;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_running::service::ServiceError;
-use groundswell_settings::variables::application_of;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
@@ -86,6 +87,11 @@ pub(super) fn of_current(settings: &Installation) -> Vec<Reader> {
     if is_empty_beginning(settings) {
         return Vec::new();
     }
+    meant_to_run(settings)
+}
+
+/// Returns the readers that are neither stopped, nor keep older settings.
+pub(super) fn meant_to_run(settings: &Installation) -> Vec<Reader> {
     let mut readers = all(settings);
     readers.retain(|reader| !reader.is_stopped() && !reader.is_kept_from(settings, settings.current()));
     readers
@@ -93,7 +99,7 @@ pub(super) fn of_current(settings: &Installation) -> Vec<Reader> {
 
 /// Whether these are the empty variables that go before an application's first ones. They change nothing, and must pass
 /// even if it is down for want of a variable.
-fn is_empty_beginning(settings: &Installation) -> bool {
+pub(super) fn is_empty_beginning(settings: &Installation) -> bool {
     let Some(offer) = settings.outbox().status().offer.clone() else { return false };
     let is_first = settings.record().switch.is_some_and(|switch| switch.from.is_none());
     is_first && offer.variables.as_ref().is_some_and(OfferedVariables::is_empty)
@@ -148,13 +154,13 @@ pub(super) async fn hand_over(
 /// An application's workers finish their jobs side by side. Its main process takes new variables last: their trial
 /// begins once all have them, and clients would meet them unjudged for a worker's whole `grace`.
 fn into_turns<T>(due: Vec<(Reader, T)>, settings: &ComponentName, is_revert: bool) -> Vec<Vec<(Reader, T)>> {
-    let Some(application) = application_of(settings) else {
+    let Role::VariablesOf(application) = Role::of(settings, ComponentKind::Config, None) else {
         return due.into_iter().map(|entry| vec![entry]).collect();
     };
     if is_revert {
         return vec![due];
     }
-    let (main, others) = due.into_iter().partition(|(reader, _)| reader.name.as_str() == application);
+    let (main, others) = due.into_iter().partition(|(reader, _)| reader.name == application);
     vec![others, main]
 }
 

@@ -13,14 +13,14 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::wire::codec;
 use groundswell_release::encryption::envelope::Envelope;
-use groundswell_secrets::keyring::Keyring;
 use groundswell_secrets::{mask, memory};
 use groundswell_settings::flags::{self, FlagSet};
 use groundswell_settings::folder::Folder;
 use groundswell_settings::overlay::{Machine, Overlay};
 use groundswell_settings::render::{self, Rendered, RenderedFile};
 use groundswell_settings::secrets::{self, About};
-use groundswell_settings::variables::{self, Value};
+use groundswell_settings::variables::sealing::owner_of;
+use groundswell_settings::variables::{self, Readers, Value};
 
 use crate::error::{WorkError, blocking};
 use crate::installation::Installation;
@@ -29,6 +29,7 @@ use crate::offer::{Offer, OfferedSecret, OfferedVariables};
 use crate::version::Version;
 
 const RENDERED: &str = "rendered";
+const WITHHELD: &str = "withheld";
 
 /// The opened secrets of a version. Both maps have the same names.
 #[derive(Default)]
@@ -53,7 +54,11 @@ pub(super) async fn render(installed: &Installation, version: &Version) -> Resul
     let slot = version.base.slot.clone();
     let folder = blocking(move || Folder::read(&slot)).await?;
     let folder = folder.map_err(|problem| WorkError::Failed(format!("{}: {}", problem.what, problem.why)))?;
-    let secrets = open_secrets(installed.keyring(), &folder, &machine).await?;
+    let withheld_for = withheld_for(installed, &folder);
+    let (id, secrets) = match withheld_for {
+        Some(_) => (Digest::of_parts(WITHHELD, &[&id.0]), Secrets::default()),
+        None => (id, open_secrets(installed, &folder, &machine).await?),
+    };
 
     let renderer = Renderer {
         component: installed.config().name.clone(),
@@ -62,11 +67,26 @@ pub(super) async fn render(installed: &Installation, version: &Version) -> Resul
         folder,
         machine,
         secrets,
+        withheld_for,
         data: installed.data().to_owned(),
         parent_on_disk: installed.folder().join(RENDERED),
     };
     let offer = blocking(move || renderer.run()).await??;
     Ok(Arc::new(offer))
+}
+
+/// Returns the readers of an application's secrets, if this machine is to leave them closed.
+fn withheld_for(installed: &Installation, folder: &Folder) -> Option<Readers> {
+    if !variables::are_variables(&installed.config().name, folder) || secrets::names(folder).is_empty() {
+        return None;
+    }
+    Readers::of_folder(folder).filter(|readers| !needs_secrets(installed, readers))
+}
+
+/// Whether this machine may run the application, or has it installed all the same.
+pub(super) fn needs_secrets(installed: &Installation, readers: &Readers) -> bool {
+    let is_reader = installed.keyring().enrolment().is_none_or(|own| readers.include(&own));
+    is_reader || !super::readers::all(installed).is_empty()
 }
 
 /// The part of rendering that blocks, with all that it needs.
@@ -79,6 +99,7 @@ struct Renderer {
     folder: Folder,
     machine: Machine,
     secrets: Secrets,
+    withheld_for: Option<Readers>,
     data: PathBuf,
     parent_on_disk: PathBuf,
 }
@@ -121,6 +142,7 @@ impl Renderer {
             private_file: first_with_secret(&files).cloned(),
             flags,
             variables,
+            withheld_for: self.withheld_for,
         })
     }
 
@@ -132,7 +154,9 @@ impl Renderer {
         for (name, value) in variables::from_released(&self.folder)? {
             if let Value::Plain(text) = value {
                 offered.plain.insert(name, text);
-            } else if let Some(folder) = &paths.secrets {
+            } else {
+                // A withheld secret gets a path that leads nowhere, so that no program starts without it.
+                let folder = paths.secrets.clone().unwrap_or_else(|| paths.files.join(WITHHELD));
                 offered.secrets.insert(name.clone(), folder.join(name));
             }
         }
@@ -203,7 +227,11 @@ impl Secrets {
 }
 
 /// Decrypts the secrets that apply to this machine, and has them masked in all output from now on.
-async fn open_secrets(keyring: &Keyring, folder: &Folder, machine: &Machine) -> Result<Secrets, WorkError> {
+async fn open_secrets(
+    installed: &Installation,
+    folder: &Folder,
+    machine: &Machine,
+) -> Result<Secrets, WorkError> {
     let mut opened = Secrets::default();
     for (path, files) in folder.layers(machine) {
         let Some(name) = secrets::name_of(path) else { continue };
@@ -212,7 +240,13 @@ async fn open_secrets(keyring: &Keyring, folder: &Folder, machine: &Machine) -> 
         let damaged =
             || WorkError::Failed(format!("the secret {name} is damaged, or was not sealed for machines"));
         let envelope = Envelope::parse(&file.bytes).ok_or_else(damaged)?;
-        let key = keyring.key(&envelope).await;
+        // Otherwise the key of one application could copy the secrets of another into its own variables.
+        if let Some(owner) = owner_of(&envelope.binding.header)
+            && owner != installed.config().name
+        {
+            return Err(WorkError::Failed(format!("the secret {name} was sealed for {owner}")));
+        }
+        let key = installed.keyring().key(&envelope).await;
         let key = key.map_err(|why| WorkError::Blocked(format!("the secret {name} {why}")))?;
         let value = secrets::open(&envelope, &key).ok_or_else(damaged)?;
         let about = secrets::about(file).map_err(|_| damaged())?;

@@ -3,12 +3,16 @@
 //! Those of `web` are the component `web.variables`, which its processes read without naming it. Plain values are in
 //! one file, and each secret is a secret of the variable's name.
 
+mod readers;
+pub mod sealing;
+
 use std::collections::BTreeMap;
 
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_release::definition::Definition;
 use groundswell_release::notes::VARIABLES_SUFFIX;
 
+pub use self::readers::Readers;
 use crate::folder::{File, Folder, VARIABLES_FILE};
 use crate::overlay::Overlay;
 use crate::secrets::{self, Stored};
@@ -76,6 +80,15 @@ pub fn check_value(name: &str, value: &str) -> Result<(), String> {
     Ok(())
 }
 
+fn base_file<'a>(folder: &'a Folder, path: &str) -> Option<&'a File> {
+    folder.overlays.get(&Overlay::Base)?.get(path)
+}
+
+fn put_file(folder: &mut Folder, origin: String, bytes: Vec<u8>) {
+    let files = folder.overlays.entry(Overlay::Base).or_default();
+    files.insert(origin.clone(), File { origin, bytes, is_executable: false });
+}
+
 /// Makes the folder that a release is built from.
 pub fn to_folder(variables: &Variables) -> Folder {
     let mut plain = BTreeMap::new();
@@ -92,11 +105,11 @@ pub fn to_folder(variables: &Variables) -> Folder {
     // With JSON's own escape, nothing in a value is taken for a placeholder.
     contents.push((VARIABLES_FILE.to_owned(), text.replace("${", "\\u0024{").into_bytes()));
 
-    let mut files = BTreeMap::new();
+    let mut folder = Folder::default();
     for (origin, bytes) in contents {
-        files.insert(origin.clone(), File { origin, bytes, is_executable: false });
+        put_file(&mut folder, origin, bytes);
     }
-    Folder { overlays: [(Overlay::Base, files)].into() }
+    folder
 }
 
 /// Reads the variables from a release's files. Secrets stay encrypted.

@@ -1,0 +1,184 @@
+//! Plans the releases that lead from an application's current variables to the wanted ones, in one environment.
+
+use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::trust::manifest::{Manifest, Select};
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_settings::variables::{Readers, read_by};
+
+use super::change::{Change, Value, Values};
+use super::reach::{enclosing, first_readers, processes, readers_of};
+use crate::fleet::Fleet;
+use crate::release::{Release, Stage};
+
+pub struct Request<'a> {
+    pub application: &'a ComponentName,
+    pub environment: &'a Select,
+    pub current: Option<Current<'a>>,
+    pub goal: Goal<'a>,
+    /// Agents before 0.5.0 open every secret that they are sent, and pass its key to all that its envelope allows.
+    pub has_old_agents: bool,
+}
+
+/// The environment's newest completed release of the variables.
+pub struct Current<'a> {
+    pub manifest: &'a Manifest,
+    pub values: Values,
+}
+
+#[derive(Clone, Copy)]
+pub enum Goal<'a> {
+    /// With `repeats`, they are released even if nothing differs.
+    Change { change: &'a Change, repeats: bool },
+    /// The machines of these releases, which are about to be published, have the variables.
+    SendAhead(&'a [Release]),
+    /// Machines that may no longer run the application give up its secrets.
+    Withdraw,
+}
+
+pub struct Plan {
+    /// Each begins once the one before is done.
+    pub steps: Vec<Step>,
+    /// The differences, without their values.
+    pub changes: Vec<String>,
+    /// Only these machines can read the secrets afterwards.
+    pub readers: Readers,
+    /// No machine outside it can ever be given the key of a secret that is sealed now.
+    pub boundary: Select,
+    /// These releases of the application restart with the variables.
+    pub restarts: Vec<RolloutId>,
+    /// It is not known yet where the application will run.
+    pub awaits_deployment: bool,
+}
+
+/// One release.
+pub struct Step {
+    pub kind: StepKind,
+    pub audience: Select,
+    pub values: Values,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StepKind {
+    /// An empty set goes first, since the fleet neither stops nor takes back a component's first release.
+    Begin,
+    Change,
+    /// The same values reach other machines, or leave some.
+    Move,
+}
+
+pub fn plan(fleet: &Fleet, request: &Request<'_>) -> Plan {
+    let mut releases = processes(fleet, request.application, request.environment);
+    let live = releases.iter().filter(|release| release.stage != Stage::Abandoned);
+    let restarts: Vec<_> = live.map(|release| release.rollout).collect();
+    releases.extend(request.coming());
+    let awaits_deployment = releases.is_empty();
+    let (audience, readers) = request.reach(fleet, &releases);
+
+    let mut values = request.current.as_ref().map(|current| current.values.clone()).unwrap_or_default();
+    let mut changes = Vec::new();
+    let mut steps = Vec::new();
+    if let Goal::Change { change, repeats } = request.goal {
+        changes = change.apply(&mut values);
+        if repeats || !changes.is_empty() {
+            if request.current.is_none() && !restarts.is_empty() {
+                steps.push(Step { kind: StepKind::Begin, audience: audience.clone(), values: Values::new() });
+            }
+            steps.push(Step { kind: StepKind::Change, audience: audience.clone(), values: values.clone() });
+        }
+    }
+
+    let gets_secret = values.values().any(|value| matches!(value, Value::NewSecret(_)));
+    let can_withdraw = (gets_secret || request.with_secrets().is_some()) && !request.has_old_agents;
+    let former = if can_withdraw { request.former_readers(fleet, &readers) } else { Vec::new() };
+    let wide = enclosing(request.environment, &Vec::from_iter(former.iter().chain([&audience])));
+    let falls_short = request.falls_short(&audience, &readers);
+    let must_move = match request.goal {
+        // Machines that run nothing would pass a change's waves for it, so they get a release of their own.
+        Goal::Change { .. } if !steps.is_empty() => !audience.covers(&wide),
+        Goal::Change { .. } => falls_short || !former.is_empty(),
+        Goal::SendAhead(_) if request.coming().is_empty() => false,
+        // An application that is down would fail the move, and the deployment may be its fix.
+        Goal::SendAhead(_) => falls_short || (restarts.is_empty() && !former.is_empty()),
+        Goal::Withdraw => !former.is_empty(),
+    };
+    if must_move && !awaits_deployment {
+        steps.push(Step { kind: StepKind::Move, audience: wide, values: once_sealed(values) });
+    }
+
+    let boundary = if request.has_old_agents { audience } else { request.environment.clone() };
+    Plan { steps, changes, readers, boundary, restarts, awaits_deployment }
+}
+
+fn once_sealed(mut values: Values) -> Values {
+    for value in values.values_mut().filter(|value| matches!(value, Value::NewSecret(_))) {
+        *value = Value::Sealed;
+    }
+    values
+}
+
+impl<'a> Request<'a> {
+    /// Returns the application's releases that are about to be published here.
+    fn coming(&self) -> Vec<&'a Release> {
+        let Goal::SendAhead(releases) = self.goal else { return Vec::new() };
+        let is_own = |release: &&Release| {
+            release.application().as_ref() == Some(self.application)
+                && release.audience().overlaps(self.environment)
+                && read_by(release.component(), &release.definition).is_some()
+        };
+        releases.iter().filter(is_own).collect()
+    }
+
+    /// Returns the current release, if it has secrets.
+    fn with_secrets(&self) -> Option<&Manifest> {
+        let current = self.current.as_ref()?;
+        current.values.values().any(|value| *value == Value::Sealed).then_some(current.manifest)
+    }
+
+    /// Returns who is to get the variables, and who may read the secrets.
+    fn reach(&self, fleet: &Fleet, releases: &[&Release]) -> (Select, Readers) {
+        let (audiences, readers) = if !releases.is_empty() {
+            let audiences = releases.iter().map(|release| release.audience()).collect();
+            (audiences, readers_of(releases, self.environment))
+        } else if let Some(current) = self.with_secrets() {
+            (vec![&current.select], Readers::of_release(current))
+        } else {
+            (Vec::new(), first_readers(fleet, self.environment))
+        };
+        let audience = enclosing(self.environment, &audiences);
+        let readers = if self.has_old_agents { Readers::all_of(&audience) } else { readers };
+        (audience, readers)
+    }
+
+    /// Whether a machine that may run the application lacks the current variables, or cannot read their secrets.
+    fn falls_short(&self, audience: &Select, readers: &Readers) -> bool {
+        let Some(current) = self.current.as_ref().filter(|current| !current.manifest.removes) else {
+            return false;
+        };
+        let lacks_secrets =
+            self.with_secrets().is_some() && !Readers::of_release(current.manifest).cover(readers);
+        lacks_secrets || !current.manifest.select.covers(audience)
+    }
+
+    /// Returns audiences with all machines that may have secrets open and are not among `readers`.
+    fn former_readers(&self, fleet: &Fleet, readers: &Readers) -> Vec<Select> {
+        let Some(current) = self.current.as_ref().map(|current| current.manifest) else { return Vec::new() };
+        let mut former = Vec::new();
+        let present = Readers::of_release(current);
+        if !current.removes && !readers.cover(&present) {
+            former.extend(present.audiences().cloned());
+        }
+
+        // A machine that the current release is not for keeps an earlier one.
+        let done = fleet.done(&current.component, self.environment);
+        for machine in fleet.machines(self.environment).filter(|machine| !current.select.selects(machine)) {
+            if let Some(kept) = done.iter().find(|release| release.audience().selects(machine))
+                && !kept.is_removal()
+                && Readers::of_release(&kept.manifest).include(machine)
+                && !readers.include(machine)
+            {
+                former.push(kept.audience().clone());
+            }
+        }
+        former
+    }
+}

@@ -1,0 +1,168 @@
+//! Makes the files of a release of variables, with whichever keys are at hand.
+//!
+//! The holder of the operators' key seals every secret anew. Anybody else carries the others' secrets on unopened.
+
+use std::collections::BTreeSet;
+
+use groundswell_application::variables::{Plan, Value, Values};
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::policy::RoleName;
+use groundswell_release::audiences;
+use groundswell_release::encryption::source::{FileSource, KeySource};
+use groundswell_release::problem::Problem;
+use groundswell_settings::folder::Folder;
+use groundswell_settings::variables::sealing::{OutOfReach, Sealer};
+use groundswell_settings::variables::{self, Variables, from_released, to_folder};
+use groundswell_terminal::failure::{CliError, Code};
+
+use super::UNCHANGED;
+use super::targets::Target;
+use crate::catalog::variables::Record;
+use crate::deploy::session::Session;
+use crate::secrets_key::SecretsKeyArgs;
+use crate::settings::secret::about;
+
+pub(super) struct Files<'a> {
+    pub(super) session: &'a Session,
+    pub(super) secrets_key: &'a SecretsKeyArgs,
+    pub(super) target: &'a Target,
+    pub(super) plan: &'a Plan,
+}
+
+impl Files<'_> {
+    /// Returns the files for `values`. `before` has those of the release before.
+    pub(super) fn make(&self, values: &Values, before: &Folder) -> Result<Folder, CliError> {
+        let mut plain = Variables::new();
+        for (name, value) in values {
+            if let Value::Plain(text) = value {
+                plain.insert(name.clone(), variables::Value::Plain(text.clone()));
+            }
+        }
+        let mut folder = to_folder(&plain);
+        self.plan.readers.write_to(&mut folder);
+        if plain.len() < values.len() {
+            self.add_secrets(&mut folder, values, before)?;
+        }
+        Ok(folder)
+    }
+
+    fn add_secrets(&self, folder: &mut Folder, values: &Values, before: &Folder) -> Result<(), CliError> {
+        let Session { fleet, context, .. } = self.session;
+        let Some(census) = fleet.census() else {
+            return Err(CliError::new(
+                Code::NotFound,
+                UNCHANGED,
+                "no machine is known",
+                "run `swell fleet sync`",
+            ));
+        };
+        let sealer = Sealer {
+            fleet: fleet.fleet(),
+            census,
+            component: &self.target.component,
+            boundary: &self.plan.boundary,
+            readers: &self.plan.readers,
+            holders: if self.plan.awaits_deployment {
+                &fleet.newest_policy().roles.release.keys
+            } else {
+                &[]
+            },
+        };
+        let earlier = from_released(before).unwrap_or_default();
+        let mut staying = earlier.clone();
+        staying.retain(|name, _| values.get(name) == Some(&Value::Sealed));
+
+        let own_key = self.secrets_key.existing(context)?.filter(|key| key.can_unwrap());
+        let release_keys = self.release_keys()?;
+        for (name, value) in &staying {
+            let variables::Value::Secret(stored) = value else { continue };
+            if let Some(key) = own_key.as_deref().filter(|key| key.id() == stored.key.by) {
+                sealer.seal(folder, name, stored.value(name, key)?, &stored.about, key)?;
+            } else {
+                sealer
+                    .carry(folder, name, before, &release_keys)
+                    .map_err(|OutOfReach| self.out_of_reach(name))?;
+            }
+        }
+
+        if !values.values().any(|value| matches!(value, Value::NewSecret(_))) {
+            return Ok(());
+        }
+        let keeper = self.keeper(&staying, &earlier)?;
+        for (name, value) in values {
+            if let Value::NewSecret(text) = value {
+                sealer.seal(folder, name, text.as_bytes().to_vec(), &about(None, false)?, keeper.as_ref())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A signing program cannot decrypt, so only files count.
+    fn release_keys(&self) -> Result<Vec<FileSource>, Problem> {
+        let context = &self.session.context;
+        let passphrases = context.passphrases()?;
+        let files = context.key_files(RoleName::Release).unwrap_or_default();
+        Ok(files.iter().filter_map(|path| FileSource::open(path, &passphrases).ok()).collect())
+    }
+
+    fn out_of_reach(&self, name: &str) -> CliError {
+        let Target { application, environment, .. } = self.target;
+        let why = format!("no key here can give the secret {name} to the new machines of {}", self.target);
+        let todo = format!(
+            "name secrets.key with --secrets-key, or run `swell env unset {application} {name}{}` and set it again",
+            audiences::options(environment)
+        );
+        CliError::new(Code::NotFound, UNCHANGED, why, todo)
+    }
+
+    /// Returns the operators' key for new secrets, of which the public half may be all that is known.
+    fn keeper(&self, staying: &Variables, earlier: &Variables) -> Result<Box<dyn KeySource>, CliError> {
+        let context = &self.session.context;
+        // One key must open all of an application's secrets in a restore.
+        if let Some(own) = self.secrets_key.existing(context)?
+            && keepers_of(staying).iter().all(|id| *id == own.id())
+        {
+            return Ok(own);
+        }
+
+        let mut in_use = keepers_of(earlier);
+        if in_use.is_empty() {
+            in_use = self.keepers_in_fleet()?;
+        }
+        let why = match &Vec::from_iter(in_use)[..] {
+            // A new key would be lost with the scratch folder.
+            [] if self.session.has_no_directory() => "no key for secrets is known here",
+            [] => return Ok(self.secrets_key.existing_or_new(context)?),
+            [only] => match only.parse() {
+                Ok(public) => return Ok(Box::new(FileSource::of_public(public))),
+                Err(_) => "a key service protects the secrets",
+            },
+            _ => "several keys protect the fleet's secrets",
+        };
+        let todo = "give --secrets-key the public key that `swell fleet key fleet/secrets.key` prints, or command:PROGRAM";
+        Err(CliError::new(Code::NotFound, UNCHANGED, why, todo))
+    }
+
+    /// Returns the keys that protect the secrets of other applications and environments.
+    fn keepers_in_fleet(&self) -> Result<BTreeSet<String>, CliError> {
+        let session = self.session;
+        let mut keepers = BTreeSet::new();
+        for application in session.model.applications(&Select::default()).values() {
+            for release in &application.variables {
+                let record = Record::read(release.component(), session.agent(), &session.fleet)?;
+                keepers.extend(keepers_of(&record.variables(release.audience())?));
+            }
+        }
+        Ok(keepers)
+    }
+}
+
+fn keepers_of(variables: &Variables) -> BTreeSet<String> {
+    let mut keepers = BTreeSet::new();
+    for value in variables.values() {
+        if let variables::Value::Secret(stored) = value {
+            keepers.insert(stored.key.by.clone());
+        }
+    }
+    keepers
+}

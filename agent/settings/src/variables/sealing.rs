@@ -1,0 +1,185 @@
+//! Seals an application's secrets so that later releases can carry them on without opening them.
+//!
+//! An envelope's header is bound to its keys, but its list of recipients is not. So the header names only the component
+//! and its environment, and anybody can strike recipients. A machine that becomes a reader asks one that is, which goes by
+//! the signed [`Readers`].
+//!
+//! Before the first deployment the readers are not known. The envelope for the whole environment is then *held*: encrypted
+//! once more, for the release keys. Neither such a key nor a machine can read the value, but the key can hand it to machines.
+
+use data_encoding::BASE64;
+use groundswell_protocol::identity::{NodeId, PublicKey};
+use groundswell_protocol::trust::census::Census;
+use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::policy::FleetId;
+use groundswell_release::encryption::DataKey;
+use groundswell_release::encryption::envelope::{Audience, Envelope, Header};
+use groundswell_release::encryption::source::{FileSource, KeySource, WrappedKey};
+use groundswell_release::problem::Problem;
+use serde::{Deserialize, Serialize};
+
+use super::{Readers, base_file, put_file};
+use crate::folder::Folder;
+use crate::secrets::{self, About, PIECE};
+
+const OWNER: &str = "component";
+const HELD_PIECE: &[u8] = b"held envelope";
+
+/// Returns the variables that a secret was sealed for. No other component may use it.
+pub fn owner_of(header: &Header) -> Option<ComponentName> {
+    ComponentName::new(header.about.get(OWNER)?.as_str()?).ok()
+}
+
+/// Whether all its secrets are in a release's form already.
+pub fn is_sealed(folder: &Folder) -> bool {
+    let mut files = folder.files().filter(|(_, path, _)| secrets::name_of(path).is_some());
+    files.all(|(.., file)| Envelope::parse(&file.bytes).is_some())
+}
+
+#[derive(Serialize, Deserialize)]
+struct Held {
+    keys: Vec<WrappedKey>,
+    /// In base64.
+    encrypted: String,
+}
+
+impl Held {
+    fn path(name: &str) -> String {
+        format!("held/{name}")
+    }
+
+    fn lock(envelope: Vec<u8>, holders: &[PublicKey]) -> Result<Vec<u8>, Problem> {
+        let key = DataKey::generate()?;
+        let mut keys = Vec::new();
+        for holder in holders {
+            keys.push(FileSource::of_public(*holder).wrap(&key)?);
+        }
+        let held = Self { keys, encrypted: BASE64.encode(&key.encrypt(HELD_PIECE, envelope)) };
+        Ok(serde_json::to_vec(&held).expect("BUG: plain data"))
+    }
+
+    fn unlock(file: &[u8], sources: &[FileSource]) -> Option<Vec<u8>> {
+        let held: Self = serde_json::from_slice(file).ok()?;
+        let open = |source: &FileSource| held.keys.iter().find_map(|key| source.unwrap(key).ok());
+        let key = sources.iter().find_map(open)?;
+        key.decrypt(HELD_PIECE, BASE64.decode(held.encrypted.as_bytes()).ok()?)
+    }
+}
+
+/// The release that secrets are sealed for.
+pub struct Sealer<'a> {
+    pub fleet: FleetId,
+    pub census: &'a Census,
+    pub component: &'a ComponentName,
+    /// No machine outside it can ever be given the key.
+    pub boundary: &'a Select,
+    pub readers: &'a Readers,
+    /// These are the release keys while the application is not deployed, and otherwise none.
+    pub holders: &'a [PublicKey],
+}
+
+/// A secret cannot reach all its readers unless it is opened and sealed anew.
+#[derive(Debug, PartialEq, Eq)]
+pub struct OutOfReach;
+
+impl Sealer<'_> {
+    /// Adds a value to `folder`. Only the public half of `keeper`, the operators' key, is needed.
+    pub fn seal(
+        &self,
+        folder: &mut Folder,
+        name: &str,
+        value: Vec<u8>,
+        about: &About,
+        keeper: &dyn KeySource,
+    ) -> Result<(), Problem> {
+        let key = DataKey::generate()?;
+        let mut about = serde_json::to_value(about).expect("BUG: plain data");
+        about[OWNER] = self.component.as_str().into();
+        let header = Header {
+            fleet: self.fleet,
+            census: self.census.version,
+            audience: Audience { selects: vec![self.boundary.clone()], only: None },
+            key_id: key.id(),
+            kept: Some(keeper.wrap(&key)?),
+            about,
+        };
+        let whole = Envelope::make(header, &key, self.census, &key.encrypt(PIECE, value), &|| {});
+        let envelope = Envelope::parse(&whole).expect("BUG: it was just made");
+        put_file(folder, secrets::path_of(name), envelope.only_for(&self.members_among(self.readers)));
+        if !self.holders.is_empty() {
+            put_file(folder, Held::path(name), Held::lock(whole, self.holders)?);
+        }
+        Ok(())
+    }
+
+    /// Adds a secret of the release `before` to `folder`, unopened.
+    pub fn carry(
+        &self,
+        folder: &mut Folder,
+        name: &str,
+        before: &Folder,
+        release_keys: &[FileSource],
+    ) -> Result<(), OutOfReach> {
+        let path = secrets::path_of(name);
+        let file = base_file(before, &path).ok_or(OutOfReach)?;
+        let mut envelope = Envelope::parse(&file.bytes).ok_or(OutOfReach)?;
+
+        let mut unlocked = None;
+        if let Some(held) = base_file(before, &Held::path(name)) {
+            if self.holders.is_empty() {
+                unlocked = Held::unlock(&held.bytes, release_keys);
+            } else {
+                put_file(folder, Held::path(name), held.bytes.clone());
+            }
+        }
+        if let Some(whole) = unlocked.as_deref().and_then(Envelope::parse)
+            && whole.binding.text == envelope.binding.text
+        {
+            envelope = whole;
+        }
+
+        put_file(folder, path, envelope.only_for(&self.recipients(&envelope, before)?));
+        Ok(())
+    }
+
+    /// Returns the machines that keep their place in a carried envelope.
+    fn recipients(&self, envelope: &Envelope<'_>, before: &Folder) -> Result<Vec<NodeId>, OutOfReach> {
+        let readers = self.members_among(self.readers);
+        let is_allowed = |node: &NodeId| envelope.binding.header.audience.includes(self.census, node);
+        if !readers.iter().all(is_allowed) {
+            return Err(OutOfReach);
+        }
+
+        let earlier = Readers::of_folder(before).unwrap_or_else(|| Readers::all_of(self.boundary));
+        let earlier = self.members_among(&earlier);
+        let has_key = |node: &NodeId| envelope.sealed_for(node).is_some() || earlier.contains(node);
+        if readers.is_empty() || readers.iter().any(has_key) {
+            return Ok(readers);
+        }
+        // All readers are new, so those before them must be able to pass the key on.
+        let givers: Vec<NodeId> = earlier.into_iter().filter(is_allowed).collect();
+        if givers.is_empty() { Err(OutOfReach) } else { Ok(givers) }
+    }
+
+    fn members_among(&self, readers: &Readers) -> Vec<NodeId> {
+        let mut machines = self.census.enrolments();
+        machines.retain(|machine| self.boundary.selects(machine) && readers.include(machine));
+        machines.into_iter().map(|machine| machine.node).collect()
+    }
+}
+
+/// Gives `older` what belongs to the secrets of `newer`: their readers, and their held envelopes.
+pub fn carry_readers(older: &mut Folder, newer: &Folder, readers: &Readers) {
+    if Readers::of_folder(older).is_some() || Readers::of_folder(newer).is_some() {
+        readers.write_to(older);
+    }
+    for path in secrets::names(newer).iter().map(|name| Held::path(name)) {
+        for files in older.overlays.values_mut() {
+            files.remove(&path);
+        }
+        if let Some(held) = base_file(newer, &path) {
+            put_file(older, path, held.bytes.clone());
+        }
+    }
+}
