@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use data_encoding::{BASE64, HEXLOWER};
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_release::encryption::DataKey;
 use groundswell_release::encryption::envelope::{Envelope, Header};
@@ -113,8 +114,21 @@ impl Stored {
     }
 }
 
+/// The entry of an envelope's `about` that names its settings. Those of 0.4.0 and earlier have none.
+const SETTINGS: &str = "settings";
+
+/// Returns a secret that was sealed for other settings. Anybody can copy one into a release of their own.
+pub fn find_foreign<'a>(folder: &'a Folder, component: &ComponentName) -> Option<&'a str> {
+    folder.files().find_map(|(_, path, file)| {
+        let name = name_of(path)?;
+        let about = Envelope::parse(&file.bytes)?.binding.header.about;
+        (about.get(SETTINGS)?.as_str() != Some(component.as_str())).then_some(name)
+    })
+}
+
 /// The release that secrets are sealed for.
 pub struct Sealing<'a> {
+    pub component: &'a ComponentName,
     pub fleet: FleetId,
     pub census: &'a Census,
     pub select: &'a Select,
@@ -145,6 +159,8 @@ pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<Vec<Mistake>, Prob
             let value = stored.value(&file.origin, how.source)?;
             let key = DataKey::generate()?;
             values.insert(file.origin.clone(), value.clone());
+            let mut about = serde_json::to_value(&stored.about).expect("BUG: plain data");
+            about[SETTINGS] = how.component.as_str().into();
             let header = Header {
                 fleet: how.fleet,
                 census: how.census.version,
@@ -152,7 +168,7 @@ pub fn seal(folder: &mut Folder, how: &Sealing<'_>) -> Result<Vec<Mistake>, Prob
                 key_id: key.id(),
                 // A restore needs it once all its machines are lost, and so does the next release of variables.
                 kept: Some(how.source.wrap(&key)?),
-                about: serde_json::to_value(&stored.about).expect("BUG: plain data"),
+                about,
             };
             file.bytes = Envelope::make(header, &key, how.census, &key.encrypt(PIECE, value), how.sealed);
         }

@@ -7,6 +7,7 @@ use groundswell_protocol::identity::KeyPair;
 use groundswell_protocol::trust::census::{Census, Enrolment, Labels};
 use groundswell_protocol::trust::inventory::Description;
 use groundswell_protocol::trust::manifest::Select;
+use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_release::definition::Definition;
 use groundswell_release::encryption::envelope::Envelope;
@@ -168,8 +169,18 @@ fn a_secret_is_sealed_for_the_machines_of_its_overlay_alone() {
     let fleet = FleetId(Digest([0; 32]));
     let census = &census();
     let select = &Select::default();
-    let how = Sealing { fleet, census, select, source: &ProgramSource::new("sh -c rev"), sealed: &|| {} };
+    let [own, other] = ["shop", "blog"].map(|name| ComponentName::new(name).unwrap());
+    let how = Sealing {
+        component: &own,
+        fleet,
+        census,
+        select,
+        source: &ProgramSource::new("sh -c rev"),
+        sealed: &|| {},
+    };
     secrets::seal(&mut sealed, &how).unwrap();
+    assert_eq!(secrets::find_foreign(&sealed, &own), None);
+    assert!(secrets::find_foreign(&sealed, &other).is_some());
     let (.., file) = sealed.files().next().unwrap();
     let envelope = Envelope::parse(&file.bytes).unwrap();
     let opened = [1, 2].map(|number| secrets::open(&envelope, &envelope.open(&key(number))?));

@@ -137,6 +137,7 @@ impl Sealer<'_> {
         };
 
         let sealing = Sealing {
+            component: &args.component,
             fleet: fleet.fleet(),
             census: self.census,
             select,
