@@ -24,6 +24,8 @@ pub const LETTER_AGE_MAX: Span = Span::seconds(30);
 pub const FRAME_MAX: usize = 16 * 1024;
 pub const MANIFEST_MAX: usize = 64 * 1024;
 pub const POLICY_MAX: usize = 8 * 1024;
+/// What the names and limits of keys may add to a policy.
+pub const NAMED_KEYS_BYTES_MAX: usize = 24 * 1024;
 /// Bytes of a census' body: about 100,000 members.
 pub const CENSUS_MAX: usize = 4 * 1024 * 1024;
 /// Bytes of the body of any other fact.
@@ -65,6 +67,11 @@ pub const LIMITED_USERS_MAX: usize = 32;
 pub const EXTENSIONS_MAX: usize = 64;
 pub const SIGNATURES_MAX: usize = 16;
 pub const ROLE_KEYS_MAX: usize = 16;
+pub const LIMITED_KEYS_MAX: u16 = 64;
+/// Environments of a limited key. Checking a bundle tries all their combinations.
+pub const SCOPE_ENVIRONMENTS_MAX: usize = 8;
+/// The highest sequence that a limited key can promote, so that it cannot use up a component's numbers.
+pub const LIMITED_PROMOTION_MAX: u64 = 1 << 40;
 /// Bytes of a name: component, version, label.
 pub const NAME_MAX: usize = 64;
 /// Bytes of a note for people.
@@ -85,6 +92,9 @@ pub const RINGS_MAX: usize = 16;
 pub const CHECK_BYTES_MAX: usize = 1_024;
 /// Pins in force at once.
 pub const PINS_MAX: u16 = 1_024;
+/// Further pins, for each limited key.
+pub const PINS_OF_KEY_MAX: u16 = 16;
+pub const PIN_REGISTERS_MAX: u16 = PINS_MAX + LIMITED_KEYS_MAX * PINS_OF_KEY_MAX;
 /// Feature flags that are killed at once.
 pub const KILLS_MAX: u16 = 1_024;
 pub const PROBES_MAX: usize = 16;

@@ -137,6 +137,7 @@ impl Fleet {
             expires: calendar.begins + TEN_YEARS,
             needs_agent: AgentVersion::FIRST,
             ended: None,
+            named_keys: Vec::new(),
             limits,
         };
         let id = policy.founds();

@@ -8,11 +8,12 @@ use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::command::{Command, Instruction};
 use groundswell_protocol::trust::names::to_note;
 use groundswell_protocol::trust::policy::{FleetId, Policy, RoleName};
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys::{self, AnySigner, Signer};
 use groundswell_release::problem::Problem;
-use groundswell_release::signers::choose_signers;
+use groundswell_release::signers::choose_signers_for;
 use groundswell_release::verified::VerifiedRelease;
 
 use crate::Client;
@@ -88,11 +89,20 @@ impl CommandTarget {
 
     /// Picks the policy version to sign under and as many of `keys` as it requires. Fails if there are too few.
     pub fn signers<'a, S: Signer>(&self, keys: &'a [S]) -> Result<(u32, Vec<&'a S>), Problem> {
+        let subject = match &self.vouched {
+            Some(release) => Subject::release(&release.manifest),
+            None => Subject::new(&self.rollout.select.rings, Some(&self.rollout.component)),
+        };
         let choose = |policy: &Arc<Policy>| {
-            let signers = choose_signers(policy, RoleName::Operator, keys, "cannot sign the command")?;
+            let signers =
+                choose_signers_for(policy, RoleName::Operator, subject, keys, "cannot sign the command")?;
             Ok((policy.version, signers))
         };
         let newest = self.bundle.newest_policy();
+        // An earlier policy would not know of a key's limit.
+        if keys.iter().any(|key| newest.limit_of(&key.public()).is_some()) {
+            return choose(newest);
+        }
         // Prefer a policy that every member of the rollout understands, so that the command reaches them all.
         let mut policies = (1..=newest.version).rev().filter_map(|version| self.bundle.policy(version));
         if let Some(understood) = policies.find(|policy| policy.needs_agent <= self.rollout.needs_agent)

@@ -41,6 +41,9 @@ impl Fleet {
         let mut fleet = Self::new(census.enrolments(), []);
         for component in components {
             for (rollout, manifest) in node.manifests_of(component) {
+                if !crate::keys::is_within_scope(node, rollout) {
+                    continue;
+                }
                 let stage = if node.is_done(rollout) {
                     Stage::Done
                 } else if !node.is_under_way(rollout) {

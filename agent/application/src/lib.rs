@@ -13,6 +13,7 @@
 
 mod application;
 mod fleet;
+pub mod keys;
 pub mod plan;
 mod release;
 #[cfg(test)]

@@ -87,9 +87,9 @@ impl LocalBundleArgs {
         let local = LocalBundle::read(default_path)?;
 
         // A key given by path may belong to a different fleet than the default bundle.
-        let operators = &local.bundle.newest_policy().role(RoleName::Operator).keys;
-        let is_other_fleet =
-            agent_fleet != local.bundle.fleet() && !keys.iter().any(|key| operators.contains(key));
+        let policy = local.bundle.newest_policy();
+        let is_other_fleet = agent_fleet != local.bundle.fleet()
+            && !keys.iter().any(|key| policy.lists(RoleName::Operator, key));
         if is_other_fleet && !context.named_key_files().is_empty() {
             return Ok(None);
         }

@@ -16,13 +16,14 @@ use groundswell_protocol::node::Status;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::audiences;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::nearest::nearest;
 use groundswell_release::signed::Signed;
-use groundswell_release::signers::choose_signers;
+use groundswell_release::signers::choose_signers_for;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt;
 
@@ -146,11 +147,21 @@ pub(crate) fn confirm_downtime(effects: &Effects, yes: bool, context: &Context) 
 }
 
 /// Returns the key that signs a request for another machine's output: the one that was named, else an operator's.
-pub(crate) fn reader_key(daemon: &Daemon, context: &Context) -> Result<AnySigner, CliError> {
+/// Of several, it prefers one without limits, and then one that covers `subject`.
+pub(crate) fn reader_key(
+    subject: Subject<'_>,
+    daemon: &Daemon,
+    context: &Context,
+) -> Result<AnySigner, CliError> {
     let keys = context.keys(RoleName::Operator)?;
     let bundle = daemon.bundle()?;
-    let operators = &bundle.newest_policy().roles.operator.keys;
-    let key = keys.into_iter().find(|key| context.has_named_keys() || operators.contains(&key.public()));
+    let policy = bundle.newest_policy();
+    let keys = keys
+        .into_iter()
+        .filter(|key| context.has_named_keys() || policy.lists(RoleName::Operator, &key.public()));
+    let key = keys.min_by_key(|key| {
+        policy.limit_of(&key.public()).map(|limit| policy.check_limit(limit, subject).is_err())
+    });
     key.ok_or_else(|| {
         let why = format!(
             "there is no operator key of the agent's fleet in {}",
@@ -194,7 +205,10 @@ pub(crate) fn explained_command<A>(
     what: &str,
     keys: &[AnySigner],
 ) -> Result<Obey<A>, CliError> {
-    let signers = choose_signers(daemon.bundle()?.newest_policy(), RoleName::Operator, keys, what)?;
+    let bundle = daemon.bundle()?;
+    let environment = bundle.environment_of(&machine.node);
+    let subject = Subject::new(environment.as_slice(), order.component());
+    let signers = choose_signers_for(bundle.newest_policy(), RoleName::Operator, subject, keys, what)?;
     let permit = Permit { node: machine.node, challenge: challenge(daemon, machine, what)?, order };
     let signed = if reason.is_empty() {
         Signed::new(&permit, &signers)?

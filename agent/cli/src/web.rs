@@ -151,7 +151,12 @@ fn check_may_sign(operator: &ConsoleOperator, daemon: &Daemon) -> Result<(), Pro
     let keys = operator.keys()?;
     // Without the bundle this check is left out, since each command checks again.
     if let Ok(bundle) = bundle {
-        choose_signers(bundle.newest_policy(), RoleName::Operator, &keys, "cannot sign commands")?;
+        let policy = bundle.newest_policy();
+        // What a limited key may sign depends on the command.
+        if keys.iter().any(|key| policy.limit_of(&key.public()).is_some_and(|limit| limit.operates)) {
+            return Ok(());
+        }
+        choose_signers(policy, RoleName::Operator, &keys, "cannot sign commands")?;
     }
     Ok(())
 }

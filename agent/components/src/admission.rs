@@ -98,7 +98,10 @@ pub(crate) fn check_fits(manifest: &Manifest, config: &ComponentConfig) -> Resul
 }
 
 /// Reads the component's record, and the definition of its current version.
-fn read_installed(component: &ComponentName, data: &Path) -> Option<(ComponentRecord, Definition)> {
+pub(crate) fn read_installed(
+    component: &ComponentName,
+    data: &Path,
+) -> Option<(ComponentRecord, Definition)> {
     let record = ComponentRecord::read(data, component.as_str()).ok()?;
     let definition = record.released(record.switch?.to)?;
     Some((record, definition))

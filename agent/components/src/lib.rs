@@ -165,6 +165,7 @@ mod healer;
 pub mod installation;
 pub mod jobs;
 pub mod keep;
+pub mod key_limits;
 mod lifecycle;
 mod links;
 pub mod listing;

@@ -15,6 +15,7 @@ use groundswell_components::installation::Host;
 use groundswell_components::jobs::{
     BackupOutcome, BackupRequest, CheckRequest, Job, OneOff, OneOffError, Release, Report,
 };
+use groundswell_components::key_limits;
 use groundswell_components::outbox::Outbox;
 use groundswell_components::status::{ComponentStatus, Statuses};
 use groundswell_components::task::{self, Setup};
@@ -184,6 +185,8 @@ impl Components {
     pub(crate) fn admit(&self, node: &Node, work: &Work) -> Result<(), DriverError> {
         let Some(manifest) = find_manifest(node, &work.component, work.rollout) else { return Ok(()) };
         let Some(handle) = self.handles.get(&work.component) else { return Ok(()) };
+        let configs: Vec<&ComponentConfig> = self.handles.values().map(|handle| &handle.config).collect();
+        key_limits::admit(node, work.rollout, &configs, &self.host.data).map_err(DriverError::Refused)?;
         admit(manifest, &handle.config, node, self.statuses(), &self.host.data).map_err(DriverError::Refused)
     }
 

@@ -192,6 +192,7 @@ mod retirement;
 mod schedules;
 mod secret_keys;
 mod staging;
+mod standing;
 mod startup;
 mod stopped_processes;
 mod supplied_certificates;

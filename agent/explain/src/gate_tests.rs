@@ -52,7 +52,7 @@ An operator can approve it with `swell rollout approve web`, or abort it."
 #[test]
 fn a_pause_is_told_with_its_note_and_its_signer() {
     let mut status = held(Hold::Paused);
-    let signer = SignedBy { key: node(1), role: "operator".to_owned() };
+    let signer = SignedBy { key: node(1), role: "operator".to_owned(), name: None };
     status.rollouts[0].paused = true;
     status.rollouts[0].gates.pause = Some(("errors in Paris".to_owned(), vec![signer]));
     assert_says(&status, &["Paused by 01010101 (operator): errors in Paris."]);

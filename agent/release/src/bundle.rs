@@ -19,6 +19,7 @@ use std::sync::Arc;
 use groundswell_protocol::bounds::POLICIES_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{BadFact, Fact, SignedFact, Statement};
+use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::inventory::Inventory;
 use groundswell_protocol::trust::policy::{FleetId, Policy, RoleName};
@@ -233,6 +234,12 @@ impl FleetBundle {
     /// The newest census; `None` until a node is enrolled.
     pub fn census(&self) -> Option<&Arc<Census>> {
         self.census.as_ref().map(|(census, _)| census)
+    }
+
+    /// Returns a member's environment.
+    pub fn environment_of(&self, node: &NodeId) -> Option<String> {
+        let census = self.census()?;
+        Some(census.enrolment(census.member(node)?)?.ring)
     }
 
     /// The newest census with its signatures.

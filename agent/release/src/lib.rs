@@ -52,6 +52,7 @@ pub mod exposure;
 mod fields;
 pub mod files;
 pub mod fleet;
+pub mod holders;
 pub mod ignoring;
 pub mod image;
 mod inventory;
@@ -83,6 +84,7 @@ mod size;
 pub mod text;
 pub mod tree_files;
 pub mod unfinished;
+pub mod users;
 pub mod verified;
 
 #[cfg(any(test, feature = "testing"))]

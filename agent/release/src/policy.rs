@@ -16,6 +16,7 @@ use groundswell_protocol::trust::policy::{EndedRollout, Policy, Role, RoleName, 
 use groundswell_protocol::version::AgentVersion;
 
 use crate::bundle::FleetBundle;
+use crate::holders::{self, Holder};
 use crate::keys::{self, Signer};
 use crate::limits::check_approvers;
 use crate::problem::Problem;
@@ -44,6 +45,8 @@ pub struct Rotation {
     pub ended: Option<Vec<EndedRollout>>,
     /// `None` keeps the current release limits; `Some(None)` removes them. The emergency role keeps its keys.
     pub limits: Option<Option<ReleaseLimits>>,
+    /// Whose keys it names or limits. All others keep their names and limits.
+    pub holder: Option<Holder>,
 }
 
 /// Makes the planned role. Fails if its number of keys or its threshold is out of range.
@@ -120,6 +123,7 @@ pub fn create_fleet<S: Signer, R: Into<KeyRole> + Copy>(
         expires,
         needs_agent: if limits.is_some() { AgentVersion::EXTENSIBLE } else { AgentVersion::FIRST },
         ended: None,
+        named_keys: Vec::new(),
         limits,
     };
     check_approvers(&policy, "cannot create the fleet")?;
@@ -203,8 +207,9 @@ pub fn rotate<S: Signer>(
         ));
     };
 
-    let plans = rotated_roles(&before, rotation)?;
-    let policy = Policy {
+    let mut plans = rotated_roles(&before, rotation)?;
+    let named_keys = holders::next_named_keys(&before, rotation, &mut plans)?;
+    let mut policy = Policy {
         version,
         epoch,
         name: before.name.clone(),
@@ -213,8 +218,10 @@ pub fn rotate<S: Signer>(
         expires,
         needs_agent: rotation.needs_agent.max(before.needs_agent),
         ended: rotation.ended.clone(),
+        named_keys,
         limits: with_emergency(rotation.limits.clone().unwrap_or_else(|| before.limits.clone()), &plans)?,
     };
+    holders::complete(&mut policy, &before)?;
     check_approvers(&policy, "cannot rotate the policy")?;
 
     let is_root_key = |policy: &Policy, key: &S| policy.role(RoleName::Root).keys.contains(&key.public());

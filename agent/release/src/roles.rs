@@ -23,9 +23,10 @@ impl KeyRole {
         }
     }
 
+    /// Returns the role with all its keys, limited ones too.
     pub fn in_policy(self, policy: &Policy) -> Option<Role> {
         match self {
-            Self::Required(role) => Some(policy.role(role).clone()),
+            Self::Required(role) => Some(policy.role_with(role, |_| true).into_owned()),
             Self::Emergency => policy.emergency().map(Emergency::role),
         }
     }

@@ -5,13 +5,14 @@ use groundswell_protocol::facts::SignedFact;
 use groundswell_protocol::facts::fact::signed_message;
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::{Policy, RoleName};
+use groundswell_protocol::trust::scope::Subject;
 
 use crate::bundle::FleetBundle;
 use crate::directory::ReleaseDirectory;
 use crate::keys::{self, Signer};
 use crate::problem::Problem;
 use crate::review::{SignatureReview, needed_approvals, needed_emergency, policy_of};
-use crate::signers::check_signer;
+use crate::signers::{check_scope, check_signer};
 
 #[derive(Clone, Debug)]
 pub struct SignOutcome {
@@ -79,6 +80,7 @@ fn check_keys(
             ));
         }
         check_signer(policy, RoleName::Release, &key, "cannot sign the release")?;
+        check_scope(policy, &key, Subject::release(release.manifest()), "cannot sign the release")?;
     }
     Ok(())
 }

@@ -2,10 +2,15 @@
 
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::policy::{Policy, RoleName};
+use groundswell_protocol::trust::scope::{OutOfScope, Subject};
 
+use crate::holders::describe_limit;
 use crate::keys::Signer;
 use crate::problem::Problem;
 use crate::roles::KeyRole;
+
+/// The remedy for a key that is too limited.
+pub const OTHER_KEY: &str = "sign with a key that `swell fleet show` lists for this";
 
 /// Picks exactly as many of the role's keys as its threshold requires. If there are too few, the error lists the
 /// expected keys and the roles of the given ones.
@@ -15,7 +20,18 @@ pub fn choose_signers<'a, S: Signer>(
     keys: &'a [S],
     what: &str,
 ) -> Result<Vec<&'a S>, Problem> {
-    let named = policy.role(role);
+    choose_signers_for(policy, role, Subject::default(), keys, what)
+}
+
+/// Like [`choose_signers`], but where too few keys without limits are given, it adds those that cover `subject`.
+pub fn choose_signers_for<'a, S: Signer>(
+    policy: &Policy,
+    role: RoleName,
+    subject: Subject<'_>,
+    keys: &'a [S],
+    what: &str,
+) -> Result<Vec<&'a S>, Problem> {
+    let named = policy.role_for(role, subject);
     let mut chosen: Vec<&S> = Vec::new();
     for key in keys.iter().filter(|key| named.keys.contains(&key.public())) {
         if chosen.iter().all(|other| other.public() != key.public()) {
@@ -24,9 +40,14 @@ pub fn choose_signers<'a, S: Signer>(
     }
     let threshold = usize::from(named.threshold);
     if chosen.len() >= threshold {
+        chosen.sort_by_key(|key| policy.limit_of(&key.public()).is_some());
         chosen.truncate(threshold);
         return Ok(chosen);
     }
+    for key in keys.iter().map(Signer::public).filter(|key| policy.lists(role, key)) {
+        check_scope(policy, &key, subject, what)?;
+    }
+
     let have = chosen.len();
     let mut why = format!(
         "{threshold} of the {} role's keys must sign, and {} here; policy {} names {}",
@@ -48,10 +69,35 @@ pub fn choose_signers<'a, S: Signer>(
     ))
 }
 
+/// Rejects a limited key that does not cover `subject`.
+pub fn check_scope(
+    policy: &Policy,
+    key: &PublicKey,
+    subject: Subject<'_>,
+    what: &str,
+) -> Result<(), Problem> {
+    let Some(limit) = policy.limit_of(key) else { return Ok(()) };
+    let Err(beyond) = policy.check_limit(limit, subject) else { return Ok(()) };
+    let mut todo = OTHER_KEY.to_owned();
+    match (&beyond, policy.name_of(key)) {
+        (OutOfScope::Component(component), Some(name)) => {
+            todo += &format!(
+                "; if {component} belongs to its application, the root key can add it: swell fleet rotate --name {name} \
+                 --component {component}"
+            );
+        }
+        (OutOfScope::AllEnvironments | OutOfScope::Environment(_), _) if subject.component.is_some() => {
+            todo = format!("choose one of its environments, or {OTHER_KEY}");
+        }
+        _ => {}
+    }
+    Err(Problem::refused(what, format!("{}, and {beyond}", describe_limit(policy, key, &limit.scope)), todo))
+}
+
 /// Rejects a key that is not in `role`. The error lists the expected keys and the key's actual roles.
 pub fn check_signer(policy: &Policy, role: RoleName, key: &PublicKey, what: &str) -> Result<(), Problem> {
     let named = policy.role(role);
-    if named.keys.contains(key) {
+    if policy.lists(role, key) {
         return Ok(());
     }
     Err(Problem::bad_input(

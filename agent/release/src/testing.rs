@@ -54,6 +54,7 @@ impl Keys {
             expires: 4_000_000_000,
             needs_agent: AgentVersion::FIRST,
             ended: None,
+            named_keys: Vec::new(),
             limits: None,
         }
     }

@@ -1,6 +1,7 @@
 //! Verifies an agent's claims about a rollout against the signed manifest and census.
 
 use std::fmt;
+use std::sync::Arc;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
@@ -8,7 +9,9 @@ use groundswell_protocol::facts::{Fact, SignedFact, Statement};
 use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::rollout::roster::Roster;
+use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_units::formatting::count;
 
 use crate::bundle::FleetBundle;
@@ -28,6 +31,7 @@ pub struct VerifiedRelease {
     pub members: u32,
     /// Number of members open after each wave.
     pub targets: Vec<u32>,
+    pub manifest: Arc<Manifest>,
 }
 
 impl VerifiedRelease {
@@ -47,8 +51,8 @@ impl VerifiedRelease {
             let newest = bundle.newest_policy().version;
             format!("the release names policy {}, and the newest known is {newest}", manifest.policy)
         })?;
-        let role = policy.role(RoleName::Release);
-        if !release.role_signed(role) {
+        let role = policy.role_for(RoleName::Release, Subject::release(manifest));
+        if !release.role_signed(&role) {
             return Err(format!("too few release keys of policy {} have signed the release", policy.version));
         }
 
@@ -72,13 +76,14 @@ impl VerifiedRelease {
             .filter(|signature| release.is_signed(signature))
             .map(|signature| signature.key)
             .collect();
-        let newest = &bundle.newest_policy().role(RoleName::Release).keys;
+        let newest = bundle.newest_policy().role_for(RoleName::Release, Subject::release(manifest));
         let roster = Roster::draw(claimed.rollout, manifest, &census);
         Ok(Self {
-            withdrawn: signed_by.iter().filter(|key| !newest.contains(key)).copied().collect(),
+            withdrawn: signed_by.iter().filter(|key| !newest.keys.contains(key)).copied().collect(),
             signed_by,
             members: roster.count(),
             targets: roster.targets,
+            manifest: Arc::clone(manifest),
         })
     }
 }

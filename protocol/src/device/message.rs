@@ -7,7 +7,7 @@ use super::consent::{Announcement, Consent};
 use super::patch::{Patch, Sketch};
 use crate::bounds::{
     ADDRESS_BYTES_MAX, ADDRESSES_MAX, BEACON_BEHIND_MAX, CHECK_IN_EVERY_RANGE_S, COMPONENTS_MAX, HELD_MAX,
-    HUBS_NAMED_MAX, JURY_MAX, KILLS_MAX, PINS_MAX, SIGHTINGS_PER_FRAME_MAX,
+    HUBS_NAMED_MAX, JURY_MAX, KILLS_MAX, PIN_REGISTERS_MAX, SIGHTINGS_PER_FRAME_MAX,
 };
 use crate::digest::prefix_u64;
 use crate::facts::{BeaconBehind, BeaconInstalled, RolloutId, SignedFact};
@@ -168,7 +168,7 @@ impl CheckIn {
         let orders = if let Orders::Listed(all) = &self.orders { all.len() } else { 0 };
         self.report.is_bounded()
             && self.held.len().max(self.votes.len()).max(self.censuses.len()) <= HELD_MAX
-            && orders <= usize::from(PINS_MAX + KILLS_MAX)
+            && orders <= usize::from(PIN_REGISTERS_MAX + KILLS_MAX)
             && self.sketches.as_ref().is_none_or(|(one, other)| one.is_valid() && other.is_valid())
     }
 }

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use super::extension::{
     BEHIND, BUILD, BUILDS, BUNDLE, BUSY, BY_OLD, CHANGES, CHECK, CLOCK, DEFINITION, DEVICES, EMERGENCY,
-    ENDED, ENOUGH, Extension, LANE, LARGE_FLEET, LEAST_AGENT, LEFT_OUT, LIMITS, MIGRATES, OWN_LABELS,
-    PLACEMENT, READINGS, REMOVES, RESTS, RINGS, ROLLS_BACK, RULES, RUN, SCHEDULE, TRAFFIC, UNAVAILABLE, USES,
-    WHOLE_WAVES, min_agent_extension, min_agent_of, since,
+    ENDED, ENOUGH, Extension, LANE, LARGE_FLEET, LEAST_AGENT, LEFT_OUT, LIMITS, MIGRATES, NAMED_KEYS,
+    OWN_LABELS, PLACEMENT, READINGS, REMOVES, RESTS, RINGS, ROLLS_BACK, RULES, RUN, SCHEDULE, TRAFFIC,
+    UNAVAILABLE, USES, WHOLE_WAVES, min_agent_extension, min_agent_of, since,
 };
 use super::fact::{BadFact, Statement};
 use super::statements::BeaconBehind;
+use crate::bounds::PINS_MAX;
 use crate::trust::audience::Labelled;
 use crate::trust::command::CommandKind;
 use crate::trust::manifest::Manifest;
@@ -137,7 +138,15 @@ impl Statement {
                 let limits = x.limits.as_ref().map(codec::encode);
                 let emergency = x.emergency().map(codec::encode);
                 let run = x.run_limit().map(|is_allowed| codec::encode(&is_allowed));
-                (x.needs_agent, vec![(ENDED, ended), (LIMITS, limits), (EMERGENCY, emergency), (RUN, run)])
+                let named_keys = (!x.named_keys.is_empty()).then(|| codec::encode(&x.named_keys));
+                let values = vec![
+                    (ENDED, ended),
+                    (LIMITS, limits),
+                    (EMERGENCY, emergency),
+                    (RUN, run),
+                    (NAMED_KEYS, named_keys),
+                ];
+                (x.needs_agent, values)
             }
             Self::Census(x) => (x.needs_agent, Vec::new()),
             Self::Manifest(x) => (x.needs_agent, manifest_values(x)),
@@ -152,6 +161,7 @@ impl Statement {
                     vec![readings, (CHECK, x.check.as_deref().map(codec::encode)), (BUILD, build)],
                 )
             }
+            Self::Pin(x) if x.register >= PINS_MAX => (AgentVersion::UNRELEASED, Vec::new()),
             Self::Pin(_) | Self::Kill(_) => (AgentVersion::EXTENSIBLE, Vec::new()),
             Self::Inventory(_) | Self::Directive(_) => (AgentVersion::DEPLOY, Vec::new()),
             Self::Command(x) if x.kind() == CommandKind::Waive => (AgentVersion::WAIVERS, Vec::new()),
@@ -217,6 +227,7 @@ impl Statement {
             (CLOCK, Self::Beacon(beacon)) => beacon.clock = Some(codec::decode(value)?),
             (ENDED, Self::Policy(policy)) => Arc::make_mut(policy).ended = Some(codec::decode(value)?),
             (LIMITS, Self::Policy(policy)) => Arc::make_mut(policy).limits = Some(codec::decode(value)?),
+            (NAMED_KEYS, Self::Policy(policy)) => Arc::make_mut(policy).named_keys = codec::decode(value)?,
             (RUN, Self::Policy(policy)) => {
                 Arc::make_mut(policy).limits.get_or_insert_default().run = Some(codec::decode(value)?);
             }

@@ -18,7 +18,9 @@ use super::extending::{fixed_form, read_fixed_form};
 use super::extension::{Extended, min_agent_of};
 use super::key::Key;
 use super::statements::{Ballot, Beacon, Propose, RolloutId, Vote};
-use crate::bounds::{CENSUS_MAX, MANIFEST_MAX, POLICY_MAX, SIGNATURES_MAX, STATEMENT_MAX};
+use crate::bounds::{
+    CENSUS_MAX, MANIFEST_MAX, NAMED_KEYS_BYTES_MAX, POLICY_MAX, SIGNATURES_MAX, STATEMENT_MAX,
+};
 use crate::digest::Digest;
 use crate::identity::{KeyPair, NodeId, PublicKey, Signature};
 use crate::mutations::swappable;
@@ -262,7 +264,7 @@ impl Statement {
 
 fn body_max(tag: u8) -> usize {
     match tag {
-        1 => POLICY_MAX,
+        1 => POLICY_MAX + NAMED_KEYS_BYTES_MAX,
         2 | 11 => CENSUS_MAX,
         3 => MANIFEST_MAX,
         _ => STATEMENT_MAX,
@@ -369,8 +371,9 @@ impl Fact {
         // Earlier agents refuse `judge = 2`, pins, kills and waivers, so those must not reach them.
         let hides_its_needs = match &statement {
             Statement::Manifest(x) => x.plan.is_measured() && needs.is_first(),
-            Statement::Pin(_) | Statement::Kill(_) => needs.is_first(),
-            Statement::Command(_) | Statement::Inventory(_) | Statement::Directive(_) => {
+            Statement::Policy(_) => body.len() > POLICY_MAX && needs < AgentVersion::UNRELEASED,
+            Statement::Kill(_) => needs.is_first(),
+            Statement::Pin(_) | Statement::Command(_) | Statement::Inventory(_) | Statement::Directive(_) => {
                 needs < statement.needs()
             }
             Statement::Beacon(x) => x.clock.is_some() && x.needs_agent.is_first(),

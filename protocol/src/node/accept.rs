@@ -17,6 +17,7 @@ use crate::rollout::roster::Roster;
 use crate::trust::command::{Command, CommandKind, Instruction, Waiver};
 use crate::trust::manifest::Manifest;
 use crate::trust::policy::{Policy, Role, RoleName};
+use crate::trust::scope::Subject;
 
 impl Node {
     /// Returns the fact if it is valid and new, and `None` if its register already holds the same or a greater one.
@@ -237,11 +238,25 @@ impl Node {
     }
 
     pub(super) fn signed_by(&self, fact: &Arc<Fact>, policy: &Policy, role: RoleName) -> Result<(), Refusal> {
-        if fact.role_signed_if(policy.role(role), |one| self.reader.is_signed(fact, one)) {
+        if self.meets_threshold(fact, policy, role) {
             return Ok(());
         }
         mark!(TooFewSignersRefused);
         Err(Refusal::Unsigned)
+    }
+
+    /// Whether enough keys have signed whose scope covers the fact.
+    pub(super) fn meets_threshold(&self, fact: &Arc<Fact>, policy: &Policy, role: RoleName) -> bool {
+        let subject = match &fact.statement {
+            Statement::Manifest(manifest) => Subject::release(manifest),
+            Statement::Command(command) => match self.rollouts.get(command.rollout) {
+                Some(rollout) => Subject::command(command, &rollout.manifest),
+                None => Subject::default(),
+            },
+            Statement::Pin(pin) => Subject::pin(pin),
+            _ => Subject::default(),
+        };
+        fact.role_signed_if(&policy.role_for(role, subject), |one| self.reader.is_signed(fact, one))
     }
 
     fn signed_by_author(&self, fact: &Arc<Fact>) -> Result<(), Refusal> {

@@ -38,6 +38,7 @@ impl Node {
     fn is_beyond_bounds(&self, manifest: &Manifest, id: RolloutId, needs: AgentVersion) -> bool {
         let known = self.rollouts.of_component(&manifest.component).filter(|r| r.needs <= needs);
         let later = known.clone().filter(|r| (r.manifest.order, r.id) > (manifest.order, id));
+        let later = later.filter(|r| self.may_crowd_out(&r.manifest, manifest));
         let count = later.clone().count();
         if count < ROLLOUTS_KEPT_MAX {
             return false;
@@ -50,6 +51,12 @@ impl Node {
             || !is_done
                 && (count >= ROLLOUTS_OF_COMPONENT_MAX
                     || self.successor_count(manifest, needs) >= ROLLOUTS_KEPT_MAX)
+    }
+
+    /// A limited key must not push another environment's release out by publishing many of its own.
+    fn may_crowd_out(&self, later: &Manifest, earlier: &Manifest) -> bool {
+        let mut policies = self.trust.policy(later.policy).into_iter().chain(self.trust.newest_policy());
+        !policies.any(|policy| policy.separates(later, earlier))
     }
 
     /// Later releases for its whole audience.

@@ -29,7 +29,8 @@ use crate::rollout::view::{Tally, View, ViewContext};
 use crate::time::{Span, Time};
 use crate::trust::limits::{OutsideLimits, ReleaseLimits};
 use crate::trust::manifest::Manifest;
-use crate::trust::policy::{Policy, Role};
+use crate::trust::policy::{Policy, Role, RoleName};
+use crate::trust::scope::Subject;
 use crate::trust::store::Trust;
 use crate::version::AgentVersion;
 
@@ -267,7 +268,9 @@ impl Rollout {
                 (!policy.allows_lane(self.manifest.plan.lane, is_signed)).then_some(OutsideLimits::Emergency);
             self.policy_check = Some(PolicyCheck {
                 policy: Arc::clone(policy),
-                accepts_signers: is_signed(&policy.roles.release),
+                accepts_signers: is_signed(
+                    &policy.role_for(RoleName::Release, Subject::release(&self.manifest)),
+                ),
                 outside_limits: lane.or_else(|| policy.limits.as_ref().and_then(check)),
             });
         }

@@ -14,7 +14,9 @@ use crate::facts::{Fact, Key, Statement};
 use crate::identity::PublicKey;
 use crate::trust::kill::Kill;
 use crate::trust::lane::Emergency;
+use crate::trust::manifest::{Manifest, RolloutId};
 use crate::trust::policy::RoleName;
+use crate::trust::scope::{Scope, Subject};
 
 /// A key with a valid signature on a document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,10 +24,16 @@ pub struct SignedBy {
     pub key: PublicKey,
     /// Its role, or `approval:NAME`.
     pub role: String,
+    /// What the policy calls the key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
 }
 
 impl fmt::Display for SignedBy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(name) = &self.name {
+            write!(f, "{name} ")?;
+        }
         write!(f, "{} ({})", self.key.short(), self.role)
     }
 }
@@ -81,6 +89,37 @@ impl Node {
         rollout.signed_by.get_or_init(|| self.signers(&rollout.fact)).clone()
     }
 
+    /// Applies a rule that the core does not know to the limited keys that a release depends on. It fails if too few
+    /// signers pass under any policy from the release's own on, until one has recorded the outcome.
+    pub fn check_scopes<E>(
+        &self,
+        rollout: RolloutId,
+        check: impl Fn(&Scope, &Manifest) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let Some(tracked) = self.rollouts.get(rollout) else { return Ok(()) };
+        let policies = (tracked.manifest.policy..=u32::MAX).map_while(|version| self.trust.policy(version));
+        for policy in policies.take_while(|policy| policy.ending(rollout.0).is_none()) {
+            if policy.limited_keys().next().is_none() {
+                continue;
+            }
+            let role = policy.role_for(RoleName::Release, Subject::release(&tracked.manifest));
+            let mut passed = 0;
+            let mut outcome = Ok(());
+            for signer in
+                self.release_signers(tracked).iter().filter(|signer| role.keys.contains(&signer.key))
+            {
+                match policy.limit_of(&signer.key).map(|limit| check(&limit.scope, &tracked.manifest)) {
+                    Some(Err(why)) => outcome = Err(why),
+                    Some(Ok(())) | None => passed += 1,
+                }
+            }
+            if passed < usize::from(role.threshold) {
+                outcome?;
+            }
+        }
+        Ok(())
+    }
+
     fn document_of(&self, event: &Event) -> Option<&Arc<Fact>> {
         match event {
             Event::Policy { version } => {
@@ -129,7 +168,7 @@ impl Node {
         };
         let role_of = |key: &PublicKey| {
             versions.iter().filter_map(|version| self.trust.policy(*version)).find_map(|policy| {
-                if policy.role(role).keys.contains(key) {
+                if policy.lists(role, key) {
                     return Some(role.as_str().to_owned());
                 }
                 let is_emergency = policy.emergency().is_some_and(|emergency| emergency.keys.contains(key));
@@ -140,11 +179,14 @@ impl Node {
                 (role == RoleName::Release).then(|| format!("approval:{}", approval.name))
             })
         };
+        let name_of =
+            |key: &PublicKey| versions.iter().find_map(|version| self.trust.policy(*version)?.name_of(key));
         let signatures = fact.signed.signatures.iter();
         signatures
             .filter_map(|one| {
                 let role = role_of(&one.key)?;
-                self.reader.is_signed(fact, one).then_some(SignedBy { key: one.key, role })
+                let name = name_of(&one.key).map(str::to_owned);
+                self.reader.is_signed(fact, one).then_some(SignedBy { key: one.key, role, name })
             })
             .collect()
     }

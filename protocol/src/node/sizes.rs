@@ -6,7 +6,7 @@ use super::Node;
 use super::rollout::Rollout;
 use crate::bounds::{
     AUDIENCES_MAX, CENSUSES_MAX, COMPONENTS_MAX, DIRECTIVES_MAX, JURY_MAX, KILLS_MAX, MEMBERS_MAX,
-    OFFERS_MAX, PENDING_MAX, PINS_MAX, POLICIES_MAX, ROLLOUTS_HELD_MAX, ROLLOUTS_OF_COMPONENT_MAX,
+    OFFERS_MAX, PENDING_MAX, PIN_REGISTERS_MAX, POLICIES_MAX, ROLLOUTS_HELD_MAX, ROLLOUTS_OF_COMPONENT_MAX,
     SEQUENCE_LEAD_MAX, SYNCS_MAX, TOMBSTONES_MAX,
 };
 use crate::placement::grantor::Grantor;
@@ -63,7 +63,7 @@ impl Node {
             size("writes under way", self.writes.len(), PENDING_MAX),
             size("syncs", self.syncs.len(), SYNCS_MAX),
             size("members heard from", self.freshness.len(), members),
-            size("pins", self.pins.len(), PINS_MAX.into()),
+            size("pins", self.pins.len(), PIN_REGISTERS_MAX.into()),
             size("kills", self.kills.len(), KILLS_MAX.into()),
             size("directives", self.placing.directives.len(), DIRECTIVES_MAX.into()),
             size("holders of seats", grantor.map_or(0, Grantor::machines), MEMBERS_MAX),

@@ -26,14 +26,14 @@ pub(super) enum Ruling {
 }
 
 impl Node {
-    /// Whether a document is void because the newest policy removed its signers. `rollout` is a manifest's own.
+    /// Whether a document is void because the newest policy removed or limited its signers. `rollout` is a manifest's own.
     pub(super) fn is_withdrawn(&self, fact: &Arc<Fact>, rollout: Option<RolloutId>, role: RoleName) -> bool {
         swappable!(is_withdrawn());
         let Some(policy) = self.trust.newest_policy().filter(|policy| policy.ended.is_some()) else {
             return false;
         };
         let names_it = rollout.is_some_and(|rollout| policy.ending(rollout.0).is_some());
-        !names_it && !fact.role_signed_if(policy.role(role), |one| self.reader.is_signed(fact, one))
+        !names_it && !self.meets_threshold(fact, policy, role)
     }
 
     /// A rollout that is already done is never void.

@@ -25,6 +25,7 @@ pub mod policy;
 pub mod probe;
 pub mod rings;
 pub mod schedule;
+pub mod scope;
 pub mod store;
 pub mod traffic;
 pub mod unavailable;

@@ -3,12 +3,14 @@
 //! Pins live in [`PINS_MAX`] numbered registers. One that has ended is overwritten, never removed, so that the nodes
 //! agree whatever their clocks say.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 use wincode::{SchemaRead, SchemaWrite};
 
 use super::manifest::ReleaseOrder;
 use super::names::{ComponentName, is_label, is_note};
-use crate::bounds::PINS_MAX;
+use crate::bounds::{PIN_REGISTERS_MAX, PINS_MAX};
 use crate::digest::{Digest, prefix_u64};
 use crate::identity::NodeId;
 use crate::time::UnixSeconds;
@@ -83,12 +85,19 @@ impl Pin {
     /// that has ended. The search starts at a hash, so two operators rarely take the same register. `None` if all are
     /// in force.
     pub fn place(self, known: &[Self], at: UnixSeconds) -> Option<Self> {
+        self.place_in(0..PINS_MAX, known, at)
+    }
+
+    /// Like [`Self::place`], but takes a register outside `own` only to replace a pin that is in force.
+    pub fn place_in(self, own: Range<u16>, known: &[Self], at: UnixSeconds) -> Option<Self> {
         let held = |register: u16| known.iter().find(|pin| pin.register == register);
         let is_same = |pin: &&Self| pin.machines == self.machines && pin.component == self.component;
         let name = codec::encode(&(self.machines.clone(), self.component.clone()));
-        let first = u16::try_from(prefix_u64(&Digest::of(&name).0) % u64::from(PINS_MAX)).unwrap_or(0);
-        let mut registers = (first..PINS_MAX).chain(0..first);
-        let register = match known.iter().filter(is_same).max_by_key(|pin| pin.until) {
+        let offset = prefix_u64(&Digest::of(&name).0).checked_rem(own.len() as u64)?;
+        let first = own.start + u16::try_from(offset).unwrap_or(0);
+        let mut registers = (first..own.end).chain(own.start..first);
+        let replaceable = known.iter().filter(|pin| own.contains(&pin.register) || pin.is_in_force(at));
+        let register = match replaceable.filter(is_same).max_by_key(|pin| pin.until) {
             Some(same) => same.register,
             None => registers.find(|register| held(*register).is_none_or(|pin| !pin.is_in_force(at)))?,
         };
@@ -103,7 +112,7 @@ impl Pin {
                 is_label(version) && self.component.is_some()
             }
         };
-        self.register < PINS_MAX
+        self.register < PIN_REGISTERS_MAX
             && names_release
             && is_note(&self.reason)
             && self.component.as_ref().is_none_or(ComponentName::is_valid)

@@ -6,6 +6,7 @@ use wincode::{SchemaRead, SchemaWrite};
 use super::lane::{Emergency, Lane};
 use super::limits::{Approval, ReleaseLimits};
 use super::names::is_label;
+use super::scope::NamedKey;
 use crate::bounds::{ENDED_MAX, ROLE_KEYS_MAX};
 use crate::digest::Digest;
 use crate::identity::PublicKey;
@@ -119,6 +120,10 @@ pub struct Policy {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<ReleaseLimits>,
+    /// Sorted by key. Those with a limit are not in `roles`.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub named_keys: Vec<NamedKey>,
 }
 
 /// A rollout's outcome, as certified by the root keys.
@@ -133,6 +138,7 @@ pub struct EndedRollout {
 }
 
 impl Policy {
+    /// Returns the keys that have the role in the whole fleet. See [`Self::role_for`] for the others.
     pub fn role(&self, role: RoleName) -> &Role {
         match role {
             RoleName::Root => &self.roles.root,
@@ -182,6 +188,7 @@ impl Policy {
             && RoleName::ALL.iter().all(|role| self.role(*role).is_valid())
             && first == (self.previous == Digest([0; 32]))
             && self.limits.as_ref().is_none_or(ReleaseLimits::is_valid)
+            && self.has_valid_named_keys()
             && self.ended.as_ref().is_none_or(|ended| {
                 ended.len() <= ENDED_MAX && ended.is_sorted_by(|a, b| a.rollout < b.rollout)
             })

@@ -19,6 +19,7 @@ mod lanes;
 mod large;
 mod leaving;
 mod lifecycle;
+mod limited_keys;
 mod measure;
 mod membership;
 mod merge_properties;

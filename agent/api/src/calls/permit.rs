@@ -100,6 +100,30 @@ pub enum Order {
     OfferCopy { component: ComponentName, snapshot: u64 },
 }
 
+impl Order {
+    /// Returns the only component that it concerns, if it names one.
+    pub fn component(&self) -> Option<&ComponentName> {
+        match self {
+            Self::Logs { component, .. }
+            | Self::RedactedLogs { component, .. }
+            | Self::LastLines { component }
+            | Self::Act { component, .. }
+            | Self::Task { component, .. }
+            | Self::Vacate { component }
+            | Self::SearchLogs { component, .. }
+            | Self::TaskLines { component, .. }
+            | Self::Restore { component, .. }
+            | Self::OfferCopy { component, .. } => Some(component),
+            Self::Clean { request } => request.component.as_ref(),
+            Self::Tar { order } => Some(&order.component),
+            Self::FetchCopy { .. }
+            | Self::TakeOver { .. }
+            | Self::KeepKeys { .. }
+            | Self::ExpectCopy { .. } => None,
+        }
+    }
+}
+
 /// The data that an [`Order::Restore`] brings back.
 #[derive(Clone, Debug, SchemaRead, SchemaWrite, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

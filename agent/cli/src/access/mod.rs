@@ -15,9 +15,10 @@ use groundswell_api::calls::Caller as _;
 use groundswell_api::calls::request::RecordAccess;
 use groundswell_api::client::{ClientError, ClientErrorKind};
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_protocol::wire::codec;
 use groundswell_release::signed::Signed;
-use groundswell_release::signers::choose_signers;
+use groundswell_release::signers::choose_signers_for;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::prompt::print_note;
 use groundswell_terminal::screen::literal;
@@ -57,7 +58,8 @@ async fn connect(target: &Target, purpose: Purpose, what: &str) -> Result<Accept
 
 /// Makes sure who is at the other end, and only then signs. `what` is the headline of any error.
 async fn connect_once(target: &Target, purpose: Purpose, what: &str) -> Result<Accepted, CliError> {
-    let signers = match choose_signers(&target.policy, RoleName::Operator, &target.keys, what) {
+    let subject = Subject::new(target.environment.as_slice(), Some(&target.component));
+    let signers = match choose_signers_for(&target.policy, RoleName::Operator, subject, &target.keys, what) {
         Ok(operators) => operators,
         // The machine may name a person's key.
         Err(_) if !target.keys.is_empty() && target.are_keys_named => target.keys.iter().collect(),

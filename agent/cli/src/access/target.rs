@@ -49,6 +49,7 @@ pub(super) struct TargetArgs {
 /// A component on a machine, and all that it takes to ask for it.
 pub(super) struct Target {
     pub(super) machine: Machine,
+    pub(super) environment: Option<String>,
     pub(super) component: ComponentName,
     pub(super) reason: String,
     pub(super) client: Client,
@@ -80,6 +81,7 @@ impl TargetArgs {
             Machine::of(self.choose(&component, &members, &status, &daemon)?, &names)
         };
         Ok(Target {
+            environment: bundle.environment_of(&machine.node),
             machine,
             component,
             reason: self.reason.reason.clone(),

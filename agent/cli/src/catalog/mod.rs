@@ -127,7 +127,8 @@ pub(crate) fn known_releases(
 
 fn is_too_far_ahead(order: ReleaseOrder, highest_done: ReleaseOrder) -> bool {
     let base = if highest_done.epoch == order.epoch { highest_done.sequence } else { 0 };
-    order > highest_done && order.sequence > base.saturating_add(SEQUENCE_LEAD_MAX)
+    // The last sequence that jurors accept would leave none for another environment.
+    order > highest_done && order.sequence >= base.saturating_add(SEQUENCE_LEAD_MAX)
 }
 
 fn slots(installed: &Installed) -> impl Iterator<Item = &SlotRecord> {

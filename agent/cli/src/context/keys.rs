@@ -27,11 +27,11 @@ impl Context {
         }
 
         let bundle = self.directory.read_bundle();
-        let listed = bundle.as_ref().map_or(&[][..], |bundle| &bundle.newest_policy().role(role).keys);
+        let is_listed = |key| bundle.as_ref().is_ok_and(|bundle| bundle.newest_policy().lists(role, &key));
         // Another role's file may be unreadable for this user, and the bundle may be older than a key.
         let is_of_role = |path: &PathBuf| {
             path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(role.as_str()))
-                || keys::read_file(path).is_ok_and(|key| listed.contains(&key.public()))
+                || keys::read_file(path).is_ok_and(|key| is_listed(key.public()))
         };
         let mut files = self.files_in(&self.directory.keys_path())?;
         files.retain(is_of_role);
@@ -51,7 +51,7 @@ impl Context {
             keys => keys?,
         };
         if !self.has_named_keys() {
-            keys.retain(|key| policy.roles.release.keys.contains(&key.public()));
+            keys.retain(|key| policy.lists(RoleName::Release, &key.public()));
         }
         if keys.is_empty() {
             let why = format!("{} has no key of the release role", self.directory.keys_path().display());
@@ -169,7 +169,7 @@ impl Context {
 fn is_only_for_operator(path: &Path, policy: &Policy) -> bool {
     let Ok(file) = keys::read_file(path) else { return false };
     let key = file.public();
-    policy.roles.operator.keys.contains(&key) && !policy.roles.release.keys.contains(&key)
+    policy.lists(RoleName::Operator, &key) && !policy.lists(RoleName::Release, &key)
 }
 
 /// Reads the passphrase in a file, which may be a pipe.

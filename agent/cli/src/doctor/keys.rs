@@ -121,7 +121,7 @@ fn check_roles(findings: &mut Findings, local_keys: &[LocalKey], policy: &Policy
         (RoleName::Release, "deploy or roll back"),
         (RoleName::Operator, "restart a service or stop a rollout"),
     ] {
-        let role = policy.role(name);
+        let role = policy.role_with(name, |_| true);
         let present = role.keys.iter().filter(|key| public_keys.contains(key)).count();
         if present < usize::from(role.threshold) {
             let what = format!(

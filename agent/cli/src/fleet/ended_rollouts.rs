@@ -23,7 +23,7 @@ fn has_removed_key(bundle: &FleetBundle) -> bool {
     let newest = bundle.newest_policy();
     for earlier in (1..newest.version).filter_map(|version| bundle.policy(version)) {
         for role in ROLLOUT_ROLES {
-            if earlier.role(role).keys.iter().any(|key| !newest.role(role).keys.contains(key)) {
+            if earlier.role_with(role, |_| true).keys.iter().any(|key| !newest.lists(role, key)) {
                 return true;
             }
         }
@@ -47,8 +47,8 @@ pub(super) struct PolicyEndings {
 }
 
 impl PolicyEndings {
-    /// Decides on the list for a policy that removes the keys `remove`. The first removal begins the list, and every later
-    /// policy keeps it, or removed keys would count again.
+    /// Decides on the list for a policy that removes or limits the keys `remove`. The first such begins the list, and every
+    /// later policy keeps it, or removed keys would count again.
     pub(super) fn for_rotation(
         remove: &[(KeyRole, PublicKey)],
         bundle: &FleetBundle,

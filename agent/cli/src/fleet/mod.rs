@@ -28,6 +28,7 @@ mod editor;
 mod ended_rollouts;
 mod enrol;
 mod handover;
+mod holder;
 mod init;
 mod key;
 mod min_agent;

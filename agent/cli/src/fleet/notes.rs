@@ -5,7 +5,8 @@ use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::trust::census::{Census, Enrolment};
 use groundswell_protocol::trust::directive::Demand;
 use groundswell_protocol::trust::plan::{Plan, Rung};
-use groundswell_protocol::trust::policy::{Policy, Role};
+use groundswell_protocol::trust::policy::{Policy, Role, RoleName};
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_units::formatting::{count, truncated_join, truncated_list};
 
@@ -84,7 +85,8 @@ pub(super) fn ended_pins(status: &Status, policy: &Policy) -> Option<String> {
     let mut reasons = Vec::new();
     for signed in &status.pins {
         let signers = signed.signed_by.iter().map(|signer| &signer.key);
-        if signed.in_force && !meets_threshold(&policy.roles.operator, signers) {
+        let operators = policy.role_for(RoleName::Operator, Subject::pin(&signed.pin));
+        if signed.in_force && !meets_threshold(&operators, signers) {
             reasons.push(format!("{:?}", signed.pin.reason));
         }
     }
@@ -148,7 +150,8 @@ pub(super) fn blocked_rollouts(status: &Status, policy: &Policy) -> Vec<String> 
 fn why_blocked(rollout: &RolloutStatus, policy: &Policy) -> Option<String> {
     let is_signed = |role: &Role| meets_threshold(role, rollout.signed_by.iter().map(|signer| &signer.key));
     let name = format!("{} {}", rollout.component, rollout.version);
-    if !is_signed(&policy.roles.release) {
+    let subject = Subject::new(&rollout.select.rings, Some(&rollout.component));
+    if !is_signed(&policy.role_for(RoleName::Release, subject)) {
         return Some(format!(
             "{name} goes no further: too few of its signatures count. If it is good, release it again"
         ));
@@ -182,7 +185,8 @@ mod tests {
     #[test]
     fn warns_of_a_release_that_misses_the_new_threshold() {
         let mut policy = Policy::clone(small_fleet().1.newest_policy());
-        let signed_by = vec![SignedBy { key: policy.roles.release.keys[0], role: "release".to_owned() }];
+        let signed_by =
+            vec![SignedBy { key: policy.roles.release.keys[0], role: "release".to_owned(), name: None }];
         let status = sample::status(vec![RolloutStatus { signed_by, ..sample::rollout("web", 1) }]);
         assert!(blocked_rollouts(&status, &policy).is_empty());
         policy.roles.release.threshold = 2;

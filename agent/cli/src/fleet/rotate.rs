@@ -7,9 +7,11 @@ use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::trust::limits::ReleaseLimits;
 use groundswell_protocol::trust::policy::{Policy, RoleName};
+use groundswell_protocol::trust::scope::NamedKey;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::fleet::NewKeys;
+use groundswell_release::holders::Holder;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::policy::{Rotation, rotate};
 use groundswell_release::roles::KeyRole;
@@ -22,10 +24,12 @@ use serde::Serialize;
 use super::arguments::{parse_role, parse_role_key, parse_role_number};
 use super::ended_rollouts::{OldAgents, PolicyEndings};
 use super::handover::{self, Handover};
+use super::holder::{self, HolderArgs, Removal, parse_removal, removed_keys};
 use super::min_agent::MinAgentArgs;
 use super::notes;
 use super::questions::{NewKeyArgs, ask_for_missing_passphrase};
 use super::renewal::Renewal;
+use crate::catalog::Agent;
 use crate::context::Context;
 use crate::options::parse_days;
 
@@ -66,6 +70,8 @@ EXAMPLES:
   swell fleet rotate                               # another year, same keys
   swell fleet rotate --limits limits.toml
   swell fleet rotate --new release --remove release=3b1f...
+  swell fleet rotate --add release=5ccd... --name ci --environment staging
+  swell fleet rotate --remove alice
   swell fleet rotate --new emergency
   swell fleet rotate --new root --remove root=9c04... --root-keys /media/usb"
 )]
@@ -76,9 +82,11 @@ pub struct RotateArgs {
     /// Add a public key that somebody else holds
     #[arg(long, value_name = "ROLE=KEY", value_parser = parse_role_key)]
     add: Vec<(KeyRole, PublicKey)>,
-    /// Remove a key
-    #[arg(long, value_name = "ROLE=KEY", value_parser = parse_role_key)]
-    remove: Vec<(KeyRole, PublicKey)>,
+    /// Remove a key, or all keys of a name
+    #[arg(long, value_name = "ROLE=KEY|NAME", value_parser = parse_removal)]
+    remove: Vec<Removal>,
+    #[command(flatten)]
+    holder: HolderArgs,
     /// How many keys of a role must sign from now on
     #[arg(long, value_name = "ROLE=N", value_parser = parse_role_number)]
     threshold: Vec<(KeyRole, u8)>,
@@ -106,6 +114,9 @@ struct RotateReport {
     epoch: u32,
     bundle: PathBuf,
     new_keys: Vec<PathBuf>,
+    /// The keys whose name or limit is new.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    named_keys: Vec<NamedKey>,
     handed_over: bool,
     /// Whether the census was signed again because one of its signers was removed.
     census_renewed: bool,
@@ -127,9 +138,12 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
     let old_policy = bundle.newest_policy().clone();
     let needs_agent = args.needs_agent(&old_policy, limits.as_ref(), &handover, context)?;
     let status = handover.member_status()?.map(|status| status.node);
+    let agent = handover.daemon.as_ref().zip(status.as_ref()).map(|(daemon, node)| Agent { daemon, node });
+    let holder = args.holder.holder(&old_policy, &args.add, agent)?;
+    let remove = removed_keys(&args.remove, &old_policy)?;
     // A removed key's signatures become void, so the policy records how rollouts had ended.
     let ended_rollouts = PolicyEndings::for_rotation(
-        &args.remove,
+        &revoked_keys(&remove, holder.as_ref(), &old_policy),
         &bundle,
         status.as_ref(),
         args.old_agents(needs_agent),
@@ -139,7 +153,8 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
     let changes_limits = args.no_limits || limits.is_some();
     let mut rotation = Rotation {
         add: args.add.clone(),
-        remove: args.remove.clone(),
+        remove,
+        holder,
         thresholds: args.threshold.clone(),
         raise_epoch: args.raise_epoch,
         needs_agent,
@@ -154,6 +169,7 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
 
     let mut advice = ended_rollouts.advice;
     advice.extend(notes::emergency_role_change(&old_policy, bundle.newest_policy()));
+    advice.extend(args.holder.notes(&bundle));
     if renewal.is_err() {
         advice.push(RENEW_CENSUS.to_owned());
     }
@@ -178,6 +194,12 @@ pub(super) fn run(args: &RotateArgs, context: &Context) -> Result<CommandOutput,
         epoch: policy.epoch,
         bundle: directory.bundle_path(),
         new_keys,
+        named_keys: policy
+            .named_keys
+            .iter()
+            .filter(|named| !old_policy.named_keys.contains(named))
+            .cloned()
+            .collect(),
         handed_over,
         census_renewed: renewal.unwrap_or(false),
         advice,
@@ -203,6 +225,9 @@ impl RotateArgs {
         }
         if limits.is_some_and(|limits| limits.run.is_some()) {
             least_agent = least_agent.at_least(AgentVersion::RUN_LIMITS);
+        }
+        if self.holder.name().is_some() {
+            least_agent = least_agent.at_least(AgentVersion::UNRELEASED);
         }
         least_agent.resolve(old_policy.needs_agent, handover, &[], &context.names())
     }
@@ -248,6 +273,19 @@ impl RotateArgs {
     }
 }
 
+/// Returns the keys that lose rights. One that is limited could otherwise go on signing under an earlier policy.
+fn revoked_keys(
+    removed: &[(KeyRole, PublicKey)],
+    holder: Option<&Holder>,
+    policy: &Policy,
+) -> Vec<(KeyRole, PublicKey)> {
+    let mut revoked = removed.to_vec();
+    if let Some(holder) = holder.filter(|holder| holder.limits_present_key(policy)) {
+        revoked.extend(holder.keys.iter().map(|key| (RoleName::Release.into(), *key)));
+    }
+    revoked
+}
+
 /// Says what the new policy in `rotated` ends or holds, and what has changed since the directory's `local_bundle`.
 fn consequences(
     old_policy: &Policy,
@@ -276,6 +314,7 @@ fn render(report: &RotateReport) -> String {
     for path in &report.new_keys {
         text.push_str(&format!("new key {}\n", path.display()));
     }
+    text.push_str(&holder::render(&report.named_keys));
     if report.census_renewed {
         text.push_str("the member list was signed again\n");
     }

@@ -11,6 +11,7 @@ use groundswell_protocol::trust::lane::Emergency;
 use groundswell_protocol::trust::limits::{Approval, ReleaseLimits};
 use groundswell_protocol::trust::plan::Rung;
 use groundswell_protocol::trust::policy::{FleetId, Role};
+use groundswell_protocol::trust::scope::NamedKey;
 use groundswell_protocol::version::AgentVersion;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::joining::admitted::Admitted;
@@ -24,6 +25,7 @@ use groundswell_units::clock::unix_seconds;
 use groundswell_units::formatting::{count, seconds, thousandths, when};
 use serde::Serialize;
 
+use super::holder;
 use crate::context::Context;
 
 /// Shows who may sign what, and who belongs to the fleet
@@ -45,6 +47,8 @@ struct FleetReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     limits: Option<ReleaseLimits>,
     roles: Vec<RoleReport>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    named_keys: Vec<NamedKey>,
     census: Option<u32>,
     nodes: Vec<Enrolment>,
 }
@@ -91,6 +95,7 @@ impl FleetReport {
                 .map_or(policy.needs_agent, |census| census.needs_agent.max(policy.needs_agent)),
             limits: policy.limits.clone(),
             roles: KeyRole::all().filter_map(role).collect(),
+            named_keys: policy.named_keys.clone(),
             census: bundle.census().map(|census| census.version),
             nodes: bundle.census().map(|census| census.enrolments()).unwrap_or_default(),
         }
@@ -147,7 +152,10 @@ fn describe_emergency(emergency: &Emergency) -> String {
 }
 
 fn render(report: &FleetReport, names: &Admitted, screen: Screen) -> String {
-    render_policy(report, screen) + &render_signers(report) + &render_census(report, names, screen)
+    render_policy(report, screen)
+        + &render_signers(report)
+        + &holder::render(&report.named_keys)
+        + &render_census(report, names, screen)
 }
 
 fn render_policy(report: &FleetReport, screen: Screen) -> String {
@@ -183,11 +191,13 @@ fn render_policy(report: &FleetReport, screen: Screen) -> String {
 fn render_signers(report: &FleetReport) -> String {
     let mut text = String::new();
     for role in &report.roles {
-        let keys: Vec<String> = role
-            .keys
-            .iter()
-            .map(|key| if role.here.contains(key) { format!("{key} (here)") } else { key.to_string() })
-            .collect();
+        let mut keys = Vec::new();
+        for key in &role.keys {
+            let named = report.named_keys.iter().find(|named| named.key == *key);
+            let name = named.map(|named| format!(" {}", named.name)).unwrap_or_default();
+            let place = if role.here.contains(key) { " (here)" } else { "" };
+            keys.push(format!("{key}{name}{place}"));
+        }
         let _ = writeln!(
             text,
             "  {:9} {} of {} must sign: {}",

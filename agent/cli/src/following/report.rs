@@ -16,6 +16,7 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::VoteStatus;
 use groundswell_protocol::placement::REPLICA_HAS_MOVED;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::joining::admitted::Admitted;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::screen::{CommandOutput, Screen, literal};
@@ -202,7 +203,9 @@ impl Followed {
         daemon: &Daemon,
         context: &Context,
     ) -> Result<Vec<String>, CliError> {
-        let key = orders::reader_key(daemon, context)?;
+        let environment = daemon.bundle()?.environment_of(&machine.node);
+        let key =
+            orders::reader_key(Subject::new(environment.as_slice(), Some(&self.component)), daemon, context)?;
         let order = Order::LastLines { component: self.component.clone() };
         let request = orders::permit(daemon, machine, order, &[&key], "")?;
         daemon.ask(machine.node, &request).map_err(|error| CliError::from_call("", &error))

@@ -75,8 +75,11 @@ pub(crate) fn write_entries(
 }
 
 fn entry_row(entry: &Entry) -> [String; 10] {
-    let signers: Vec<String> =
-        entry.signed_by.iter().map(|signer| format!("{} ({})", signer.key, signer.role)).collect();
+    let mut signers = Vec::new();
+    for signer in &entry.signed_by {
+        let name = signer.name.as_ref().map(|name| format!(" {name}")).unwrap_or_default();
+        signers.push(format!("{} ({}){name}", signer.key, signer.role));
+    }
     [
         entry.number.to_string(),
         entry_time(entry, ""),

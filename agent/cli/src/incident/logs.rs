@@ -14,6 +14,7 @@ use groundswell_explain::describe::gates::utc;
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{Status, VoteStatus};
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::keys::AnySigner;
 use groundswell_release::problem::Problem;
 use groundswell_release::signed::Signed;
@@ -86,7 +87,7 @@ pub(super) fn add(
 ) -> io::Result<()> {
     // The agent's own machine needs no key.
     let needs_key = machines.iter().any(|machine| machine.node != agent_node);
-    let key = needs_key.then(|| reader_key(daemon, context));
+    let key = needs_key.then(|| reader_key(Subject::new(&[], order.component()), daemon, context));
     let fetch = async |client: &Client, node: NodeId| {
         let request = match &key {
             Some(key) if node != agent_node => {

@@ -106,7 +106,11 @@ fn row(entry: &PinStatus, blocked: &[&RolloutStatus], wording: &Wording) -> [Str
     let until = if pin.until == 0 { "lifted".to_owned() } else { wording.time(pin.until) };
     let releases: Vec<String> = blocked.iter().copied().map(describe_release).collect();
     let blocks = if releases.is_empty() { "-".to_owned() } else { truncated_list(&releases, RELEASES_SHOWN) };
-    let keys: Vec<String> = entry.signed_by.iter().map(|signer| signer.key.short()).collect();
+    let keys: Vec<String> = entry
+        .signed_by
+        .iter()
+        .map(|signer| signer.name.clone().unwrap_or_else(|| signer.key.short()))
+        .collect();
     [component, machines, keeps, until, blocks, keys.join(", "), pin.reason.clone()]
 }
 

@@ -162,7 +162,7 @@ pub(crate) fn pin(args: &PinArgs, context: &Context) -> Result<CommandOutput, Cl
     let seen: Vec<Pin> = of_same_scope(&status, &wanted).cloned().collect();
     let pin = signer.submit(&daemon, |status| {
         let replaces = args.replace && of_same_scope(status, &wanted).all(|pin| seen.contains(pin));
-        submit::place(&wanted, replaces, status, &wording).map(Some)
+        submit::place(&wanted, signer.registers_for(&wanted), replaces, status, &wording).map(Some)
     })?;
     let pin = pin.expect("BUG: a pin was placed");
 

@@ -4,6 +4,7 @@
 //! for its register. Two operators may choose the same one at the same moment. Only one of their pins then stays, so
 //! [`PinSigner::submit`] watches the register for a moment, and tries again if it has lost.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use groundswell_explain::Wording;
@@ -12,10 +13,11 @@ use groundswell_protocol::facts::Statement;
 use groundswell_protocol::node::status::Status;
 use groundswell_protocol::trust::pin::Pin;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_protocol::trust::scope::{KeyLimit, Subject};
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::keys::{self, AnySigner};
 use groundswell_release::problem::Problem;
-use groundswell_release::signers::choose_signers;
+use groundswell_release::signers::choose_signers_for;
 use groundswell_terminal::failure::CliError;
 
 use crate::context::Context;
@@ -44,6 +46,21 @@ impl PinSigner {
         Ok(Self { keys, bundle })
     }
 
+    /// Returns the registers in which these keys can set the pin: the common ones, or else those of a limited key.
+    pub(super) fn registers_for(&self, pin: &Pin) -> Range<u16> {
+        let policy = self.bundle.newest_policy();
+        let can_sign = |registers: &Range<u16>| {
+            let subject = Subject { pin_register: Some(registers.start), ..Subject::pin(pin) };
+            choose_signers_for(policy, RoleName::Operator, subject, &self.keys, "").is_ok()
+        };
+        let common = 0..PINS_MAX;
+        if can_sign(&common) {
+            return common;
+        }
+        let limits = self.keys.iter().filter_map(|key| policy.limit_of(&key.public()));
+        limits.map(KeyLimit::pin_registers).find(can_sign).unwrap_or(common)
+    }
+
     /// Submits the pin that `decide` makes of the agent's present status, and decides again if another pin takes its
     /// register meanwhile. Returns the last one, or `None` if `decide` never had any.
     pub(super) fn submit(
@@ -53,7 +70,6 @@ impl PinSigner {
     ) -> Result<Option<Pin>, CliError> {
         let policy = self.bundle.newest_policy();
         let what = "cannot sign the pin";
-        let signers = choose_signers(policy, RoleName::Operator, &self.keys, what)?;
 
         for _ in 0..TRIES_MAX {
             let before = daemon.status()?.node;
@@ -62,6 +78,8 @@ impl PinSigner {
                 let why = format!("the agent reports {} changes of it, which is implausible", pin.counter);
                 return Err(Problem::bad_input(what, why, "name another agent").into());
             }
+            let signers =
+                choose_signers_for(policy, RoleName::Operator, Subject::pin(&pin), &self.keys, what)?;
             let fact =
                 keys::sign_statement(self.bundle.fleet(), Statement::Pin(pin.clone().into()), &signers)?;
 
@@ -119,6 +137,7 @@ pub(super) fn in_force(status: &Status) -> impl Iterator<Item = &Pin> {
 /// reason, and end no sooner. It is refused otherwise, and also if all registers are taken.
 pub(super) fn place(
     wanted: &Pin,
+    registers: Range<u16>,
     replaces: bool,
     status: &Status,
     wording: &Wording,
@@ -139,8 +158,8 @@ pub(super) fn place(
         now = now.min(pin.until.saturating_sub(1));
     }
     let known: Vec<Pin> = status.pins.iter().map(|entry| entry.pin.clone()).collect();
-    wanted.clone().place(&known, now).ok_or_else(|| {
-        let why = format!("{PINS_MAX} pins are in force, and a fleet holds no more");
+    wanted.clone().place_in(registers.clone(), &known, now).ok_or_else(|| {
+        let why = format!("{} pins are in force, and these keys can set no more", registers.len());
         Problem::refused(
             "cannot add a pin",
             why,

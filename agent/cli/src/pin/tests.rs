@@ -1,5 +1,6 @@
 //! Tests that pins replace no other unnoticed, and their warnings.
 
+use groundswell_protocol::bounds::PINS_MAX;
 use groundswell_protocol::facts::VoteState;
 use groundswell_protocol::trust::lane::Lane;
 use groundswell_release::sample::{node, opened, rollout, status};
@@ -14,7 +15,8 @@ fn a_pin_may_be_renewed_but_another_is_replaced_only_on_request() {
     status.pins = vec![pin(9, Machines::All)];
     let old = status.pins[0].pin.clone();
     let place = |wanted: Pin, replaces| {
-        submit::place(&wanted, replaces, &status, &wording).map(|pin| (pin.register, pin.counter))
+        submit::place(&wanted, 0..PINS_MAX, replaces, &status, &wording)
+            .map(|pin| (pin.register, pin.counter))
     };
     assert_eq!(place(Pin { until: old.until + 1, ..old.clone() }, false), Ok((9, 2)));
     for other in [Pin { until: old.until - 1, ..old.clone() }, Pin { reason: "mine".into(), ..old.clone() }] {
@@ -28,9 +30,9 @@ fn a_clock_that_is_ahead_takes_no_register_in_force() {
     let mut status = status(Vec::new());
     let wording = Wording { now: u64::MAX / 2, ..Wording::sample() };
     let wanted = pin(0, Machines::All).pin;
-    let first = submit::place(&wanted, false, &status, &wording).unwrap().register;
+    let first = submit::place(&wanted, 0..PINS_MAX, false, &status, &wording).unwrap().register;
     status.pins = vec![pin(first, Machines::One(node(1)))];
-    assert_ne!(submit::place(&wanted, false, &status, &wording).unwrap().register, first);
+    assert_ne!(submit::place(&wanted, 0..PINS_MAX, false, &status, &wording).unwrap().register, first);
 }
 
 #[test]

@@ -15,6 +15,7 @@ mod homes;
 mod hosts;
 pub(crate) mod obstacles;
 pub(crate) mod procedure;
+pub(crate) mod signers;
 
 use std::time::{Duration, Instant};
 
@@ -109,6 +110,10 @@ impl<'a> Publisher<'a> {
             KeyChoice::AllInPolicy => self.context.release_keys(policy),
             KeyChoice::UpToThreshold => {
                 let mut keys = self.context.keys(RoleName::Release)?;
+                // Which limited key fits is known only with the release.
+                if keys.iter().any(|key| policy.limit_of(&key.public()).is_some()) {
+                    return self.context.release_keys(policy);
+                }
                 if !self.context.has_named_keys() {
                     let signers =
                         choose_signers(policy, RoleName::Release, &keys, "cannot sign the settings")?;
@@ -143,11 +148,13 @@ impl Publication<'_> {
         self.egress_permille = Some(permille);
     }
 
-    /// Signs every release with these keys.
+    /// Signs every release with those of these keys that fit it.
     pub(crate) fn sign(&mut self, keys: &[AnySigner]) -> Result<Signatures, Problem> {
         let mut reviews = Vec::new();
         for release in self.set.releases_mut() {
-            reviews.push(sign(release, self.publisher.fleet, keys)?.signatures);
+            let keys =
+                signers::fitting(keys, release.manifest(), self.publisher.fleet.newest_policy(), self.what)?;
+            reviews.push(sign(release, self.publisher.fleet, &keys)?.signatures);
         }
         let lacking = reviews.into_iter().find(|signatures| !signatures.is_enough());
         Ok(lacking.map_or(Signatures::Enough, Signatures::Lacking))

@@ -15,6 +15,7 @@ use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::RolloutStatus;
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::ReleaseDirectory;
@@ -24,7 +25,7 @@ use groundswell_release::problem::Problem;
 use groundswell_release::publish::BATCHED_BYTES_MAX;
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::rollback::PastRelease;
-use groundswell_release::signers::choose_signers;
+use groundswell_release::signers::choose_signers_for;
 use groundswell_release::{audiences, keys, platforms};
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::ProgressDisplay;
@@ -404,7 +405,13 @@ fn approve(
     let done = Instruction::Promote(u32::try_from(members + 1).unwrap_or(u32::MAX));
     let policy = fleet.newest_policy();
     let keys = context.keys(RoleName::Operator)?;
-    let signers = choose_signers(policy, RoleName::Operator, &keys, "cannot approve the release")?;
+    let signers = choose_signers_for(
+        policy,
+        RoleName::Operator,
+        Subject::release(&release.manifest),
+        &keys,
+        "cannot approve the release",
+    )?;
     let statement = command::statement(release.rollout, done, "approved for an export", policy.version);
     Ok(keys::sign_statement(fleet.fleet(), statement, &signers)?.signed)
 }

@@ -15,6 +15,7 @@ use serde::Serialize;
 use super::review::{Inspection, Signers, output, render_reviews};
 use crate::catalog::surroundings::refuse_fatal;
 use crate::context::{Context, path_word};
+use crate::publishing::signers::fitting;
 
 /// Shows what a release or a bundle changes, and adds signatures to it
 #[derive(Args, Debug)]
@@ -61,6 +62,12 @@ pub(super) fn run(args: &SignArgs, context: &Context) -> Result<CommandOutput, C
     let keys = context.release_keys(inspection.fleet.newest_policy())?;
     let mut added = Vec::new();
     for release in set.releases_mut() {
+        let keys = fitting(
+            &keys,
+            release.manifest(),
+            inspection.fleet.newest_policy(),
+            "the release was not signed",
+        )?;
         added.push(sign(release, &inspection.fleet, &keys)?.added);
     }
 

@@ -17,6 +17,7 @@ use groundswell_api::access::{AccessPermit, Failure, Message, Purpose, SILENCE_M
 use groundswell_api::calls::message::{self, refusal};
 use groundswell_components::entrance::Entrance;
 use groundswell_components::jobs::Job;
+use groundswell_components::key_limits::gives_root;
 use groundswell_components::status::Statuses;
 use groundswell_history::audit::{Entry, Kind};
 use groundswell_network::transfer::PieceStream;
@@ -24,6 +25,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::identity::{NodeId, PublicKey};
 use groundswell_protocol::trust::names::{ComponentName, to_note};
 use groundswell_protocol::wire::codec;
+use groundswell_release::holders::describe_key;
 use groundswell_release::signed::{Signed, Signers};
 use groundswell_units::formatting::shell_word;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -33,6 +35,7 @@ use tokio_util::sync::DropGuard;
 use crate::mailbox::{Mailbox, Request};
 use crate::membership::Membership;
 use crate::peers::{MESSAGE_TIMEOUT, Peers, write_message};
+use crate::standing::Standing;
 
 /// How many wires may end here. It leaves half of a link's streams to the fleet.
 const WIRES_MAX: usize = 32;
@@ -103,7 +106,11 @@ impl Access {
         }
         self.record(
             &permit,
-            format!("Passed on to {}: {}.", permit.node.short(), describe(&permit, &signers)),
+            format!(
+                "Passed on to {}: {}.",
+                permit.node.short(),
+                describe(&permit, &self.name_keys(&signers))
+            ),
         )
         .await;
         Ok(())
@@ -133,7 +140,22 @@ impl Access {
         }
         let config = self.mailbox.ask(Request::Config).await?;
         let bundle = self.membership.bundle().ok_or_else(|| Failure::local("it is in no fleet yet"))?;
-        permission::check(bundle.newest_policy(), &config.run_keys, &visit.signers)
+        let policy = bundle.newest_policy();
+        let AccessPermit { node, component, purpose, .. } = &visit.permit;
+        let mut standing = Standing::of(&visit.signers, &bundle, *node, Some(component));
+        if matches!(purpose, Purpose::Run(_)) {
+            standing.deny_root(policy, || {
+                config.component(component).is_some_and(|own| gives_root(&own, &config.data))
+            });
+        }
+        permission::check(policy, &config.run_keys, &standing)
+    }
+
+    fn name_keys(&self, signers: &Signers) -> Vec<String> {
+        let Some(bundle) = self.membership.bundle() else {
+            return signers.keys().iter().map(PublicKey::short).collect();
+        };
+        signers.keys().iter().map(|key| describe_key(bundle.newest_policy(), key)).collect()
     }
 
     /// Serves a visit between its two entries in the history. Returns what to tell an operator who is still there.
@@ -145,7 +167,11 @@ impl Access {
             );
         };
         let permit = &visit.permit;
-        self.record(permit, format!("On this machine, {}.", describe(permit, &visit.signers))).await;
+        self.record(
+            permit,
+            format!("On this machine, {}.", describe(permit, &self.name_keys(&visit.signers))),
+        )
+        .await;
         // The event loop answers in order, so this also shows that it has taken the entry.
         if let Err(failure) = self.authorise(visit).await {
             return failure;
@@ -232,8 +258,7 @@ async fn give_up(wire: Wire, failure: Failure) {
     wire.close_with(&Message::Failed(failure).to_frame(), SILENCE_MAX).await;
 }
 
-fn describe(permit: &AccessPermit, signers: &Signers) -> String {
-    let keys: Vec<String> = signers.keys().iter().map(PublicKey::short).collect();
+fn describe(permit: &AccessPermit, keys: &[String]) -> String {
     let what = format!(
         "key {} asked for {} in {}",
         keys.join(" and "),

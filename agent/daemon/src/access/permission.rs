@@ -2,10 +2,12 @@
 
 use groundswell_api::access::Failure;
 use groundswell_config::KeyHolder;
-use groundswell_protocol::trust::policy::{Policy, RoleName};
-use groundswell_release::signed::Signers;
+use groundswell_protocol::trust::policy::Policy;
+use groundswell_release::signers::OTHER_KEY;
 
-pub(super) fn check(policy: &Policy, run_keys: &[KeyHolder], signers: &Signers) -> Result<(), Failure> {
+use crate::standing::Standing;
+
+pub(super) fn check(policy: &Policy, run_keys: &[KeyHolder], standing: &Standing) -> Result<(), Failure> {
     if !policy.allows_run() {
         let why = if policy.run_limit().is_some() {
             "the policy's limits forbid it"
@@ -17,16 +19,19 @@ pub(super) fn check(policy: &Policy, run_keys: &[KeyHolder], signers: &Signers) 
         return Err(Failure::refused(why, todo));
     }
 
-    let are_operators = signers.satisfy(policy.role(RoleName::Operator));
+    let are_operators = standing.are_operators(policy);
     let has_signed = |holder: &KeyHolder| match holder {
         KeyHolder::Operator => are_operators,
-        KeyHolder::Key(key) => signers.include(key),
+        KeyHolder::Key(key) => standing.keys.contains(key),
     };
     if run_keys.iter().any(has_signed) {
         return Ok(());
     }
 
-    let whom = match signers.keys() {
+    if let Some(why) = &standing.objection {
+        return Err(Failure::refused(why.clone(), OTHER_KEY));
+    }
+    let whom = match standing.keys.as_slice() {
         [key, ..] if !are_operators => format!("={key}"),
         _ => String::new(),
     };

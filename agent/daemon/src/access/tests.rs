@@ -19,8 +19,8 @@ fn sign(node: NodeId, keys: &[&KeyPair]) -> Signed {
 }
 
 fn allows(policy: &Policy, run_keys: &[KeyHolder], keys: &[&KeyPair]) -> bool {
-    let (_, signers) = sign(keys[0].public(), keys).open::<AccessPermit>().unwrap();
-    permission::check(policy, run_keys, &signers).is_ok()
+    let standing = Standing { keys: keys.iter().map(|key| key.public()).collect(), objection: None };
+    permission::check(policy, run_keys, &standing).is_ok()
 }
 
 #[tokio::test]

@@ -37,6 +37,7 @@ use crate::components::not_configured;
 use crate::copies::{Copies, open_copy};
 use crate::mailbox::{Mailbox, Request};
 use crate::membership::Membership;
+use crate::standing::Standing;
 
 /// How soon a call ends once its permit would no longer be accepted.
 const CHECK_PERMIT_EVERY: Duration = Duration::from_millis(500);
@@ -48,7 +49,8 @@ const PERMIT_BYTES_MAX: usize = 16 << 10;
 enum Recipient<'a> {
     /// A user of this machine's socket, who may read all output.
     Local,
-    Remote(&'a Signers),
+    /// These keys have signed an order for this component.
+    Remote(&'a Signers, Option<&'a ComponentName>),
 }
 
 pub(crate) struct Orders {
@@ -89,11 +91,14 @@ impl Orders {
         self.authorise(caller, &order, &signers).await?;
 
         if let Some(bundle) = self.membership.bundle() {
-            let who = notes::name_signers(&signers, bundle.newest_policy().role(RoleName::Operator));
+            let who = notes::name_signers(&signers, bundle.newest_policy());
             self.record(&order, &who, &explained.reason).await?;
         }
-        let recipient =
-            if caller == self.own_node() { Recipient::Local } else { Recipient::Remote(&signers) };
+        let recipient = if caller == self.own_node() {
+            Recipient::Local
+        } else {
+            Recipient::Remote(&signers, order.component())
+        };
         tokio::select! {
             withdrawn = self.until_withdrawn(caller, &order, &signers) => Err(withdrawn),
             last_answer = self.obey(order.clone(), recipient, stream) => last_answer,
@@ -121,7 +126,7 @@ impl Orders {
         let mut memory = Budget::new(message::SMALL, message::SMALL).share();
         let Ok((Call::Permitted { permit }, _)) = message::read(&mut call, &mut memory).await else { return };
         let Some(bundle) = self.membership.bundle() else { return };
-        if let Some(entry) = notes::forwarded(&permit, bundle.newest_policy().role(RoleName::Operator)) {
+        if let Some(entry) = notes::forwarded(&permit, &bundle) {
             self.mailbox.tell(Request::Record(Box::new(entry))).await;
         }
     }
@@ -148,16 +153,18 @@ impl Orders {
         let bundle = self.membership.bundle().ok_or_else(|| refusal("it is in no fleet yet"))?;
         let policy = bundle.newest_policy();
         let operators = policy.role(RoleName::Operator);
+        let standing = Standing::of(signers, &bundle, self.own_node(), order.component());
+        let refuse = |why: &str| Err(refusal(standing.objection.as_deref().unwrap_or(why).to_owned()));
 
         match order {
             Order::Act { action: Action::Restore { .. }, .. } => {
                 Err(refusal("state is restored only on its own machine"))
             }
             Order::Act { .. } | Order::Task { .. } | Order::Vacate { .. } | Order::Clean { .. } => {
-                if signers.satisfy(operators) {
+                if standing.are_operators(policy) {
                     return Ok(());
                 }
-                Err(refusal("it needs the signatures of the operator role"))
+                refuse("it needs the signatures of the operator role")
             }
             Order::TakeOver { .. }
             | Order::KeepKeys { .. }
@@ -174,10 +181,10 @@ impl Orders {
             | Order::RedactedLogs { .. }
             | Order::TaskLines { .. }
             | Order::LastLines { .. } => {
-                if self.is_log_reader(signers).await? {
+                if self.is_log_reader(signers, order.component()).await? {
                     return Ok(());
                 }
-                Err(refusal("`log_readers` in its agent.toml does not allow this key"))
+                refuse("`log_readers` in its agent.toml does not allow this key")
             }
             Order::Tar { order } => self.copies.authorise_tar(order.step, signers, policy),
             Order::FetchCopy { head, .. } => {
@@ -193,13 +200,13 @@ impl Orders {
         }
     }
 
-    async fn is_log_reader(&self, signers: &Signers) -> io::Result<bool> {
+    async fn is_log_reader(&self, signers: &Signers, component: Option<&ComponentName>) -> io::Result<bool> {
         let config = self.mailbox.ask(Request::Config).await?;
         let Some(bundle) = self.membership.bundle() else { return Ok(false) };
-        let operators = bundle.newest_policy().role(RoleName::Operator);
+        let standing = Standing::of(signers, &bundle, self.own_node(), component);
         let has_signed = |reader: &KeyHolder| match reader {
-            KeyHolder::Operator => operators.keys.iter().any(|key| signers.include(key)),
-            KeyHolder::Key(key) => signers.include(key),
+            KeyHolder::Operator => standing.operator_count(bundle.newest_policy()) > 0,
+            KeyHolder::Key(key) => standing.keys.contains(key),
         };
         Ok(config.log_readers.iter().any(has_signed))
     }
@@ -207,7 +214,9 @@ impl Orders {
     async fn may_read_output(&self, recipient: Recipient<'_>) -> bool {
         match recipient {
             Recipient::Local => true,
-            Recipient::Remote(signers) => self.is_log_reader(signers).await.unwrap_or(false),
+            Recipient::Remote(signers, component) => {
+                self.is_log_reader(signers, component).await.unwrap_or(false)
+            }
         }
     }
 

@@ -5,10 +5,13 @@ use groundswell_api::calls::tar::TarStep;
 use groundswell_api::components::Action;
 use groundswell_api::takeover::Decision;
 use groundswell_history::audit::{Entry, Kind};
-use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::names::{ComponentName, to_note};
-use groundswell_protocol::trust::policy::Role;
+use groundswell_protocol::trust::policy::{Policy, RoleName};
+use groundswell_release::bundle::FleetBundle;
+use groundswell_release::holders::describe_key;
 use groundswell_release::signed::{Signed, Signers};
+
+use crate::standing::Standing;
 
 /// Who has asked for what, and of which component.
 pub(super) struct Note {
@@ -57,21 +60,23 @@ fn describe_action(action: &Action) -> String {
 }
 
 /// Makes the entry for a permit on its way to another machine, if operators have signed it and it changes something.
-pub(super) fn forwarded(permit: &Signed, operators: &Role) -> Option<Entry> {
+pub(super) fn forwarded(permit: &Signed, bundle: &FleetBundle) -> Option<Entry> {
     let (ExplainedPermit { permit, reason }, signers) = ExplainedPermit::open(permit)?;
-    if !signers.satisfy(operators) {
+    let policy = bundle.newest_policy();
+    if !Standing::of(&signers, bundle, permit.node, permit.order.component()).are_operators(policy) {
         return None;
     }
-    let note = describe(&permit.order, &name_signers(&signers, operators), &reason)?;
+    let note = describe(&permit.order, &name_signers(&signers, policy), &reason)?;
     let what = format!("Passed on to {}: {}.", permit.node.short(), note.what);
     Some(Entry { component: note.component, ..Entry::new(Kind::Service, what) })
 }
 
-pub(super) fn name_signers(signers: &Signers, role: &Role) -> String {
-    let keys: Vec<String> =
-        role.keys.iter().filter(|key| signers.include(key)).map(PublicKey::short).collect();
+pub(super) fn name_signers(signers: &Signers, policy: &Policy) -> String {
+    let describe = |key| describe_key(policy, key);
+    let operators = signers.keys().iter().filter(|key| policy.lists(RoleName::Operator, key));
+    let keys: Vec<String> = operators.map(describe).collect();
     if keys.is_empty() {
-        let others: Vec<String> = signers.keys().iter().map(PublicKey::short).collect();
+        let others: Vec<String> = signers.keys().iter().map(describe).collect();
         return format!("key {}", others.join(" and "));
     }
     format!("operator {}", keys.join(" and "))

@@ -97,7 +97,7 @@ impl Releases {
 
 /// Returns the role in which `key` signs a document that needs the role `required`, spelled as in `signed_by`.
 fn role_in(policy: &Policy, key: &PublicKey, required: RoleName) -> Option<String> {
-    if policy.role(required).keys.contains(key) {
+    if policy.lists(required, key) {
         return Some(required.as_str().to_owned());
     }
     if required != RoleName::Release {
@@ -143,7 +143,8 @@ pub(super) fn check_signers(
         if !has_role {
             return Err(format!("{} has not signed it in the role {:?}", key.short(), claimed.role));
         }
-        if entry.signed_by[..index].contains(claimed) {
+        check_name(claimed, bundle)?;
+        if entry.signed_by[..index].iter().any(|earlier| earlier.key == *key) {
             return Err(format!("{} is named twice among its signers", key.short()));
         }
     }
@@ -155,6 +156,15 @@ pub(super) fn check_signers(
         }
     }
     Ok(())
+}
+
+fn check_name(signer: &SignedBy, bundle: &FleetBundle) -> Result<(), String> {
+    let Some(name) = signer.name.as_deref() else { return Ok(()) };
+    let mut policies = (1..=bundle.newest_policy().version).filter_map(|version| bundle.policy(version));
+    if policies.any(|policy| policy.name_of(&signer.key) == Some(name)) {
+        return Ok(());
+    }
+    Err(format!("no policy gives {} the name {name:?}", signer.key.short()))
 }
 
 /// Returns the key's role in the policy that the document `named`, or else in the document itself if that is a policy.
@@ -198,6 +208,7 @@ fn check_census(entry: &Entry, bundle: &FleetBundle) -> Result<(), String> {
     }
 
     for signer in &entry.signed_by {
+        check_name(signer, bundle)?;
         if !has_role_since(bundle, 1, signer, RoleName::Enrol) {
             return Err(format!("no policy lets {} sign a census as {:?}", signer.key.short(), signer.role));
         }

@@ -30,7 +30,7 @@ fn note(text: &str) -> Entry {
 }
 
 fn by(role: &str, keys: &[&KeyPair]) -> Vec<SignedBy> {
-    keys.iter().map(|key| SignedBy { key: key.public(), role: role.to_owned() }).collect()
+    keys.iter().map(|key| SignedBy { key: key.public(), role: role.to_owned(), name: None }).collect()
 }
 
 fn release(bundle: &FleetBundle, key: &KeyPair) -> Entry {

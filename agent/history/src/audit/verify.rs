@@ -6,6 +6,7 @@ use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{Fact, SignedFact, Statement};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::bundle::FleetBundle;
 use serde::Serialize;
 
@@ -190,7 +191,14 @@ impl Verifier {
             .bundle
             .policy(policy)
             .ok_or_else(|| format!("it names policy {policy}, which is not known"))?;
-        if !fact.role_signed(named.role(role)) {
+        let keys = match &fact.statement {
+            Statement::Manifest(manifest) => named.role_for(role, Subject::release(manifest)),
+            Statement::Pin(pin) => named.role_for(role, Subject::pin(pin)),
+            // Its release need not be in the log, so only the signatures can be checked.
+            Statement::Command(_) => named.role_with(role, |_| true),
+            _ => named.role_for(role, Subject::default()),
+        };
+        if !fact.role_signed(&keys) {
             return Err(format!("too few {} keys of policy {policy} have signed it", role.as_str()));
         }
         claims::check_signers(entry, &fact, named, role, &self.bundle)?;

@@ -3,12 +3,12 @@
 use std::fmt::Write;
 
 use groundswell_protocol::trust::names::ComponentName;
-use groundswell_release::definition::{Host, OWN_USER_PREFIX, WORKER_GRACE, is_private_name};
+use groundswell_release::definition::{Host, WORKER_GRACE, is_private_name};
+use groundswell_release::users::own_user_of;
 use toml::Value;
 
 use super::{BuildKeys, Recognised};
 
-const USER_BYTES_MAX: usize = 32;
 const RETRY: &str = "
 # During a trial, a GET that fails on the new version is retried on the old one, and the client gets that answer.
 # Remove this if a GET must not be repeated, such as a link that confirms a purchase.
@@ -25,8 +25,7 @@ one wrote.
 
 /// Returns the lines that every new definition begins with.
 pub fn heading(name: &ComponentName) -> String {
-    let mut user = format!("{OWN_USER_PREFIX}{name}").replace('.', "-");
-    user.truncate(USER_BYTES_MAX);
+    let user = own_user_of(name);
     format!("name = \"{name}\"\nuser = \"{user}\" # each machine creates this user\n")
 }
 

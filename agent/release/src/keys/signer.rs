@@ -26,6 +26,16 @@ impl Signer for KeyPair {
     }
 }
 
+impl Signer for &AnySigner {
+    fn public(&self) -> PublicKey {
+        (**self).public()
+    }
+
+    fn sign(&self, message: &[u8]) -> Result<Signature, Problem> {
+        (**self).sign(message)
+    }
+}
+
 impl<S: Signer + ?Sized> Signer for Box<S> {
     fn public(&self) -> PublicKey {
         self.as_ref().public()

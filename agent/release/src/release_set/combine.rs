@@ -73,11 +73,12 @@ fn order_parts<'a>(
 fn new_bundle(releases: &[&ReleaseDirectory]) -> Result<Bundle, Problem> {
     let mut id = Digest([0; 32]);
     keys::fill_with_randomness(&mut id.0)?;
-    let manifests = releases.iter().map(|release| release.manifest());
+    let manifests: Vec<&Manifest> = releases.iter().map(|release| release.manifest().as_ref()).collect();
     let parts = manifests
+        .iter()
         .map(|manifest| Part { component: manifest.component.clone(), order: manifest.order })
         .collect();
-    Ok(Bundle { id, parts })
+    Ok(Bundle { id: Bundle::id_for(id, &manifests), parts })
 }
 
 /// Returns the oldest agent version that can take the bundle and all its parts.

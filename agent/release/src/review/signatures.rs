@@ -8,6 +8,7 @@ use groundswell_protocol::identity::PublicKey;
 use groundswell_protocol::trust::lane::{Emergency, Lane};
 use groundswell_protocol::trust::limits::Approval;
 use groundswell_protocol::trust::policy::{Policy, Role, RoleName};
+use groundswell_protocol::trust::scope::Subject;
 use serde::Serialize;
 
 use crate::directory::ReleaseDirectory;
@@ -117,7 +118,7 @@ impl SignatureReview {
 
     /// Verifies the signatures against the release role of `policy`, and the approvals of both policies.
     pub fn of(release: &ReleaseDirectory, policy: &Policy, newest: &Policy) -> Self {
-        let role = policy.role(RoleName::Release);
+        let role = policy.role_for(RoleName::Release, Subject::release(release.manifest()));
         let signatures = &release.signed().signatures;
         // An unsigned manifest does not parse as a fact.
         let fact = Fact::read(release.fleet(), release.signed().clone()).ok();

@@ -6,6 +6,7 @@ use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
 use groundswell_protocol::trust::manifest::{Manifest, Select};
 use groundswell_protocol::trust::names::ComponentName;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_protocol::wire::codec;
 use serde::{Deserialize, Serialize};
 
@@ -61,15 +62,18 @@ impl PastRelease {
         let policy = bundle.policy(manifest.policy)?;
         let newest = bundle.newest_policy();
         let is_approved = policy.approvals().iter().all(|approval| fact.role_signed(&approval.role()));
-        if !is_approved || !fact.role_signed(policy.role(RoleName::Release)) {
+        let subject = Subject::release(manifest);
+        let role = policy.role_for(RoleName::Release, subject);
+        if !is_approved || !fact.role_signed(&role) {
             return None;
         }
 
         let ending =
             (policy.version..=newest.version).rev().find_map(|later| bundle.policy(later)?.ending(fact.id));
         let is_certified = ending.is_some_and(|ending| ending.done);
-        let mut remaining = policy.role(RoleName::Release).clone();
-        remaining.keys.retain(|key| newest.role(RoleName::Release).keys.contains(key));
+        let present = newest.role_for(RoleName::Release, subject);
+        let mut remaining = role.into_owned();
+        remaining.keys.retain(|key| present.keys.contains(key));
         Some(Self {
             rollout: RolloutId(fact.id),
             manifest: manifest.clone(),

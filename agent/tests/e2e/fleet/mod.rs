@@ -10,6 +10,7 @@ mod few_links;
 mod homes;
 mod importing_state;
 mod joining;
+mod limited_keys;
 mod lost_state;
 mod many_devices;
 mod moving_state;

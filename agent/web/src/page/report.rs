@@ -10,6 +10,7 @@ use groundswell_history::audit::{Entry, Kind};
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::trust::policy::RoleName;
 use groundswell_release::bundle::FleetBundle;
+use groundswell_release::holders::describe_scope;
 use groundswell_release::joining::admitted::Admitted;
 use maud::{Markup, html};
 
@@ -41,11 +42,18 @@ impl Report<'_> {
         let title = format!("Changes to the fleet {}", policy.name);
         let number = |kind| self.entries.iter().filter(|entry| entry.kind == kind).count().to_string();
         let roles = RoleName::ALL.map(|name| {
-            let role = policy.role(name);
+            let role = policy.role_with(name, |_| true);
             [
                 cell(name.as_str()),
                 cell(role.threshold),
-                html! { @for key in &role.keys { code { (key.to_string()) } br; } },
+                html! {
+                    @for key in &role.keys {
+                        code { (key.to_string()) }
+                        @if let Some(holder) = policy.name_of(key) { " " (holder) }
+                        @if let Some(limit) = policy.limit_of(key) { ", only " (describe_scope(&limit.scope)) }
+                        br;
+                    }
+                },
             ]
         });
 

@@ -103,6 +103,7 @@ impl Fixtures {
             expires: 4_000_000_000,
             needs_agent: AgentVersion::FIRST,
             ended: None,
+            named_keys: Vec::new(),
             limits: None,
         };
         let fleet = policy.founds();

@@ -20,6 +20,7 @@ use groundswell_api::logs::LogLine;
 use groundswell_api::messages::AgentStatus;
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::trust::names::ComponentName;
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::keys::AnySigner;
 use groundswell_terminal::failure::{CliError, Code};
 use groundswell_terminal::progress::ProgressDisplay;
@@ -55,7 +56,7 @@ pub(super) fn run(args: &LogsArgs, context: &Context) -> Result<ExitCode, CliErr
     let agent = daemon.fleet_status(context.screen)?;
     let components =
         resolve(&args.component, &args.audience.select(), Agent { daemon: &daemon, node: &agent.node })?;
-    let key = reader_key(&daemon, context)?;
+    let key = reader_key(Subject::new(&args.audience.select().rings, components.first()), &daemon, context)?;
     let machines = if args.machine.is_empty() { vec!["all".to_owned()] } else { args.machine.clone() };
     let turns = Semaphore::new(CALLS_AT_ONCE);
 
