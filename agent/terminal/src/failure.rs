@@ -69,7 +69,7 @@ impl CliError {
         let (code, todo) = match (error.kind(), error.incompatibility()) {
             (Kind::Refused, _) | (_, Some(Incompatibility::Permit)) => (
                 Code::Refused,
-                "use a key that may, or change that machine's agent.toml and run `swell reload` there",
+                "use a key that may; if the reason is in that machine's agent.toml, change it and run `swell reload` there",
             ),
             (Kind::NotFound, _) => (Code::NotFound, "check the name, and that machine's agent.toml"),
             (_, Some(Incompatibility::NoCalls)) => (Code::Unreachable, "update the agent"),

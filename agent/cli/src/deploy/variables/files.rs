@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use groundswell_application::variables::{Plan, Value, Values};
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_protocol::trust::policy::RoleName;
+use groundswell_protocol::trust::scope::Subject;
 use groundswell_release::audiences;
 use groundswell_release::encryption::source::{FileSource, KeySource};
 use groundswell_release::problem::Problem;
@@ -56,17 +57,15 @@ impl Files<'_> {
                 "run `swell fleet sync`",
             ));
         };
+        let subject = Subject::new(&self.plan.boundary.rings, Some(&self.target.component));
+        let deployers = fleet.newest_policy().role_for(RoleName::Release, subject);
         let sealer = Sealer {
             fleet: fleet.fleet(),
             census,
             component: &self.target.component,
             boundary: &self.plan.boundary,
             readers: &self.plan.readers,
-            holders: if self.plan.awaits_deployment {
-                &fleet.newest_policy().roles.release.keys
-            } else {
-                &[]
-            },
+            holders: if self.plan.awaits_deployment { &deployers.keys } else { &[] },
         };
         let earlier = from_released(before).unwrap_or_default();
         let mut staying = earlier.clone();
